@@ -24,6 +24,10 @@ mod json;
 pub mod rdb;
 pub mod resp;
 
+// Public only for the fuzz targets.
+#[doc(hidden)]
+pub mod search;
+
 pub mod version;
 
 pub mod record;

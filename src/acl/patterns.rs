@@ -18,6 +18,10 @@ impl Access {
         read: true,
         write: false,
     };
+    pub(crate) const WRITE: Self = Self {
+        read: false,
+        write: true,
+    };
     pub(crate) const FULL: Self = Self {
         read: true,
         write: true,
@@ -80,6 +84,15 @@ impl Patterns {
         self.is_all || self.list.iter().any(|(known, _)| **known == *pattern)
     }
 
+    /// Whether one pattern allows every name that begins with `prefix`.
+    pub(crate) fn allows_prefix(&self, prefix: &[u8], needed: Access) -> bool {
+        let fits = |(pattern, access): &(Box<[u8]>, Access)| {
+            access.includes(needed)
+                && literal_prefix(pattern).is_some_and(|it| prefix.starts_with(it))
+        };
+        self.is_all || self.list.iter().any(fits)
+    }
+
     /// Whether every name is allowed.
     pub(crate) fn allows_all(&self, needed: Access) -> bool {
         let fits =
@@ -126,7 +139,15 @@ impl Patterns {
 
 /// Whether `wide` is the same pattern as `narrow`, or is a literal prefix of it followed by `*`.
 pub(super) fn covers_by_prefix(wide: &[u8], narrow: &[u8]) -> bool {
+    wide == narrow
+        || literal_prefix(wide)
+            .is_some_and(|prefix| !narrow.is_empty() && narrow.starts_with(prefix))
+}
+
+/// The start of a pattern that is literal text followed by `*`.
+fn literal_prefix(pattern: &[u8]) -> Option<&[u8]> {
     let is_literal = |text: &[u8]| !text.iter().any(|byte| b"*?[\\".contains(byte));
-    let prefix = wide.strip_suffix(b"*").filter(|prefix| is_literal(prefix));
-    wide == narrow || prefix.is_some_and(|prefix| !narrow.is_empty() && narrow.starts_with(prefix))
+    pattern
+        .strip_suffix(b"*")
+        .filter(|prefix| is_literal(prefix))
 }

@@ -33,7 +33,7 @@ use super::context::{Context, Flow, Outcome, Wait};
 use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
-use super::spec::{KeySpec, Trait};
+use super::spec::Trait;
 use super::transaction;
 use super::unread::{NO_OWNER, must_refuse};
 use super::{audit, blocking, cluster, notifications, scripting, sort};
@@ -233,7 +233,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         {
             return Ended::Hold;
         }
-        if matches!(command.spec.keys, KeySpec::Migrated) {
+        if command.is(Trait::RunsInParts) {
             return Ended::Split;
         }
         if let Some(elsewhere) = &mut self.elsewhere {

@@ -34,6 +34,7 @@ mod pubsub;
 pub(crate) mod redact;
 pub mod ring;
 mod scripting;
+mod search;
 mod sentinel;
 mod server;
 mod set;
@@ -61,6 +62,7 @@ pub(crate) use scripting::{
     Placement, begin_worker, enable_merge_functions, end_trials, is_script, missing_scripts,
     note_refusal, placement, preload_script,
 };
+pub(crate) use search::SearchCall;
 pub(crate) use server::SWAPDB_ON_CLUSTER;
 pub use spec::{
     Acl, Arg, ArgKind, Asking, Broadcast, Cells, CommandSpec, Dependence, Flag, Group, Join,
@@ -114,6 +116,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     transaction::COMMANDS,
     scripting::COMMANDS,
     json::COMMANDS,
+    search::COMMANDS,
 ];
 
 /// The placeholder handler of a container command. Dispatch rejects unknown subcommands before it is reached.

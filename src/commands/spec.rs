@@ -13,7 +13,7 @@ pub use acl::Acl;
 pub use arg::{Arg, ArgKind};
 pub use cells::{Asking, Cells};
 pub use dependence::Dependence;
-pub(super) use module::MODULES;
+pub(super) use module::{MODULES, announced_modules, write_modules};
 pub use plan::{Broadcast, Join, Plan, Scan};
 pub use traits::Trait;
 

@@ -99,7 +99,7 @@ One warning names all directives that have no effect. These prevent startup, bec
 | `min-replicas-to-write` above 0 | `cluster.w` |
 | `tls-protocols` without TLSv1.2 | Nothing: the node accepts TLS 1.2 and 1.3 |
 | `tls-auth-clients-user` | AUTH |
-| `loadmodule` | Nothing: JSON is built in, and there are no other modules |
+| `loadmodule` | Nothing: JSON and search are built in, and there are no other modules |
 | A likely typo, such as `requirepas` | The name that the error suggests |
 ";
 

@@ -12,7 +12,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::StorageConfig;
+use super::Config;
 
 /// Assumed where the system reports nothing.
 const UNKNOWN_BYTES: u64 = 1 << 30;
@@ -28,7 +28,7 @@ const LIMIT_FILES_1: &[&str] = &["memory.limit_in_bytes", "memory.stat"];
 
 static CURRENT_BYTES: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(memory_at_start()));
 
-/// The percentages that settings have used. A [`StorageConfig`] keeps only the resulting bytes.
+/// The percentages that settings have used. A [`Config`] keeps only the resulting bytes.
 static PERCENTAGES: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
 
 /// The memory available to this process, as of the last [`reread_memory`].
@@ -86,14 +86,15 @@ fn share(memory: u64, percent: u64) -> u64 {
     memory / 100 * percent
 }
 
-impl StorageConfig {
+impl Config {
     /// Resizes the settings that are percentages of the memory, which has changed from `before` to `now` bytes.
     pub(crate) fn follow_memory(&mut self, before: u64, now: u64) {
         let percentages = PERCENTAGES.lock();
         for size in [
-            &mut self.cache_bytes,
-            &mut self.dirty_bytes,
-            &mut self.max_memory,
+            &mut self.storage.cache_bytes,
+            &mut self.storage.dirty_bytes,
+            &mut self.storage.max_memory,
+            &mut self.cluster.search_max_memory,
         ] {
             if let Some(percent) = percentages.iter().find(|it| share(before, **it) == *size) {
                 *size = share(now, *percent);
@@ -338,12 +339,12 @@ mod tests {
     #[test]
     fn only_percentages_follow_the_memory() {
         let memory = machine_memory();
-        let mut config = StorageConfig {
-            dirty_bytes: 12_345,
-            max_memory: share_of_memory(50),
-            ..StorageConfig::default()
-        };
+        let mut config = Config::default();
+        config.storage.dirty_bytes = 12_345;
+        config.storage.max_memory = share_of_memory(50);
         config.follow_memory(memory, 4_000);
+        assert_eq!(config.cluster.search_max_memory, 1_000);
+        let config = config.storage;
         let sizes = (config.cache_bytes, config.dirty_bytes, config.max_memory);
         assert_eq!(sizes, (1_000, 12_345, 2_000));
     }

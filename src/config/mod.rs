@@ -210,8 +210,10 @@ pub struct ClusterConfig {
     pub request_timeout_ms: u64,
     /// Which writes of unknown outcome are repeated.
     pub(crate) repeat_writes: RepeatWrites,
-    /// Offer the JSON commands.
+    /// Offer the JSON and search commands.
     pub(crate) documents: bool,
+    /// `search.max_memory`, which each node sets for itself; 0: no limit.
+    pub(crate) search_max_memory: u64,
 }
 
 /// `[repair]`
@@ -322,6 +324,7 @@ impl Default for ClusterConfig {
             request_timeout_ms: 1_000,
             repeat_writes: RepeatWrites::Safe,
             documents: true,
+            search_max_memory: memory::share_of_memory(25),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Fetches the policies and ACL users from the peers at startup, before the node accepts clients or evicts keys. Its
-//! saved state may include a user that was deleted while it was down, and an old disk may lack a strong policy.
-//! `membership/catch_up.rs` decides the steps.
+//! Fetches the policies, index definitions and ACL users from the peers at startup, before the node accepts clients or
+//! evicts keys. Its saved state may include a user that was deleted while it was down, and an old disk may lack a
+//! strong policy. `membership/catch_up.rs` decides the steps.
 
 use std::sync::atomic::Ordering::Relaxed;
 

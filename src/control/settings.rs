@@ -10,7 +10,7 @@ use crate::membership::staged::least_w_fact;
 use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::activation::active_fact;
-use crate::node::control::settings::{DATABASES, FactUpdate, database_count};
+use crate::node::control::settings::{DATABASES, FactUpdate, StampedUpdate, database_count};
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::{Database, Hlc};
 
@@ -28,6 +28,7 @@ impl Control {
         {
             self.add_databases();
             self.learn(Namespace::ALL);
+            self.node.search.begin_warming();
         } else if begins {
             self.publish_facts(self.node.first_facts());
             self.activate_at_once();
@@ -54,14 +55,37 @@ impl Control {
 
     /// Gossips the facts that commands have set.
     pub(super) fn facts_ticked(&mut self) {
-        let (updates, ticket) = self.node.facts.take();
+        let (updates, stamped, ticket) = self.node.facts.take_all();
+        let has_changes = !(updates.is_empty() && stamped.is_empty());
+        if !stamped.is_empty() {
+            self.publish_stamped(stamped);
+        }
         if !updates.is_empty() {
             self.publish_facts(updates);
             if self.links.is_empty() && self.node.routing().alone {
                 self.activate_at_once();
             }
+        }
+        if has_changes {
             self.node.facts.kept(ticket);
         }
+    }
+
+    /// Saves and gossips the changes that no later one has overtaken.
+    fn publish_stamped(&mut self, mut updates: Vec<StampedUpdate>) {
+        let facts = self.gossip.state().facts();
+        updates.retain(|it| {
+            facts
+                .register(&it.name)
+                .is_none_or(|known| known.stamp.0 < it.hlc)
+        });
+        self.gossip_all(
+            updates
+                .into_iter()
+                .map(|StampedUpdate { name, value, hlc }| {
+                    Input::Changed(Change::FactSet { name, value, hlc })
+                }),
+        );
     }
 
     /// Gossips that clients of this node have lowered W. The other members then keep their tombstones while it is
@@ -108,6 +132,7 @@ impl Control {
             match namespace {
                 Namespace::Users => self.node.edit_users(acl::catalog()).learn(state.facts()),
                 Namespace::Functions => self.node.functions.learn(state.facts()),
+                Namespace::Indexes => self.node.learn_indexes(state.facts()),
                 Namespace::Policies | Namespace::Settings => {
                     self.node.learn(state.facts(), summary);
                 }

@@ -54,6 +54,11 @@ impl Clock {
         }
     }
 
+    /// Whether this is the clock of a simulated machine, which has no threads.
+    pub(crate) fn is_simulated(&self) -> bool {
+        !matches!(self, Self::System | Self::Manual(_))
+    }
+
     /// Now, for measuring durations.
     pub fn now(&self) -> Instant {
         match self {

@@ -24,6 +24,7 @@ pub(crate) fn page(node: &Node) -> String {
     super::latency::histograms(node, &mut page);
     users(node, &mut page);
     keyspace(node, &mut page);
+    search(node, &mut page);
     cluster(node, &mut page);
     zone_lag(node, &mut page);
     jobs(node, &mut page);
@@ -74,6 +75,22 @@ fn process(node: &Node, page: &mut Page) {
                 catalog::SERVER_LOG_DROPPED,
                 crate::env::log::dropped_lines(),
             ),
+        ],
+    );
+}
+
+fn search(node: &Node, page: &mut Page) {
+    let report = node.search_report();
+    all(
+        page,
+        &[
+            (catalog::SEARCH_INDEXES, report.definitions),
+            (catalog::SEARCH_BUILDING, report.building),
+            (catalog::SEARCH_DISCARDED, report.discarded),
+            (catalog::SEARCH_DOCUMENTS, report.documents),
+            (catalog::SEARCH_MEMORY, report.memory_bytes),
+            (catalog::SEARCH_MAX_MEMORY, report.memory_limit),
+            (catalog::SEARCH_BACKLOG, report.backlog),
         ],
     );
 }

@@ -1,4 +1,5 @@
-//! Divides facts (gossiped cluster settings) by name prefix into namespaces: users, functions, policies and settings.
+//! Divides facts (gossiped cluster settings) by name prefix into namespaces: users, functions, search indexes,
+//! policies and settings.
 //!
 //! Each has its own merge rule, in a higher layer. `Control::learn` runs it when a fact of that namespace changes.
 
@@ -8,6 +9,7 @@ use super::Capability;
 pub(crate) enum Namespace {
     Users,
     Functions,
+    Indexes,
     Policies,
     Settings,
 }
@@ -22,8 +24,13 @@ pub(crate) struct NamespaceSpec {
 }
 
 impl Namespace {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Users, Self::Functions, Self::Policies, Self::Settings];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Users,
+        Self::Functions,
+        Self::Indexes,
+        Self::Policies,
+        Self::Settings,
+    ];
 
     pub(crate) const fn spec(self) -> NamespaceSpec {
         let (prefix, limit, capability) = match self {
@@ -31,6 +38,8 @@ impl Namespace {
             Self::Users => ("user/", 16_384, Some(Capability::Users)),
             // `function/` for the head of a library, and `function-part/` for the rest.
             Self::Functions => ("function", 2_048, Some(Capability::Functions)),
+            // A starting node pulls all names from the policies to the users, so it has these before its first client.
+            Self::Indexes => ("search/", 8_192, Some(Capability::Documents)),
             Self::Policies => ("policy/", 4_096, None),
             // All other names. The limit leaves room for policies that several nodes add at once.
             Self::Settings => ("", 1_024, None),

@@ -78,6 +78,13 @@ catalog! {
     CONFLICTS_MASKED: Counter "conflicts_masked_total" [], "reads", "Reads that found siblings and returned only one.";
     CONTEXTS_REJECTED: Counter "contexts_rejected_total" [], "commands", "Contexts rejected with BADCTX.";
 
+    SEARCH_INDEXES: Gauge "search_indexes" [], "indexes", "Search indexes that are defined.";
+    SEARCH_BUILDING: Gauge "search_indexes_building" [], "indexes", "Search indexes that this node has not finished building.";
+    SEARCH_DISCARDED: Gauge "search_indexes_discarded" [], "indexes", "Search indexes that did not fit into memory. Their queries fail.";
+    SEARCH_DOCUMENTS: Gauge "search_documents" [], "documents", "Documents in this node's search indexes, replicas included.";
+    SEARCH_MEMORY: Gauge "search_memory_bytes" [], "bytes", "Memory of the search indexes.";
+    SEARCH_MAX_MEMORY: Gauge "search_memory_max_bytes" [], "bytes", "The value of `search.max_memory`, or 0 for no limit.";
+    SEARCH_BACKLOG: Gauge "search_backlog" [], "keys", "Changed keys that wait for the indexer. Above 5,000, writes of indexed keys pause.";
     PUBSUB_CHANNELS: Gauge "pubsub_channels" [], "channels", "Channels with subscribers.";
     PUBSUB_PATTERNS: Gauge "pubsub_patterns" [], "patterns", "Patterns with subscribers.";
     PUBSUB_GAP_DISCONNECTIONS: Counter "pubsub_gap_disconnections_total" [], "connections",

@@ -173,6 +173,7 @@ impl Node {
             writes_at_flush: parking_lot::Mutex::default(),
             trimmed_blocks: TrimmedBlocks::default(),
             functions: Functions::default(),
+            search: super::search::Search::new(identity.partitions),
             scripts: super::clients::script_cache::Scripts::default(),
             slowlog: SlowLog::default(),
             transactions,

@@ -7,6 +7,7 @@
 //! - `replication`, `repair`, `control`: the shared state of the layers with these names.
 //! - `status`, `clients`, `backup`: statistics, client state and backups.
 //! - `transaction`: this node's part in transactions across partitions.
+//! - `search`: the search indexes, and the threads that build and query them.
 //! - `bootstrap`, `identity`: start-up and the node ID.
 //! - `sim_hooks`: hooks for the simulator.
 
@@ -18,6 +19,7 @@ mod identity;
 pub mod keyspace;
 pub mod repair;
 pub mod replication;
+pub(crate) mod search;
 pub mod sim_hooks;
 pub mod status;
 pub mod storage;
@@ -177,6 +179,8 @@ pub struct Node {
     pub(crate) trimmed_blocks: clients::trimmed_blocks::TrimmedBlocks,
     /// The function libraries, for FCALL.
     pub(crate) functions: clients::functions::Functions,
+    /// The search indexes and their definitions.
+    pub(crate) search: search::Search,
     /// Locks and counters of transactions across partitions.
     pub(crate) transactions: transaction::Transactions,
     /// The replies to forwarded writes of which this node has a copy.

@@ -10,6 +10,7 @@
 //! - `missed_keys`: keys that a replica missed when no fallback existed.
 //! - `partition_sync`: page-by-page sync of a partition between two replicas.
 //! - `pubsub`: the delivery of published messages to other nodes.
+//! - `search`: the messages of a query.
 //! - `rebalance`: the change from one layout to the next.
 //! - `seat`: the choice of the coordinator of each partition.
 //! - `throttle`: rate control of background work.
@@ -29,6 +30,7 @@ pub mod partition_sync;
 pub(crate) mod pubsub;
 pub mod rebalance;
 pub(crate) mod receipts;
+pub(crate) mod search;
 pub mod seat;
 pub(crate) mod snapshot;
 pub mod throttle;

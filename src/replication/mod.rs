@@ -40,6 +40,7 @@ mod read_repair;
 mod replica;
 mod route;
 pub mod rpc;
+pub(crate) mod search;
 mod shedding;
 mod stalls;
 pub(crate) mod transaction;

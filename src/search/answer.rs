@@ -21,11 +21,6 @@ pub(crate) struct Answer<'r> {
 }
 
 impl Answer<'_> {
-    /// The keys that FT.SEARCH returns.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.hits.iter().map(|hit| &*hit.key)
-    }
-
     /// A warning says why the result may be incomplete, and starts with an error code. RESP2 has no place for warnings,
     /// so there the first one is sent as an error in place of the result.
     pub(crate) fn write(&self, reply: &mut Reply<'_>, warnings: &[&str]) {

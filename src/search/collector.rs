@@ -25,6 +25,7 @@ use super::{Request, SearchError};
 use crate::datatypes::brief::Brief;
 use crate::resp::{self, ErrorCode};
 use crate::types::ColdSort as _;
+use crate::types::planted::{Wrong, is_planted};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -319,6 +320,9 @@ fn check(
     document: &Document<'_>,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<bool, SearchError> {
+    if is_planted(Wrong::FetchIsUnchecked) {
+        return Ok(true);
+    }
     let (schema, query) = (&request.schema, &request.query);
     let values = match document.select(schema) {
         Ok(selection) if selection.hash() == hit.hash => return Ok(true),

@@ -18,7 +18,7 @@
 //! | Each seat | [`Scan::finish`], without the lock | A [`Partial`]. [`Partial::encode`] goes back |
 //! | The client's node | [`Partial::decode`], then [`Collector::new`] | The merged hits |
 //! | The client's node | [`Collector::step`] and [`Collector::accept`], in turns | Fetched and checked documents |
-//! | The client's node | [`Collector::finish`], then [`Answer::write`] | The reply |
+//! | The client's node | [`Collector::finish`], then [`answer::Answer::write`] | The reply |
 //!
 //! The `Display` of a [`SearchError`] is the whole error reply. No result depends on the order in which rows were
 //! inserted, so replicas with the same keys give the same answers.
@@ -53,7 +53,6 @@ mod text;
 mod value;
 mod vector;
 
-pub(crate) use answer::Answer;
 pub(crate) use collector::{Collector, Step};
 pub(crate) use document::Document;
 pub(crate) use error::SearchError;

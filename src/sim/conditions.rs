@@ -7,7 +7,8 @@ use super::script::{Cluster, script};
 use crate::config::{Config, Engine, SafeWrites};
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::{Host, with};
-use crate::node::sim_hooks::{flushes, gathering, slow_disk, threads};
+use crate::node::search::audit::compare_with_keys;
+use crate::node::sim_hooks::{flushes, gathering, indexer, slow_disk, threads};
 
 /// Nodes of a deployment refuse writes below this much free space.
 const RESERVE_BYTES: u64 = 64 << 20;
@@ -78,6 +79,7 @@ pub fn set_restless_seats(are_restless: bool) {
 /// cut, as it does where no relay is available.
 pub(super) fn begin(seed: u64) {
     slow_disk::reset();
+    indexer::set_pause_ms(None);
     flushes::set_steps_per_flush(flushes::USUAL_STEPS);
     gathering::set_restless(HAS_RESTLESS_SEATS.get());
     threads::set_stall_max_ms(0);
@@ -159,6 +161,25 @@ impl Cluster {
     /// Makes one in this many steps of each flusher a flush to the tree. A step takes up to a second.
     pub fn set_steps_per_flush(&self, steps: u64) {
         flushes::set_steps_per_flush(steps);
+    }
+
+    /// Sets the time that every indexer takes for a batch of keys. `None` makes it short and random.
+    pub fn set_indexing_ms(&self, ms: Option<u64>) {
+        indexer::set_pause_ms(ms);
+    }
+
+    /// Makes the scans of a node's LSM tree fail, or work again.
+    pub fn fail_scans(&self, node: Host, fails: bool) {
+        self.at(node, |machine| machine.fail_scans(fails));
+    }
+
+    /// Checks that a running node's search indexes equal ones that are built afresh from its keys.
+    pub async fn audit_indexes(&self, node: Host) -> Result<(), String> {
+        let task = self
+            .at(node, |machine| machine.spawn(compare_with_keys))
+            .flatten();
+        let task = task.ok_or("the node does not run")?;
+        task.await.map_err(|error| error.to_string())?
     }
 
     /// Leaves a node of a deployment less free space than its reserve.

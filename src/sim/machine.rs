@@ -322,6 +322,10 @@ impl Machine {
         self.log_breaks = true;
     }
 
+    pub(super) fn fail_scans(&self, fails: bool) {
+        self.disks.tree.fail_scans(fails);
+    }
+
     /// The bytes that have been written to the commit log.
     pub(super) fn logged_bytes(&self) -> u64 {
         self.disks.log.written_bytes()

@@ -179,6 +179,15 @@ wrong! {
     ReplayRevivesForgotten "a restart brings back the versions that a node has dropped"
     ShadowedWriteCounts "a write counts on a replica where a sibling with a later timestamp shadows it"
     WriteSkipsSeatCheck "a coordinator runs a write without checking that it is seated"
+    SearchIsUnconfirmed "a query takes a seat's result although no other owner has confirmed its epoch"
+    SearchIgnoresFence "a seat searches strong keys before it has merged the commit records of earlier seats"
+    UnseatedOwnerSearches "an owner searches a partition before it is seated"
+    MarksCountWhenTaken "a mark counts as applied as soon as the indexer has taken it"
+    WalkPrecedesHook "writes mark their keys only once the walk of a new index has ended"
+    ResetOvertakesIndexer "a flush empties an index between the indexer's read of a key and its update"
+    WalkIgnoresReadErrors "the walk of an index skips the keys that the LSM tree fails to list"
+    FetchIsUnchecked "a query returns a document that has changed since it matched"
+    RowsIgnoreFieldExpiry "an index keeps the value of a hash field that has expired"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -57,6 +57,7 @@ mod retries;
 mod rolling_restart;
 mod safe_writes;
 mod scenarios;
+mod search;
 mod sentinel;
 mod serializability;
 mod sessions;

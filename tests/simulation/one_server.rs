@@ -10,6 +10,7 @@ mod exceptions;
 mod features;
 mod history;
 mod model;
+pub(crate) mod queries;
 mod reply;
 mod request;
 mod schedule;
@@ -83,6 +84,27 @@ struct Run {
 }
 
 impl Run {
+    fn new(
+        cluster: Cluster,
+        (features, dice, workload): (Features, Dice, Workload),
+        seed: u64,
+        log: Vec<String>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            cluster,
+            features,
+            dice: RefCell::new(dice),
+            balancer: Balancer::default(),
+            workload: RefCell::new(workload),
+            history: RefCell::default(),
+            outcome: RefCell::new(Outcome {
+                seed,
+                log,
+                ..Outcome::default()
+            }),
+        })
+    }
+
     fn dice(&self) -> RefMut<'_, Dice> {
         self.dice.borrow_mut()
     }
@@ -488,6 +510,14 @@ fn check_order(
     }
 }
 
+/// Applies the features and the injected bug to the next cluster of this thread. [`guarded`] undoes that.
+fn prepare(features: Features, variant: Variant) {
+    FEATURES.set(Some(features));
+    override_settings(Some(|config| FEATURES.get().unwrap().configure(config)));
+    set_restless_seats(features.has_restless_seats);
+    plant(variant.bug());
+}
+
 fn run_cluster(seed: u64, variant: Variant) -> Outcome {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
     let features = Features::draw(&mut dice);
@@ -499,24 +529,9 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
         has_documents,
     );
     let log = vec![format!("{features:?}"), workload.describe()];
-    FEATURES.set(Some(features));
-    override_settings(Some(|config| FEATURES.get().unwrap().configure(config)));
-    set_restless_seats(features.has_restless_seats);
-    plant(variant.bug());
+    prepare(features, variant);
     let body = async move |cluster| {
-        let run = Rc::new(Run {
-            cluster,
-            features,
-            dice: RefCell::new(dice),
-            balancer: Balancer::default(),
-            workload: RefCell::new(workload),
-            history: RefCell::default(),
-            outcome: RefCell::new(Outcome {
-                seed,
-                log,
-                ..Outcome::default()
-            }),
-        });
+        let run = Run::new(cluster, (features, dice, workload), seed, log);
         run.direct(variant).await;
         let Run {
             workload,
@@ -550,9 +565,13 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
     outcome
 }
 
-/// Runs a seed. A panic of a node or of the model is a violation, so that a search goes on.
 pub(crate) fn simulate(seed: u64, variant: Variant) -> Outcome {
-    let result = catch_unwind(AssertUnwindSafe(|| run_cluster(seed, variant)));
+    guarded(seed, || run_cluster(seed, variant))
+}
+
+/// Runs a seed. A panic of a node or of the model is a violation, so that a search goes on.
+fn guarded(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
+    let result = catch_unwind(AssertUnwindSafe(run));
     plant(None);
     seed_thread(None);
     set_restless_seats(false);

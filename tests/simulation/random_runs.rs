@@ -26,6 +26,7 @@ pub(crate) enum Kind {
     RollingRestart,
     SafeWrites,
     PubSub,
+    Queries,
 }
 
 impl Kind {
@@ -41,6 +42,7 @@ impl Kind {
                 let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("long_outages.txt");
                 simulate_long_outage(seed, variant, &std::fs::read_to_string(file).unwrap())
             }
+            Self::Queries => one_server::queries::simulate(seed, variant),
             Self::PubSub => simulate_pubsub(seed, variant),
             Self::SafeWrites => safe_writes::simulate(seed, variant),
             Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
@@ -57,6 +59,7 @@ impl Kind {
             Self::DiskLimit => "full_caches_on_fresh_seeds",
             Self::Local => "local_keys_on_fresh_seeds",
             Self::LongOutage => "long_outages_on_fresh_seeds",
+            Self::Queries => "queries_on_fresh_seeds",
             Self::PubSub => "pubsub_on_fresh_seeds",
             Self::SafeWrites => "safe_writes_on_fresh_seeds",
             Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
@@ -81,7 +84,7 @@ impl Kind {
             Self::Application | Self::DiskLimit | Self::OnePartition => {
                 all.all(|it| it.acknowledged >= 30)
             }
-            Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub => {
+            Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub | Self::Queries => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
             // Any request that fails is a violation.
@@ -183,6 +186,12 @@ fn a_rolling_restart_fails_and_delays_no_request() {
 #[test]
 fn subscribers_hear_every_message_or_are_closed() {
     Kind::PubSub.check(1..=1, Variant::Correct);
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn queries_find_the_acknowledged_writes() {
+    Kind::Queries.check(1..=3, Variant::Correct);
 }
 
 #[test]
@@ -288,4 +297,10 @@ fn a_seed_gives_the_same_application_run_twice() {
 fn a_seed_gives_the_same_comparison_twice() {
     let [once, again] = [(); 2].map(|()| one_server::simulate(1, Variant::Correct).trace);
     assert_eq!(once, again);
+}
+
+#[test]
+#[ignore = "second tier: random runs"]
+fn queries_on_fresh_seeds() {
+    Kind::Queries.search(40);
 }

@@ -22,6 +22,14 @@ mod record;
 mod request_reader;
 #[path = "../../fuzz/fuzz_targets/restore.rs"]
 mod restore;
+#[path = "../../fuzz/fuzz_targets/search_aggregate.rs"]
+mod search_aggregate;
+#[path = "../../fuzz/fuzz_targets/search_partial.rs"]
+mod search_partial;
+#[path = "../../fuzz/fuzz_targets/search_query.rs"]
+mod search_query;
+#[path = "../../fuzz/fuzz_targets/search_schema.rs"]
+mod search_schema;
 
 use std::fs;
 use std::path::Path;
@@ -41,6 +49,10 @@ fn every_fuzz_target_passes_on_its_corpus() {
             "record" => record::check,
             "request_reader" => request_reader::check,
             "restore" => restore::check,
+            "search_schema" => search_schema::check,
+            "search_query" => search_query::check,
+            "search_aggregate" => search_aggregate::check,
+            "search_partial" => search_partial::check,
             _ => panic!("add the fuzz target {name} to this test"),
         };
         for input in fs::read_dir(fuzz.join("corpus").join(name)).expect(name) {

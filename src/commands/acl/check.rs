@@ -8,6 +8,7 @@ use crate::commands::sort::Sort;
 use crate::commands::{Command, CommandError, Context, KeySpec, Trait, queued, resolve};
 use crate::node::Node;
 use crate::resp::{Argv, OwnedArgv};
+use crate::search::Schema;
 use crate::session::Session;
 
 /// Where a call comes from.
@@ -139,6 +140,48 @@ fn check_sort(user: &User, command: &Command, argv: Argv<'_>) -> Result<(), Comm
         .into()),
         _ => Ok(()),
     }
+}
+
+fn covers(selector: &Selector, schema: &Schema, needed: Access) -> bool {
+    schema
+        .prefixes()
+        .all(|it| selector.keys.allows_prefix(it, needed))
+}
+
+/// Whether the session's user has this access to every key that an index may cover.
+pub(in crate::commands) fn covers_prefixes(
+    node: &Node,
+    session: &mut Session,
+    schema: &Schema,
+    needed: Access,
+) -> bool {
+    restricted(node, session)
+        .is_none_or(|user| user.all_selectors().any(|it| covers(it, schema, needed)))
+}
+
+/// Checks that one selector allows a search command, and all keys of its index. Logs a denial. The error is the reply.
+pub(in crate::commands) fn check_prefixes(
+    node: &Node,
+    session: &mut Session,
+    (command, argv): (&Command, Argv<'_>),
+    schema: &Schema,
+    needed: Access,
+) -> Result<(), String> {
+    let allows =
+        |it: &Selector| denial_by(it, command, argv).is_none() && covers(it, schema, needed);
+    let user = restricted(node, session).filter(|user| !user.all_selectors().any(allows));
+    let Some(name) = user.map(|it| it.name.clone()) else {
+        return Ok(());
+    };
+    let index = argv.get(1).unwrap_or_default();
+    record(
+        node,
+        session,
+        (Reason::Key, Origin::Client),
+        name.as_bytes(),
+        index,
+    );
+    Err("NOPERM No permissions to access all keys of this index".to_owned())
 }
 
 /// May the session's user read every key?

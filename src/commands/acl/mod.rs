@@ -15,7 +15,10 @@ mod tests;
 
 use std::sync::LazyLock;
 
-pub(super) use self::check::{Origin, allows, check, check_queued, reads_all_keys, would_pass};
+pub(super) use self::check::{
+    Origin, allows, check, check_prefixes, check_queued, covers_prefixes, reads_all_keys,
+    would_pass,
+};
 pub(crate) use self::check::{may_run, recheck};
 pub(crate) use self::file::{check_file, load_at_start};
 pub(super) use self::login::{authenticate, log_out};

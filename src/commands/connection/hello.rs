@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::identity::checked_name;
 use crate::commands::acl::authenticate;
 use crate::commands::args::Args;
+use crate::commands::spec::write_modules;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::REDIS_VERSION;
 use crate::node::clients::sentinel::reported_master;
@@ -102,6 +103,6 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     reply.bulk(b"role");
     reply.bulk(role.as_bytes());
     reply.bulk(b"modules");
-    reply.array(0);
+    write_modules(context.node, reply);
     Ok(Flow::Done)
 }

@@ -1,5 +1,5 @@
-//! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users, or
-//! the node has disabled commands.
+//! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users, the
+//! node has disabled commands, or its search indexes hold back writes.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use super::{Dispatch, Ended, lookup};
 use crate::acl::Reason;
 use crate::commands::acl::{self, Origin};
 use crate::commands::elsewhere::Elsewhere;
-use crate::commands::{Acl, Command, CommandError, Trait, audit, transaction};
+use crate::commands::{Acl, Command, CommandError, Trait, audit, resolve, search, transaction};
 use crate::node::{Node, Place};
 use crate::resp::Argv;
 use crate::session::{Login, Session};
@@ -25,6 +25,11 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         acl::refresh(self.node, session);
         if session.handle.killed.load(Acquire) {
             return Ended::Close;
+        }
+        if self.node.search.is_behind()
+            && resolve(argv).is_some_and(|it| search::must_wait(self.node, session, (it, argv)))
+        {
+            return Ended::Hold;
         }
         let login = &mut session.login;
         login.paused_until.take_if(|until| *until <= self.instant);
@@ -73,7 +78,10 @@ pub(super) fn try_admit(
     calls: &[(&Command, Argv<'_>)],
 ) -> bool {
     let is_permitted = |call: &(&Command, Argv<'_>)| {
-        !node.users.is_disabled(call.1) && acl::would_pass(node, session, *call)
+        !node.users.is_disabled(call.1)
+            && acl::would_pass(node, session, *call)
+            && !search::must_wait(node, session, *call)
+            && search::check_room(node, session, *call).is_ok()
     };
     if !calls.iter().all(is_permitted) || session.handle.killed.load(Acquire) {
         return false;
@@ -135,5 +143,5 @@ fn admit(
     if transaction::is_exec(command) {
         acl::check_queued(node, session)?;
     }
-    Ok(())
+    search::check_room(node, session, (command, argv))
 }

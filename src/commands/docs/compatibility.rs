@@ -13,7 +13,10 @@ const ABSENT: &[(&str, &str)] = &[
         "failover psync replicaof slaveof restore-asking client|capa",
         "Replication is by quorum; see [Deployment](deployment.md).",
     ),
-    ("module|", "There are no modules."),
+    (
+        "module|",
+        "JSON and search are built in, and no other module can be loaded.",
+    ),
     ("ar", "There is no array type."),
     (
         "cluster| trimslots",

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::commands::args::{Args, integer};
-use crate::commands::{Acl, Arg, Cells, CommandError, CommandSpec, Flag, Group, KeySpec, Plan};
+use crate::commands::{
+    Acl, Arg, Cells, CommandError, CommandSpec, Flag, Group, KeySpec, Plan, Trait,
+};
 use crate::resp::Argv;
 
 /// The timeout of a call that gives 0 or less.
@@ -53,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
          TRYAGAIN error. Not allowed in MULTI or scripts. The connection to the target has no TLS.",
     ),
     plan: Plan::Migrate,
+    traits: &[Trait::RunsInParts],
     secrets: Some(is_secret),
     run: |_, _| {
         Err(CommandError::text(

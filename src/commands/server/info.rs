@@ -5,6 +5,7 @@ use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::acl::Reason;
+use crate::commands::spec::announced_modules;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
 use crate::env::service;
@@ -28,7 +29,7 @@ const SECTIONS: &[Section] = &[
     ("stats", stats),
     ("replication", replication),
     ("cpu", cpu),
-    ("modules", |_, out| out.push_str("# Modules\r\n")),
+    ("modules", modules),
     ("errorstats", errorstats),
     ("cluster", |context, out| {
         out.push_str("# Cluster\r\n");
@@ -328,6 +329,35 @@ fn cpu(_context: &mut Context<'_>, out: &mut String) {
     );
 }
 
+fn modules(context: &mut Context<'_>, out: &mut String) {
+    out.push_str("# Modules\r\n");
+    for module in announced_modules(context.node) {
+        let (name, version) = (module.name, module.version);
+        let _ = write!(
+            out,
+            "module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]\r\n"
+        );
+    }
+}
+
+fn search_fields(context: &Context<'_>, out: &mut String) {
+    let (report, search) = (context.node.search_report(), &context.node.search);
+    lines!(out,
+        "search_indexes" => report.definitions,
+        "search_indexes_building" => report.building,
+        "search_indexes_discarded" => report.discarded,
+        "search_documents" => report.documents,
+        "search_memory_bytes" => report.memory_bytes,
+        "search_max_memory" => report.memory_limit,
+        "search_backlog" => report.backlog,
+        "search_writes" => match (search.is_full(), search.is_behind()) {
+            (true, _) => "refused",
+            (false, true) => "paused",
+            (false, false) => "accepted",
+        },
+    );
+}
+
 fn errorstats(context: &mut Context<'_>, out: &mut String) {
     out.push_str("# Errorstats\r\n");
     for (word, count) in context.node.stats.errors() {
@@ -399,6 +429,7 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "drains" => report.drains,
         "last_drain_ms" => report.last_drain_ms,
     );
+    search_fields(context, out);
     let report = Report::of(context.node);
     cluster::fields(context.node, &report, out);
     summary::fields(context.node, &report, out);

@@ -143,7 +143,13 @@ pub(super) fn command_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     found.retain(|command| command.is_offered(context.node));
     if args.left() == 3 && args.take("FILTERBY") {
         if args.take("MODULE") {
-            found.clear();
+            let name = args.bytes()?;
+            found.retain(|command| {
+                command
+                    .spec
+                    .module()
+                    .is_some_and(|it| it.name.as_bytes() == name)
+            });
         } else if args.take("ACLCAT") {
             let category = [b"@", args.bytes()?].concat();
             found.retain(|command| {

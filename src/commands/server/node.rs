@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::commands::args::{Args, double};
+use crate::commands::spec::write_modules;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait, help};
 use crate::node::clients::sentinel::reported_master;
 use crate::resp::Argv;
@@ -60,7 +61,7 @@ pub(super) fn role(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn module_list(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    context.reply.array(0);
+    write_modules(context.node, &mut context.reply);
     Ok(Flow::Done)
 }
 
@@ -123,8 +124,10 @@ fn flush(context: &mut Context<'_>, argv: Argv<'_>, database: Option<Database>) 
         .node
         .flush(&mut context.keys, database)
         .map_err(CommandError::text)?;
-    context.reply.ok();
-    Ok(Flow::Done)
+    // As in Redis, the search indexes go with database 0.
+    let drops_indexes = database.is_none_or(|it| it == Database(0)) && !context.is_on_copies();
+    let ticket = drops_indexes.then(|| context.node.drop_indexes(None));
+    Ok(context.once_kept(ticket.flatten(), None))
 }
 
 pub(super) fn flushdb(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

@@ -229,7 +229,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 name: "list",
                 arity: 2,
                 flags: &[Flag::Admin, Flag::Noscript],
-                summary: "Lists the modules loaded.",
+                summary: "Lists the built-in modules, while `cluster.documents` is on.",
                 complexity: "O(N), N modules",
                 tips: &["nondeterministic_output_order"],
                 run: node::module_list,

@@ -406,7 +406,6 @@ fn simple_server_commands_describe_the_node() {
     let mut bench = Bench::new();
     bench.check(&[
         ("ROLE", "[master, :0, []]"),
-        ("MODULE LIST", "[]"),
         ("ACL WHOAMI", "default"),
         ("ACL USERS", "[default]"),
         ("ACL LIST", "[user default on nopass ~* &* +@all]"),

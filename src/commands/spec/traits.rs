@@ -104,4 +104,8 @@ pub enum Trait {
     Stateless,
     /// Exists for clients only while `cluster.documents` is on and every member has the capability.
     NeedsDocuments,
+    /// Is made of other requests, even on a single node.
+    RunsInParts,
+    /// Names a search index.
+    UsesIndex,
 }

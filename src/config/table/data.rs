@@ -159,7 +159,7 @@ pub(super) const ROWS: &[Setting] = &[
         name: "cluster.documents",
         default: "true",
         allowed: YES_NO,
-        doc: "Offer the JSON commands. A cluster or node from before 0.6.0 keeps this off until CONFIG SET turns it \
+        doc: "Offer the JSON and search commands. A cluster or node from before 0.6.0 keeps this off until CONFIG SET turns it \
               on, because Dapr changes its stored format when it sees them.",
         mutable: true,
         shared: true,
@@ -240,7 +240,7 @@ pub(super) const ROWS: &[Setting] = &[
         default: "0",
         allowed: BYTES,
         unit: "bytes",
-        doc: "Memory for keys, in logical bytes. 0 means no limit. The disk engine fits its cache and its unflushed \
+        doc: "Memory for keys and search indexes, in logical bytes. 0 means no limit. The disk engine fits its cache and its unflushed \
               writes into it, and deletes nothing.",
         mutable: true,
         get: |c| c.storage.max_memory.to_string(),
@@ -285,6 +285,18 @@ pub(super) const ROWS: &[Setting] = &[
                 .contains(&name.as_str())
                 .then(|| c.storage.eviction = name)
         },
+        ..PLAIN
+    },
+    Setting {
+        name: "search.max_memory",
+        default: "\"25%\"",
+        allowed: BYTES,
+        unit: "bytes",
+        doc: "Memory for search indexes. 0 means no limit. From 90% on, clients cannot add documents. Above it, the \
+              node discards its largest index.",
+        mutable: true,
+        get: |c| c.cluster.search_max_memory.to_string(),
+        put: |c, text| bytes(text).map(|n| c.cluster.search_max_memory = n),
         ..PLAIN
     },
     Setting {

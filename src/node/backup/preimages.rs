@@ -1,6 +1,6 @@
 //! Copy-on-write for backups: keeps an *image* of the content that each key of a [`Space`] had when it was frozen.
 //!
-//! Every change of a key calls [`Space::preserve`] first. On the memory engine, that saves an image unless the backup's
+//! Every change of a key calls [`Space::will_change`] first. On the memory engine, that saves an image unless the backup's
 //! reader has passed the key. On the disk engine, it saves images until the reader or the next flush *seals* the space.
 //! Sealing copies the unflushed records, a few pages under each hold of the lock. It then opens a snapshot of the LSM
 //! tree for the rest. No flush collects from the space before that, so the tree has no write from after the freeze.
@@ -93,10 +93,15 @@ pub(super) struct Preimages {
 #[derive(Debug, Default)]
 pub(in crate::node) struct Snapshots(Vec<Weak<Mutex<Preimages>>>);
 
-impl Space {
-    /// Saves a key's image for the open snapshots. Call this before changing the key, and before removing it unless the
-    /// LSM tree has it.
+impl Snapshots {
     #[inline]
+    pub(in crate::node) fn are_open(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+impl Space {
+    /// Saves a key's image for the open snapshots.
     pub(in crate::node) fn preserve(&mut self, token: Token, key: &[u8]) {
         if is_planted(Wrong::SnapshotReadsLiveData) {
             return;

@@ -71,11 +71,13 @@ pub(crate) struct Callable {
     pub(crate) id: Name,
 }
 
+/// The names are in lower case.
+pub(crate) type CallableByName = BTreeMap<Vec<u8>, Arc<Callable>>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Functions {
     state: Mutex<State>,
-    /// By lower-case name.
-    callable: ArcSwap<BTreeMap<Vec<u8>, Arc<Callable>>>,
+    callable: ArcSwap<CallableByName>,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +127,11 @@ impl Functions {
             .load()
             .get(&name.to_ascii_lowercase())
             .cloned()
+    }
+
+    /// Every change of a library replaces this.
+    pub(crate) fn callable(&self) -> Arc<CallableByName> {
+        self.callable.load_full()
     }
 
     pub(crate) fn libraries(&self) -> Libraries {

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU8, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -37,13 +37,19 @@ const FACTS_FOR_NEW_USERS: usize = Namespace::Users.spec().limit / 2;
 /// The cache of forwarded rules is emptied at this size.
 const FORWARDED_MAX: usize = 1_024;
 
+/// There are users or disabled commands.
+const RULES: u8 = 1;
+
+/// The search indexes hold back some writes.
+const SEARCH_LIMITS: u8 = 2;
+
 /// All users, and what this node has denied them.
 #[derive(Debug)]
 pub(crate) struct Users {
     /// Counts changes. 0: the cluster has never had users.
     generation: AtomicU64,
-    /// Whether there are users or disabled commands. If not, a command reads no other field.
-    needs_checks: AtomicBool,
+    /// Why dispatch must check requests: [`RULES`] and [`SEARCH_LIMITS`]. With neither, a command reads no other field.
+    needs_checks: AtomicU8,
     /// `client.disabled_commands`, which no user may run.
     disabled_commands: Vec<String>,
     pub(crate) default: Arc<Account>,
@@ -61,7 +67,11 @@ impl Users {
     pub(crate) fn new(disabled_commands: Vec<String>) -> Self {
         Self {
             generation: AtomicU64::new(0),
-            needs_checks: AtomicBool::new(!disabled_commands.is_empty()),
+            needs_checks: AtomicU8::new(if disabled_commands.is_empty() {
+                0
+            } else {
+                RULES
+            }),
             disabled_commands,
             default: Arc::new(Account::new(User::initial(), 0)),
             histories: Mutex::default(),
@@ -74,7 +84,15 @@ impl Users {
 
     #[inline]
     pub(crate) fn need_checks(&self) -> bool {
-        self.needs_checks.load(Acquire)
+        self.needs_checks.load(Acquire) != 0
+    }
+
+    pub(in crate::node) fn set_search_checks(&self, are_needed: bool) {
+        if are_needed {
+            self.needs_checks.fetch_or(SEARCH_LIMITS, Release);
+        } else {
+            self.needs_checks.fetch_and(RULES, Release);
+        }
     }
 
     /// Whether a request names a disabled command.
@@ -325,7 +343,7 @@ impl UserEdit<'_> {
             }
             users.update(name, history, self.catalog);
         }
-        users.needs_checks.store(true, Release);
+        users.needs_checks.fetch_or(RULES, Release);
         users.generation.fetch_add(1, Release);
         for handle in self.node.clients.all() {
             if handle.account().is_some_and(|account| account.is_deleted()) {

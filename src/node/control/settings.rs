@@ -28,7 +28,7 @@ use crate::membership::{self, Capability, MAX_NAME_BYTES, MAX_POLICIES, Namespac
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
-use crate::types::{Database, ShellWord};
+use crate::types::{Database, Hlc, ShellWord};
 
 pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
@@ -41,6 +41,14 @@ pub(crate) const UNSAVED: &str = "ERR this node cannot save the cluster's state,
 
 /// A fact's name and new value. An empty value clears it.
 pub type FactUpdate = (Bytes, Bytes);
+
+/// A change whose caller has chosen its time. It is void if the fact is as late already.
+#[derive(Debug)]
+pub(crate) struct StampedUpdate {
+    pub(crate) name: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) hlc: Hlc,
+}
 
 #[doc(hidden)]
 pub use crate::released_paths::settings::*;
@@ -72,6 +80,7 @@ pub struct Facts {
 #[derive(Debug, Default)]
 struct Queue {
     facts: Vec<FactUpdate>,
+    stamped: Vec<StampedUpdate>,
     last_ticket: u64,
 }
 
@@ -102,11 +111,21 @@ impl Facts {
     /// Queues changes, and returns the ticket to wait for. Returns `None` if there are no changes, or no control task
     /// (in tests).
     pub(crate) fn enqueue(&self, facts: Vec<FactUpdate>) -> Option<u64> {
-        if facts.is_empty() || !self.has_consumer.load(Ordering::Acquire) {
+        self.enqueue_both(facts, Vec::new())
+    }
+
+    /// Like [`Self::enqueue`].
+    pub(crate) fn enqueue_stamped(&self, stamped: Vec<StampedUpdate>) -> Option<u64> {
+        self.enqueue_both(Vec::new(), stamped)
+    }
+
+    fn enqueue_both(&self, facts: Vec<FactUpdate>, stamped: Vec<StampedUpdate>) -> Option<u64> {
+        if facts.is_empty() && stamped.is_empty() || !self.has_consumer.load(Ordering::Acquire) {
             return None;
         }
         let mut queue = self.queue.lock();
         queue.facts.extend(facts);
+        queue.stamped.extend(stamped);
         queue.last_ticket += 1;
         let ticket = queue.last_ticket;
         drop(queue);
@@ -118,6 +137,13 @@ impl Facts {
     pub fn take(&self) -> (Vec<FactUpdate>, u64) {
         let mut queue = self.queue.lock();
         (std::mem::take(&mut queue.facts), queue.last_ticket)
+    }
+
+    /// Like [`Self::take`], with the stamped changes.
+    pub(crate) fn take_all(&self) -> (Vec<FactUpdate>, Vec<StampedUpdate>, u64) {
+        let queue = &mut *self.queue.lock();
+        let stamped = std::mem::take(&mut queue.stamped);
+        (std::mem::take(&mut queue.facts), stamped, queue.last_ticket)
     }
 
     /// Records that the control task has applied all changes up to this ticket, and has tried to save them.

@@ -374,7 +374,7 @@ fn drop_key(
     if !found.is_some_and(|found| found.is(entry::COUNTED)) {
         return false;
     }
-    space.preserve(token, key);
+    space.will_change(token, key);
     let Some(gone) = space.table.remove(token, key) else {
         return false;
     };

@@ -228,7 +228,7 @@ fn reap(
     at: &ExpiredKey<'_>,
     now: WallMs,
 ) -> bool {
-    space.preserve(at.token, at.key);
+    space.will_change(at.token, at.key);
     let Some(found) = space.table.get_mut(at.token, at.key, write_batch.logged) else {
         return false;
     };

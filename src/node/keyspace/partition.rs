@@ -20,6 +20,7 @@ use super::rewrites::Watches;
 use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
+use crate::node::search::Marks;
 use crate::node::transaction::Reservations;
 use crate::protocol::transaction::one_round::TermState;
 use crate::record::collection::Lack;
@@ -44,6 +45,8 @@ pub struct Space {
     pub(super) missing_watches: Option<Box<MissingWatches>>,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
+    /// The changed keys that search indexes cover.
+    pub(in crate::node) marks: Option<Box<Marks>>,
     /// Deadlines of hot keys.
     pub expiring: Deadlines,
     /// The tree-form collections that entries refer to.
@@ -65,6 +68,23 @@ pub struct Space {
 }
 
 impl Space {
+    /// Tells the open snapshots and the search indexes of a change. Call this before changing the key, and before
+    /// removing it unless the LSM tree has it.
+    #[inline]
+    pub(in crate::node) fn will_change(&mut self, token: Token, key: &[u8]) {
+        if self.snapshots.are_open() || self.marks.is_some() {
+            self.announce_change(token, key);
+        }
+    }
+
+    #[cold]
+    fn announce_change(&mut self, token: Token, key: &[u8]) {
+        self.preserve(token, key);
+        if let Some(marks) = &mut self.marks {
+            marks.mark(key);
+        }
+    }
+
     /// The slab index of a key's collection.
     pub fn number_of(&self, token: Token, key: &[u8]) -> Option<u32> {
         let found = self.table.get(token, key)?;
@@ -103,14 +123,18 @@ impl Space {
         }
     }
 
-    /// Takes all data. Blocked clients stay queued, and missing keys stay watched.
+    /// Takes all data. Blocked clients stay queued, missing keys stay watched, and the search indexes start again.
     #[must_use]
     pub fn empty(&mut self) -> Self {
         self.seal_snapshots();
+        if let Some(marks) = &mut self.marks {
+            marks.reset();
+        }
         let waiting = std::mem::take(&mut self.waiting);
         let rest = Self {
             waiting,
             missing_watches: self.missing_watches.take(),
+            marks: self.marks.take(),
             // The tree may still hold those writes.
             newest: self.newest,
             ..Self::default()

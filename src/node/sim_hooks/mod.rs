@@ -2,6 +2,7 @@
 //!
 //! - `flushes`: how often nodes flush to the tree.
 //! - `gathering`: seats that gather without a load.
+//! - `indexer`: the time that indexing takes.
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
 //! - `slow_disk`: fsync latency.
@@ -11,6 +12,8 @@
 pub(crate) mod flushes;
 #[cfg(feature = "simulation")]
 pub(crate) mod gathering;
+#[cfg(feature = "simulation")]
+pub(crate) mod indexer;
 pub(super) mod injected_bugs;
 pub mod observer;
 #[cfg(feature = "simulation")]

@@ -79,7 +79,7 @@ pub(crate) fn follow_limit(node: &Node, known: &mut u64) {
     );
     let _one_at_a_time = node.changing.lock();
     let mut config = node.config.load().as_ref().clone();
-    config.storage.follow_memory(before, now);
+    config.follow_memory(before, now);
     if let Some(durable) = &node.durable {
         durable
             .limits

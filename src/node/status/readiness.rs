@@ -20,7 +20,7 @@ impl Node {
             && self.rebuild_state().has_synced_zone(routing)
     }
 
-    /// Whether the node is still warming its cache or rebuilding lost data.
+    /// Whether the node is still warming its cache, building its search indexes or rebuilding lost data.
     pub fn warms(&self) -> bool {
         let is_warm = |durable: &DiskEngine| durable.is_warm();
         // A node that owns no partition has nothing to rebuild yet, and keeps its marker until it does.
@@ -29,6 +29,7 @@ impl Node {
             !routing.has_layout() || !self.rebuild_state().lacking(&routing).is_empty()
         };
         !self.durable.as_deref().is_none_or(is_warm)
+            || self.search.is_warming()
             || self.rebuild_state().is_partial() && must_rebuild()
     }
 

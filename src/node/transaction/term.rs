@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 use super::{Ledger, LedgerView, Unmerged, merge_deltas, new_owner};
-use crate::node::{Locked, Node, Refusal};
+use crate::node::keyspace::partition::Partition;
+use crate::node::{Keyspace, Locked, Node, Refusal};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::deltas::Deltas;
 use crate::protocol::transaction::ledger::Field;
@@ -39,13 +40,24 @@ impl Attempts {
 
 /// Whether no record of another epoch can still be adopted. `keys` holds the partition.
 pub(crate) fn is_fenced(keys: &Locked<'_>, at: PartitionId, epoch: Epoch) -> bool {
-    if is_planted(Wrong::SeatServesUnfenced) {
-        return true;
+    keys.partition(at).is_fenced(keys.keyspace(), at, epoch)
+}
+
+impl Partition {
+    /// See [`is_fenced`].
+    pub(in crate::node) fn is_fenced(
+        &self,
+        keyspace: &Keyspace,
+        id: PartitionId,
+        epoch: Epoch,
+    ) -> bool {
+        if is_planted(Wrong::SeatServesUnfenced) {
+            return true;
+        }
+        let ledger = LedgerView::of(keyspace, id, self);
+        let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
+        !(self.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
     }
-    let partition = keys.partition(at);
-    let ledger = LedgerView::of(keys.keyspace(), at, partition);
-    let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
-    !(partition.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
 }
 
 /// The term of this node's epoch, in a partition that the caller has locked and whose ledger is loaded.

@@ -17,7 +17,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::flush::{Bounds, Flush as CommittedFlush};
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
-use crate::protocol::{activation, copies, pubsub, receipts, snapshot};
+use crate::protocol::{activation, copies, pubsub, receipts, search, snapshot};
 use crate::resp::Reply;
 use crate::types::{Actor, Database, PartitionId};
 
@@ -158,4 +158,7 @@ rpcs! {
     Evict "evict": Vec<Key> => Raw, Task, SeatEviction;
     /// Evicts from the disk engine until these partitions have that size.
     Shrink "shrink": (Vec<PartitionId>, u64) => (), Urgent, DiskEviction;
+
+    /// Searches some partitions for a query, and returns the receiver's promises.
+    Search "search": search::Task => search::Report, Urgent, Documents;
 }

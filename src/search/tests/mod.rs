@@ -13,9 +13,10 @@ mod replies;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::answer::Answer;
 use super::{
-    Answer, Collector, Definition, Document, Index, KeyState, KeyType, Partial, Partitions,
-    Request, Row, Schema, SearchError, Step,
+    Collector, Definition, Document, Index, KeyState, KeyType, Partial, Partitions, Request, Row,
+    Schema, SearchError, Step,
 };
 use crate::resp::{OwnedArgv, Protocol, Reply, Value};
 use crate::types::{Hlc, PartitionId, crc16};

@@ -109,7 +109,8 @@ fn a_warning_is_an_error_in_resp2() {
     let store = hashes();
     let request = store.search_request("*", "NOCONTENT").unwrap();
     let answer = store.answer(&request, NODES).unwrap().unwrap();
-    assert_eq!(answer.keys().collect::<Vec<_>>(), [b"a", b"b"]);
+    let keys: Vec<&[u8]> = answer.hits.iter().map(|hit| &*hit.key).collect();
+    assert_eq!(keys, [b"a", b"b"]);
     let reply = |protocol| {
         show(&written(protocol, |reply| {
             answer.write(reply, &["TRYAGAIN partial"]);

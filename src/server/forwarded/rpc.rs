@@ -12,9 +12,9 @@ use super::session::protocol_of;
 use crate::commands::dispatch::Ended;
 use crate::commands::{Trait, resolve};
 use crate::env::task;
-use crate::node::WriteBatch;
 use crate::node::backup::SnapshotSteps;
 use crate::node::clients::message_bus::Bus;
+use crate::node::{WriteBatch, search};
 use crate::protocol::codec::decode;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::{RepairError, writers};
@@ -147,6 +147,9 @@ impl Forwarded {
                     Ok(promises) => rpc::StoreFlush::reply(&promises, out),
                     Err(error) => out.error(error),
                 }
+            }
+            Request::Search(task) => {
+                rpc::Search::reply(&Box::pin(search::serve(node, task)).await, out)
             }
             Request::Ping(()) => rpc::Ping::reply(&(), out),
             Request::FetchMarkers(()) => rpc::FetchMarkers::reply(&node.markers(), out),

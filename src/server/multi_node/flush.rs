@@ -1,6 +1,6 @@
 //! FLUSHDB and FLUSHALL on a cluster. They run as a transaction, or in two rounds while a member is too old for that.
 
-use super::{Subrequests, error};
+use super::{Subrequests, error, settings};
 use crate::node::keyspace::flushdb::joined;
 use crate::protocol::transaction::flush::Flush;
 use crate::replication::{FlushQuorum, rpc};
@@ -12,7 +12,7 @@ use crate::types::planted::{Wrong, is_planted};
 /// The default timeout of each round. A flush with many concurrent writes has to check every key.
 const ROUND_TIMEOUT_MS: u64 = 30_000;
 
-/// Flushes the session's database, or `all` of them.
+/// Flushes the session's database, or `all` of them. As in Redis, the search indexes go with database 0.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) -> Value {
     let mode = argv.get(1).map(<[u8]>::to_ascii_lowercase);
     if argv.len() > 2 || mode.is_some_and(|mode| mode != b"sync" && mode != b"async") {
@@ -21,12 +21,17 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) ->
     let databases = Database::selectable(sub.worker.node.config.load().client.databases)
         .filter(|database| all || *database == sub.session.database)
         .collect::<Vec<_>>();
-    let result = if is_atomic(sub) {
+    let drops_indexes = databases.contains(&Database(0));
+    let mut result = if is_atomic(sub) {
         let session = &*sub.session;
         transaction::flush(&sub.worker, &session.handle, &databases, session.quorum).await
     } else {
         in_two_rounds(sub, databases).await
     };
+    if drops_indexes && result.is_ok() {
+        let ticket = sub.worker.node.drop_indexes(None);
+        result = settings::await_change(sub, ticket).await;
+    }
     result.map_or_else(error, |()| Value::Simple("OK".into()))
 }
 

@@ -16,6 +16,7 @@ mod policy;
 mod publish;
 mod scan;
 pub(super) mod script_search;
+mod search;
 mod settings;
 pub(super) mod snapshot;
 mod sort;
@@ -29,8 +30,8 @@ use std::rc::Rc;
 use self::listing::Listing;
 use super::subrequests::{Subrequests, With, unexpected};
 use crate::commands::{
-    Group, Plan, SWAPDB_ON_CLUSTER, Scan, audit, end_caching, report_end, report_start, resolve,
-    show, track_request,
+    Group, Plan, SWAPDB_ON_CLUSTER, Scan, Trait, audit, end_caching, report_end, report_start,
+    resolve, show, track_request,
 };
 use crate::membership::Capability;
 use crate::replication::Split;
@@ -111,6 +112,9 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
             return transaction::exec(sub).await;
         }
         Split::Transaction => return transaction::run(sub, argv).await,
+        Split::Subrequests if command.is(Trait::UsesIndex) => {
+            return Box::pin(search::run(sub, command, argv)).await;
+        }
         Split::Subrequests => {}
     }
     let routing = &sub.worker.node.view;

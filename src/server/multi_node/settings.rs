@@ -12,6 +12,7 @@ use crate::commands::{Trait, resolve};
 use crate::config::settings::find;
 use crate::env::clock::sleep;
 use crate::node::Node;
+use crate::node::control::settings::UNSAVED;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc;
 use crate::resp::{Argv, ErrorCode, request_of};
@@ -118,6 +119,28 @@ async fn spread(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> (Vec<u8>, Vec<Node
     if ErrorCode::of_reply(&reply).is_some() {
         return (reply, Vec::new());
     }
+    (reply, await_gossip(sub).await)
+}
+
+/// Waits until a queued change is saved here, and has reached the reachable members. The error is the client's reply.
+pub(super) async fn await_change(
+    sub: &mut Subrequests<'_>,
+    ticket: Option<u64>,
+) -> Result<(), String> {
+    let Some(ticket) = ticket else {
+        return Ok(());
+    };
+    let facts = &sub.worker.node.facts;
+    facts.until_kept(ticket).await;
+    if facts.is_unsaved() {
+        return Err(UNSAVED.to_owned());
+    }
+    await_gossip(sub).await;
+    Ok(())
+}
+
+/// Waits until the reachable members have this node's facts. Returns the members that have not confirmed that.
+async fn await_gossip(sub: &mut Subrequests<'_>) -> Vec<NodeIndex> {
     let mut members = sub.worker.plane.borrow().members();
     members.up.retain(|to| *to != NodeIndex::ME);
     let deadline = sub.now() + GOSSIP_TIMEOUT;
@@ -129,7 +152,7 @@ async fn spread(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> (Vec<u8>, Vec<Node
             let answers = members.up.iter().zip(&digests);
             let behind = answers.filter(|(_, digest)| !matches!(digest, Ok(it) if *it == ours));
             let behind = behind.map(|(to, _)| *to);
-            return (reply, members.down.iter().copied().chain(behind).collect());
+            return members.down.iter().copied().chain(behind).collect();
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -37,6 +37,8 @@ struct State {
     writes: u64,
     fail_at: Option<(u64, When)>,
     failed: Option<String>,
+    #[cfg(feature = "simulation")]
+    fails_scans: bool,
 }
 
 impl MemoryTree {
@@ -77,6 +79,12 @@ impl MemoryTree {
     pub fn fail_write(&self, nth: u64, when: When) {
         let mut state = self.state.lock();
         state.fail_at = Some((state.writes + nth, when));
+    }
+
+    /// Makes every forward scan fail, or work again.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn fail_scans(&self, fails: bool) {
+        self.state.lock().fails_scans = fails;
     }
 
     fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, TreeError> {
@@ -138,6 +146,10 @@ impl Tree for MemoryTree {
         to: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), TreeError> {
+        #[cfg(feature = "simulation")]
+        if self.state.lock().fails_scans {
+            return Err(TreeError::Unreadable("a scripted fault".into()));
+        }
         let data = self.read(|state| Arc::clone(&state.data))?;
         if to.is_some_and(|to| to <= from) {
             return Ok(());

@@ -46,6 +46,7 @@ mod restores;
 mod s3_mock;
 mod s3_servers;
 mod scenarios;
+mod search;
 mod seaweed;
 mod second_cluster;
 mod secrets;

@@ -120,7 +120,7 @@ impl Settled<'_> {
             token,
         } = self.place;
         let space = partition.space_mut(self.database);
-        space.preserve(token, self.key);
+        space.will_change(token, self.key);
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
         let (waiting, invited) = (&mut space.waiting, &mut write_batch.invited);

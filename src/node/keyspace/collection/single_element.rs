@@ -60,7 +60,7 @@ impl Locked<'_> {
         };
         let (partition, write_batch, tick) = self.partition_batch_and_clock(place.partition);
         let space = partition.space_mut(settled.database);
-        space.preserve(token, key);
+        space.will_change(token, key);
         let found = space.table.get_mut(token, key, false)?;
         if !found.is(entry::MINE) || space.waiting.has_waiters(key) {
             return None;
@@ -108,7 +108,7 @@ impl Locked<'_> {
         let origin = self.name_of(actor);
         let (partition, write_batch, tick) = self.partition_batch_and_clock(place.partition);
         let space = partition.space_mut(settled.database);
-        space.preserve(place.token, key);
+        space.will_change(place.token, key);
         let found = space.table.get(place.token, key)?;
         let Ok(Peek::Collection(number)) = record::peek(found.record()) else {
             return None;

@@ -150,7 +150,7 @@ impl Locked<'_> {
         let partition = self.partition_mut(place.partition);
         let is_complete = partition.complete;
         let space = partition.space_mut(database);
-        space.preserve(place.token, key);
+        space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let mine = found.is_some_and(|found| found.is(MINE));
         let is_new = found.map_or(is_complete, |found| found.is(ABSENT));
@@ -303,7 +303,7 @@ impl Locked<'_> {
         let generation = self.stage.sampler.bits();
         let actors = keyspace.actors.read();
         let space = self.partition_mut(place.partition).space_mut(database);
-        space.preserve(place.token, key);
+        space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let mine = found.is_some_and(|found| found.is(MINE));
         let present = found.filter(|found| !found.is(ABSENT)).map(Entry::record);

@@ -120,7 +120,7 @@ impl Locked<'_> {
         );
         let (floor, generation) = (self.floor_at(place.partition), self.stage.sampler.bits());
         let space = self.partition_mut(place.partition).space_mut(database);
-        space.preserve(place.token, key);
+        space.will_change(place.token, key);
         let mut ours = space.collections.lend(number)?;
         let end = |gone| space.drop_generation(key, gone);
         ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);

@@ -97,7 +97,7 @@ impl Write<'_> {
         note: impl FnOnce(&mut WriteBatch, &Entry, i8),
     ) {
         let token = self.place.token;
-        space.preserve(token, self.key);
+        space.will_change(token, self.key);
         space.newest = space.newest.max(self.hlc);
         let counted = if self.live { entry::COUNTED } else { 0 };
         let mine = if self.mine { entry::MINE } else { 0 };

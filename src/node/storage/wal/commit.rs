@@ -36,14 +36,9 @@ impl Node {
     /// Applies a configuration that CONFIG SET has changed.
     pub fn apply(&self, config: Config) {
         let eviction = &self.keyspace.eviction;
-        match &self.durable {
-            Some(durable) => {
-                durable.limits.set_total(config.storage.max_memory);
-                *durable.durability.lock() = config.storage.durability;
-            }
-            None => eviction
-                .bound
-                .store(config.storage.max_memory, Ordering::Relaxed),
+        self.limit_memory(config.storage.max_memory);
+        if let Some(durable) = &self.durable {
+            *durable.durability.lock() = config.storage.durability;
         }
         if let Some(policy) = EvictionPolicy::parse(&config.storage.eviction) {
             eviction.set_policy(policy);
@@ -68,6 +63,24 @@ impl Node {
         self.slowlog_all
             .store((0..20).contains(&limit), Ordering::Relaxed);
         self.config.store(Arc::new(config));
+        self.search.wake_indexer();
+    }
+
+    /// Gives the keys what the search indexes leave of `storage.max_memory`.
+    fn limit_memory(&self, max_memory: u64) {
+        let left = max_memory.saturating_sub(self.search.memory_bytes());
+        // 0 means no limit.
+        let bytes = left.max(max_memory.min(1));
+        match &self.durable {
+            Some(durable) => durable.limits.set_total(bytes),
+            None => self.keyspace.eviction.bound.store(bytes, Ordering::Relaxed),
+        }
+    }
+
+    /// Call this when the size of the search indexes has changed.
+    pub(in crate::node) fn share_memory_with_indexes(&self) {
+        let _one_at_a_time = self.changing.lock();
+        self.limit_memory(self.config.load().storage.max_memory);
     }
 
     /// Persists the policies. The error is the client's reply.

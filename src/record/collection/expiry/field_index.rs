@@ -73,7 +73,7 @@ impl Item for Entry {
 pub(crate) struct Summary {
     count: u64,
     pub(crate) first: WallMs,
-    last: WallMs,
+    pub(crate) last: WallMs,
 }
 
 impl Summary {

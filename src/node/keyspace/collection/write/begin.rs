@@ -52,7 +52,7 @@ impl<'a> Locked<'a> {
         let is_behind = ReservedDots::of(self, place).are_ahead_of(key);
         let (database, now, keyspace) = (self.database, self.now, self.keyspace);
         let space = self.partition_mut(place.partition).space_mut(database);
-        space.preserve(place.token, key);
+        space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let found = found.filter(|found| !found.is(entry::ABSENT | entry::LOADING));
         let mine = found.is_some_and(|found| found.is(entry::MINE));

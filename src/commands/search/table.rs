@@ -1,0 +1,134 @@
+//! Command table for search.
+
+use crate::commands::{Arg, Command, CommandError, CommandSpec, Flag, Group, Semantics, Trait};
+
+/// The commands that run in parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Create,
+    Search,
+    Aggregate,
+    Info,
+    Drop,
+}
+
+impl Verb {
+    pub(super) fn find(command: &Command) -> Option<Self> {
+        let all = [
+            (CREATE.name, Self::Create),
+            (SEARCH.name, Self::Search),
+            (AGGREGATE.name, Self::Aggregate),
+            (INFO.name, Self::Info),
+            (DROP.name, Self::Drop),
+        ];
+        let found = all.into_iter().find(|(name, _)| *name == command.spec.name);
+        found.map(|(_, verb)| verb)
+    }
+}
+
+const INDEX: Arg = Arg::string("index");
+const QUERY: &[Arg] = &[
+    INDEX,
+    Arg::string("query"),
+    Arg::string("option").many().maybe(),
+];
+
+const READ: CommandSpec = CommandSpec {
+    flags: &[Flag::Readonly, Flag::Noscript, Flag::NoMulti],
+    acl: &[],
+    semantics: Semantics::Coverage,
+    traits: &[Trait::NeedsDocuments, Trait::RunsInParts, Trait::UsesIndex],
+    run: |_, _| {
+        Err(CommandError::text(
+            "ERR Command not allowed inside a transaction",
+        ))
+    },
+    ..CommandSpec::new(Group::Generic, "8.0.0")
+};
+
+const CHANGE: CommandSpec = CommandSpec {
+    flags: &[Flag::Write, Flag::Noscript, Flag::NoMulti],
+    semantics: Semantics::NodeWide,
+    traits: &[
+        Trait::NeedsDocuments,
+        Trait::RunsInParts,
+        Trait::UsesIndex,
+        Trait::Audited,
+    ],
+    ..READ
+};
+
+const CREATE: CommandSpec = CommandSpec {
+    name: "ft.create",
+    arity: -2,
+    summary: "Creates an index over the hashes or JSON documents with some prefixes.",
+    complexity: "O(1). Each node then reads all its keys in the background",
+    args: &[
+        INDEX,
+        Arg::string("option").many().maybe(),
+        Arg::string("field").with("SCHEMA").many(),
+    ],
+    divergence: Some("Vector search is always exact. Not allowed in MULTI or scripts."),
+    ..CHANGE
+};
+
+const SEARCH: CommandSpec = CommandSpec {
+    name: "ft.search",
+    arity: -3,
+    summary: "Finds the documents that match a query.",
+    complexity: "O(N), N candidates",
+    args: QUERY,
+    divergence: Some(
+        "A timeout gives an error, and no partial result. Not allowed in MULTI or scripts.",
+    ),
+    ..READ
+};
+
+const AGGREGATE: CommandSpec = CommandSpec {
+    name: "ft.aggregate",
+    arity: -3,
+    summary: "Groups, computes and sorts over the documents that match a query.",
+    complexity: "O(N), N matches",
+    args: QUERY,
+    divergence: Some("WITHCURSOR returns all rows at once. Not allowed in MULTI or scripts."),
+    ..READ
+};
+
+const INFO: CommandSpec = CommandSpec {
+    name: "ft.info",
+    arity: 2,
+    summary: "Returns the definition and the statistics of an index.",
+    args: &[INDEX],
+    divergence: Some("During an outage it counts only this node's documents."),
+    ..READ
+};
+
+const DROP: CommandSpec = CommandSpec {
+    name: "ft.dropindex",
+    arity: -2,
+    summary: "Drops an index, and with DD deletes its documents.",
+    complexity: "O(1), or with DD O(N), N documents",
+    args: &[INDEX, Arg::word("delete-docs", "DD").maybe()],
+    divergence: Some("DD deletes the documents page by page, and then drops the index."),
+    ..CHANGE
+};
+
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CREATE,
+    SEARCH,
+    AGGREGATE,
+    INFO,
+    DROP,
+    CommandSpec {
+        name: "ft._list",
+        arity: -1,
+        summary: "Lists the indexes.",
+        complexity: "O(N), N indexes",
+        args: &[Arg::word("definitions", "DEFINITIONS").maybe()],
+        divergence: Some("DEFINITIONS returns the arguments of each FT.CREATE."),
+        semantics: Semantics::Local,
+        traits: &[Trait::NeedsDocuments, Trait::UsesSession],
+        run: super::list,
+        ..READ
+    },
+];

@@ -1,0 +1,59 @@
+//! The simulator's check of the hook: an index must equal one that is built afresh from the keys.
+
+use std::sync::Arc;
+
+use super::indexer::update_rows;
+use super::local_index::LocalIndex;
+use super::reader::Reader;
+use super::walk;
+use crate::node::Node;
+use crate::resp::OwnedArgv;
+use crate::search::{Partial, Partitions, Request, SearchError};
+use crate::types::Token;
+
+/// Compares the keys, times and indexed values of all rows. It may also fail while keys change.
+pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
+    let mut reader = Reader::new(&node);
+    for (hash, (schema, _)) in &node.search.definitions.catalog().schemas {
+        let fresh = [Arc::new(LocalIndex::new(
+            schema,
+            node.keyspace.partition_count(),
+        ))];
+        for partition in node.keyspace.partition_ids() {
+            let mut next = Some(Token(0));
+            while let Some(from) = next {
+                let page = walk::page(&node, partition, from, |key| schema.covers(key));
+                let page = page.map_err(|error| error.to_string())?;
+                let mut keys = page.keys.into_iter().map(|(_, key)| key).collect();
+                next = page.next;
+                loop {
+                    let copies = reader.read_batch(&mut keys, &[schema]).await;
+                    if copies.is_empty() {
+                        break;
+                    }
+                    update_rows(&copies, &fresh);
+                }
+            }
+        }
+        let live = node.search.indexes.load().get(hash).cloned();
+        let live = live.ok_or("a definition has no index")?;
+        let [fresh] = fresh;
+        let (found, expected) = (all_rows(&node, &live), all_rows(&node, &fresh));
+        if found != expected || found.is_err() {
+            return Err(format!(
+                "the index has {found:?}, and the keys give {expected:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn all_rows(node: &Node, index: &LocalIndex) -> Result<Partial, SearchError> {
+    let words = "FT.SEARCH index * LIMIT 0 1000000"
+        .split(' ')
+        .map(str::as_bytes);
+    let request = Request::search(OwnedArgv::from_words(words).argv(), &index.schema)?;
+    let partitions: Partitions = node.keyspace.partition_ids().collect();
+    let scan = index.read().scan(&request, &partitions, &|| false)?;
+    scan.finish(&|| false)
+}

@@ -1,0 +1,311 @@
+//! Copies what a read would show of a key, so that its rows can be built without the partition's lock.
+//!
+//! It loads cold keys, and of a large hash only the indexed fields. Its reads do not count as uses for eviction.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::marks::DATABASE;
+use crate::json::{MARKER, document_text};
+use crate::node::{Locked, Node, Refusal, WriteBatch};
+use crate::record::{self, Cell, Collection, Kind, Peek, Simple};
+use crate::search::{Deadline, Document, KeyState, KeyType, Row, Schema};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, PartitionId, WallMs};
+
+/// A batch ends at this many keys or bytes. Its rows enter an index under one hold of the write lock.
+const BATCH_KEYS: usize = 64;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// After this many loads in vain, the cache is too small to keep the key, so eviction must pause.
+const LOADS_UNHELD: usize = 3;
+
+/// After this many, the key counts as unreadable.
+const LOADS_MAX: usize = 20;
+
+/// A key as it was read.
+#[derive(Debug)]
+pub(super) struct KeyCopy {
+    pub(super) key: Box<[u8]>,
+    pub(super) content: Content,
+}
+
+#[derive(Debug)]
+pub(super) enum Content {
+    /// Only a write could make the key a document.
+    Irrelevant,
+    /// Without a body, it may become a document when a version expires or its policy changes.
+    Relevant(KeyState, Option<Body>),
+    Unreadable,
+}
+
+#[derive(Debug)]
+pub(super) enum Body {
+    /// The indexed fields.
+    Hash(Vec<(Vec<u8>, Vec<u8>)>),
+    Json(Vec<u8>),
+}
+
+impl KeyCopy {
+    fn body(&self) -> Option<&Body> {
+        match &self.content {
+            Content::Relevant(_, body) => body.as_ref(),
+            Content::Irrelevant | Content::Unreadable => None,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self.body() {
+            Some(Body::Hash(fields)) => fields.iter().map(|(_, value)| value.len()).sum(),
+            Some(Body::Json(text)) => text.len(),
+            None => 0,
+        }
+    }
+
+    /// SET can forge a document's marker. Text that does not parse is no document.
+    pub(super) fn document(&self) -> Option<Document<'_>> {
+        match self.body()? {
+            Body::Hash(fields) => {
+                let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
+                Some(Document::hash(pairs))
+            }
+            Body::Json(text) => Document::json(text).ok(),
+        }
+    }
+
+    /// The key's row, if it needs one. `document` is from [`Self::document`].
+    pub(super) fn row(&self, schema: &Schema, document: Option<&Document<'_>>) -> Option<Row> {
+        let Content::Relevant(state, body) = &self.content else {
+            return None;
+        };
+        let has_type = matches!(
+            (body, schema.key_type()),
+            (Some(Body::Hash(_)), KeyType::Hash) | (Some(Body::Json(_)), KeyType::Json)
+        );
+        let may_change = state.has_siblings || state.deadline.is_some_and(|it| !it.ends_key);
+        (has_type || may_change).then(|| Row::new(schema, &self.key, *state, document))
+    }
+}
+
+pub(super) struct Reader {
+    node: Arc<Node>,
+    /// `Locked` needs one. It stays empty.
+    write_batch: WriteBatch,
+}
+
+impl Reader {
+    pub(super) fn new(node: &Arc<Node>) -> Self {
+        Self {
+            node: Arc::clone(node),
+            write_batch: WriteBatch::unlogged(),
+        }
+    }
+
+    /// Takes some of the first keys from the queue, at least one, and copies what these schemas need of them.
+    pub(super) async fn read_batch(
+        &mut self,
+        queue: &mut VecDeque<Box<[u8]>>,
+        schemas: &[&Schema],
+    ) -> Vec<KeyCopy> {
+        let mut cache_hold = None;
+        for loads in 0..LOADS_MAX {
+            let copies = self.read_resident(queue, schemas);
+            let Some(first) = queue.front().filter(|_| copies.is_empty()) else {
+                return copies;
+            };
+            if loads == 0 {
+                let keys = queue.iter().take(BATCH_KEYS).map(|key| (DATABASE, &**key));
+                self.node.load_ahead(keys).await;
+                continue;
+            }
+            if loads >= LOADS_UNHELD && cache_hold.is_none() {
+                cache_hold = self.node.hold_cache().await;
+            }
+            self.node.load(DATABASE, first).await;
+        }
+        let content = Content::Unreadable;
+        let unreadable = queue.pop_front().map(|key| KeyCopy { key, content });
+        unreadable.into_iter().collect()
+    }
+
+    /// The cold keys stay at the front of the queue.
+    fn read_resident(
+        &mut self,
+        queue: &mut VecDeque<Box<[u8]>>,
+        schemas: &[&Schema],
+    ) -> Vec<KeyCopy> {
+        let (mut copies, mut cold, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while copies.len() + cold.len() < BATCH_KEYS
+            && bytes < BATCH_BYTES
+            && let Some(key) = queue.pop_front()
+        {
+            if let Some(content) = self.read(&key, schemas) {
+                let copy = KeyCopy { key, content };
+                bytes += copy.bytes();
+                copies.push(copy);
+            } else {
+                cold.push(key);
+            }
+        }
+        cold.into_iter().rev().for_each(|key| queue.push_front(key));
+        copies
+    }
+
+    /// `None`: the key must be loaded first.
+    fn read(&mut self, key: &[u8], schemas: &[&Schema]) -> Option<Content> {
+        let (mut fields, mut wants_json) = (BTreeSet::new(), false);
+        for schema in schemas.iter().filter(|it| it.covers(key)) {
+            match schema.key_type() {
+                KeyType::Hash => fields.extend(schema.identifiers()),
+                KeyType::Json => wants_json = true,
+            }
+        }
+        let node = &*self.node;
+        let mut keys = Locked::new(&node.keyspace, DATABASE, WallMs(0), &mut self.write_batch);
+        keys.no_touch = true;
+        keys.lock_one(key);
+        keys.now = node.clock.wall();
+        if keys.lacks_cells(key, fields.iter().map(|name| (Kind::Hash, *name))) {
+            return None;
+        }
+        Some(content(&mut keys, key, &fields, wants_json).unwrap_or(Content::Unreadable))
+    }
+}
+
+fn content(
+    keys: &mut Locked<'_>,
+    key: &[u8],
+    fields: &BTreeSet<&[u8]>,
+    wants_json: bool,
+) -> Result<Content, Refusal> {
+    let place = keys.place(key);
+    let mut outlook = Outlook::new(place.partition, keys.now);
+    let mut body = None;
+    if let Some(collection) = keys.collection_at(place, key) {
+        body = outlook.add_collection(keys, &collection, fields);
+    } else if let Some(bytes) = keys.record_bytes_at(place, key) {
+        if let Peek::Simple(version) = record::peek(bytes)? {
+            outlook.add_only_version(version);
+        } else if let Some(plain) = record::plain(bytes)? {
+            outlook.add_only_version(plain.version);
+        } else {
+            outlook.add_strings(record::decode(bytes)?.cells());
+        }
+    }
+    let has_json = outlook.has_json && wants_json;
+    if has_json && body.is_none() {
+        body = shown_document(keys, key)?.map(Body::Json);
+    }
+    Ok(if has_json || outlook.has_hash {
+        Content::Relevant(outlook.state, body)
+    } else {
+        Content::Irrelevant
+    })
+}
+
+fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    let text = |value: &[u8]| document_text(value).map(<[u8]>::to_vec);
+    match keys.peek(key) {
+        Ok(shown) => Ok(shown.and_then(|it| text(it.value))),
+        Err(Refusal::WrongType) => Ok(None),
+        // As under `SIBLINGS`, the row has the later value, and the fetch reports the conflict.
+        Err(Refusal::Unmerged(_)) => {
+            let record = keys.record(key)?.into_read();
+            let winner = record.winner(&keys.keyspace().actors.read());
+            let live = winner.filter(|it| it.is_live(keys.now));
+            Ok(live.and_then(|it| text(it.value.as_deref()?)))
+        }
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Collects which documents a key's record holds, visible or not, and when a read of it will next change.
+struct Outlook {
+    now: WallMs,
+    state: KeyState,
+    has_json: bool,
+    has_hash: bool,
+}
+
+impl Outlook {
+    fn new(partition: PartitionId, now: WallMs) -> Self {
+        let state = KeyState {
+            partition,
+            written: Hlc(0),
+            deadline: None,
+            has_siblings: false,
+        };
+        Self {
+            now,
+            state,
+            has_json: false,
+            has_hash: false,
+        }
+    }
+
+    fn add_deadline(&mut self, time: Option<WallMs>, ends_key: bool) {
+        if let Some(time) = time.filter(|it| *it > self.now)
+            && self.state.deadline.is_none_or(|it| time < it.time)
+        {
+            self.state.deadline = Some(Deadline { time, ends_key });
+        }
+    }
+
+    fn add_only_version(&mut self, version: Simple<'_>) {
+        self.state.written = version.dot.hlc;
+        self.has_json = version.value.is_some_and(|it| it.starts_with(MARKER));
+        self.add_deadline(version.expiry, true);
+    }
+
+    fn add_strings(&mut self, cells: &[Cell]) {
+        for cell in cells.iter().filter(|it| it.kind == Kind::String) {
+            self.state.has_siblings |= cell.versions.len() > 1;
+            for version in &cell.versions {
+                self.state.written = self.state.written.max(version.dot.hlc);
+                self.has_json |= version
+                    .value
+                    .as_deref()
+                    .is_some_and(|it| it.starts_with(MARKER));
+                self.add_deadline(version.expiry, false);
+            }
+        }
+    }
+
+    /// Returns these fields, if the key shows a hash.
+    fn add_collection(
+        &mut self,
+        keys: &Locked<'_>,
+        collection: &Collection,
+        fields: &BTreeSet<&[u8]>,
+    ) -> Option<Body> {
+        let actors = || keys.keyspace().actors.read().clone();
+        self.add_strings(collection.single());
+        self.state.written = collection.clock().last();
+        self.has_hash = !fields.is_empty() && collection.count(Kind::Hash) > 0;
+        if let Some(deadline) = collection.deadline(actors) {
+            let ends_key = collection
+                .single()
+                .iter()
+                .all(|it| it.kind == Kind::Deadline)
+                && !collection.has_leftover_deadline()
+                && !collection.is_ruled_in_part(&actors());
+            self.add_deadline(Some(deadline), ends_key);
+        }
+        if !self.has_hash || collection.shown_kind(self.now, actors) != Some(Kind::Hash) {
+            return None;
+        }
+        let hash = collection.visible(self.now, actors);
+        if !is_planted(Wrong::RowsIgnoreFieldExpiry) {
+            // The key itself may end with the last of its fields.
+            self.add_deadline(hash.field_deadlines().map(|it| it.last), false);
+            for name in fields {
+                self.add_deadline(hash.field_deadline(name), false);
+            }
+        }
+        let live = fields
+            .iter()
+            .filter(|name| !hash.is_field_expired(name, self.now));
+        let copy = |name: &&[u8]| Some((name.to_vec(), hash.value(Kind::Hash, name)?.to_vec()));
+        Some(Body::Hash(live.filter_map(copy).collect()))
+    }
+}

@@ -1,0 +1,287 @@
+//! This node's part in one round of a query: it reports its promises, and searches the partitions that it is asked to.
+//!
+//! For each partition it first checks its authority, and only then reads the counter of marks. So the rows that it waits
+//! for include all that it had at a time when it was the seat.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use super::indexer::Resolution;
+use super::local_index::LocalIndex;
+use super::threads::{NO_THREAD, spawn};
+use crate::env::clock::sleep;
+use crate::node::Node;
+use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::protocol::search::{Authority, Epochs, Findings, Report, Task};
+use crate::protocol::seat::{Epoch, Standing};
+use crate::search::{Partitions, Request, Schema, SchemaHash, SearchError};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Database, PartitionId, WallMs};
+
+/// How often a waiting task looks at the seats. The indexer wakes it itself.
+const POLL: Duration = Duration::from_millis(5);
+
+/// A task for the index of this schema, without partitions.
+pub(crate) fn task_for(schema: &Schema) -> Task {
+    let SchemaHash(hash) = schema.hash();
+    Task {
+        schema: ((hash >> 64) as u64, hash as u64),
+        ..Task::default()
+    }
+}
+
+pub(crate) async fn serve(node: &Arc<Node>, task: Task) -> Report {
+    let searched = task.searched.iter().map(|(partition, _)| partition);
+    let count = node.keyspace.partition_count();
+    if searched.chain(&task.witnessed).any(|it| it.0 >= count) {
+        return failed(SearchError::Malformed("search request"));
+    }
+    let promises = promises(node, &task.witnessed);
+    let report = if task.searched.is_empty() {
+        Report::default()
+    } else {
+        let search = PartialSearch::new(node, task);
+        let searching = spawn(node, move || search.run());
+        searching.await.unwrap_or_else(|_| failed(NO_THREAD))
+    };
+    Report { promises, ..report }
+}
+
+fn failed(error: impl std::fmt::Display) -> Report {
+    let error = error.to_string();
+    Report {
+        findings: Some(Findings::Failed { error }),
+        ..Report::default()
+    }
+}
+
+fn promises(node: &Node, partitions: &[PartitionId]) -> Epochs {
+    if !node.rebuild_state().may_vote() {
+        return Epochs::default();
+    }
+    let routing = node.routing();
+    let owned = partitions.iter().filter(|it| routing.route(**it).kept());
+    owned.map(|it| (*it, routing.seats.promised(*it))).collect()
+}
+
+/// Whether this node has the authority to search a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Grant {
+    Waiting,
+    /// Another node has it.
+    Denied,
+    /// `marked` is the partition's counter at that time.
+    Given {
+        epoch: Epoch,
+        marked: u64,
+    },
+}
+
+struct PartialSearch {
+    node: Arc<Node>,
+    task: Task,
+    /// One for each partition to search.
+    grants: Vec<Grant>,
+    began: Instant,
+    began_wall: WallMs,
+}
+
+impl PartialSearch {
+    fn new(node: &Arc<Node>, task: Task) -> Self {
+        Self {
+            node: Arc::clone(node),
+            grants: vec![Grant::Waiting; task.searched.len()],
+            task,
+            began: node.clock.now(),
+            began_wall: node.clock.wall(),
+        }
+    }
+
+    fn has_passed(&self, ms: u64) -> bool {
+        self.node.clock.now().saturating_duration_since(self.began) >= Duration::from_millis(ms)
+    }
+
+    async fn run(mut self) -> Report {
+        let node = Arc::clone(&self.node);
+        let (high, low) = self.task.schema;
+        let hash = SchemaHash(u128::from(high) << 64 | u128::from(low));
+        let mut has_woken_indexer = false;
+        loop {
+            let progressed = node.search.progressed.notified();
+            let index = node.search.indexes.load().get(&hash).cloned();
+            if index.as_ref().is_some_and(|it| it.stays_discarded(&node)) {
+                return self.out_of_memory();
+            }
+            self.seek_grants();
+            let ready = index.as_ref().map(|it| self.ready(it)).unwrap_or_default();
+            let is_whole = ready.len() == self.grants.len();
+            let is_denied = self.grants.contains(&Grant::Denied);
+            if is_whole || is_denied || self.has_passed(self.task.wait_ms) {
+                let index = index.filter(|_| is_whole || self.task.allows_gaps && !is_denied);
+                let findings = index.and_then(|it| self.search(&it, &ready));
+                let lacks_seat =
+                    Resolution::is_current(&node) && self.grants.contains(&Grant::Waiting);
+                return Report {
+                    promises: Epochs::default(),
+                    searched: ready.into_iter().filter(|_| findings.is_some()).collect(),
+                    is_incomplete: !is_denied && (self.task.allows_gaps || !lacks_seat),
+                    findings,
+                };
+            }
+            // It may have to notice a deadline or a new policy.
+            if !std::mem::replace(&mut has_woken_indexer, true) {
+                node.search.backlog.wake();
+            }
+            tokio::select! {
+                biased;
+                () = progressed => {}
+                () = sleep(POLL) => {}
+            }
+        }
+    }
+
+    fn seek_grants(&mut self) {
+        let (node, routing) = (&*self.node, self.node.routing());
+        if !Resolution::is_current(node) {
+            return;
+        }
+        let all = self.task.searched.iter().zip(&mut self.grants);
+        for (&(partition, authority), grant) in all.filter(|(_, it)| **it == Grant::Waiting) {
+            *grant = check_authority(node, &routing, partition, authority);
+        }
+    }
+
+    /// The partitions whose rows are current.
+    fn ready(&self, index: &LocalIndex) -> Vec<(PartitionId, Epoch)> {
+        let backlog = &self.node.search.backlog;
+        let all = self.task.searched.iter().zip(&self.grants);
+        let ready = all.filter_map(|(&(partition, _), grant)| match *grant {
+            // A reset reopens the walk before it counts as applied.
+            Grant::Given { epoch, marked } => (backlog.applied(partition) >= marked
+                && index.walk_position(partition).is_none())
+            .then_some((partition, epoch)),
+            Grant::Waiting | Grant::Denied => None,
+        });
+        let ready: Vec<_> = ready.collect();
+        // This comes last, because a row that has just been applied may have brought an earlier deadline.
+        if index.next_deadline() <= self.began_wall.min(self.node.clock.wall()) {
+            return Vec::new();
+        }
+        ready
+    }
+
+    /// `None`: a partition has been reset or has moved away meanwhile.
+    fn search(&self, index: &LocalIndex, ready: &[(PartitionId, Epoch)]) -> Option<Findings> {
+        let ids = || ready.iter().map(|(partition, _)| *partition);
+        let partitions: Partitions = ids().collect();
+        let lock = || {
+            let (rows, routing) = (index.read(), self.node.routing());
+            let is_held =
+                |it: PartitionId| index.walk_position(it).is_none() && routing.route(it).kept();
+            ids().all(is_held).then_some(rows)
+        };
+        let Some(query) = &self.task.query else {
+            let statistics = lock()?.statistics(&partitions);
+            return Some(Findings::Statistics {
+                documents: statistics.documents,
+                failures: statistics.failures,
+                last_failure: statistics
+                    .last_failure
+                    .map(|(key, reason)| (key.into(), reason)),
+                words: statistics.words,
+                memory_bytes: statistics.memory_bytes as u64,
+            });
+        };
+        let is_cancelled = || self.has_passed(self.task.timeout_ms);
+        let found = match Request::decode(query, &index.schema) {
+            Ok(request) => {
+                let scan = lock()?.scan(&request, &partitions, &is_cancelled);
+                scan.and_then(|it| it.finish(&is_cancelled))
+            }
+            Err(error) => Err(error),
+        };
+        Some(match found {
+            Ok(partial) => Findings::Hits {
+                partial: partial.encode().into(),
+            },
+            Err(error) => Findings::Failed {
+                error: error.to_string(),
+            },
+        })
+    }
+
+    fn out_of_memory(&self) -> Report {
+        let routing = self.node.routing();
+        let name = routing.node(NodeIndex::ME).map_or("", |it| &it.name);
+        let reason =
+            format!("the index does not fit into memory on node '{name}'; see search.max_memory");
+        if self.task.query.is_some() {
+            return failed(format!("OOM {reason}"));
+        }
+        // FT.INFO must still answer.
+        let findings = Findings::Statistics {
+            documents: 0,
+            failures: 0,
+            last_failure: Some((Box::default(), reason)),
+            words: 0,
+            memory_bytes: 0,
+        };
+        Report {
+            is_incomplete: true,
+            findings: Some(findings),
+            ..Report::default()
+        }
+    }
+}
+
+fn check_authority(
+    node: &Node,
+    routing: &RoutingTable,
+    partition: PartitionId,
+    authority: Authority,
+) -> Grant {
+    if !routing.route(partition).kept() {
+        return Grant::Denied;
+    }
+    let promise = routing.seats.promised(partition);
+    let epoch = match (authority, routing.seats.standing(partition)) {
+        _ if is_planted(Wrong::UnseatedOwnerSearches) => Some(promise),
+        (Authority::Owner, _) => {
+            (routing.alone || !node.rebuild_state().lacks(partition)).then_some(promise)
+        }
+        (Authority::ZoneSeat, _) => {
+            let has_stalled = node.heartbeats().has_stalled(node.mono_us());
+            (routing.is_seated_in_zone(partition) && !has_stalled).then_some(promise)
+        }
+        (_, Standing::Elsewhere { .. }) => return Grant::Denied,
+        (_, Standing::Unseated { .. }) => None,
+        (Authority::Seat, Standing::Seated { epoch }) => Some(epoch),
+        (Authority::StrongSeat, Standing::Seated { .. }) => strong_epoch(node, routing, partition),
+    };
+    epoch.map_or(Grant::Waiting, |epoch| Grant::Given {
+        epoch,
+        marked: node.search.backlog.marked(partition),
+    })
+}
+
+/// A strong write is acknowledged once its commit record is durable. A successor has merged such records only when it
+/// is fenced. If it is not, this asks for the work that is missing.
+fn strong_epoch(node: &Node, routing: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
+    let transactions = &node.transactions;
+    let Some(epoch) = routing.seats.strong_epoch(partition) else {
+        transactions.has_refused_strong.store(true, Relaxed);
+        return None;
+    };
+    if is_planted(Wrong::SearchIgnoresFence) {
+        return Some(epoch);
+    }
+    let locked = node.keyspace.lock_unless_busy(partition).ok()?;
+    if locked.is_fenced(&node.keyspace, partition, epoch) {
+        return Some(epoch);
+    }
+    drop(locked);
+    node.load_soon(Database::INTERNAL, node.keyspace.ledger_key(partition));
+    transactions.orphaned.notify_one();
+    None
+}

@@ -1,0 +1,80 @@
+//! Lists the keys of a partition for a new or reset index, a page at a time.
+//!
+//! Unlike SCAN, it also lists keys that show no value now, and it fails if the LSM tree cannot be read.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use super::marks::DATABASE;
+use crate::node::Node;
+use crate::node::storage::surviving_flushdb;
+use crate::store::key::{parse_record_key, parse_record_value, token_range};
+use crate::store::table::entry;
+use crate::store::tree::TreeError;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{PartitionId, Token};
+
+/// A page ends after about this many entries of the LSM tree. Marks wait meanwhile.
+const PAGE_ENTRIES: usize = 512;
+
+#[derive(Debug, Default)]
+pub(super) struct Page {
+    /// In the order of the LSM tree.
+    pub(super) keys: BTreeSet<(Token, Box<[u8]>)>,
+    /// Where the next page begins. `None` at the end of the partition.
+    pub(super) next: Option<Token>,
+}
+
+/// Lists the wanted keys from a token on. It opens the tree after it has read the memtable, so it misses no key that
+/// moves between them. Blocks.
+pub(super) fn page(
+    node: &Node,
+    id: PartitionId,
+    from: Token,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<Page, TreeError> {
+    let (mut page, partition) = (Page::default(), node.keyspace.lock(id));
+    if let Some(space) = partition.space(DATABASE) {
+        let slots = space.table.page(from);
+        let present = slots.filter(|it| !it.entry.is(entry::ABSENT) && is_wanted(it.entry.key()));
+        page.keys = present
+            .map(|it| (it.token, it.entry.key().into()))
+            .collect();
+        page.next = space.table.page_end(from);
+    }
+    let durable = node.durable.as_ref().filter(|_| !partition.complete);
+    drop(partition);
+    let Some(durable) = durable else {
+        return Ok(page);
+    };
+    let last = Token(page.next.map_or(u64::MAX, |next| next.0 - 1));
+    let (low, high) = token_range(id, DATABASE, from, last);
+    let (mut entries, mut previous) = (0, from);
+    let visited = durable.tree().visit(&low, Some(&high), &mut |name, value| {
+        let Some(parsed) = parse_record_key(name) else {
+            return ControlFlow::Continue(());
+        };
+        if entries >= PAGE_ENTRIES && parsed.token > previous {
+            page.next = Some(parsed.token);
+            return ControlFlow::Break(());
+        }
+        (entries, previous) = (entries + 1, parsed.token);
+        // An entry with a rest is an element of the collection before it.
+        if parsed.rest.is_empty()
+            && let Some((key, bytes)) = parse_record_value(parsed.name, value)
+            && is_wanted(key)
+            && surviving_flushdb(&node.keyspace, DATABASE, bytes).is_some()
+        {
+            page.keys.insert((parsed.token, key.into()));
+        }
+        ControlFlow::Continue(())
+    });
+    if is_planted(Wrong::WalkIgnoresReadErrors) {
+        return Ok(page);
+    }
+    visited?;
+    let next = page.next;
+    page.keys
+        .retain(|(token, _)| next.is_none_or(|next| *token < next));
+    Ok(page)
+}

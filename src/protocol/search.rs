@@ -1,0 +1,150 @@
+//! The messages of a query (`docs/internals/search.md`). One call asks a node to search some partitions, and to report
+//! its promises for others.
+
+use std::collections::BTreeMap;
+
+use super::codec::{wire_enum, wire_struct};
+use super::seat::Epoch;
+use crate::types::PartitionId;
+
+/// What a node must be to search a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authority {
+    /// An owner that has not lost the partition's data.
+    Owner,
+    /// Seated. Other owners confirm its epoch.
+    Seat,
+    /// The same, and able to serve strong keys.
+    StrongSeat,
+    /// Seated in its zone.
+    ZoneSeat,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Task {
+    /// The high and the low half of the schema's hash.
+    pub(crate) schema: (u64, u64),
+    /// The encoded query, or `None` for the index's statistics.
+    pub(crate) query: Option<Box<[u8]>>,
+    pub(crate) searched: Vec<(PartitionId, Authority)>,
+    pub(crate) witnessed: Vec<PartitionId>,
+    /// Whether to search the other partitions if some are not ready.
+    pub(crate) allows_gaps: bool,
+    /// How long the receiver waits for its seats and its index.
+    pub(crate) wait_ms: u64,
+    /// When it abandons the search.
+    pub(crate) timeout_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// A node that may have forgotten a promise reports none.
+    pub(crate) promises: Epochs,
+    /// The partitions that the findings cover, with the epochs under which the node was seated.
+    pub(crate) searched: Epochs,
+    /// The node had the authority for a partition that it has not searched, but its index was not ready.
+    pub(crate) is_incomplete: bool,
+    pub(crate) findings: Option<Findings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Findings {
+    Hits {
+        partial: Box<[u8]>,
+    },
+    Statistics {
+        documents: u64,
+        failures: u64,
+        last_failure: Option<(Box<[u8]>, String)>,
+        words: u64,
+        memory_bytes: u64,
+    },
+    /// The reply to the client. Another round would not help.
+    Failed {
+        error: String,
+    },
+}
+
+/// An epoch for each of some partitions. Most share theirs with many others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Epochs(Vec<(Epoch, Vec<PartitionId>)>);
+
+impl Epochs {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartitionId, Epoch)> {
+        let groups = self.0.iter();
+        groups.flat_map(|(epoch, partitions)| partitions.iter().map(|it| (*it, *epoch)))
+    }
+}
+
+impl FromIterator<(PartitionId, Epoch)> for Epochs {
+    fn from_iter<I: IntoIterator<Item = (PartitionId, Epoch)>>(all: I) -> Self {
+        let mut groups: BTreeMap<Epoch, Vec<PartitionId>> = BTreeMap::new();
+        for (partition, epoch) in all {
+            groups.entry(epoch).or_default().push(partition);
+        }
+        Self(groups.into_iter().collect())
+    }
+}
+
+wire_enum!(Authority {
+    0 => Owner {},
+    1 => Seat {},
+    2 => StrongSeat {},
+    3 => ZoneSeat {},
+});
+wire_struct!(Task {
+    schema,
+    query,
+    searched,
+    witnessed,
+    allows_gaps,
+    wait_ms,
+    timeout_ms
+});
+wire_struct!(Report {
+    promises,
+    searched,
+    is_incomplete,
+    findings
+});
+wire_enum!(Findings {
+    0 => Hits { partial },
+    1 => Statistics { documents, failures, last_failure, words, memory_bytes },
+    2 => Failed { error },
+});
+wire_struct!(Epochs { 0 });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codec::{decode, encode};
+    use crate::types::{Hlc, NodeId};
+
+    #[test]
+    fn the_format_is_frozen() {
+        let task = Task {
+            schema: (2, 3),
+            query: Some([9].into()),
+            searched: vec![(PartitionId(4), Authority::StrongSeat)],
+            witnessed: vec![PartitionId(5)],
+            allows_gaps: true,
+            wait_ms: 6,
+            timeout_ms: 7,
+        };
+        assert_eq!(encode(&task), [1, 2, 3, 1, 1, 9, 1, 4, 2, 1, 5, 1, 6, 7]);
+        assert_eq!(decode(&encode(&task)), Ok(task));
+
+        let (hlc, node) = (Hlc(8), NodeId(0));
+        let searched = [2, 3].map(|it| (PartitionId(it), Epoch { hlc, node }));
+        let report = Report {
+            searched: searched.into_iter().collect(),
+            findings: Some(Findings::Hits {
+                partial: [9].into(),
+            }),
+            ..Report::default()
+        };
+        let bytes = [&[1, 0, 1, 8][..], &[0; 16], &[2, 2, 3, 0, 1, 0, 1, 9]].concat();
+        assert_eq!(encode(&report), bytes);
+        assert_eq!(decode(&bytes), Ok(report));
+    }
+}
