@@ -117,8 +117,9 @@ fn an_owner_that_has_missed_a_write_does_not_answer() {
             cluster.deafen(owners[0], owners[lagging]);
             expect(&cluster, owners[0], "HSET k n 1", "1").await;
             cluster.lose_power(owners[0]);
+            // Until there is a new seat, each survivor routes to the other.
             cluster
-                .ask(owners[lagging], "FT.SEARCH i @t:{a}@n:[1\t1] NOCONTENT")
+                .ask(owners[3 - lagging], "FT.SEARCH i @t:{a}@n:[1\t1] NOCONTENT")
                 .await
         };
         with_one_partition(|| script(3, history))
