@@ -93,7 +93,7 @@ def install_state(root, part):
 def suite_command(root, one):
     if one.file.endswith(".mjs"):
         return ["node", str(SUITES / one.file)]
-    python = root / "venv" / "bin" / "python"
+    python = (root / "search" if one.needs == "search" else root) / "venv" / "bin" / "python"
     return [str(python) if python.exists() else sys.executable, str(SUITES / one.file)]
 
 

@@ -41,6 +41,7 @@ FAULTS = [
     suite("cluster_clients.py", TIMEOUT_S, needs="node"),
     suite("sentinel_clients.py", TIMEOUT_S, needs="node"),
     suite("durable_features.py", TIMEOUT_S, needs="python"),
+    suite("search_libraries.py", TIMEOUT_S, needs="search"),
 ]
 
 

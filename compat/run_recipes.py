@@ -28,6 +28,9 @@ def main() -> None:
     if installed(root, {"redis_py": "python"}, None, tally):
         os.environ["COMPAT_LIBRARIES"] = " ".join(installed(root, LIBRARIES, given.library, tally))
         run_suite(root, suite("recipes.py", TIMEOUT_S), "127.0.0.1", 0, "dynamo", "", tally, "dynamo/recipes")
+    if installed(root, {"LangGraph": "search"}, None, tally):
+        agent = suite("recipe_agent_memory.py", TIMEOUT_S, needs="search")
+        run_suite(root, agent, "127.0.0.1", 0, "dynamo", "", tally, f"dynamo/{agent.name}")
     print(f"{tally.passed} passed, {tally.failed} failed, {tally.skipped} skipped")
     sys.exit(1 if tally.failed else 0)
 

@@ -314,6 +314,13 @@ def make_glide(root):
     run([root / "venv" / "bin" / "python", "-c", "import glide"])
 
 
+def make_search(root: Path) -> None:
+    """These libraries get a virtual environment of their own, so that their pins do not bind the other clients."""
+    shutil.rmtree(root / "search", ignore_errors=True)
+    pip_install(root / "search", "search.txt")
+    run([root / "search" / "venv" / "bin" / "python", "-c", "import langgraph.store.redis, redis_om, redisvl"])
+
+
 def make_dashboards(root: Path) -> None:
     pip_install(root, "dashboards.txt")
     apt, into = Apt(root), root / "exporter"
@@ -473,6 +480,7 @@ def parts(root):
         Part(root, "debian", debian, make_redis),
         Part(root, "python", clients, make_clients),
         Part(root, "glide", [*clients, text("python/glide.txt")], make_glide, optional=not has_wheels),
+        Part(root, "search", [*python, text("python/search.txt")], make_search),
         Part(root, "current", [CURRENT_REDIS, CURRENT_VALKEY, str(root)], make_current_servers, optional=True),
         Part(root, "deploy", [str(root), *DEPLOY_TOOLS], make_deploy_tools, optional=True),
         Part(root, "seaweedfs", [str(root), SEAWEEDFS], make_seaweedfs, optional=True),

@@ -7,7 +7,7 @@
 //! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`. Replies must match |
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
-//! | `js`, `python` | In the recipe for queues. Run by `compat/run_recipes.py` |
+//! | `js`, `python` | In the recipes for queues and for an agent's memory. Run by `compat/run_recipes.py` |
 //! | `python`, `ts`, `go`, `rust` | In the page on siblings. Each line must come from that helper's test driver |
 //! | `console`, `ini`, `text` | Not run: these need real machines, or are not commands |
 //!
@@ -391,6 +391,7 @@ fn no_block_is_skipped_by_accident() {
                 "python" | "ts" | "go" | "rust" if page == "docs/siblings.md" => {
                     is_in_driver(&language, &text)
                 }
+                "python" if page == "docs/recipes/agent-memory.md" => true,
                 "js" | "python" => page == "docs/recipes/queue.md",
                 "console" | "ini" | "text" => page != "README.md",
                 _ => false,

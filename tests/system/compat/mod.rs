@@ -99,7 +99,8 @@ fn applications_and_transactions_are_correct_on_clusters() {
         Part("current"),
         Part("glide"),
         Part("sidekiq"),
-        Part("dashboards")
+        Part("dashboards"),
+        Part("search")
     );
     run_suites("run_cluster.py", "--nodes 3");
 }
@@ -141,7 +142,7 @@ fn locks_and_job_queues_on_strong_keys_survive_a_split() {
 #[test]
 #[ignore = "second tier: outside programs"]
 fn applications_that_follow_the_recipes_survive_a_kill_and_a_split() {
-    require!(Part("python"));
+    require!(Part("python"), Part("search"));
     run_suites("run_recipes.py", "");
 }
 
