@@ -80,7 +80,8 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     // Up to this length, testing eight bytes at a time takes fewer instructions than a call of `memchr`.
     const SHORT_BYTES: usize = 48;
-    let is_untagged = |last| !has_brace(last) && !key.as_chunks().0.iter().any(has_brace);
+    let is_untagged =
+        |last: &[u8; 8]| !has_brace(*last) && !key.as_chunks().0.iter().copied().any(has_brace);
     if key.len() <= SHORT_BYTES && key.last_chunk().is_some_and(is_untagged) {
         return key;
     }
@@ -89,9 +90,9 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
 
 /// Whether one of the bytes is `{`.
 #[inline]
-fn has_brace(bytes: &[u8; 8]) -> bool {
+fn has_brace(bytes: [u8; 8]) -> bool {
     let repeated = |byte| u64::from_le_bytes([byte; 8]);
-    let differences = u64::from_le_bytes(*bytes) ^ repeated(b'{');
+    let differences = u64::from_le_bytes(bytes) ^ repeated(b'{');
     differences.wrapping_sub(repeated(1)) & !differences & repeated(0x80) != 0
 }
 

@@ -207,7 +207,7 @@ fn a_partition_that_cannot_be_listed_stays_incomplete() {
                 1,
                 ("-TRYAGAIN [1, k]", "[0] [0]"),
                 history,
-            )
+            );
         },
     );
 }
@@ -379,7 +379,7 @@ fn an_index_that_outgrows_its_memory_fails_only_its_queries() {
             find("search.max_memory")
                 .unwrap()
                 .set(config, "60kb")
-                .unwrap()
+                .unwrap();
         },
         || script(1, history),
     );

@@ -50,7 +50,7 @@ impl Thread {
                 .enable_time()
                 .build()?;
             task::thread(name, move || {
-                tokio::task::LocalSet::new().block_on(&runtime, run)
+                tokio::task::LocalSet::new().block_on(&runtime, run);
             })?;
         }
         let load = Arc::default();

@@ -149,7 +149,7 @@ impl Forwarded {
                 }
             }
             Request::Search(task) => {
-                rpc::Search::reply(&Box::pin(search::serve(node, task)).await, out)
+                rpc::Search::reply(&Box::pin(search::serve(node, task)).await, out);
             }
             Request::Ping(()) => rpc::Ping::reply(&(), out),
             Request::FetchMarkers(()) => rpc::FetchMarkers::reply(&node.markers(), out),

@@ -56,7 +56,7 @@ async fn create(sub: &mut Subrequests<'_>, definition: Definition) -> Result<Vec
     }
     let ticket = sub.worker.node.create_index(definition)?;
     settings::await_change(sub, ticket).await?;
-    Ok(sub.reply(|reply| reply.ok()))
+    Ok(b"+OK\r\n".to_vec())
 }
 
 async fn drop_index(
@@ -70,7 +70,7 @@ async fn drop_index(
     }
     let ticket = sub.worker.node.drop_indexes(Some(&definition.name));
     settings::await_change(sub, ticket).await?;
-    Ok(sub.reply(|reply| reply.ok()))
+    Ok(b"+OK\r\n".to_vec())
 }
 
 /// Deletes the documents that the index had at first. It ends even if other clients keep adding some.

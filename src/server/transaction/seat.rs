@@ -127,11 +127,7 @@ pub(super) async fn carry_out(
             }
             continue;
         }
-        let grace = if cold.is_empty() {
-            Duration::ZERO
-        } else {
-            LOAD_GRACE
-        };
+        let grace = LOAD_GRACE * u32::from(!cold.is_empty());
         if all.iter().all(Participant::is_answered) || node.clock.now() >= deadline + grace {
             return conclude(worker, terms, all);
         }

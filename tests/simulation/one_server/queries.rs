@@ -82,7 +82,7 @@ struct Queries {
     is_fresh: bool,
     last_number: Cell<u64>,
     writes: RefCell<Vec<Write>>,
-    queries: RefCell<Vec<Query>>,
+    answered: RefCell<Vec<Query>>,
 }
 
 impl Queries {
@@ -233,7 +233,7 @@ impl Queries {
             self.run.violate(REAL, text.clone());
         }
         let to_ms = simulated_ms();
-        self.queries.borrow_mut().push(Query {
+        self.answered.borrow_mut().push(Query {
             text,
             parity,
             tag,
@@ -408,13 +408,13 @@ pub(crate) fn simulate(seed: u64, variant: Variant) -> Outcome {
                 is_fresh,
                 last_number: Cell::new(0),
                 writes: RefCell::default(),
-                queries: RefCell::default(),
+                answered: RefCell::default(),
             });
             all.direct().await;
             let (mut outcome, writes, queries) = (
                 all.run.outcome.take(),
                 all.writes.take(),
-                all.queries.take(),
+                all.answered.take(),
             );
             let acknowledged = writes.iter().filter(|it| it.to_ms < u64::MAX).count();
             outcome.acknowledged = (acknowledged + queries.len()) as u64;

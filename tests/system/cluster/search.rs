@@ -32,7 +32,7 @@ fn query(wire: &mut Wire, command: &str) -> Vec<Reply> {
     }
 }
 
-fn bulk(text: impl ToString) -> Reply {
+fn bulk(text: impl std::fmt::Display) -> Reply {
     Reply::Bulk(Some(text.to_string().into()))
 }
 

@@ -187,7 +187,7 @@ impl Translator {
                 push_all(&[b"ZADD", key], &words.collect(), batch);
             }
             Value::Plain(Restored::String(text)) | Value::Document(text) => {
-                batch.push(&[b"SET", key, text])
+                batch.push(&[b"SET", key, text]);
             }
             Value::Stream(stream) => {
                 // IDs must ascend, so a second attempt adds nothing.
