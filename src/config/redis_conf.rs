@@ -6,6 +6,7 @@
 mod access;
 mod flags;
 mod inherited;
+mod modules;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -208,6 +209,7 @@ impl Translation {
         let explained = self.ignored.iter().map(|name| match name.as_str() {
             "daemonize" => "daemonize (the node stays in the foreground)",
             "logfile" => "logfile (the log goes to standard error)",
+            "loadmodule" => "loadmodule (cluster.documents turns on the built-in JSON and search)",
             name => name,
         });
         let mut ignored: Vec<&str> = explained.collect();

@@ -127,6 +127,9 @@ impl OldServer {
         if setting(client, "appendfsync")?.is_some_and(|it| it == "always") {
             self.add("appendfsync", "always");
         }
+        if let Some(dialect) = setting(client, "search-default-dialect")?.filter(|it| it != "1") {
+            self.add("search-default-dialect", &dialect);
+        }
         if let Value::Array(modules) = client.call(&["MODULE", "LIST"])? {
             for module in modules {
                 let name = match &module {

@@ -84,8 +84,8 @@ impl Plan {
         plan.override_settings(&args.set)?;
         if is_without_json && !plan.config.cluster.documents {
             plan.notes.push(
-                "No JSON module of the old server is known, so the JSON commands are off: Dapr changes its stored \
-                 format when it sees them. To turn them on, add --set cluster.documents=true."
+                "No JSON or search module of the old server is known, so their commands are off: Dapr changes its \
+                 stored format when it sees them. To turn them on, add --set cluster.documents=true."
                     .to_owned(),
             );
         }

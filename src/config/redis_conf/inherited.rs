@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::access::{add_user, allows_password, hash};
 use super::syntax::{self, Directive};
-use super::{Translation, flags, unsupported};
+use super::{Translation, flags, modules, unsupported};
 use crate::config::encoding::{self, escaped};
 use crate::config::{Config, LoadError};
 use crate::types::{EventClasses, Printable};
@@ -89,10 +89,10 @@ impl Inherited {
     ) -> Result<Self, LoadError> {
         let mut inherited = Self::default();
         let mut unused: Vec<&str> = Vec::new();
-        // An application that looks for JSON must find what it found before.
-        inherited.config.cluster.documents = directives.iter().any(loads_json);
+        // An application that looks for JSON or search must find what it found before.
+        inherited.config.cluster.documents = directives.iter().any(modules::is_built_in);
         let (users, others): (Vec<_>, Vec<_>) = directives.iter().partition(|it| it.name == "user");
-        for directive in others.into_iter().filter(|it| !loads_json(it)) {
+        for directive in others {
             let (place, name) = (&directive.place, directive.name.as_str());
             let guards_access = matches!(name, "requirepass" | "aclfile");
             let is_inherited = guards_access
@@ -142,6 +142,11 @@ impl Inherited {
     fn explain(&mut self, directive: &Directive) -> bool {
         let name = directive.name.as_str();
         let consequence = match CONSEQUENCES.iter().find(|row| row.0.contains(&name)) {
+            _ if modules::is_built_in(directive) => match directive.arguments.len() {
+                1 => return true,
+                _ if modules::changes_default(directive) => modules::OTHER_DEFAULT,
+                _ => "the module is built in, and its arguments have no effect",
+            },
             Some(_) if ["", "0", "no", "no one"].iter().any(|it| directive.is(it)) => return true,
             Some((_, consequence)) => *consequence,
             None if unsupported::check(directive, &self.config).is_err() => {
@@ -246,15 +251,6 @@ impl Inherited {
         let lines: Vec<&str> = others.chain([line.as_str()]).collect();
         self.config.client.users = lines.join("\n");
     }
-}
-
-/// Whether a directive loads a JSON module, as `rejson.so` or `libjson.so`.
-fn loads_json(directive: &Directive) -> bool {
-    let file = directive
-        .arguments
-        .first()
-        .and_then(|it| it.rsplit('/').next());
-    directive.name == "loadmodule" && file.is_some_and(|it| it.to_lowercase().contains("json"))
 }
 
 fn directive(place: &str, words: &[String]) -> Option<Directive> {

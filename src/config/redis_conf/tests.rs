@@ -153,6 +153,10 @@ fn an_unsafe_or_malformed_line_is_an_error_without_its_values() {
     for (line, wanted) in [
         ("rename-command CONFIG hunter2", "unsafe to ignore"),
         ("loadmodule hunter2.so", "unsafe to ignore"),
+        ("loadmodule /json/redisbloom.so", "unsafe to ignore"),
+        ("loadmodule redisearch.so default_dialect 2", "dialect 1"),
+        ("search-default-dialect 2", "dialect 1"),
+        ("search-default-scorer TFIDF", "BM25STD"),
         ("replicaof 10.0.0.1 6379", "dynamo admin import"),
         ("SLAVEOF 10.0.0.1 6379", "dynamo admin import"),
         ("cluster-enabled yes", "client.cluster_port"),

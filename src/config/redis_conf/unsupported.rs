@@ -1,6 +1,7 @@
 //! The directives that prevent startup, because a node without them would be less protected or would serve other data
 //! than the file intends.
 
+use super::modules::{self, OTHER_DEFAULT};
 use super::syntax::Directive;
 use crate::config::Config;
 use crate::config::settings::{self, SETTINGS};
@@ -12,6 +13,8 @@ const UNSUPPORTED: &[(&[&str], Option<&str>, &str)] = &[
         None,
         "the module's commands and types would be missing; remove the line if no client needs them",
     ),
+    (&["search-default-dialect"], Some("1"), OTHER_DEFAULT),
+    (&["search-default-scorer"], Some("bm25std"), OTHER_DEFAULT),
     (
         &["replicaof", "slaveof", "primaryof"],
         Some("no one"),
@@ -45,7 +48,10 @@ const UNSUPPORTED: &[(&[&str], Option<&str>, &str)] = &[
 pub(super) fn check(directive: &Directive, config: &Config) -> Result<(), String> {
     let name = directive.name.as_str();
     let row = UNSUPPORTED.iter().find(|row| row.0.contains(&name));
+    let is_built_in = modules::is_built_in(directive);
     let advice = match (row, name) {
+        _ if is_built_in && modules::changes_default(directive) => OTHER_DEFAULT,
+        _ if is_built_in => return Ok(()),
         (Some((_, Some(harmless), _)), _) if directive.is(harmless) => return Ok(()),
         (Some((_, _, advice)), _) => *advice,
         (None, "tls-protocols") if config.client.tls_port != 0 && !allows_tls_1_2(directive) => {

@@ -138,7 +138,7 @@ fn bad_input_is_explained_and_nothing_is_written() {
 fn a_redis_conf_is_carried_over_and_the_rest_is_named() {
     let conf = "\u{feff}bind 10.0.0.9\r\nPort 7000\r\nrequirepass \"hunter2 $\\\"\"\r\ndatabases 32\r\n\
                 maxmemory 1GB\r\n\
-                notify-keyspace-events Exo\r\nloadmodule /lib/search.so\r\nrename-command CONFIG hunter2\r\n\
+                notify-keyspace-events Exo\r\nloadmodule /lib/bloom.so\r\nrename-command CONFIG hunter2\r\n\
                 rename-command KEYS ''\r\nuser app on >hunter2 ~app:* +@all\r\nuser odd on db=1\r\ntls-port 0\r\n";
     let (config, file, report) = convert(conf, "");
     assert_eq!(config.client.password, "hunter2 $\"");
@@ -161,7 +161,7 @@ fn a_redis_conf_is_carried_over_and_the_rest_is_named() {
     );
     for name in [
         "classes o",
-        "search.so",
+        "bloom.so",
         "rename-command CONFIG",
         "user odd",
         "bind, port",
@@ -172,17 +172,25 @@ fn a_redis_conf_is_carried_over_and_the_rest_is_named() {
 }
 
 #[test]
-fn json_is_on_only_if_the_old_server_had_it() {
+fn documents_are_on_only_if_the_old_server_had_json_or_search() {
     for (conf, flags, is_on) in [
         ("port 1", "", false),
-        ("loadmodule /json/search.so", "", false),
+        ("loadmodule /json/bloom.so", "", false),
+        ("loadmodule /lib/redisearch.so", "", true),
         ("port 1", " --set cluster.documents=true", true),
         ("loadmodule /lib/rejson.so", "", true),
     ] {
         let (_, file, report) = convert(conf, flags);
         assert_eq!(!file.contains("\ndocuments = false"), is_on, "{conf}");
         assert_eq!(!report.contains("cluster.documents"), is_on, "{report}");
+        assert_eq!(
+            report.contains("lacks this module"),
+            conf.contains("bloom"),
+            "{report}"
+        );
     }
+    let (_, _, report) = convert("loadmodule redisearch.so DEFAULT_DIALECT 2", "");
+    assert!(report.contains("dialect 1"), "{report}");
 }
 
 #[test]
