@@ -641,3 +641,35 @@ fn the_commands_follow_the_setting_and_run_only_at_the_top_level() {
         }
     });
 }
+
+#[test]
+fn the_doctor_reports_a_walk_until_it_can_read_again() {
+    let history = |cluster: Cluster| async move {
+        let value = "v".repeat(4_000);
+        expect(&cluster, 0, &format!("HSET k t a padding {value}"), "2").await;
+        expect(&cluster, 0, "SAVE", "OK").await;
+        while info(&cluster, 0, "cache_evictions").await == "0" {
+            cluster.wait_ms(500).await;
+        }
+        cluster.fail_scans(0, true);
+        expect(&cluster, 0, CREATE, "OK").await;
+        cluster.wait_ms(1_500).await;
+        let during = cluster.ask(0, "RING DOCTOR").await;
+        cluster.fail_scans(0, false);
+        cluster.ask(0, FIND).await;
+        let after = cluster.ask(0, "RING DOCTOR").await;
+        let [during, after] = [during, after].map(|it| it.contains("index-incomplete"));
+        format!("{during} {after}")
+    };
+    with_settings(
+        |config| config.storage.cache_bytes = 512,
+        || {
+            catches(
+                Wrong::WalkIgnoresReadErrors,
+                1,
+                ("true false", "false false"),
+                history,
+            )
+        },
+    );
+}

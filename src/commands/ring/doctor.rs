@@ -15,6 +15,7 @@ pub(super) fn doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         facts.untagged.clear();
         facts.policy_mistakes.clear();
         facts.unprotected_claims.clear();
+        facts.hides_index_names = true;
     }
     let found = findings(&facts);
     let rows = found.into_iter().map(|finding| Finding {

@@ -313,6 +313,9 @@ impl Indexer {
             Err(error) => {
                 tracing::error!(%error, partition = partition.0, "failed to list the keys for a search index");
                 self.retry_at.insert(partition, node.mono_ms() + TICK_MS);
+                for index in &indexes {
+                    index.record_failed_read(partition);
+                }
             }
         }
         if is_planted(Wrong::WalkPrecedesHook) {
@@ -355,6 +358,7 @@ impl Indexer {
         let token = self.node.keyspace.token_of(key);
         for index in indexes.iter().filter(|it| it.schema.covers(key)) {
             index.rewind_walk(partition, token);
+            index.record_failed_read(partition);
         }
         let retry_at = self.node.mono_ms() + TICK_MS;
         if self.retry_at.insert(partition, retry_at).is_none() {

@@ -3,6 +3,7 @@
 //! The indexer records that a partition is incomplete before it removes rows that should be there. So a query that finds
 //! its partitions complete while it holds the rows' lock sees all of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -31,6 +32,8 @@ struct State {
     /// For each partition, the token at which its walk continues. `None` once it has ended.
     walks: Vec<Option<Token>>,
     unfinished: usize,
+    /// The partitions whose walk has failed, and has not advanced since.
+    unreadable: BTreeSet<PartitionId>,
     discarded: Option<Discarded>,
 }
 
@@ -39,6 +42,7 @@ impl State {
         Self {
             walks: vec![Some(Token(0)); partitions],
             unfinished: partitions,
+            unreadable: BTreeSet::new(),
             discarded,
         }
     }
@@ -109,6 +113,17 @@ impl LocalIndex {
     /// Records that the walk has come to `next` at least, or to the partition's end.
     pub(super) fn advance_walk(&self, partition: PartitionId, next: Option<Token>) {
         self.move_walk(partition, |position| Some(position?.max(next?)));
+        self.state.lock().unreadable.remove(&partition);
+    }
+
+    /// Records that the walk of a partition must wait for a read that has failed.
+    pub(super) fn record_failed_read(&self, partition: PartitionId) {
+        self.state.lock().unreadable.insert(partition);
+    }
+
+    pub(super) fn has_unreadable_keys(&self) -> bool {
+        let state = self.state.lock();
+        !state.unreadable.is_empty() && state.discarded.is_none()
     }
 
     /// Makes the walk return to a token, unless it has yet to get there.

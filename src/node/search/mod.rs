@@ -12,6 +12,7 @@
 //! - `indexer`, `reader`, `walk`: the one task that changes rows, and how it reads keys and finds them.
 //! - `local_index`: the rows of one schema, and how complete they are.
 //! - `serve`: this node's part in a query.
+//! - `health`: what the doctor checks.
 //! - `threads`: where the indexer and the queries run. Workers never take an index's lock.
 //!
 //! Until the first index is defined, nothing here has a task, a timer or a thread.
@@ -19,6 +20,7 @@
 #[cfg(feature = "simulation")]
 pub(crate) mod audit;
 mod definitions;
+mod health;
 mod indexer;
 mod local_index;
 mod marks;
@@ -36,11 +38,12 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Notify;
 
 use self::definitions::Definitions;
+pub(crate) use self::health::SearchHealth;
 use self::indexer::Resolution;
 use self::local_index::LocalIndex;
 pub(in crate::node) use self::marks::Marks;
 use self::marks::{Backlog, Prefixes};
-pub(crate) use self::serve::{serve, task_for};
+pub(crate) use self::serve::{DOES_NOT_FIT, serve, task_for};
 use self::threads::Threads;
 pub(crate) use self::threads::{NO_THREAD, spawn};
 use crate::node::Node;

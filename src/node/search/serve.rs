@@ -22,6 +22,9 @@ use crate::types::{Database, PartitionId, WallMs};
 /// How often a waiting task looks at the seats. The indexer wakes it itself.
 const POLL: Duration = Duration::from_millis(5);
 
+/// How FT.INFO and errors begin to say that an index is discarded.
+pub(crate) const DOES_NOT_FIT: &str = "the index does not fit into memory";
+
 /// A task for the index of this schema, without partitions.
 pub(crate) fn task_for(schema: &Schema) -> Task {
     let SchemaHash(hash) = schema.hash();
@@ -214,8 +217,7 @@ impl PartialSearch {
     fn out_of_memory(&self) -> Report {
         let routing = self.node.routing();
         let name = routing.node(NodeIndex::ME).map_or("", |it| &it.name);
-        let reason =
-            format!("the index does not fit into memory on node '{name}'; see search.max_memory");
+        let reason = format!("{DOES_NOT_FIT} on node '{name}'; see search.max_memory");
         if self.task.query.is_some() {
             return failed(format!("OOM {reason}"));
         }

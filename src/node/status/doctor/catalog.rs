@@ -46,6 +46,11 @@ catalog! {
         the plan, or move the clients of zone {} to another zone.";
     CERTIFICATE_EXPIRED: Critical "certificate-expired", "Replace the file on {} and send SIGHUP. New TLS \
         connections fail until then.";
+    INDEX_DISCARDED: Critical "index-discarded", "Raise search.max_memory on {} with CONFIG SET, and \
+        storage.max_memory if that is lower. Or drop the index, and create it with fewer fields or keys. The node \
+        then builds it again.";
+    INDEX_INCOMPLETE: Critical "index-incomplete", "Check the server log, the disk and the free memory of {}. The \
+        node retries every second. In a cluster, `dynamo admin drain {}` moves its queries to other nodes.";
 
     CERTIFICATE_EXPIRING: Warning "certificate-expiring", "Replace the file on {} and send SIGHUP. No connection \
         is dropped.";
@@ -54,6 +59,8 @@ catalog! {
         client.password_file, also change that file and send SIGHUP.";
     MEMORY_FULL: Warning "memory-full", "Raise storage.max_memory, set storage.eviction, or delete keys. Writes \
         are refused at the limit.";
+    INDEX_NEAR_LIMIT: Warning "index-near-limit", "Raise that limit on {} with CONFIG SET, drop an index, or delete \
+        documents. From 90 % on, clients cannot add documents.";
     DISK_NEARLY_FULL: Warning "disk-nearly-full", "Free disk space on {} soon. Rewriting the LSM tree needs as \
         much free space as the tree takes.";
     NEAR_MAX_DISK: Warning "disk-near-limit", "Raise storage.max_disk on {}, set storage.eviction, or delete keys. \

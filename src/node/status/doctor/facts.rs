@@ -13,6 +13,7 @@ use crate::membership::Impairment;
 use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::search::SearchHealth;
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{Effect, StorageUse, present_obstacles};
 use crate::node::status::policy_advice::PolicyAdvisor;
@@ -62,6 +63,9 @@ pub struct Facts {
     pub(crate) not_imported: Option<String>,
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
+    pub(crate) search: SearchHealth,
+    /// The user may not know the names of all indexes.
+    pub(crate) hides_index_names: bool,
     /// When the next backup of a series was due, if that has passed.
     pub(crate) backup_overdue: Option<WallMs>,
     /// Strong prefixes that are not active yet.
@@ -242,6 +246,8 @@ impl Facts {
             unprotected_claims: PolicyAdvisor::of(node).unprotected_claims(),
             not_imported: node.stats.redis_files.advice(node.cluster),
             failing_jobs: failing_jobs(node, &routing, now),
+            search: node.search_health(),
+            hides_index_names: false,
             backup_overdue: node.facts.last_backup.times().overdue_since(now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.ignored_strong_prefixes(),

@@ -10,6 +10,7 @@ mod catalog;
 mod cluster;
 mod facts;
 mod machine;
+mod search;
 mod sites;
 pub(crate) mod words;
 
@@ -106,6 +107,8 @@ const CHECKS: &[Check] = &[
     machine::jobs,
     machine::redis_files,
     machine::memory,
+    search::indexes,
+    search::memory,
     machine::limits,
     machine::certificates,
     machine::password,

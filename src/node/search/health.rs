@@ -1,0 +1,45 @@
+//! What the doctor checks of this node's indexes.
+
+use super::local_index::LocalIndex;
+use crate::node::Node;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SearchHealth {
+    /// The names of the indexes that did not fit into memory.
+    pub(crate) discarded: Vec<Vec<u8>>,
+    /// The names of those whose walk waits for keys that cannot be read.
+    pub(crate) incomplete: Vec<Vec<u8>>,
+    pub(crate) memory_bytes: u64,
+    /// The setting that limits that memory, and its value.
+    pub(crate) limit: Option<(&'static str, u64)>,
+    /// Clients may add no documents.
+    pub(crate) is_full: bool,
+}
+
+impl Node {
+    pub(crate) fn search_health(&self) -> SearchHealth {
+        let search = &self.search;
+        let (catalog, indexes) = (search.definitions.catalog(), search.indexes.load());
+        let names = |has_problem: fn(&LocalIndex) -> bool| {
+            let affected = catalog.iter().filter(|definition| {
+                let index = indexes.get(&definition.schema.hash());
+                index.is_some_and(|it| has_problem(it))
+            });
+            affected.map(|it| it.name.clone()).collect()
+        };
+        let limit = match self.search_memory_limit() {
+            u64::MAX => None,
+            bytes if bytes == self.config.load().storage.max_memory => {
+                Some(("storage.max_memory", bytes))
+            }
+            bytes => Some(("search.max_memory", bytes)),
+        };
+        SearchHealth {
+            discarded: names(|it| it.discarded().is_some()),
+            incomplete: names(LocalIndex::has_unreadable_keys),
+            memory_bytes: search.memory_bytes(),
+            limit,
+            is_full: search.is_full(),
+        }
+    }
+}
