@@ -202,7 +202,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
-            "types", "tls", "env", "metrics", "config", "resp", "acl", "session", "node",
+            "types", "tls", "env", "metrics", "config", "resp", "json", "acl", "session", "node",
             "commands", "server",
         ],
     ),
@@ -216,6 +216,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "metrics",
             "config",
             "json",
+            "search",
             "resp",
             "rdb",
             "record",

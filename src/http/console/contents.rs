@@ -9,6 +9,7 @@ use super::key::{SHOWN_BYTES, VALUE_BYTES_MAX, VALUE_BYTES_MIN};
 use super::params::Params;
 use super::text::{Text, cut};
 use crate::commands::ring::report::{Field as _, reports};
+use crate::json;
 use crate::types::ColdSort as _;
 
 /// The elements of a page, unless the parameter `count` asks for another number.
@@ -109,6 +110,7 @@ pub(super) async fn read(
         "hash" | "set" => scanned(client, key, page, kind == "hash").await,
         "list" | "zset" => ranked(client, key, page, kind == "zset").await,
         "stream" => entries(client, key, page).await,
+        json::TYPE_NAME => string(client, key, page.offset()?.max(json::MARKER.len() as u64)).await,
         _ => string(client, key, page.offset()?).await,
     }
 }

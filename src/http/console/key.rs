@@ -15,6 +15,7 @@ use super::params::{Params, url};
 use super::text::Text;
 use crate::commands::ring::report::is_string_type;
 use crate::commands::ring::report::{Explained, LocalRecord, Unanswered, reports};
+use crate::json;
 use crate::resp::Value;
 use crate::types::Hlc;
 
@@ -102,6 +103,8 @@ pub(super) struct Version {
     pub(super) ttl_ms: Option<u64>,
     pub(super) tombstone: bool,
     pub(super) bytes: u64,
+    /// It is a JSON document, and `value` is its text.
+    pub(super) document: bool,
     pub(super) value: Option<Text>,
     /// The indexes of the versions that this write had seen.
     pub(super) had_seen: Vec<usize>,
@@ -255,7 +258,12 @@ async fn inspect(client: &mut Client, key: &[u8]) -> Result<Key, Failure> {
     });
     let elements = elements.collect();
     Ok(Key {
-        versions: versions((&read.entries, &stale), held, now_ms),
+        versions: versions(
+            (&read.entries, &stale),
+            held,
+            now_ms,
+            client.node.has_documents(),
+        ),
         collections: collections(&read.entries),
         elements,
         context: read.context,
@@ -333,6 +341,7 @@ pub(super) fn versions(
     (current, stale): (&[Entry], &[Entry]),
     replicas: &[Explained],
     now_ms: u64,
+    has_documents: bool,
 ) -> Vec<Version> {
     let records = || replicas.iter().map(|node| &node.record);
     let strings = current.iter().filter(|it| it.is_string());
@@ -365,6 +374,10 @@ pub(super) fn versions(
                 .any(|it| has_replaced(it, other))
         });
         let writer = copies().map(|it| &it.writer).find(|name| !name.is_empty());
+        let value = entry.and_then(|it| it.value.as_deref());
+        let document = value
+            .and_then(json::document_text)
+            .filter(|_| has_documents);
         Version {
             dot: (*dot).to_owned(),
             state: match () {
@@ -377,9 +390,11 @@ pub(super) fn versions(
             ttl_ms: u64::try_from(ttl).ok(),
             tombstone,
             bytes,
-            value: entry
-                .and_then(|it| it.value.as_ref())
-                .map(|it| Text::of_value(it, most)),
+            document: document.is_some(),
+            value: match document {
+                Some(text) => Some(Text::of_document(text, most)),
+                None => value.map(|it| Text::of_value(it, most)),
+            },
             had_seen: had_seen.map(|(other, _)| other).collect(),
             had_not_seen: (0..read)
                 .filter(|other| index < read && *other != index)

@@ -15,6 +15,7 @@ mod contents;
 mod failure;
 mod guard;
 mod html;
+mod indexes;
 mod key;
 mod keys;
 mod overview;
@@ -73,17 +74,19 @@ enum Screen {
     Keys,
     Conflicts,
     Activity,
+    Indexes,
     Key,
 }
 
 impl Screen {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Overview,
         Self::Ring,
         Self::Repair,
         Self::Keys,
         Self::Conflicts,
         Self::Activity,
+        Self::Indexes,
         Self::Key,
     ];
 
@@ -96,6 +99,7 @@ impl Screen {
             Self::Keys => "Keys",
             Self::Conflicts => "Conflicts",
             Self::Activity => "Activity",
+            Self::Indexes => "Indexes",
         }
     }
 
@@ -107,6 +111,7 @@ impl Screen {
             Self::Keys | Self::Key => &["SCAN", "EXISTS"],
             Self::Conflicts => &["CONFLICTS"],
             Self::Activity => &activity::COMMANDS,
+            Self::Indexes => &["FT._LIST"],
         }
     }
 
@@ -124,6 +129,8 @@ struct Frame {
     node: String,
     /// The screens that the user may not open.
     hidden: Vec<Screen>,
+    /// The cluster uses search.
+    has_indexes: bool,
 }
 
 /// What a route serves.
@@ -226,6 +233,7 @@ impl Console {
         let has_logged_in = credentials.is_some();
         let client = &mut Client::connect(connector, (peer, self.local), credentials).await?;
         frame.node.clone_from(&client.name);
+        frame.has_indexes = node.has_documents() && !node.search.definitions.catalog().is_empty();
         if let Some(user) = account.map(|it| it.user()) {
             let is_hidden =
                 |screen: &Screen| !screen.commands().iter().any(|it| may_run(&user, it));
@@ -279,6 +287,10 @@ impl Console {
             Screen::Activity => {
                 let report = activity::report(client).await?;
                 output.of(&report, || html::activity::page(&report))
+            }
+            Screen::Indexes => {
+                let report = indexes::report(client, params).await?;
+                output.of(&report, || html::indexes::page(&report))
             }
             Screen::Keys if params.get("prefix").is_some() => {
                 let report = tree::report(client, params).await?;

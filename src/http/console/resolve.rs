@@ -6,6 +6,7 @@ use super::client::Client;
 use super::failure::Failure;
 use super::params::{Params, url};
 use super::{key, text};
+use crate::json;
 
 /// Writes, and returns the URL of the page to show next.
 pub(super) async fn resolve(
@@ -22,7 +23,15 @@ pub(super) async fn resolve(
     if let Some(dot) = form.get("keep") {
         keep(client, key, context, dot).await?;
     } else {
-        let value = text::from_form(form.required("value")?, form.get("escapes").is_some())?;
+        let mut value = text::from_form(form.required("value")?, form.get("escapes").is_some())?;
+        if form.get("document").is_some() {
+            let stored = json::parse(&value).and_then(|it| json::to_stored(&it));
+            value = stored.map_err(|error| {
+                Failure::bad_request(format!(
+                    "The merged value is no JSON document. Nothing was written. {error}"
+                ))
+            })?;
+        }
         client
             .call("PUTCTX", &[key, context, &value, b"KEEPTTL"])
             .await?;

@@ -35,6 +35,29 @@ impl Text {
         })
     }
 
+    /// The first `most` bytes of a JSON text. An invisible character gets JSON's own escape, so the text stays JSON.
+    pub(super) fn of_document(text: &[u8], most: usize) -> Self {
+        let shown = cut(text, most);
+        let Ok(valid) = str::from_utf8(shown) else {
+            return Self::of_value(text, most);
+        };
+        let mut visible = String::new();
+        for character in valid.chars() {
+            if character < ' ' || !Printable::escapes(character) {
+                visible.push(character);
+                continue;
+            }
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                // Writing to a string does not fail.
+                let _ = write!(visible, "\\u{unit:04x}");
+            }
+        }
+        Self {
+            truncated: shown.len() < text.len(),
+            ..Self::of_value(visible.as_bytes(), visible.len())
+        }
+    }
+
     fn new(bytes: &[u8], most: usize, needs_escape: fn(char) -> bool) -> Self {
         let shown = cut(bytes, most);
         let plain = str::from_utf8(shown).ok();

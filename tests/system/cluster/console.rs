@@ -664,3 +664,108 @@ fn json_is_indented_and_a_stream_shows_its_groups() {
         assert!(visitor.get(path).body.contains("[\n  1,\n  2\n]"), "{path}");
     }
 }
+
+#[test]
+fn a_document_is_indented_escaped_and_bounded_and_a_merge_keeps_its_type() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    run(&mut wire, "JSON.SET k $ {\"a\":[\"<b>\u{202e}\"]}");
+    let page = visitor.get("/key?key=k").body;
+    let indented = "{\n  &quot;a&quot;: [\n    &quot;&lt;b&gt;\\u202e&quot;\n  ]\n}";
+    assert!(
+        page.contains(indented) && page.contains("ReJSON-RL"),
+        "{page}"
+    );
+    assert!(visitor.get("/keys").body.contains("ReJSON-RL"));
+
+    run(
+        &mut wire,
+        &format!("JSON.SET long $ [\"{}\"]", "x".repeat(300_000)),
+    );
+    let page = visitor.get("/key?key=long").body;
+    assert!(page.len() < 100_000 && page.contains(">[&quot;xxx") && page.contains("Next page"));
+
+    run(&mut wire, "POLICY SET k SIBLINGS");
+    let stored = wire.ask("GET k").unwrap().bytes().unwrap();
+    add(&mut wire, b"k", &[&[&stored[..8], b"[1]"].concat()]);
+    assert!(
+        visitor
+            .get("/key?key=k")
+            .body
+            .contains(r#"name="document""#)
+    );
+    let shown = visitor.data("key?key=k");
+    assert_eq!(visitor.resolve("k", &shown, "document=yes&value=[1,"), 400);
+    assert_eq!(
+        visitor.resolve("k", &shown, "document=yes&value=[1,+2]"),
+        303
+    );
+    assert_eq!(wire.ask("JSON.GET k").unwrap().bytes().unwrap(), b"[1,2]");
+
+    run(&mut wire, "CONFIG SET cluster.documents no");
+    let shown = visitor.data("key?key=k");
+    assert_eq!(shown["summary"]["type"], "string");
+    assert_eq!(shown["versions"][0]["document"], false);
+}
+
+#[test]
+fn a_visitor_sees_the_indexes_whose_keys_it_may_read() {
+    let (_directory, _server, mut wire, visitor) = single_node();
+    let has_tab = |visitor: &Visitor| visitor.get("/keys").body.contains(r#"href="/indexes""#);
+    assert!(!has_tab(&visitor));
+    for command in [
+        "FT.CREATE <b> PREFIX 1 a: SCHEMA n NUMERIC",
+        "FT.CREATE everything SCHEMA t TAG",
+        "HSET a:good n 1",
+        "HSET a:bad n <b>",
+        "FT.SEARCH <b> * TIMEOUT 0",
+        "ACL SETUSER tenant on >pw ~a:* +@read",
+        "ACL SETUSER blind on >pw ~* +@read -@search",
+    ] {
+        run(&mut wire, command);
+    }
+    let names = |visitor: &Visitor, query: &str| {
+        let indexes = &visitor.data(&format!("indexes{query}"))["indexes"];
+        column(&column(indexes, "name"), "text")
+    };
+    assert_eq!(names(&visitor, ""), json!(["<b>", "everything"]));
+    let (tenant, blind) = (visitor.as_user("tenant:pw"), visitor.as_user("blind:pw"));
+    assert_eq!(names(&tenant, ""), json!(["<b>"]));
+    assert!(has_tab(&tenant) && !has_tab(&blind));
+    assert_eq!(blind.get("/indexes").status, 403);
+
+    let index = &tenant.data("indexes")["indexes"][0];
+    let status = &index["status"];
+    assert_eq!(
+        index["definition"]["text"],
+        "ON HASH PREFIX 1 a: SCORE 1 SCHEMA n NUMERIC"
+    );
+    assert_eq!(
+        json!([
+            status["state"],
+            status["documents"],
+            status["failures"],
+            status["failed_key"]["text"]
+        ]),
+        json!(["ready", 1, 1, "a:bad"])
+    );
+    assert!(status["memory_bytes"].as_u64() > Some(0), "{status}");
+    let page = tenant.get("/indexes").body;
+    assert!(
+        page.contains("&lt;b&gt;") && page.contains("a:bad") && !page.contains("<b>"),
+        "{page}"
+    );
+
+    for number in 10..29 {
+        run(&mut wire, &format!("FT.CREATE more{number} SCHEMA t TAG"));
+    }
+    assert_eq!(visitor.data("indexes")["next"], 20);
+    assert_eq!(names(&visitor, "?at=20"), json!(["more28"]));
+
+    run(&mut wire, "CONFIG SET search.max_memory 1");
+    until("the index is discarded", || {
+        tenant.data("indexes")["indexes"][0]["status"]["state"] == "discarded"
+    });
+    run(&mut wire, "CONFIG SET cluster.documents no");
+    assert!(!has_tab(&visitor));
+    assert_eq!(visitor.get("/indexes").status, 404);
+}

@@ -112,9 +112,9 @@ fn card(index: usize, version: &Version, can_resolve: bool) -> Markup {
                 }
             }
             @if let Some(value) = &version.value {
-                // The editor copies a sibling from here, so its text must be exact.
+                // The editor copies a sibling from here, so its text must be exact. White space in JSON may change.
                 div.value tabindex="0" data-escaped[value.escaped] {
-                    @if can_resolve { (value) } @else { (value.formatted()) }
+                    @if can_resolve && !version.document { (value) } @else { (value.formatted()) }
                 }
                 @if value.escaped { p.muted { "Shown with escapes." } }
                 @if value.truncated { p.muted { "Only the beginning is shown." } }
@@ -143,6 +143,12 @@ fn card(index: usize, version: &Version, can_resolve: bool) -> Markup {
 }
 
 fn editor(report: &Key, siblings: usize) -> Markup {
+    let current = report
+        .versions
+        .iter()
+        .filter(|it| it.state == State::Current);
+    let are_documents = current.clone().any(|it| it.document)
+        && current.clone().all(|it| it.document || it.tombstone);
     html! {
         form.card #resolve method="post" action=(report.url) {
             h2 {
@@ -150,6 +156,7 @@ fn editor(report: &Key, siblings: usize) -> Markup {
                 small { "PUTCTX replaces these " (siblings) " siblings, and keeps any write that has arrived since." }
             }
             input type="hidden" name="context" value=(report.context);
+            @if are_documents { input type="hidden" name="document" value="yes"; }
             textarea #value name="value" rows="3" required spellcheck="false" autocapitalize="off" {}
             div.actions {
                 label.muted {

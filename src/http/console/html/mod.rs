@@ -9,6 +9,7 @@ pub(super) mod conflicts;
 mod contents;
 mod donut;
 mod figures;
+pub(super) mod indexes;
 pub(super) mod key;
 pub(super) mod keys;
 pub(super) mod overview;
@@ -35,7 +36,12 @@ pub(super) struct Page {
     refresh: Option<&'static str>,
 }
 
-pub(super) fn document(screen: Screen, Frame { node, hidden }: &Frame, page: &Page) -> String {
+pub(super) fn document(screen: Screen, frame: &Frame, page: &Page) -> String {
+    let Frame {
+        node,
+        hidden,
+        has_indexes,
+    } = frame;
     let current = if screen == Screen::Key {
         Screen::Keys
     } else {
@@ -43,7 +49,8 @@ pub(super) fn document(screen: Screen, Frame { node, hidden }: &Frame, page: &Pa
     };
     let tabs = (1_u8..)
         .zip(Screen::ALL)
-        .filter(|(_, it)| *it != Screen::Key && !hidden.contains(it));
+        .filter(|(_, it)| *it != Screen::Key && !hidden.contains(it))
+        .filter(|(_, it)| *it != Screen::Indexes || *has_indexes);
     let markup = html! {
         (DOCTYPE)
         html lang="en" {
