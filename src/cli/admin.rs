@@ -11,6 +11,7 @@ mod documents;
 mod export;
 mod functions;
 mod import;
+mod indexes;
 mod location;
 mod nodes;
 mod old_server;

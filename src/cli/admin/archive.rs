@@ -64,7 +64,7 @@ pub(in crate::cli) struct Found {
     pub(super) id: String,
     /// The size and key of the longest string or element that a node can be configured to accept.
     pub(super) longest: (usize, String),
-    /// The commands that create its libraries, policies and users.
+    /// The commands that create its libraries, policies, indexes and users.
     pub(super) commands: Vec<Vec<Vec<u8>>>,
     /// Empty before format 3.
     pub(super) settings: settings::Values,

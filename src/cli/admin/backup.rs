@@ -21,7 +21,7 @@ use super::archive::{
 use super::location::{Location, Output, after_scheme};
 use super::progress::{Progress, note, size};
 use super::series::{self, Retention};
-use super::{Access, cleanup, functions, present, settings, status, users};
+use super::{Access, cleanup, functions, indexes, present, settings, status, users};
 use crate::cli::client::Client;
 use crate::env::{Clock, rng};
 use crate::node::backup::{Frame, NO_INSTANT};
@@ -346,7 +346,7 @@ impl<'a> Backup<'a> {
         Ok(copied)
     }
 
-    /// The libraries, policies and users as commands, and the settings.
+    /// The libraries, policies, indexes and users as commands, and the settings.
     fn definitions(&mut self, policy_list: &Value) -> anyhow::Result<Vec<Vec<Vec<u8>>>> {
         let mut commands = Vec::new();
         for code in functions::codes(&mut self.client)? {
@@ -354,6 +354,7 @@ impl<'a> Backup<'a> {
         }
         // After the libraries, because POLICY SET checks its merge function.
         commands.extend(policies(policy_list));
+        commands.extend(indexes::entries_for_backup(&mut self.client)?);
         for user in users::entries(&self.client.ask(&["ACL", "LIST"])?) {
             commands.push(owned(&user));
         }

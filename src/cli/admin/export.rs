@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::Access;
 use super::import::journal::POSITION;
 use super::import::replica::Replica;
 use super::progress::{Observed, Progress, note, size, summary};
+use super::{Access, indexes};
 use crate::node::backup::NO_INSTANT;
 use crate::rdb;
 use crate::rdb::file::{ERROR_FIELD, INSTANT_FIELD, Item, SCAN_FIELD, SIBLINGS_FIELD, read_file};
@@ -60,6 +60,12 @@ pub(super) fn export(
     if args.json_as_strings {
         // An older node refuses this, and has no documents.
         client.call(&["REPLCONF", "dynamo-json-as-strings", "1"])?;
+    }
+    if indexes::exist(&mut client)? {
+        note(
+            "RDB files carry no search indexes; create them again after loading this file, or use \
+             `dynamo admin backup`",
+        );
     }
     let replica = Replica::request_snapshot(client)?;
     let partial = path.with_added_extension(format!("{}.partial", std::process::id()));

@@ -5,6 +5,7 @@
 //! - `load`: sends a snapshot. Each batch can be sent twice.
 //! - `apply`: applies the changes after a snapshot, each exactly once (`journal`), with postponed `deadlines`.
 //! - `follow`, `aof`: read those changes from a server or from files.
+//! - `indexes`: copies the definitions of search indexes.
 //! - `source`, `replica`, `scan`, `shards`: the Redis side. `cluster`, `batch`: the other.
 
 mod aof;
@@ -13,6 +14,7 @@ mod batch;
 mod cluster;
 mod deadlines;
 mod follow;
+mod indexes;
 pub(super) mod journal;
 mod load;
 pub(super) mod replica;
@@ -32,6 +34,7 @@ use self::cluster::{Cluster, Link};
 use self::deadlines::Postponed;
 use self::load::Loader;
 use self::source::Source;
+pub(super) use self::source::info_number;
 use self::translate::{SourceJson, Translator};
 use super::Access;
 use super::documents::warn_of_dapr;
@@ -44,8 +47,9 @@ use crate::resp::Value;
 
 /// Load an RDB file or an AOF, or copy a running Redis, Valkey or Redis Cluster, into the cluster.
 ///
-/// All databases, TTLs and function libraries are copied. A key replaces a key of the same name. Whatever is skipped is
-/// named on standard error, and makes the exit code 2. After an interruption, run the command again.
+/// All databases, TTLs and function libraries are copied, and the search indexes of a running server. A key replaces a
+/// key of the same name. Whatever is skipped is named on standard error, and makes the exit code 2. After an
+/// interruption, run the command again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin import dump.rdb
@@ -61,7 +65,7 @@ pub(in crate::cli) struct ImportArgs {
     /// Keep applying the server's changes. Stop its writers and press Ctrl-C to finish. Needs an empty cluster.
     #[arg(long)]
     follow: bool,
-    /// Delete all keys and function libraries of the cluster first.
+    /// Delete all keys, search indexes and function libraries of the cluster first.
     #[arg(long)]
     flush: bool,
     /// Read the server with SCAN and DUMP. This is the default if it forbids SYNC.
@@ -97,6 +101,7 @@ struct Report {
     /// Keys that were left out because they had expired.
     expired: u64,
     libraries: u64,
+    indexes: u64,
     /// Commands that were applied after the snapshot.
     changes: u64,
     skipped: u64,
@@ -155,6 +160,7 @@ pub(super) fn import(
         ("keys", report.keys),
         ("expired", report.expired),
         ("libraries", report.libraries),
+        ("indexes", report.indexes),
         ("changes", report.changes),
         ("skipped", report.skipped),
         ("bytes", report.bytes),
@@ -184,6 +190,7 @@ fn import_source(
                 let mut loader = Loader::new(cluster, translator, args.flush);
                 source.copy(args.scan, &mut loader)?;
                 loader.finish()?;
+                source.copy_indexes(cluster, translator)?;
             }
         }
         Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),

@@ -16,7 +16,7 @@ use self::difference::{Difference, Kind};
 use self::outcome::Outcome;
 use self::sender::Sender;
 use super::Access;
-use super::archive::Chain;
+use super::archive::{Chain, Found};
 use super::copies::{self, Copies};
 use super::documents::{has_json, warn_of_dapr};
 use super::location::Location;
@@ -32,7 +32,7 @@ use crate::types::{Database, MAX_BULK_BYTES, Printable, WallMs};
 /// Restore a backup into a running cluster.
 ///
 /// By default the backup is merged, so later writes and deletes prevail. To undo them, add --if-missing, --replace or
-/// --exact. The report names each setting, library, policy and user in which the cluster differs from the backup.
+/// --exact. The report names each setting, library, policy, search index and user that differs from the backup.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin restore monday
@@ -57,11 +57,12 @@ pub(in crate::cli) struct RestoreArgs {
     /// Like --replace, and also delete the keys that the backup lacks. It needs a complete backup of one instant.
     #[arg(long, conflicts_with = "anew")]
     exact: bool,
-    /// Give the settings, libraries, policies and users their state from the backup, but never N, limits, eviction or
-    /// paths. With --exact, also remove those that the backup lacks.
+    /// Give the settings, libraries, policies, indexes and users their state from the backup, but never N, limits,
+    /// eviction or paths. With --exact, also remove those that the backup lacks.
     #[arg(long, conflicts_with = "patterns")]
     apply_config: bool,
-    /// Restore only the keys that match this glob pattern, and no users, policies or libraries. May be repeated.
+    /// Restore only the keys that match this glob pattern, and no users, policies, indexes or libraries. May be
+    /// repeated.
     #[arg(long = "match", value_name = "PATTERN", allow_hyphen_values = true)]
     patterns: Vec<String>,
     /// Report what would be restored, and change nothing.
@@ -133,7 +134,9 @@ pub(super) fn restore(
         differences.apply(access, client, |it| !args.dry_run && is_due(it))
     };
     apply(client, |it| {
-        matches!(it.kind, Kind::Library | Kind::Policy) && !it.is_new_strong_policy()
+        // The backup's settings may turn the search commands off.
+        let drops_index = it.kind == Kind::Index && it.saved.is_none();
+        drops_index || matches!(it.kind, Kind::Library | Kind::Policy) && !it.is_new_strong_policy()
     })?;
     // A cluster that evicts needs these policies before their keys, or it could evict them.
     let is_urgent = has_strong && space::may_evict(client)?;
@@ -154,9 +157,15 @@ pub(super) fn restore(
     // Otherwise after the keys, so that the activation brings them to all owners.
     let activated = activated.unwrap_or_else(|| apply(client, Difference::is_new_strong_policy));
     apply(client, |it| it.kind == Kind::Setting)?;
-    let had_json = found.settings.get("cluster.documents");
-    if had_json.is_none_or(|it| it == "no") && has_json(client)? {
-        warn_of_dapr("backup");
+    // After the settings, which may turn the search commands on, and after the keys, which an index would slow down.
+    apply(client, |it| it.kind == Kind::Index)?;
+    match (had_documents(found), has_json(client)?) {
+        (false, true) => warn_of_dapr("backup"),
+        (true, false) if !(args.dry_run && args.apply_config) => note(
+            "JSON and search are off in this cluster, so the backup's documents are plain strings, and its indexes \
+             are missing; run `CONFIG SET cluster.documents yes`, and restore again",
+        ),
+        _ => {}
     }
     // Last, because a user's rules may end this connection's own permissions.
     apply(client, |it| it.kind == Kind::User)?;
@@ -166,6 +175,12 @@ pub(super) fn restore(
     }
     outcome.elapsed_ms = progress.elapsed_ms();
     Ok(outcome)
+}
+
+/// Whether the backup's cluster had the JSON and search commands.
+fn had_documents(found: &Found) -> bool {
+    let setting = found.settings.get("cluster.documents");
+    setting.is_some_and(|it| it != "no")
 }
 
 /// Refuses a backup that may lack keys, because `--exact` would delete them.

@@ -75,7 +75,10 @@ impl Applier<'_> {
     ) -> anyhow::Result<bool> {
         let database = tail.position.database;
         let step = self.translator.change(words, database, &mut tail.changes);
-        if matches!(step, Step::Wrote | Step::Flush(_) | Step::Code(_)) {
+        if matches!(
+            step,
+            Step::Wrote | Step::Flush(_) | Step::Code(_) | Step::Index(_)
+        ) {
             (tail.last_write, tail.goal) = (Clock::System.now(), None);
         }
         match step {
@@ -101,6 +104,10 @@ impl Applier<'_> {
                 self.journal
                     .link
                     .change_code(&words, &mut self.translator.report)?;
+            }
+            Step::Index(change) => {
+                self.commit(&mut tail.changes, &tail.position)?;
+                change.apply(&mut self.journal.link, &mut self.translator.report)?;
             }
         }
         tail.position.offset += length;

@@ -342,6 +342,11 @@ impl<'a> Link<'a> {
         replies.pop().context("no reply")
     }
 
+    /// Runs an idempotent command in database 0 with retries. Returns its reply, which may be an error.
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> anyhow::Result<Value> {
+        self.repeat(&Batch::of(0, words))?.pop().context("no reply")
+    }
+
     /// Runs a FUNCTION or SCRIPT command, and adds its outcome to `report`.
     pub(super) fn change_code(
         &mut self,
@@ -406,7 +411,7 @@ impl<'a> Link<'a> {
         Ok(())
     }
 
-    /// Deletes all keys and libraries.
+    /// Deletes all keys, indexes and libraries.
     pub(super) fn flush(&mut self) -> anyhow::Result<()> {
         self.ask(0, &[b"FLUSHALL"])?;
         self.ask(0, &[b"FUNCTION", b"FLUSH"]).map(drop)

@@ -224,7 +224,7 @@ impl Follower<'_> {
             "the source cannot continue where the import stopped, and may have restarted; run the import with --flush \
              to delete all keys of the cluster and copy again, or with --finish to keep them"
         );
-        replica.read_snapshot(|snapshot, length| {
+        let database = replica.read_snapshot(|snapshot, length| {
             if self.contents == Contents::Disposable {
                 note("emptying the cluster for a full copy");
                 self.applier.journal.link.flush()?;
@@ -243,7 +243,11 @@ impl Follower<'_> {
             loader.is_from_server = true;
             let database = loader.snapshot(snapshot, length)?;
             loader.finish().map(|()| database)
-        })
+        })?;
+        // The cluster then builds them before the switch. The changes repeat what has happened since the snapshot.
+        self.source
+            .copy_indexes(self.applier.cluster, self.applier.translator)?;
+        Ok(database)
     }
 
     /// Applies changes until the connection fails, a new snapshot is needed or the import can finish.

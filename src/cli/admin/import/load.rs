@@ -11,7 +11,7 @@ use anyhow::bail;
 use super::batch::{Batch, describe, quoted};
 use super::cluster::{Cluster, Link};
 use super::translate::{SourceJson, Translator};
-use super::{Report, aof};
+use super::{Report, aof, indexes};
 use crate::cli::admin::progress::{Observed, Progress, note, size};
 use crate::rdb::UNREAD_DOCUMENT;
 use crate::rdb::file::{ERROR_FIELD, Item, Piece, read_file};
@@ -169,6 +169,17 @@ impl<'a, 't> Loader<'a, 't> {
                     &format!("{} in database {database}", describe(words)),
                     "it ran during the sync that wrote this file; save the file again",
                 );
+            }
+            Item::Skipped(what) if what.ends_with(indexes::MODULE_TYPE) => {
+                // A running server is asked for its indexes.
+                if !std::mem::replace(&mut translator.has_saved_indexes, true)
+                    && !self.is_from_server
+                {
+                    note(&format!(
+                        "ignored {what}, which define any search indexes; create those again, or import from the \
+                         running server"
+                    ));
+                }
             }
             Item::Skipped(what) => note(&format!("ignored {what}")),
             Item::Library(code) if !self.libraries.contains(code) => {

@@ -2,11 +2,13 @@
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Link};
+use super::indexes::{self, Listing};
 use super::journal::Position;
 use super::load::Loader;
 use super::replica::{Refused, Replica, Start};
 use super::shards::{Shards, ensure_settled};
+use super::translate::Translator;
 use super::{ImportArgs, Report, scan};
 use crate::cli::admin::Access;
 use crate::cli::admin::documents::has_json;
@@ -29,6 +31,7 @@ pub(super) struct Source {
     /// Another dynamo cluster. Each of its nodes exports all keys, but its INFO counts only its own.
     is_dynamo: bool,
     pub(super) has_json: bool,
+    has_search: bool,
 }
 
 impl Source {
@@ -51,6 +54,7 @@ impl Source {
             why_one_shard: None,
             is_dynamo: false,
             has_json: false,
+            has_search: false,
         };
         let mut client = source.connect()?;
         let status = client.call(&["RING", "STATUS"])?;
@@ -67,6 +71,7 @@ impl Source {
             ));
         }
         source.has_json = has_json(&mut client)?;
+        source.has_search = indexes::may_exist(&mut client)?;
         // Every user may send HELLO, but Redis has it only since 6.0.
         let hello = client.call(&["HELLO", "3"])?;
         let says =
@@ -175,6 +180,20 @@ impl Source {
         loader.fetch_documents(|it| scan::copy_documents(self.connect()?, it));
     }
 
+    /// Copies the definitions of the search indexes. Every shard of a Redis Cluster has all of them.
+    pub(super) fn copy_indexes(
+        &self,
+        cluster: &Cluster<'_>,
+        translator: &mut Translator,
+    ) -> anyhow::Result<()> {
+        // A dynamo cluster keeps its definitions while its search commands are off.
+        if !self.has_search && !self.is_dynamo {
+            return Ok(());
+        }
+        let (listing, link) = (Listing::read(self.connect()), &mut Link::new(cluster, 0));
+        listing.copy(link, translator.has_saved_indexes, &mut translator.report)
+    }
+
     fn copy_keys(
         &self,
         address: &str,
@@ -226,7 +245,7 @@ impl Source {
 }
 
 /// A numeric field of a reply to INFO.
-pub(super) fn info_number(reply: &Value, field: &str) -> Option<u64> {
+pub(in crate::cli::admin) fn info_number(reply: &Value, field: &str) -> Option<u64> {
     String::from_utf8_lossy(reply.as_bulk()?)
         .lines()
         .find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())

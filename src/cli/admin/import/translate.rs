@@ -68,6 +68,8 @@ pub(super) struct Translator {
     list_length: usize,
     pub(super) postponed: Postponed,
     pub(super) json: SourceJson,
+    /// A snapshot has had the data in which Redis saves its search indexes.
+    pub(super) has_saved_indexes: bool,
     pub(super) report: Report,
 }
 
@@ -80,6 +82,7 @@ impl Translator {
             list_length: 0,
             postponed: Postponed::default(),
             json: SourceJson::Absent,
+            has_saved_indexes: false,
             report: Report::default(),
         }
     }

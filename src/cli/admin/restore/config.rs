@@ -1,5 +1,5 @@
-//! Compares the settings, function libraries, policies and users of a backup with the cluster's, and changes those
-//! that the flags allow.
+//! Compares the settings, function libraries, policies, indexes and users of a backup with the cluster's, and changes
+//! those that the flags allow.
 //!
 //! A restore always creates what the cluster lacks, except the users of the cluster that the backup came from: those
 //! were deleted. `--apply-config` also creates these, and replaces what differs. With `--exact`, it also removes what
@@ -9,14 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
 
-use super::RestoreArgs;
 use super::difference::{Action, Difference, Kind, State, Words};
+use super::{RestoreArgs, had_documents};
 use crate::cli::admin::archive::Found;
 use crate::cli::admin::backup::{owned, policies};
+use crate::cli::admin::documents::has_json;
+use crate::cli::admin::indexes::{self, SEARCH_IS_OFF};
 use crate::cli::admin::{Access, functions, present, settings, users};
 use crate::cli::client::Client;
 use crate::config::settings::find;
-use crate::resp::Value;
+use crate::resp::{ErrorCode, Value};
+use crate::search::SearchError;
 use crate::types::{ColdSort as _, Printable};
 
 /// The command that creates each item.
@@ -30,6 +33,7 @@ fn items(commands: impl IntoIterator<Item = Words>) -> Items {
             [first, _, code] if first == b"FUNCTION" => (Kind::Library, functions::name(code)),
             [first, _, prefix, ..] if first == b"POLICY" => (Kind::Policy, prefix.clone()),
             [first, _, name, _] if first == b"CONFIG" => (Kind::Setting, name.clone()),
+            [first, name, ..] if first == indexes::CREATE => (Kind::Index, name.clone()),
             [first, _, name, ..] if first == b"ACL" => (Kind::User, name.clone()),
             _ => return None,
         };
@@ -53,6 +57,10 @@ fn read_commands(client: &mut Client, kind: Kind) -> anyhow::Result<Vec<Words>> 
         }
         Kind::Policy => policies(&client.ask(&["POLICY", "LIST"])?),
         Kind::Setting => setting_commands(&settings::read(client)?),
+        Kind::Index => {
+            select_index_database(client)?;
+            indexes::entries(client)?
+        }
         Kind::User => {
             let list = client.ask(&["ACL", "LIST"])?;
             users::entries(&list).iter().map(|it| owned(it)).collect()
@@ -60,11 +68,18 @@ fn read_commands(client: &mut Client, kind: Kind) -> anyhow::Result<Vec<Words>> 
     })
 }
 
+/// A user who may not run SELECT is in that database already.
+fn select_index_database(client: &mut Client) -> anyhow::Result<()> {
+    client.call(&["SELECT", "0"]).map(drop)
+}
+
 /// Decides what happens to each difference.
 struct Planner<'a> {
     args: &'a RestoreArgs,
     is_other_cluster: bool,
     has_other_n: bool,
+    /// The cluster lacks the search commands, and the restore will not turn them on.
+    is_search_off: bool,
     /// The user that is restoring.
     own_user: Vec<u8>,
 }
@@ -79,6 +94,9 @@ impl Planner<'_> {
             && let Some(reason) = self.why_setting_is_kept(difference)
         {
             return kept(reason);
+        }
+        if *kind == Kind::Index && self.is_search_off {
+            return State::Failed(SEARCH_IS_OFF.to_owned());
         }
         let is_missing = held
             .as_ref()
@@ -123,7 +141,14 @@ impl Differences {
         let commands = found.commands.iter().cloned();
         let mut saved = items(commands.chain(setting_commands(&found.settings)));
         let (mut all, mut commands) = (Vec::new(), Vec::new());
-        for kind in [Kind::Library, Kind::Policy, Kind::Setting, Kind::User] {
+        let has_indexes = saved.keys().any(|it| it.0 == Kind::Index);
+        for kind in [
+            Kind::Library,
+            Kind::Policy,
+            Kind::Setting,
+            Kind::Index,
+            Kind::User,
+        ] {
             let read = match kind {
                 Kind::Setting if found.settings.is_empty() => continue,
                 Kind::User if cluster.is_none() => Err(anyhow::anyhow!(status.plain())),
@@ -131,14 +156,19 @@ impl Differences {
             };
             match read {
                 Ok(more) => commands.extend(more),
-                // The user may lack the permission. Creating a library or a policy that exists changes nothing.
+                // A user needs no permission for search unless the restore may change an index.
+                Err(_)
+                    if kind == Kind::Index
+                        && !has_indexes
+                        && !(args.exact && args.apply_config) => {}
+                // The user may lack the permission. Creating a library, policy or index that exists changes nothing.
                 Err(error) => {
                     let has_users = (found.commands.iter()).any(|it| users::is_entry(it));
                     let is_needed =
                         args.apply_config || kind == Kind::User && is_other_cluster && has_users;
                     all.push(Difference::unknown(kind, &error, is_needed));
                     saved.retain(|it, _| {
-                        it.0 != kind || matches!(kind, Kind::Library | Kind::Policy)
+                        it.0 != kind || matches!(kind, Kind::Library | Kind::Policy | Kind::Index)
                     });
                 }
             }
@@ -156,6 +186,9 @@ impl Differences {
             args,
             is_other_cluster,
             has_other_n: saved.get(&n) != held.get(&n),
+            is_search_off: has_indexes
+                && !(args.apply_config && had_documents(found))
+                && !has_json(client)?,
             own_user: own_user.as_bulk().unwrap_or(users::DEFAULT).to_vec(),
         };
         let names: BTreeSet<_> = saved.keys().chain(held.keys()).cloned().collect();
@@ -226,6 +259,7 @@ fn change(
             set_on_all_nodes(access, client, name, &words)?;
             return Ok(State::Done(action));
         }
+        (Kind::Index, _) => return change_index(client, name, &words, action),
         (Kind::User, Action::Remove) => vec![b"ACL", b"DELUSER", name],
         (Kind::User, _) => {
             let is_locked = |it: &Option<Words>| it.as_deref().is_some_and(users::is_locked);
@@ -236,6 +270,33 @@ fn change(
         }
     };
     client.ask(&command).map(|_| State::Done(action))
+}
+
+/// A refusal is no error, because the users are restored after the indexes. No document is deleted.
+fn change_index(
+    client: &mut Client,
+    name: &[u8],
+    create: &[&[u8]],
+    action: Action,
+) -> anyhow::Result<State> {
+    select_index_database(client)?;
+    let mut reply = Value::Null;
+    if action != Action::Create {
+        reply = client.call(&[&b"FT.DROPINDEX"[..], name])?;
+    }
+    if action != Action::Remove && reply.code().is_none() {
+        reply = client.call(create)?;
+    }
+    Ok(match reply {
+        Value::Error(text) if text == SearchError::IndexExists.to_string() => {
+            State::Kept("the cluster has one".to_owned())
+        }
+        Value::Error(text) if ErrorCode::of(&text) == ErrorCode::UnknownCommand => {
+            State::Failed(SEARCH_IS_OFF.to_owned())
+        }
+        Value::Error(text) => State::Failed(text),
+        _ => State::Done(action),
+    })
 }
 
 fn set_on_all_nodes(

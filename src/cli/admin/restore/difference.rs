@@ -1,4 +1,4 @@
-//! One setting, library, policy or user in which a cluster differs from a backup, and its row in the report.
+//! One setting, library, policy, index or user in which a cluster differs from a backup, and its row in the report.
 
 use crate::node::status::doctor::words::size;
 use crate::resp::Value;
@@ -13,6 +13,7 @@ pub(super) enum Kind {
     Library,
     Policy,
     Setting,
+    Index,
     User,
 }
 
@@ -92,6 +93,7 @@ impl Difference {
             Kind::Library => "library",
             Kind::Policy => "policy",
             Kind::Setting => "setting",
+            Kind::Index => "index",
             Kind::User => "user",
         }
     }
@@ -106,6 +108,13 @@ impl Difference {
         if let (Kind::Library, Some(code)) = (self.kind, words.last()) {
             let checksum = crc32fast::hash(code);
             return format!("{}, CRC {checksum:08x}", size(code.len() as u64));
+        }
+        if self.kind == Kind::Index {
+            let quoted = words
+                .iter()
+                .skip(2)
+                .map(|it| ShellWord::new(it).to_string());
+            return quoted.collect::<Vec<_>>().join(" ");
         }
         let shown = words.iter().skip(3).map(|word| match word.first() {
             Some(b'#') if self.kind == Kind::User => match other {

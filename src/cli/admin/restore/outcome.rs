@@ -69,7 +69,7 @@ impl Outcome {
         self.later = keys.saturating_sub(saved);
     }
 
-    /// Names the settings, libraries, policies and users that differ.
+    /// Names the settings, libraries, policies, indexes and users that differ.
     fn differences_in_words(&self) -> Vec<String> {
         type Selects = fn(&State) -> bool;
         let groups: [(&str, Selects); 4] = [

@@ -5,6 +5,7 @@
 
 use super::{Owner, SourceJson, Translator};
 use crate::cli::admin::import::batch::{Batch, describe};
+use crate::cli::admin::import::indexes::IndexChange;
 use crate::env::Clock;
 use crate::rdb::Value;
 use crate::rdb::file::Piece;
@@ -26,6 +27,7 @@ pub(in crate::cli::admin::import) enum Step<'a> {
     /// FLUSHALL or FLUSHDB. Like `Code` (FUNCTION or SCRIPT), it is idempotent and runs outside a transaction.
     Flush(Vec<&'a [u8]>),
     Code(Vec<&'a [u8]>),
+    Index(IndexChange<'a>),
     /// The cluster cannot run the command, so the import needs a new snapshot.
     CopyAgain,
 }
@@ -90,6 +92,9 @@ impl Translator {
             (b"flushall", _) => return Step::Flush(vec![b"FLUSHALL"]),
             (b"function" | b"script", _) => return Step::Code(repeatable(words)),
             _ => {}
+        }
+        if let Some(change) = IndexChange::parse(&name, words) {
+            return Step::Index(change);
         }
         let added = match self.lacks_database(database) {
             Some(why) => Err(why),
