@@ -669,7 +669,7 @@ fn the_doctor_reports_a_walk_until_it_can_read_again() {
                 1,
                 ("true false", "false false"),
                 history,
-            )
+            );
         },
     );
 }
