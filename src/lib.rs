@@ -26,6 +26,10 @@ pub mod resp;
 
 // Public only for the fuzz targets.
 #[doc(hidden)]
+#[allow(
+    rustdoc::private_intra_doc_links,
+    reason = "its page is for contributors"
+)]
 pub mod search;
 
 pub mod version;
