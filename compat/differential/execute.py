@@ -309,7 +309,9 @@ def same_farewell(first, second):
 
 
 def same_stream(first, second):
-    """Whole byte streams; HELLO's server, version and id are each server's own."""
+    """Whole byte streams; HELLO's server, version, id and modules are each server's own."""
+    modules = re.compile(rb"\$7\r\nmodules\r\n\*(0\r\n|2\r\n(.*?args\r\n\*0\r\n){2})", re.DOTALL)
+    first, second = modules.sub(b"", first), modules.sub(b"", second)
     blank = re.compile(rb"(\$6\r\nserver\r\n\$\d+\r\n[^\r]*|\$7\r\nversion\r\n\$\d+\r\n[^\r]*|\$2\r\nid\r\n:\d+)")
     return blank.sub(b"", first) == blank.sub(b"", second)
 

@@ -172,10 +172,14 @@ impl Queries {
             commands.push("EXEC".to_owned());
         }
         let from_ms = simulated_ms();
-        let to_ms = match self.send(node, &commands).await {
+        let ending = self.send(node, &commands).await;
+        // A replaced seat can miss an ordinary key. Its DEL then writes nothing (docs/internals/seats.md).
+        let may_miss = features.has_faults && !features.is_strong;
+        let is_missed = |key| may_miss && has_found_nothing(&commands, &ending, &features.key(key));
+        let to_ms = match &ending {
             Ending::Refused(_) => return,
             // An ordinary write of an unreachable member may survive a flush.
-            Ending::Reply(_) if is_flush && features.has_faults && !features.is_strong => u64::MAX,
+            Ending::Reply(_) if is_flush && may_miss => u64::MAX,
             Ending::Reply(reply) if !reply.is_error("") => simulated_ms(),
             _ => u64::MAX,
         };
@@ -183,7 +187,11 @@ impl Queries {
             key,
             document,
             from_ms,
-            to_ms,
+            to_ms: if document.is_none() && is_missed(key) {
+                u64::MAX
+            } else {
+                to_ms
+            },
         });
         self.writes.borrow_mut().extend(writes);
     }
@@ -332,6 +340,18 @@ impl Queries {
             self.audit().await;
         }
     }
+}
+
+/// Whether the request's DEL of this key has replied 0.
+fn has_found_nothing(commands: &[String], ending: &Ending, key: &str) -> bool {
+    let (calls, replies) = match (commands, ending) {
+        ([_multi, calls @ .., _exec], Ending::Reply(reply)) => (calls, reply.items()),
+        (_, Ending::Reply(reply)) => (commands, std::slice::from_ref(reply)),
+        _ => return false,
+    };
+    let delete = format!("DEL {key}");
+    let mut pairs = calls.iter().zip(replies);
+    pairs.any(|(call, reply)| *call == delete && *reply == Value::Integer(0))
 }
 
 /// Checks what a query has shown of one key.
