@@ -276,11 +276,11 @@ fn rerouting_skips_drained_and_warming_owners() {
             known.warms = warms.is_some_and(is_this);
         }
         let turns = (0..4).map(|_| {
-            let by = plane.coordinator(partition).expect("somebody");
+            let by = plane.coordinator(partition).expect("a coordinator");
             // Regression: the two requests of a pipeline went back to the node that had refused them.
             plane.refused_by_seat(partition, by);
             plane.refused_by_seat(partition, by);
-            plane.coordinator(partition).expect("somebody")
+            plane.coordinator(partition).expect("a coordinator")
         });
         turns.collect::<BTreeSet<_>>()
     };

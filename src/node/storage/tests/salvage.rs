@@ -37,8 +37,8 @@ fn accept(directory: &Path) {
     });
     assert!(refused.is_err_and(|error| error.is_damage()));
     let storage = open_directory(directory).expect("opens");
-    let mended = mend(directory, &storage).expect("mends");
-    assert!(mended.is_some() && RebuildState::is_marked(directory));
+    let salvaged = mend(directory, &storage).expect("mends");
+    assert!(salvaged.is_some() && RebuildState::is_marked(directory));
     assert!(
         mend(directory, &storage).expect("whole").is_none(),
         "once is enough"
