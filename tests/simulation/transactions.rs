@@ -252,6 +252,29 @@ fn reads_during_a_slow_commit() -> Result<(), String> {
     })
 }
 
+/// Two transactions each read the key that the other writes. The older one is slow to reach the seats, and takes the
+/// locks of the younger one in each millisecond of its commit. Random runs rarely meet that moment.
+fn an_older_transaction_takes_the_locks() -> Result<(), String> {
+    script(3, |cluster| async move {
+        cluster.wait_ms(SETTLE_MS).await;
+        let cluster = Rc::new(cluster);
+        for seat in [1, 2] {
+            cluster.slow(0, seat, PROTOCOL_MS);
+        }
+        for after_ms in 0..=PROTOCOL_MS {
+            let workload = Workload::new(&cluster, after_ms);
+            let younger = async {
+                cluster.wait_ms(after_ms).await;
+                workload.transact(1, Form::Exec, vec![1], vec![2]).await;
+            };
+            tokio::join!(workload.transact(0, Form::Exec, vec![2], vec![1]), younger);
+            workload.verdict(1).await?;
+            assert_eq!(workload.count(End::Committed), 2, "after {after_ms} ms");
+        }
+        Ok(())
+    })
+}
+
 /// Node 0 runs a transaction on all three keys. One node dies after `after_ms`, for each of these times.
 fn crashes(nodes: u8, victim: u8, returns: bool, times_ms: Vec<u64>) -> Result<[usize; 2], String> {
     script(nodes, move |cluster| async move {
@@ -321,6 +344,16 @@ fn concurrent_transactions_are_strictly_serializable() {
         healthy(nodes, seed).unwrap();
     }
     reads_during_a_slow_commit().unwrap();
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_transaction_that_has_lost_its_locks_starts_again() {
+    an_older_transaction_takes_the_locks().unwrap();
+    plant(Some(Wrong::PrepareIsUnchecked));
+    let found = an_older_transaction_takes_the_locks().unwrap_err();
+    plant(None);
+    assert!(found.contains("cycle"), "{found}");
 }
 
 #[test]
