@@ -67,6 +67,18 @@ async fn prepare(cluster: &Cluster) -> [u8; 3] {
     cluster.owners("k").try_into().unwrap()
 }
 
+/// Creates the index over a key that `node` has only on a failing disk. The cache must be too small for the key.
+async fn create_over_unreadable_key(cluster: &Cluster, node: u8) {
+    let value = "v".repeat(4_000);
+    expect(cluster, node, &format!("HSET k t a padding {value}"), "2").await;
+    expect(cluster, node, "SAVE", "OK").await;
+    while info(cluster, node, "cache_evictions").await == "0" {
+        cluster.wait_ms(500).await;
+    }
+    cluster.fail_scans(node, true);
+    expect(cluster, node, CREATE, "OK").await;
+}
+
 #[test]
 fn a_replaced_seat_does_not_answer() {
     catches(
@@ -183,14 +195,7 @@ fn a_flush_removes_the_row_that_the_indexer_is_building() {
 #[test]
 fn a_partition_that_cannot_be_listed_stays_incomplete() {
     let history = |cluster: Cluster| async move {
-        let value = "v".repeat(4_000);
-        expect(&cluster, 0, &format!("HSET k t a padding {value}"), "2").await;
-        expect(&cluster, 0, "SAVE", "OK").await;
-        while info(&cluster, 0, "cache_evictions").await == "0" {
-            cluster.wait_ms(500).await;
-        }
-        cluster.fail_scans(0, true);
-        expect(&cluster, 0, CREATE, "OK").await;
+        create_over_unreadable_key(&cluster, 0).await;
         let during = cluster.ask(0, &format!("{FIND} TIMEOUT 500")).await;
         cluster.fail_scans(0, false);
         format!(
@@ -645,14 +650,7 @@ fn the_commands_follow_the_setting_and_run_only_at_the_top_level() {
 #[test]
 fn the_doctor_reports_a_walk_until_it_can_read_again() {
     let history = |cluster: Cluster| async move {
-        let value = "v".repeat(4_000);
-        expect(&cluster, 0, &format!("HSET k t a padding {value}"), "2").await;
-        expect(&cluster, 0, "SAVE", "OK").await;
-        while info(&cluster, 0, "cache_evictions").await == "0" {
-            cluster.wait_ms(500).await;
-        }
-        cluster.fail_scans(0, true);
-        expect(&cluster, 0, CREATE, "OK").await;
+        create_over_unreadable_key(&cluster, 0).await;
         cluster.wait_ms(1_500).await;
         let during = cluster.ask(0, "RING DOCTOR").await;
         cluster.fail_scans(0, false);
@@ -670,6 +668,30 @@ fn the_doctor_reports_a_walk_until_it_can_read_again() {
                 ("true false", "false false"),
                 history,
             );
+        },
+    );
+}
+
+#[test]
+fn queries_work_again_once_a_seat_with_an_incomplete_index_is_drained() {
+    let history = |cluster: Cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let seat = cluster.owners("k")[0];
+        create_over_unreadable_key(&cluster, seat).await;
+        expect_start(&cluster, seat, &format!("{FIND} TIMEOUT 1500"), "-TRYAGAIN").await;
+        let findings = cluster.ask(seat, "RING DOCTOR").await;
+        assert!(findings.contains(&format!(" drain n{seat}`")), "{findings}");
+        expect(&cluster, seat, &format!("RING DRAIN n{seat}"), "OK").await;
+        cluster.wait_ms(NOTICED_MS).await;
+        for node in 0..3 {
+            expect(&cluster, node, FIND, "[1, k]").await;
+        }
+    };
+    with_settings(
+        |config| config.storage.cache_bytes = 512,
+        || {
+            script(3, history);
+            with_one_partition(|| script(3, history));
         },
     );
 }

@@ -237,11 +237,12 @@ fn follow_the_doctor(site: &mut Site, cases: &[Case]) {
 }
 
 #[test]
-#[ignore = "second tier: slow or timed"]
 fn each_advised_admin_command_has_a_case() {
     // These have their own tests.
     let mut covered = vec![
         "deletes-remembered",
+        // It needs a disk that fails reads, so its test is in `tests/simulation/search.rs`.
+        "index-incomplete",
         "intents-pending",
         "password-overridden",
     ];
