@@ -1,5 +1,7 @@
 //! Requests that meet a node whose worker is busy for longer than the request timeout, as with a large collection.
 
+use std::cell::Cell;
+
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, script, with_peer_worker};
 
@@ -73,4 +75,41 @@ fn requests_on_ordinary_keys_outlast_the_long_work_of_other_nodes() {
 #[ignore = "CI: a few seconds"]
 fn requests_on_strong_keys_outlast_the_long_work_of_other_nodes() {
     no_request_fails(true);
+}
+
+/// The seat left a durable commit record to recovery, because its own work had used up the step's time. Recovery then
+/// waited for the replicas, which had the same work to do.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_strong_write_outlasts_work_that_interrupts_its_seat() {
+    /// Work begins at a random moment, so one round can miss the commit.
+    const ROUNDS: usize = 3;
+    let run = |cluster: Cluster| async move {
+        cluster.wait_ms(6_000).await;
+        assert_eq!(cluster.ask(0, "POLICY SET \"\" STRONG").await, "OK");
+        (0..3).for_each(|node| cluster.set_fsync(node, 40));
+        let increment = format!("INCR {}", key_of(&cluster, |owners| owners[0] == 1));
+        let (is_over, mut waits) = (Cell::new(false), 0);
+        let writes = async {
+            for count in (1_u64..).take_while(|_| !is_over.get()) {
+                let began_ms = simulated_ms();
+                assert_eq!(cluster.ask(0, &increment).await, count.to_string());
+                waits += usize::from(simulated_ms() > began_ms + WORK_MS / 2);
+            }
+        };
+        let work = async {
+            for _ in 0..ROUNDS {
+                cluster.occupy_worker(1, WORK_MS);
+                cluster.wait_ms(WORK_MS - 1_000).await;
+                for replica in [0, 2] {
+                    cluster.occupy_worker(replica, WORK_MS);
+                }
+                cluster.wait_ms(WORK_MS + 1_000).await;
+            }
+            is_over.set(true);
+        };
+        tokio::join!(writes, work);
+        assert!(waits >= ROUNDS, "only {waits} writes met the work");
+    };
+    with_peer_worker(|| script(3, run));
 }

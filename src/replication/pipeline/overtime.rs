@@ -177,13 +177,23 @@ impl Waits {
         };
         let owes_read = |(to, number)| live(to).is_some_and(|it| it.reads.is_waiting(number));
         let owes_ack = |(to, number)| live(to).is_some_and(|it| !it.has_ended(number));
-        let owes_copy = |copies: &Copies| copies.sent.iter().copied().any(owes_ack);
+        // A peer reports an fsync after the commit, unless its connection has been replaced or its disk has failed.
+        let owes_fsync = |(to, number)| {
+            live(to).is_some_and(|it| it.may_vote_for(number, number) && !it.has_durably(number))
+                && !plane.view.condition(to).is_read_only
+        };
+        let owes_copy = |copies: &Copies, needs_disk: bool| {
+            let mut sent = copies.sent.iter().copied();
+            sent.any(|copy| owes_ack(copy) || needs_disk && owes_fsync(copy))
+        };
         match self {
             Self::Sent(sent) => live(sent.to).is_some_and(|it| it.commands.is_waiting(sent.number)),
             Self::Read(read) => read.open().any(owes_read),
             Self::Votes(votes) => votes.open.iter().copied().any(owes_read),
-            Self::Written { copies, .. } => copies.iter().any(owes_copy),
-            Self::Majority(write) => owes_copy(&write.copies),
+            Self::Written { copies, wanted } => {
+                copies.iter().any(|it| owes_copy(it, wanted.dw > 0))
+            }
+            Self::Majority(write) => owes_copy(&write.copies, write.needs_disk),
             Self::Before(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }

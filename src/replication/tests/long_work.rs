@@ -4,6 +4,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use super::*;
+use crate::replication::codec::operations::Acknowledged;
 use crate::replication::pipeline::overtime::OVERTIME_MAX;
 
 const LATE: Duration = Duration::from_secs(5);
@@ -73,4 +74,27 @@ fn the_wait_ends_when_the_peers_are_marked_down() {
         world.set_routing(at, &[at]);
         assert!(ends(&mut world.peers[at], &mut running, 2 * LATE));
     }
+}
+
+/// A replica reports its commit first, and its fsync later. The write failed if long work began between the two.
+#[test]
+fn a_durable_write_waits_for_the_fsync_of_a_busy_peer() {
+    let mut world = World::of_three();
+    world.peers[0].session.quorum.dw = Some(2);
+    let mut running = begin(&mut world, 0, "INCR");
+    let seat = &mut world.peers[0];
+    for synced in [0, 1] {
+        for replica in [1, 2] {
+            seat.plane
+                .link(index(0, replica))
+                .acknowledged(&Acknowledged {
+                    committed: 1,
+                    synced,
+                    ..Acknowledged::default()
+                });
+        }
+        assert_eq!(ends(seat, &mut running, LATE), synced == 1);
+    }
+    seat.advance(&mut running, true);
+    assert_eq!(running.output, b":1\r\n");
 }

@@ -11,7 +11,7 @@ use crate::env::task;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
-use crate::replication::{OVERTIME_MAX, PendingReplies};
+use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -44,7 +44,8 @@ pub(super) async fn carry_out(
     Relayed { deadline_us, id }: Relayed,
 ) -> Answers {
     let node = &worker.node;
-    let mut deadline = node.clock.now() + Duration::from_millis(terms.wait_ms);
+    let wait = Duration::from_millis(terms.wait_ms);
+    let mut deadline = node.clock.now() + wait;
     let limit = deadline + OVERTIME_MAX;
     let all = steps.into_iter();
     let mut all: Vec<Participant> = all
@@ -106,11 +107,20 @@ pub(super) async fn carry_out(
             is_logged &= Box::pin(worker.persist_all()).await;
         }
         if !pending.is_empty() {
+            // Long work of this worker may have used up the time. A step that has written gets it back, for its replicas
+            // and for its next round. Otherwise the outcome of its write would be unknown.
+            let may_renew = wrote && terms.wait_ms >= GRACE_FROM_MS;
+            let renewed = |deadline| match may_renew.then(|| node.clock.now()) {
+                Some(now) if now >= deadline => limit.min(now + wait),
+                _ => deadline,
+            };
+            deadline = renewed(deadline);
             worker.settle(&mut pending, deadline).await;
             // A busy replica may have used up the time of a step that takes several rounds.
             deadline = pending
                 .retry_until()
                 .map_or(deadline, |until| until.clamp(deadline, limit));
+            deadline = renewed(deadline);
         }
         waits |= pending.retries();
         Participant::settle(
