@@ -12,6 +12,7 @@ const [name, ...ports] = process.argv.slice(2);
 const RECOVERY = { lockDuration: 4000, stalledInterval: 1000, runRetryDelay: 500, maxStalledCount: 1000 };
 // Producers wait at this backlog, so that they cannot outrun the workers on a slow machine.
 const MAX_BACKLOG = 6;
+const CLUSTER_ERROR = /^(CLUSTERDOWN|NOQUORUM|TRYAGAIN) /;
 
 const acknowledged = new Map(); // From each job's number to its ID.
 const completed = new Set();
@@ -51,7 +52,12 @@ const requests = {
   async finish() {
     isProducing = false;
     await Promise.all([...producers, pause(200)]);
-    assert.equal(await queues[0].getJobCountByTypes('waiting', 'active', 'failed'), 0);
+    const counts = await queues[0].getJobCounts('waiting', 'active', 'failed');
+    const failed = await queues[0].getFailed();
+    const reasons = failed.map((job) => job.failedReason);
+    // If the cluster refuses a job's completion and then recovers, BullMQ stores that error as the job's failure.
+    await Promise.all(failed.filter((job) => CLUSTER_ERROR.test(job.failedReason)).map((job) => job.retry()));
+    assert.ok(Object.values(counts).every((count) => count === 0), JSON.stringify({ name, counts, reasons }));
     const results = new Map((await queues[0].getCompleted()).map((job) => [job.id, job.returnvalue]));
     return [...acknowledged].filter(([number, id]) => results.get(id) !== number).map(([, id]) => id);
   },
