@@ -26,8 +26,10 @@ def require_job_libraries() -> None:
 
 def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
     seconds, cpu_seconds = {}, {}
+    words = list(map(str, command))
     with tempfile.TemporaryFile("w+") as errors:
-        with subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE, stderr=errors, text=True) as driver:
+        driver = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=errors, text=True, env=system.environment)
+        with driver:
             watchdog = threading.Timer(TIMEOUT_S, driver.kill)
             watchdog.daemon = True
             watchdog.start()

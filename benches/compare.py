@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Compares dynamo with Valkey, Kvrocks and etcd in one run, prints a table, and draws the README's chart.
+"""Compares dynamo with Valkey, Kvrocks and etcd in one run, and prints a table. headline.py has the README's figures.
 
-    benches/compare.py --binary target/dist/dynamo --chart benches/chart.svg
+    benches/compare.py --binary target/dist/dynamo
     benches/compare.py --binary NEW --baseline OLD --rows bullmq,transfer
 
 The peers are in conda-forge, as valkey-server, kvrocks and etcd. The row `locks` also needs Go. Within 10 % of a target
@@ -121,26 +121,38 @@ def take_turns(lab: Lab, systems: Sequence[System], run: Callable[[System, int],
     return list(samples.values())
 
 
-def benchmark(
-    lab: Lab, systems: Sequence[System], command: Sequence[str], depth: int = 16, keys: int | None = None
+def take_timed_turns(
+    lab: Lab, systems: Sequence[System], flags: Sequence[object], least_requests: int = 200
 ) -> list[list[Sample]]:
     """Runs redis-benchmark in turns. Warm-up runs find the number of requests that fills a turn."""
-    key_count, requests = keys or lab.options.keys, dict.fromkeys(systems, 200 * depth)
+    requests = dict.fromkeys(systems, least_requests)
+
+    def measure(system: System) -> dict[str, str]:
+        return lab.run_benchmark(system, "-n", requests[system], *flags)[-1]
+
     for system in systems:
         # A short run understates the rate, because it includes opening the connections. With TLS, that takes 0.3 s.
         seconds = 0.0
         while seconds < lab.options.seconds / 2:
-            rate, _ = lab.rate(system, command, key_count, depth, requests[system])
+            rate = float(measure(system)["rps"])
             seconds = requests[system] / rate
-            requests[system] = max(200 * depth, int(rate * lab.options.seconds))
+            requests[system] = max(least_requests, int(rate * lab.options.seconds))
         system.drain()
 
     def run(system: System, _: int) -> Sample:
         before = system.cpu_seconds()
-        rate, p99_ms = lab.rate(system, command, key_count, depth, requests[system])
-        return system.sample(rate, requests[system], before)._replace(p99_ms=p99_ms)
+        row = measure(system)
+        return system.sample(float(row["rps"]), requests[system], before)._replace(p99_ms=float(row["p99_latency_ms"]))
 
     return take_turns(lab, systems, run)
+
+
+def benchmark(
+    lab: Lab, systems: Sequence[System], command: Sequence[str], depth: int = 16, keys: int | None = None
+) -> list[list[Sample]]:
+    """One command on random keys."""
+    flags = ["-c", CONNECTIONS, "-P", depth, "-r", keys or lab.options.keys, *command]
+    return take_timed_turns(lab, systems, flags, 200 * depth)
 
 
 def rates(work: str, peer: str, samples: list[list[Sample]], target: float | None = None) -> Iterator[Result]:

@@ -12,7 +12,7 @@ const [name, count, producerCount, producerPort, ...workerPorts] = process.argv.
 const jobs = Number(count);
 
 /** @param {string} port */
-const at = (port) => ({ connection: { host: '127.0.0.1', port: Number(port) } });
+const at = (port) => ({ connection: { host: '127.0.0.1', port: Number(port), password: process.env.REDISCLI_AUTH } });
 
 /** @param {unknown[]} details */
 function fail(...details) {

@@ -1,4 +1,4 @@
-"""The servers that compare.py runs side by side, and the loads that it gives them."""
+"""The servers that the comparisons run side by side, and their loads."""
 
 import argparse
 import contextlib
@@ -11,8 +11,10 @@ import shutil
 import subprocess
 import tempfile
 import time
+import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from cluster import Cluster, fields
@@ -42,10 +44,13 @@ class System:
         self.port: int = servers[0].port
         # Where clients that spread over the servers write. Valkey's replicas are read-only.
         self.write_ports: list[int] = [self.port if one.name == "replica" else one.port for one in servers]
-        self.benchmark_flags = ["-p", str(self.port)]
+        password: str | None = servers[0].password
+        self.benchmark_flags = ["-p", str(self.port), *(["-a", password] if password else [])]
+        # For redis-cli and the BullMQ driver.
+        self.environment = os.environ | ({"REDISCLI_AUTH": password} if password else {})
 
     def call(self, *words: object) -> object:
-        with contextlib.closing(Client(self.port)) as client:
+        with contextlib.closing(self.servers[0].client()) as client:
             return client.call(*words)
 
     def cpu_seconds(self) -> float:
@@ -169,6 +174,26 @@ class Lab(contextlib.ExitStack):
         cluster.call("POLICY", "SET", "", *policy.split())
         return cluster
 
+    def recipe(self) -> System:
+        """HAProxy and three nodes, on the files of `dynamo init --purpose replace-redis`."""
+        binary, root = os.path.abspath(self.options.binary), self.options.directory
+        files = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(dir=root))).resolve()
+        balancer = Server("haproxy", [self.options.haproxy, "-f", f"{files}/haproxy.cfg"], root=root)
+        if os.geteuid() != 0:
+            balancer.command[:0] = ["env", "RUN_AS="]
+        command = [binary, "--config", f"{files}/127.0.0.1-{{port}}/dynamo.toml", "--data-dir", "{dir}/data"]
+        nodes = [Server(f"n{number}", command, drains=True, root=root) for number in (1, 2, 3)]
+        listen, *addresses = (f"127.0.0.1:{one.port}" for one in (balancer, *nodes))
+        init = [binary, "init", "--purpose", "replace-redis", "--out", str(files), "--listen", listen, *addresses]
+        subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
+        for server in balancer, *nodes:
+            server.password = urllib.parse.urlsplit((files / "url").read_text()).password
+        # The nodes form the cluster together, so none can wait for another to answer.
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            list(pool.map(self.start, nodes))
+        wait_until_seated(nodes)
+        return System([self.start(balancer), *nodes])
+
     def etcd(self) -> System:
         """Three members with default settings, so each fsyncs its log before it acknowledges."""
         members = [Server(f"etcd{number}", [], root=self.options.directory) for number in range(3)]
@@ -245,7 +270,7 @@ class Lab(contextlib.ExitStack):
             with open(file.name, "rb") as requests:
                 began = time.monotonic()
                 command = [self.options.cli, "-p", str(system.port), "--pipe", "--pipe-timeout", "0"]
-                done = subprocess.run(command, stdin=requests, capture_output=True, text=True)
+                done = subprocess.run(command, stdin=requests, capture_output=True, text=True, env=system.environment)
             if "errors: 0," not in done.stdout:
                 raise RuntimeError(f"redis-cli --pipe failed: {(done.stdout + done.stderr)[:300]}")
             return time.monotonic() - began

@@ -85,6 +85,7 @@ class Server:
         self.port = free_port()
         self.command = [part.format(port=self.port, dir=self.directory) for part in command]
         self.process = None
+        self.password = None
 
     def start(self, seconds=120.0):
         """Starts it and returns the seconds until the first PONG."""
@@ -99,6 +100,7 @@ class Server:
             try:
                 client = Client(self.port, timeout=5.0)
                 try:
+                    self.log_in(client)
                     if client.call("PING") == b"PONG":
                         return time.monotonic() - began
                 except (RuntimeError, ConnectionError):
@@ -160,8 +162,13 @@ class Server:
                     pass  # A compaction removed it meanwhile.
         return total
 
+    def log_in(self, client: Client) -> Client:
+        if self.password:
+            client.call("AUTH", self.password)
+        return client
+
     def client(self):
-        return Client(self.port)
+        return self.log_in(Client(self.port))
 
     def drain(self, seconds=300.0):
         """Waits until nothing of the log is still to be put into the tree; the seconds it took.

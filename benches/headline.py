@@ -1,0 +1,158 @@
+#!/usr/bin/env python3
+"""Measures the README's figures in one run: one node, three default nodes and the recipe, each against Valkey.
+
+    benches/headline.py --binary target/release/dynamo --chart benches/chart.svg
+
+It prints the tables of benches/README.md. Use an idle machine. Any error reply ends the run.
+"""
+
+import argparse
+import os
+import pathlib
+import re
+import shutil
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+import applications
+import chart
+import compare
+from compare import KEY, TRANSFER, VALUE
+from peers import DEFAULT_ENGINE, Lab, Sample, System, key
+from servers import tool
+
+# Of redis-benchmark's tests, these cover each of its data types.
+PLAIN_TESTS = ["SET", "GET", "INCR", "LPUSH", "SADD", "HSET", "ZADD"]
+DEPTH = 16
+COLUMNS = ["Work", "dynamo, ops/s", "Valkey, ops/s", "Ratio", "In single rounds", "dynamo's CPU, µs", "Valkey's, µs"]
+
+
+def median_rate(samples: Sequence[Sample]) -> float:
+    return statistics.median(one.per_second for one in samples)
+
+
+@dataclass
+class Row:
+    work: str
+    dynamo: list[Sample]
+    valkey: list[Sample]
+
+    @property
+    def ratio(self) -> float:
+        return median_rate(self.dynamo) / median_rate(self.valkey)
+
+    def cells(self) -> list[str]:
+        sides = self.dynamo, self.valkey
+        ratios = [ours.per_second / theirs.per_second for ours, theirs in zip(*sides, strict=True)]
+        return [
+            self.work,
+            *(f"{median_rate(side):,.0f}" for side in sides),
+            f"{self.ratio:.2f}",
+            f"{min(ratios):.2f} to {max(ratios):.2f}",
+            *(f"{statistics.median(one.cpu_us for one in side):,.1f}" for side in sides),
+        ]
+
+
+def one_node(lab: Lab) -> Iterator[Row]:
+    systems = compare.unpersisted(lab)
+    for test in PLAIN_TESTS:
+        yield Row(test, *compare.take_timed_turns(lab, systems, ["-t", test], 5000))
+    for test in "SET", "GET", "LPUSH":
+        samples = compare.take_timed_turns(lab, systems, ["-t", test, "-P", DEPTH], 5000 * DEPTH)
+        yield Row(f"{test}, pipeline of {DEPTH}", *samples)
+
+
+def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
+    def fill(value: str) -> None:
+        for system in systems:
+            lab.load(system, (["SET", key(number), value] for number in range(lab.options.keys)))
+            system.drain()
+
+    fill(VALUE)
+    for depth, how in (1, ""), (DEPTH, f", pipeline of {DEPTH}"):
+        for command in ["SET", KEY, VALUE], ["GET", KEY]:
+            yield Row(command[0] + how, *compare.benchmark(lab, systems, command, depth))
+    # Transactions gather the seats on one node, so they come last.
+    fill("1000000")
+    transfer = ["EVAL", TRANSFER, "2", KEY, KEY]
+    load = [lab.options.benchmark, *systems[0].benchmark_flags, "-l", "-r", lab.options.keys, *transfer]
+    compare.gather_seats(lab, systems[0], load)
+    yield Row("A script on two keys", *compare.benchmark(lab, systems, transfer, depth=1))
+    yield Row("BullMQ", *compare.take_turns(lab, systems, partial(compare.bullmq_round, lab, "jobs%d", 1)))
+
+
+def three_nodes(lab: Lab) -> Iterator[Row]:
+    return cluster_rows(lab, lab.contenders(DEFAULT_ENGINE, replicated=True))
+
+
+def recipe(lab: Lab) -> Iterator[Row]:
+    return cluster_rows(lab, [lab.recipe(), lab.valkey("--appendonly", "yes", "--appendfsync", "always", replicas=2)])
+
+
+@dataclass
+class Setup:
+    title: str
+    measure: Callable[[Lab], Iterator[Row]]
+
+
+SETUPS = {
+    "one-node": Setup("One node, relative to a Valkey without persistence", one_node),
+    "three-nodes": Setup("Three default nodes, relative to a Valkey with AOF and two replicas", three_nodes),
+    "recipe": Setup("The recipe, relative to a Valkey that fsyncs each write and has two replicas", recipe),
+}
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--setup", action="append", choices=list(SETUPS), help="only this set-up")
+    parser.add_argument("--chart", type=pathlib.Path, help="where to write the chart")
+    parser.add_argument("--keys", type=int, default=200_000, help="in a cluster")
+    parser.add_argument("--jobs", type=int, default=4000, help="in one round of BullMQ")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=3, help="for each system in one round")
+    parser.add_argument("--directory", help="where the servers keep their data")
+    programs = {"valkey": "valkey-server", "benchmark": "redis-benchmark", "cli": "redis-cli", "haproxy": "haproxy"}
+    for flag, program in programs.items():
+        parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
+    parser.set_defaults(nodes=3, producers=10, baseline=None)
+    options = parser.parse_args()
+    if min(options.keys, options.jobs, options.rounds, options.seconds) <= 0:
+        parser.error("--keys, --jobs, --rounds and --seconds must be positive")
+    if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
+        parser.error(f"not found: {', '.join(absent)}. benches/README.md has the set-up")
+    return options
+
+
+def print_machine(options: argparse.Namespace) -> None:
+    model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    print(f"{len(os.sched_getaffinity(0))} cores: {model[1] if model else os.uname().machine}")
+    commands = [[program, "--version"] for program in (options.binary, options.valkey, options.benchmark)]
+    for command in *commands, [options.haproxy, "-v"]:
+        print(subprocess.check_output(command, text=True).splitlines()[0])
+
+
+def main() -> None:
+    options, began = parse_options(), time.monotonic()
+    applications.require_job_libraries()
+    print_machine(options)
+    groups = []
+    for setup in (SETUPS[name] for name in options.setup or SETUPS):
+        print(f"\n{setup.title}\n\n| {' | '.join(COLUMNS)} |\n{'|---' * len(COLUMNS)}|")
+        bars = []
+        with Lab(options) as lab:
+            for row in setup.measure(lab):
+                print(f"| {' | '.join(row.cells())} |", flush=True)
+                bars.append((row.work, row.ratio))
+        groups.append((setup.title, True, bars))
+    print(f"\n{(time.monotonic() - began) / 60:.1f} minutes")
+    if options.chart:
+        options.chart.write_text(chart.draw(groups))
+
+
+if __name__ == "__main__":
+    main()
