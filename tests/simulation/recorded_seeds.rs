@@ -59,6 +59,9 @@ pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
     let mut problem =
         "The recorded seeds miss these bugs. Run `cargo record-seeds`, and commit its changes";
     if std::env::var_os("BLESS").is_some() {
+        for control in &missed {
+            report::say(&format!("{}: stale", control.name));
+        }
         missed.retain(|control| {
             let seed = record(&file, control);
             report::say(&format!("{}: {seed:?}", control.name));
