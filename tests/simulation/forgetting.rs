@@ -27,6 +27,9 @@ const KEYS: [(&str, [&str; 3]); 7] = [
     ("{t}c", ["INCRBY {t}c 100", "SADD {t}c a", "SCARD {t}c"]),
 ];
 
+/// Not every run shows a revived version to a client.
+const SEEDS: [u64; 4] = [1, 2, 3, 4];
+
 async fn run_step(cluster: &Cluster, step: usize) -> Vec<String> {
     let replies = cluster.ask_all(0, &KEYS.map(|it| it.1[step])).await;
     assert!(replies.iter().all(|it| !it.starts_with('-')), "{replies:?}");
@@ -41,8 +44,8 @@ async fn restart(cluster: &Cluster, nodes: &[u8]) {
 
 /// The keys expire, are collected, and start again under another actor. Then all nodes are killed. Returns what the
 /// keys show afterwards. With `is_flushed`, the LSM tree has the old values.
-fn expire_collect_and_kill(is_flushed: bool) -> (Vec<String>, Option<Violation>) {
-    seeded_script(1, 3, Durability::Always, move |cluster| async move {
+fn expire_collect_and_kill(seed: u64, is_flushed: bool) -> (Vec<String>, Option<Violation>) {
+    seeded_script(seed, 3, Durability::Always, move |cluster| async move {
         cluster.set_steps_per_flush(u64::MAX);
         cluster.wait_ms(NOTICED_MS).await;
         run_step(&cluster, 0).await;
@@ -75,9 +78,11 @@ fn expire_collect_and_kill(is_flushed: bool) -> (Vec<String>, Option<Violation>)
 #[ignore = "second tier: slow"]
 fn keys_that_were_collected_and_written_again_survive_a_kill() {
     for is_flushed in [false, true] {
-        let (shown, violation) = expire_collect_and_kill(is_flushed);
-        assert_eq!(violation, None);
-        assert_eq!(shown, ["1"; KEYS.len()]);
+        for seed in SEEDS {
+            let (shown, violation) = expire_collect_and_kill(seed, is_flushed);
+            assert_eq!(violation, None);
+            assert_eq!(shown, ["1"; KEYS.len()]);
+        }
     }
 }
 
@@ -85,14 +90,17 @@ fn keys_that_were_collected_and_written_again_survive_a_kill() {
 #[ignore = "second tier: slow"]
 fn a_replay_that_revives_collected_versions_is_caught() {
     for is_flushed in [false, true] {
-        plant(Some(Wrong::ReplayRevivesForgotten));
-        let (shown, violation) = expire_collect_and_kill(is_flushed);
-        plant(None);
-        println!("{shown:?} {violation:?}");
-        assert_eq!(
-            violation.map(|it| it.invariant),
-            Some("a restart changes nothing")
-        );
-        assert_ne!(shown[0], "1");
+        let is_visible = |seed| {
+            plant(Some(Wrong::ReplayRevivesForgotten));
+            let (shown, violation) = expire_collect_and_kill(seed, is_flushed);
+            plant(None);
+            println!("{shown:?} {violation:?}");
+            assert_eq!(
+                violation.map(|it| it.invariant),
+                Some("a restart changes nothing")
+            );
+            shown[0] != "1"
+        };
+        assert!(SEEDS.into_iter().any(is_visible));
     }
 }
