@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::env::clock::sleep;
 use crate::env::task;
@@ -107,20 +107,8 @@ pub(super) async fn carry_out(
             is_logged &= Box::pin(worker.persist_all()).await;
         }
         if !pending.is_empty() {
-            // Long work of this worker may have used up the time. A step that has written gets it back, for its replicas
-            // and for its next round. Otherwise the outcome of its write would be unknown.
-            let may_renew = wrote && terms.wait_ms >= GRACE_FROM_MS;
-            let renewed = |deadline| match may_renew.then(|| node.clock.now()) {
-                Some(now) if now >= deadline => limit.min(now + wait),
-                _ => deadline,
-            };
-            deadline = renewed(deadline);
-            worker.settle(&mut pending, deadline).await;
-            // A busy replica may have used up the time of a step that takes several rounds.
-            deadline = pending
-                .retry_until()
-                .map_or(deadline, |until| until.clamp(deadline, limit));
-            deadline = renewed(deadline);
+            let renewal = (wrote && terms.wait_ms >= GRACE_FROM_MS).then_some(wait);
+            deadline = await_replicas(worker, &mut pending, deadline, limit, renewal).await;
         }
         waits |= pending.retries();
         Participant::settle(
@@ -151,6 +139,28 @@ pub(super) async fn carry_out(
             await_lock(&all).await;
         }
     }
+}
+
+/// Waits for the replicas of one round, and returns the deadline of the next, which is at most `limit`.
+///
+/// Long work of this worker may have used up the time. A step that has written then gets its `renewal`, for its
+/// replicas and for its next round. Otherwise the outcome of its write would be unknown.
+async fn await_replicas(
+    worker: &Worker,
+    pending: &mut PendingReplies,
+    deadline: Instant,
+    limit: Instant,
+    renewal: Option<Duration>,
+) -> Instant {
+    let renewed = |deadline| match renewal.map(|wait| (worker.node.clock.now(), wait)) {
+        Some((now, wait)) if now >= deadline => limit.min(now + wait),
+        _ => deadline,
+    };
+    let deadline = renewed(deadline);
+    worker.settle(pending, deadline).await;
+    // A busy replica may have used up the time of a step that takes several rounds.
+    let until = pending.retry_until();
+    renewed(until.map_or(deadline, |until| until.clamp(deadline, limit)))
 }
 
 /// Waits until a lock of one of these steps may be free, or until the next poll.
