@@ -10,7 +10,6 @@ counts as met. The exit code is 1 if a row misses its target.
 
 import argparse
 import pathlib
-import shutil
 import statistics
 import subprocess
 import sys
@@ -36,7 +35,8 @@ from peers import (
     wait_until_complete,
     wipe,
 )
-from servers import field, tool
+from programs import Programs
+from servers import field
 
 T = TypeVar("T")
 
@@ -562,21 +562,15 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.5, help="length of one run; `steady` takes 20 times that")
     parser.add_argument("--directory", help="where the servers keep their data")
-    programs = {"valkey": "valkey-server", "kvrocks": "kvrocks", "benchmark": "redis-benchmark", "cli": "redis-cli"}
-    programs |= {"etcd": "etcd", "go": "go"}
-    for flag, program in programs.items():
-        parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
+    rows_by_program = {"kvrocks": "cold", "etcd": "locks", "go": "locks"}
+    programs = Programs(parser, *rows_by_program)
     options = parser.parse_args()
     if options.nodes < 3 or min(options.producers, options.rate) < 1:
         parser.error("--nodes must be at least 3, and --producers and --rate at least 1")
     rows = options.rows.split(",")
     if unknown := [row for row in rows if row not in ROWS]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
-    for flag, row in ("kvrocks", "cold"), ("etcd", "locks"), ("go", "locks"):
-        if row not in rows:
-            del programs[flag]
-    if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
-        parser.error(f"not found: {', '.join(absent)}")
+    programs.require(options, unused=[name for name, row in rows_by_program.items() if row not in rows])
     print("| Work | Peer | dynamo | Peer | Unit | Ratio | Target | Server CPU, µs/op | p99, ms |\n" + "|---" * 9 + "|")
     results, has_failed, began = [], False, time.monotonic()
     for row in rows:

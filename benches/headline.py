@@ -10,7 +10,6 @@ import argparse
 import os
 import pathlib
 import re
-import shutil
 import statistics
 import subprocess
 import time
@@ -23,7 +22,7 @@ import chart
 import compare
 from compare import KEY, TRANSFER, VALUE
 from peers import DEFAULT_ENGINE, Lab, Sample, System, key
-from servers import tool
+from programs import Programs
 
 # Of redis-benchmark's tests, these cover each of its data types.
 PLAIN_TESTS = ["SET", "GET", "INCR", "LPUSH", "SADD", "HSET", "ZADD"]
@@ -116,15 +115,12 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3, help="for each system in one round")
     parser.add_argument("--directory", help="where the servers keep their data")
-    programs = {"valkey": "valkey-server", "benchmark": "redis-benchmark", "cli": "redis-cli", "haproxy": "haproxy"}
-    for flag, program in programs.items():
-        parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
+    programs = Programs(parser, "haproxy")
     parser.set_defaults(nodes=3, producers=10, baseline=None)
     options = parser.parse_args()
     if min(options.keys, options.jobs, options.rounds, options.seconds) <= 0:
         parser.error("--keys, --jobs, --rounds and --seconds must be positive")
-    if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
-        parser.error(f"not found: {', '.join(absent)}. benches/README.md has the set-up")
+    programs.require(options)
     return options
 
 

@@ -10,7 +10,6 @@ import argparse
 import contextlib
 import itertools
 import random
-import shutil
 import statistics
 import sys
 import threading
@@ -22,7 +21,8 @@ from functools import partial
 import compare
 from cluster import fields
 from peers import DEFAULT_ENGINE, RANDOM, Lab, Sample, System, key, sets, wait_until, wait_until_seated
-from servers import Client, Server, field, tool
+from programs import Programs
+from servers import Client, Server, field
 
 WRITERS, WRITER_DEPTH = 4, 64
 # The failover with one partition may take this multiple of that with 256.
@@ -175,16 +175,13 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=0.7, help="length of one run")
     parser.add_argument("--directory", help="where the servers keep their data")
-    programs = {"valkey": "valkey-server", "benchmark": "redis-benchmark", "cli": "redis-cli"}
-    for flag, program in programs.items():
-        parser.add_argument(f"--{flag}", default=tool(program) or program, help=f"the path of {program}")
+    programs = Programs(parser)
     parser.set_defaults(nodes=3, producers=10, baseline=None)
     options = parser.parse_args()
     names = options.rows.split(",")
     if unknown := [name for name in names if name not in (*ROWS, "failover")]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
-    if absent := [path for flag in ("binary", *programs) if not shutil.which(path := getattr(options, flag))]:
-        parser.error(f"not found: {', '.join(absent)}")
+    programs.require(options)
     rows = [ROWS[name] for name in names if name in ROWS]
     are_met = not rows or print_rates(options, rows)
     if "failover" in names:
