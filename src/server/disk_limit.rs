@@ -103,6 +103,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             has_progressed,
             has_withheld,
         } = reclaimer.cycle(limit).await;
+        state.excess_bytes.store(0, Relaxed);
         let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;
         obstacles.unevictable_bytes.store(protected, Relaxed);
@@ -189,12 +190,13 @@ impl Reclaimer<'_> {
         let mut usage = remover.measure(&all).await;
         let before = durable.tree_data_bytes();
         let mut has_removed = false;
-        if let Some(ratio) = self.ratio.filter(|_| limit.evicts)
-            && let Some(left) = self
-                .remove_excess(&remover, &all, &usage, limit.plan(&usage, ratio))
-                .await
-        {
-            (usage, has_removed) = (left, true);
+        if let Some(ratio) = self.ratio.filter(|_| limit.evicts) {
+            let plan = limit.plan(&usage, ratio);
+            let excess = (usage.excess(plan) as f64 * ratio) as u64;
+            durable.disk_limit.excess_bytes.store(excess, Relaxed);
+            if let Some(left) = self.remove_excess(&remover, &all, &usage, plan).await {
+                (usage, has_removed) = (left, true);
+            }
         }
         let least = limit.percent(1);
         if usage.garbage > least && durable.sweep_for_limit(usage.has_flushed_keys).await {

@@ -38,6 +38,8 @@ pub(crate) struct DiskLimit {
     /// Set by each check that admits all writes, and cleared by the driver. It shows the driver that eviction has made
     /// room, even if a fast client has filled that room again before the eviction cycle ends.
     pub(crate) has_admitted: AtomicBool,
+    /// The disk space of the keys and tombstones that the running cycle removes.
+    pub(crate) excess_bytes: AtomicU64,
     /// Eviction cannot make room.
     pub(crate) is_stuck: AtomicBool,
     /// The starting node is fetching the cluster's policies, and evicts nothing yet. Its saved policies may lack a
@@ -150,7 +152,8 @@ impl DiskEngine {
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
                 || size.saturating_sub(flushing) >= it.admitted_bytes();
-            it.admission(size, is_stuck && is_full)
+            let excess = self.disk_limit.excess_bytes.load(Relaxed);
+            it.admission(size, excess, is_stuck && is_full)
         });
         self.disk_limit.admission.store(admission as u8, Relaxed);
         if admission == Admission::All {

@@ -259,7 +259,7 @@ impl Clients<'_> {
                 }
             }
             self.run.log(&format!(
-                "{nodes:?} took {percent} % of the limit, with waits of up to {longest_ms} ms"
+                "clients of {nodes:?} wrote {percent} % of the limit, with waits of up to {longest_ms} ms"
             ));
             is_over.set(true);
         };
