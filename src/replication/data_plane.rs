@@ -224,12 +224,16 @@ impl DataPlane {
         self.link_of(to).map_or(0, Link::unacknowledged_bytes)
     }
 
-    /// Whether the peer has acknowledged all writes, and has answered an awaited command within this time.
-    pub(crate) fn is_responsive(&self, to: NodeIndex, within: Duration) -> bool {
+    /// The number of the last operation that was sent to a peer.
+    pub(crate) fn last_sent(&self, to: NodeIndex) -> u64 {
+        self.link_of(to).map_or(0, Link::last_sent)
+    }
+
+    /// Whether the peer has answered an awaited command within this time.
+    pub(crate) fn has_replied(&self, to: NodeIndex, within: Duration) -> bool {
         let is_recent = |at_us| self.node.mono_us() < at_us + within.as_micros() as u64;
-        self.link_of(to).is_some_and(|link| {
-            link.unacknowledged_bytes() == 0 && link.replied_us.is_some_and(is_recent)
-        })
+        self.link_of(to)
+            .is_some_and(|link| link.replied_us.is_some_and(is_recent))
     }
 
     /// The most unacknowledged bytes of any peer that is up.

@@ -478,6 +478,11 @@ impl Link {
         (refused, shadowed)
     }
 
+    /// The number of the last operation sent.
+    pub(super) fn last_sent(&self) -> u64 {
+        self.writes.last
+    }
+
     /// Memory for the next group's operations.
     pub(super) fn take_spare(&mut self) -> Vec<u8> {
         let mut spare = std::mem::take(&mut self.writes.spare);

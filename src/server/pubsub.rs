@@ -57,7 +57,7 @@ async fn poll(worker: Rc<Worker>, peer: NodeId) {
             let reply = worker.call_connected(peer, &call).await.ok();
             reply.and_then(|(page, report)| bus.reported(&page, &report))
         } else {
-            let call = rpc::FetchMessages::call(&wanted);
+            let call = rpc::FetchMessages::call(&request.wanted);
             let page = worker.call_connected(peer, &call).await;
             page.ok().and_then(|page| bus.polled(&page))
         };

@@ -340,12 +340,12 @@ impl Bus<'_> {
 
     /// See [`Inbox::polling`]. Returns the request.
     pub(crate) fn polling(self, peer: NodeId, wanted: Option<Wanted>) -> Poll {
-        let mut silent = self.with(|state, _, _| {
-            state.inbox.polling(peer);
-            state.inbox.silent_peers()
+        let mut poll = self.with(|state, _, _| Poll {
+            wanted: state.inbox.polling(peer, wanted),
+            silent: state.inbox.silent_peers(),
         });
-        silent.retain(|it| *it != peer);
-        Poll { wanted, silent }
+        poll.silent.retain(|it| *it != peer);
+        poll
     }
 
     /// Answers a peer's poll.

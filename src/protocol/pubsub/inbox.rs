@@ -255,11 +255,19 @@ impl Inbox {
         }
     }
 
-    /// Records that a poll leaves. A peer has at most one open poll.
-    pub(crate) fn polling(&mut self, peer: NodeId) {
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.polled_us = self.running_us;
-        }
+    /// Records that a poll leaves, and returns what it fetches. A peer has at most one open poll.
+    ///
+    /// The poll of an overdue peer fetches all new messages, not only the `wanted` ones. Its reply may overtake their
+    /// pushes, and a slow link has no time for a second round trip.
+    pub(crate) fn polling(&mut self, peer: NodeId, wanted: Option<Wanted>) -> Option<Wanted> {
+        let Some(watch) = self.watches.get_mut(&peer) else {
+            return wanted;
+        };
+        watch.polled_us = self.running_us;
+        let is_overdue =
+            watch.doubt != Doubt::Outage && watch.has_doubted(DOUBT_USUAL_US, self.running_us);
+        let stream = self.streams.get(&peer).filter(|_| is_overdue);
+        stream.and_then(|it| it.missing_until(u64::MAX)).or(wanted)
     }
 
     /// Handles the reply to a poll. Returns the next request, if one is due at once.

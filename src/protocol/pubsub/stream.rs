@@ -104,12 +104,17 @@ impl Stream {
 
     /// The request for the missing messages, if there are any.
     pub(super) fn wanted(&self) -> Option<Wanted> {
+        self.missing_until(self.known)
+    }
+
+    /// The request for the messages below this number that have not arrived, if there can be any.
+    pub(super) fn missing_until(&self, until: u64) -> Option<Wanted> {
         let wanted = Wanted {
             from: self.position(self.received),
-            until: self.known,
+            until,
             since_us: self.since_us?,
         };
-        (self.received < self.known).then_some(wanted)
+        (self.received < until).then_some(wanted)
     }
 
     /// The known position, if it has grown since the last call.

@@ -120,7 +120,7 @@ impl Rig {
 
     fn poll(&mut self, node: usize, wanted: Option<Wanted>) {
         let uptime_us = self.now_us - self.started_us[node];
-        self.inbox.polling(NodeId(node as u128));
+        let wanted = self.inbox.polling(NodeId(node as u128), wanted);
         self.backlogs[node].trim(uptime_us);
         let page = self.backlogs[node].read(wanted, uptime_us);
         if let Some(more) = self.inbox.polled(&page, self.now_us, &mut self.events) {
@@ -139,6 +139,23 @@ fn reordered_lost_and_repeated_pushes_are_delivered_once_in_order() {
     );
     assert_eq!(rig.pass(TICK_US, &[1]), "c d e");
     assert_eq!(rig.push(&pushes[2]), "");
+}
+
+/// Regression: each confirmation took two round trips, so the doubt lasted for four.
+#[test]
+fn a_slow_peer_whose_replies_overtake_its_pushes_closes_no_subscriber() {
+    const ONE_WAY_US: u64 = 4 * TICK_US;
+    let (mut rig, mut wanted, mut events) = (Rig::listening(), None, String::new());
+    for _ in 0..6 {
+        let request = rig.inbox.polling(NodeId(1), wanted);
+        events += &rig.pass(ONE_WAY_US, &[2]);
+        rig.publish(1, "a");
+        let page = rig.backlogs[1].read(request, rig.now_us);
+        events += &rig.pass(ONE_WAY_US, &[2]);
+        wanted = rig.inbox.polled(&page, rig.now_us, &mut rig.events);
+    }
+    events += &rig.pass(TICK_US, &[1, 2]);
+    assert_eq!(events.replace(' ', ""), "aaaaaa");
 }
 
 #[test]
@@ -353,7 +370,7 @@ impl Vouched {
                 let (now_us, uptime_us) = (rig.now_us, rig.now_us - rig.started_us[node]);
                 let mut silent = rig.inbox.silent_peers();
                 silent.retain(|it| node == 2 && *it == NodeId(1));
-                rig.inbox.polling(NodeId(node as u128));
+                rig.inbox.polling(NodeId(node as u128), None);
                 let last = self.other.last_messages(&silent, now_us);
                 let report = self.registrations[node].report(1, false, last, now_us);
                 let page = rig.backlogs[node].read(None, uptime_us);

@@ -4,6 +4,7 @@
 //! restarts or becomes reachable. Otherwise seats would move to and from a recovered node while half of its links were
 //! still down.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::path::Path;
@@ -40,28 +41,31 @@ fn sign(node: &Node, id: NodeId) -> Sign {
 /// Waits until a peer has been considered down for five seconds. The connection may never break by itself, because the
 /// kernel of a frozen process still accepts data. The unacknowledged writes then go to the missed lists.
 ///
-/// A link that has suddenly become slow is marked down for longer than that. It stays while it answers pub/sub's polls.
+/// A link that has suddenly become slow is marked down for longer than that. It stays while it answers pub/sub's polls,
+/// and acknowledges each write within five seconds.
 pub(crate) async fn silent(worker: &Worker, peer: NodeIndex) {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
     const POLLS_MAX: u32 = 5;
     let node = &worker.node;
-    let is_responsive = || {
+    let is_responsive = |due: u64| {
         let plane = worker.plane.borrow();
-        plane.is_responsive(peer, POLLS_MAX * POLL_INTERVAL)
+        plane.has_ended(peer, due) && plane.has_replied(peer, POLLS_MAX * POLL_INTERVAL)
     };
-    let mut down = 0;
+    // For each recent poll that found the peer down, the last operation that had been sent by then.
+    let mut sent = VecDeque::new();
     loop {
         // Subscribe before the check, so that no update is missed.
         let rerouted = node.viewed.notified();
         if node.routing().is_reachable(peer) {
-            down = 0;
+            sent.clear();
             rerouted.await;
-        } else if down >= POLLS_MAX && !is_responsive() {
-            return;
-        } else {
-            down += 1;
-            sleep(POLL_INTERVAL).await;
+            continue;
         }
+        if sent.len() == POLLS_MAX as usize && !sent.pop_front().is_some_and(is_responsive) {
+            return;
+        }
+        sent.push_back(worker.plane.borrow().last_sent(peer));
+        sleep(POLL_INTERVAL).await;
     }
 }
 
