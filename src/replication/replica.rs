@@ -243,9 +243,12 @@ impl Served {
         merged > self.acknowledged
     }
 
-    /// Returns and clears the peer's request for an fsync acknowledgement.
+    /// Returns the peer's request for an fsync acknowledgement. The request stays while operations wait for their keys,
+    /// because this acknowledgement does not cover them.
     pub fn take_wants_disk(&mut self) -> bool {
-        std::mem::take(&mut self.wants_disk)
+        let wants_disk = self.wants_disk;
+        self.wants_disk &= !self.cold.is_empty();
+        wants_disk
     }
 
     /// Refuses all unacknowledged operations up to `merged`, because they will never reach the commit log.

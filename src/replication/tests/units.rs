@@ -31,6 +31,30 @@ fn an_owner_shows_all_of_a_command_or_nothing() {
     }
 }
 
+/// Regression: the acknowledgement of the first key used up the request, so the fsync of the second was never reported.
+#[test]
+fn a_request_for_an_fsync_outlasts_the_load_of_a_key() {
+    let mut world = World::of_three();
+    let node = Arc::clone(&world.peers[1].node);
+    let partition = node.keyspace.partition_of(b"{t}");
+    assert_eq!(world.run(0, &["SET", "{t}warm", "1"]), "+OK\r\n");
+    world.pump();
+    node.keyspace.may_be_cold.store(true, Relaxed);
+    node.keyspace.lock(partition).complete = false;
+    world.peers[0].session.quorum.dw = Some(2);
+    for key in ["{t}warm", "{t}cold"] {
+        world.peers[0].advance(&mut Running::new(None, &["SET", key, "2"]), false);
+    }
+    world.pump();
+    let peer = &mut world.peers[1];
+    let served = &mut peer.served[0];
+    assert_eq!((served.merged(), served.take_wants_disk()), (2, true));
+    node.keyspace.lock(partition).complete = true;
+    served.warmed(&node, &mut peer.write_batch);
+    assert_eq!((served.merged(), served.take_wants_disk()), (3, true));
+    assert!(!served.take_wants_disk());
+}
+
 /// A command's writes must share a frame, because the link may break between frames.
 #[test]
 fn a_long_group_is_cut_between_commands() {
