@@ -3,6 +3,8 @@
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use super::steps::RunningStep;
+use super::strong::{Cluster, executor};
 use super::*;
 use crate::replication::codec::operations::Acknowledged;
 use crate::replication::pipeline::overtime::OVERTIME_MAX;
@@ -82,7 +84,28 @@ fn a_durable_write_waits_for_the_fsync_of_a_busy_peer() {
     let mut world = World::of_three();
     world.peers[0].session.quorum.dw = Some(2);
     let mut running = begin(&mut world, 0, "INCR");
-    let seat = &mut world.peers[0];
+    assert_awaits_fsync(&mut world.peers[0], &mut running);
+    world.peers[0].advance(&mut running, true);
+    assert_eq!(running.output, b":1\r\n");
+}
+
+#[test]
+fn a_strong_write_waits_for_the_fsync_of_a_busy_peer() {
+    let (mut cluster, [seat, ..]) = Cluster::new();
+    cluster.must(seat, executor(1), cluster.lock());
+    let mut step = RunningStep::new(seat, executor(1), cluster.partition, cluster.prepare());
+    let world = &mut cluster.world;
+    world.cut.extend((0..3).map(|other| (seat, other)));
+    let mut running = Running::new(None, &[]);
+    running.pending = step.attempt(world);
+    world.pump();
+    assert_awaits_fsync(&mut world.peers[seat], &mut running);
+    step.settle(world, running.pending);
+    assert!(step.finish(world).is_success());
+}
+
+/// The replicas report their commits after the deadline, and then their fsyncs. Only those may end the wait of node 0.
+fn assert_awaits_fsync(seat: &mut Peer, running: &mut Running) {
     for synced in [0, 1] {
         for replica in [1, 2] {
             seat.plane
@@ -93,8 +116,6 @@ fn a_durable_write_waits_for_the_fsync_of_a_busy_peer() {
                     ..Acknowledged::default()
                 });
         }
-        assert_eq!(ends(seat, &mut running, LATE), synced == 1);
+        assert_eq!(ends(seat, running, LATE), synced == 1);
     }
-    seat.advance(&mut running, true);
-    assert_eq!(running.output, b":1\r\n");
 }

@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// The prepare of `SET key v NX`.
-    fn prepare(&self) -> Step {
+    pub(super) fn prepare(&self) -> Step {
         Step::Prepare {
             writes: creation(self.key()),
             participants: self.decision(Verdict::Commit).participants,
