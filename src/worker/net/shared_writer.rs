@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use crate::env::net::Stream;
 use crate::peer::{LongFrame, LongFrames};
 
-/// Written bytes are removed from the buffer once they exceed both this size and half of it.
-const COMPACT_BYTES: usize = 1 << 20;
+/// Queued writes share a buffer up to this size. One buffer for all would double, and need several times their memory.
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// The limit on bytes queued after the first write, which may be one value of any size.
 const BEHIND_MAX: usize = 32 << 20;
@@ -45,8 +45,23 @@ struct Left {
     gone: usize,
     /// The end offset of the first queued write.
     first: usize,
-    /// What follows `bytes`: frames that are not encoded yet, each with the bytes after it.
-    later: VecDeque<(LongFrame, Vec<u8>)>,
+    /// What follows `bytes`.
+    later: VecDeque<Queued>,
+}
+
+enum Queued {
+    Bytes(Vec<u8>),
+    /// It is encoded as the socket takes it.
+    Frame(LongFrame),
+}
+
+impl Queued {
+    fn length(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Frame(frame) => frame.left_bytes(),
+        }
+    }
 }
 
 impl Left {
@@ -55,10 +70,7 @@ impl Left {
     }
 
     fn later_bytes(&self) -> usize {
-        let later = self.later.iter();
-        later
-            .map(|(frame, after)| frame.left_bytes() + after.len())
-            .sum()
+        self.later.iter().map(Queued::length).sum()
     }
 
     fn is_empty(&self) -> bool {
@@ -72,41 +84,46 @@ impl Left {
 
     /// Appends `bytes` and leaves it empty.
     fn add(&mut self, bytes: &mut Vec<u8>) {
-        if let Some((_, after)) = self.later.back_mut() {
-            return after.append(bytes);
-        }
         if self.is_empty() {
             // Take the buffer instead of copying it.
             (self.bytes, self.gone) = (std::mem::take(bytes), 0);
             self.first = self.bytes.len();
             return;
         }
-        if self.gone > COMPACT_BYTES && self.gone > self.bytes.len() / 2 {
-            self.bytes.drain(..self.gone);
-            self.first = self.first.saturating_sub(self.gone);
-            self.gone = 0;
+        let last = match self.later.back_mut() {
+            None => Some(&mut self.bytes),
+            Some(Queued::Bytes(last)) => Some(last),
+            Some(Queued::Frame(_)) => None,
+        };
+        if let Some(last) = last.filter(|it| it.len() + bytes.len() <= BUFFER_BYTES) {
+            last.append(bytes);
+        } else if !bytes.is_empty() {
+            bytes.shrink_to_fit();
+            self.later.push_back(Queued::Bytes(std::mem::take(bytes)));
         }
-        self.bytes.append(bytes);
     }
 
-    /// Replaces the written bytes with the next chunks of the first long frame.
-    fn encode_next(&mut self) {
+    /// Replaces the written bytes with the next buffer, or with the next chunks of a long frame.
+    fn refill(&mut self) {
         self.bytes.clear();
         (self.gone, self.first) = (0, 0);
-        while self.bytes.len() < ENCODED_BYTES
-            && let Some((frame, after)) = self.later.front_mut()
-        {
-            if !frame.encode_chunk(&mut self.bytes) {
-                self.bytes.append(after);
-                self.later.pop_front();
+        match self.later.pop_front() {
+            Some(Queued::Bytes(bytes)) => self.bytes = bytes,
+            Some(Queued::Frame(mut frame)) => {
+                while frame.encode_chunk(&mut self.bytes) {
+                    if self.bytes.len() >= ENCODED_BYTES {
+                        return self.later.push_front(Queued::Frame(frame));
+                    }
+                }
             }
+            None => {}
         }
     }
 
     /// Writes what the socket takes at once.
     fn write(&mut self, stream: &Stream) -> std::io::Result<()> {
         if self.gone == self.bytes.len() {
-            self.encode_next();
+            self.refill();
         }
         self.gone += stream.try_write(self.bytes.get(self.gone..).unwrap_or_default())?;
         if self.is_empty() {
@@ -155,7 +172,7 @@ impl Wire {
             self.send(&mut bytes.drain(..at - from).collect());
             from = at;
             let mut left = self.left.borrow_mut();
-            left.later.push_back((frame, Vec::new()));
+            left.later.push_back(Queued::Frame(frame));
             self.left_bytes.set(left.length());
             self.stuck.notify_one();
         }
@@ -247,15 +264,34 @@ mod tests {
     #[test]
     fn one_large_value_does_not_fill_the_writer() {
         let mut left = Left::default();
-        left.add(&mut vec![0; 3 * COMPACT_BYTES]);
+        left.add(&mut vec![0; 3 * BUFFER_BYTES]);
         assert_eq!(left.behind(), 0);
         left.add(&mut vec![0; 5]);
         assert_eq!(left.behind(), 5);
-        left.gone = 2 * COMPACT_BYTES;
+        left.gone = 2 * BUFFER_BYTES;
         left.add(&mut vec![0; 2]);
-        assert_eq!((left.gone, left.behind()), (0, 7));
-        left.gone = COMPACT_BYTES + 4;
+        assert_eq!(left.behind(), 7);
+        left.refill();
+        left.gone = 4;
         assert_eq!(left.behind(), 3);
+    }
+
+    /// Regression: the replies for a slow peer doubled one buffer to 64 MiB, and a node near its memory limit aborted.
+    #[test]
+    fn a_long_queue_takes_no_large_buffer() {
+        let (mut left, mut expected, mut written) = (Left::default(), Vec::new(), Vec::new());
+        for (byte, length) in (0..40).zip([300_000, 0, 7, BUFFER_BYTES].into_iter().cycle()) {
+            let mut bytes = vec![byte; length];
+            expected.extend_from_slice(&bytes);
+            left.add(&mut bytes);
+        }
+        assert_eq!(left.length(), expected.len());
+        while !left.is_empty() {
+            assert!(left.bytes.capacity() <= 2 * BUFFER_BYTES);
+            written.extend_from_slice(&left.bytes);
+            left.refill();
+        }
+        assert!(written == expected);
     }
 
     #[test]
@@ -290,7 +326,7 @@ mod tests {
         while !left.is_empty() {
             assert!(left.bytes.len() < 2 * ENCODED_BYTES);
             written.extend_from_slice(&left.bytes);
-            left.encode_next();
+            left.refill();
         }
         assert!(written == [expected, vec![3]].concat());
     }
