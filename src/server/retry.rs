@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use super::{lost_writes, registration};
 use crate::env::clock::sleep;
 use crate::node::storage::LoadBatch;
-use crate::replication::{OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span};
+use crate::replication::{
+    GRACE_FROM_MS, OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span,
+};
 use crate::resp::{Protocol, Reply};
 use crate::types::Database;
 use crate::worker::Worker;
@@ -64,13 +66,14 @@ pub(super) trait Retryable {
 /// The caller has committed the writes of the first run.
 pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadline: Instant) {
     let (mut extended, mut renewals) = (None, 0);
+    let limit = deadline + OVERTIME_MAX;
     while !pipeline.pending().is_empty() {
         let mut pending = std::mem::take(pipeline.pending());
         worker
             .settle(&mut pending, extended.unwrap_or(deadline))
             .await;
         if let Some(until) = pending.retry_until()
-            && (renewals == 0 || renewals < RENEWALS_MAX && until < deadline + OVERTIME_MAX)
+            && (renewals == 0 || renewals < RENEWALS_MAX && until < limit)
         {
             (extended, renewals) = (extended.max(Some(until)), renewals + 1);
         }
@@ -94,8 +97,13 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
         pipeline.settled(&mut pending);
         if pending.retries() {
             // Routes change only once a failure is detected, so an immediate retry would fail again.
-            sleep(RETRY).await;
+            if let Some(now) = pause_before_retry(worker, RETRY).await
+                && let Some(time) = pending.recovery_time(&worker.plane.borrow())
+            {
+                extended = Some(deadline.max(limit.min(now + time)));
+            }
         }
+        let deadline = extended.unwrap_or(deadline);
         let mut output = std::mem::take(pipeline.output());
         let protocol = pipeline.protocol();
         let mut first_cold = None;
@@ -117,6 +125,16 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
         }
         pipeline.commit().await;
     }
+}
+
+/// Sleeps before a retry. Returns the time if long work of this worker has prolonged the pause. The retry then needs a
+/// new timeout.
+pub(super) async fn pause_before_retry(worker: &Worker, length: Duration) -> Option<Instant> {
+    /// Half of the shortest timeout that can be extended.
+    const LONG_WORK: Duration = Duration::from_millis(GRACE_FROM_MS / 2);
+    let due = worker.node.clock.now() + length;
+    sleep(length).await;
+    Some(worker.node.clock.now()).filter(|now| *now >= due + LONG_WORK)
 }
 
 /// Extra time for replies that wait together: a tenth of a millisecond each.

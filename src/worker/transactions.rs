@@ -129,3 +129,13 @@ impl Contended {
         &mut self.keys
     }
 }
+
+impl TransactionQueue {
+    /// Starts the timeouts of these running jobs again, and those of all waiting jobs.
+    pub(crate) fn renew(&self, running: &mut [Queued], now: Instant) {
+        let mut batches = self.batches.borrow_mut();
+        for queued in running.iter_mut().chain(batches.waiting_mut()) {
+            queued.renew(now);
+        }
+    }
+}

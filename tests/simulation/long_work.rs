@@ -113,3 +113,44 @@ fn a_strong_write_outlasts_work_that_interrupts_its_seat() {
     };
     with_peer_worker(|| script(3, run));
 }
+
+/// Sends a write that its busy seat refuses as too late, so that node 0 retries it. Node 0 stalls `stall_at_ms` after
+/// the request. Returns the reply, and the time that it took.
+fn retry_beside_stall(is_strong: bool, stall_at_ms: Option<u64>) -> (String, u64) {
+    let run = move |cluster: Cluster| async move {
+        cluster.wait_ms(6_000).await;
+        if is_strong {
+            assert_eq!(cluster.ask(0, "POLICY SET \"\" STRONG").await, "OK");
+        }
+        let key = key_of(&cluster, |owners| owners[0] == 1);
+        let increment = format!("INCR {key}");
+        assert_eq!(cluster.ask(0, &increment).await, "1");
+        cluster.occupy_worker(1, 2_500);
+        cluster.wait_ms(500).await;
+        let began_ms = simulated_ms();
+        let write = async { (cluster.ask(0, &increment).await, simulated_ms() - began_ms) };
+        let stall = async {
+            if let Some(at_ms) = stall_at_ms {
+                cluster.wait_ms(at_ms).await;
+                cluster.stand_still(0, 1_500).await;
+            }
+        };
+        tokio::join!(write, stall).0
+    };
+    with_peer_worker(|| script(3, run))
+}
+
+/// The pause before a retry is when a replica begins the merge of what has kept the seat busy.
+#[test]
+#[ignore = "second tier: several clusters"]
+fn a_write_outlasts_a_stall_in_the_pause_before_its_retry() {
+    let mut failures = Vec::new();
+    for is_strong in [false, true] {
+        let (_, took_ms) = retry_beside_stall(is_strong, None);
+        for before_ms in [10, 15, 20, 25, 30] {
+            let (reply, _) = retry_beside_stall(is_strong, Some(took_ms - before_ms));
+            failures.extend((reply != "2").then_some((is_strong, before_ms, reply)));
+        }
+    }
+    assert_eq!(failures, []);
+}

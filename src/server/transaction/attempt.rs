@@ -140,10 +140,7 @@ impl Attempt {
         if self.setback == Setback::Held
             || self.setback == Setback::Harmless && now >= began + LONG_ATTEMPT
         {
-            let mut batches = self.worker.transactions.batches.borrow_mut();
-            for queued in jobs.iter_mut().chain(batches.waiting_mut()) {
-                queued.renew(now);
-            }
+            self.worker.transactions.renew(jobs, now);
         }
         outcome
     }

@@ -10,7 +10,6 @@ use tokio::sync::oneshot;
 use super::attempt::{Approach, Attempt};
 use crate::commands::unread::NO_OWNER;
 use crate::commands::{Footprint, Job};
-use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
@@ -20,7 +19,7 @@ use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, 
 use crate::protocol::transaction::{Key, LockId};
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, TOO_LATE};
 use crate::resp::ErrorCode;
-use crate::server::retry::RETRY;
+use crate::server::retry::{RETRY, pause_before_retry};
 use crate::session::{Quorum, Reads};
 use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
@@ -322,9 +321,16 @@ async fn run(
         } else if error == UNSEATED && !awaits_seats(node, &jobs, &attempt.failed_partitions) {
             is_sloppy = true;
         } else if error != CONTENDED {
-            sleep(pause).await;
+            back_off(worker, &mut jobs, pause).await;
             pause = PAUSE_MAX.min(2 * pause);
         }
+    }
+}
+
+/// Pauses between two attempts. Long work of this worker meanwhile must not use up the time of the jobs.
+async fn back_off(worker: &Worker, jobs: &mut [Queued], pause: Duration) {
+    if let Some(now) = pause_before_retry(worker, pause).await {
+        worker.transactions.renew(jobs, now);
     }
 }
 
