@@ -109,6 +109,16 @@ pub(crate) struct TransactionQueue {
     pub(crate) writers: RefCell<Writers>,
 }
 
+impl TransactionQueue {
+    /// Starts the timeouts of these running jobs again, and those of all waiting jobs.
+    pub(crate) fn renew(&self, running: &mut [Queued], now: Instant) {
+        let mut batches = self.batches.borrow_mut();
+        for queued in running.iter_mut().chain(batches.waiting_mut()) {
+            queued.renew(now);
+        }
+    }
+}
+
 /// The keys whose guesses have failed lately.
 #[derive(Debug, Default)]
 pub(crate) struct Contended {
@@ -127,15 +137,5 @@ impl Contended {
             self.until = MonoMs(now.0 + CONTENDED_MS + CONTENDED_ROUND_TRIPS * round_trip_ms());
         }
         &mut self.keys
-    }
-}
-
-impl TransactionQueue {
-    /// Starts the timeouts of these running jobs again, and those of all waiting jobs.
-    pub(crate) fn renew(&self, running: &mut [Queued], now: Instant) {
-        let mut batches = self.batches.borrow_mut();
-        for queued in running.iter_mut().chain(batches.waiting_mut()) {
-            queued.renew(now);
-        }
     }
 }
