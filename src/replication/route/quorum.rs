@@ -133,6 +133,32 @@ impl Router<'_> {
         }
     }
 
+    /// Registers a wait for `w` copies on owners, in each written partition that uses a fallback. Call it before
+    /// [`Self::wrote`], whose wait counts fallbacks too.
+    pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8) {
+        let Some(fanout) = &keys.stage.fanout else {
+            return;
+        };
+        let fallbacks = |touched: &Touched| {
+            let targets = fanout.view.route(touched.partition).targets.iter();
+            targets.filter_map(|target| target.stands_for.map(|_| target.to))
+        };
+        if fanout.touched.iter().flat_map(fallbacks).next().is_none() {
+            return;
+        }
+        let mut copies = copies_of(fanout);
+        for (touched, copies) in fanout.touched.iter().rev().zip(&mut copies) {
+            let is_owner = |node| fallbacks(touched).all(|fallback| fallback != node);
+            copies.sent.retain(|(to, _)| is_owner(*to));
+        }
+        let wanted = Wanted {
+            w: w.min(fanout.view.widest),
+            dw: 0,
+            synced: false,
+        };
+        self.push(Waits::Written { copies, wanted });
+    }
+
     /// Returns whether the reply depends on their registration.
     #[inline(never)]
     fn push_messages(&mut self, keys: &mut Locked<'_>) -> bool {

@@ -5,6 +5,7 @@
 
 mod bodies;
 mod changes;
+mod fallbacks;
 mod forgetting;
 mod groups;
 mod large;

@@ -126,9 +126,16 @@ impl<'a> Seat<'a> {
             Step::Decide {
                 is_strict: true, ..
             } if !is_seated => return Ok(Answer::retry(SEAT_MOVING)),
-            Step::Decide { proposal, .. } => {
+            Step::Decide {
+                proposal,
+                is_strict,
+            } => {
                 one.tenure = tenure;
-                self.decide(&mut keys, partition, proposal)
+                let decided = self.decide(&mut keys, partition, proposal);
+                if *is_strict {
+                    self.require_owners(&keys, router);
+                }
+                decided
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
@@ -175,6 +182,14 @@ impl<'a> Seat<'a> {
             return router.wrote_strong(keys, self.terms.w, self.terms.dw);
         }
         router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
+    }
+
+    /// Makes the step wait until every later seat will find its writes. A claimant syncs with owners only, so fallbacks
+    /// do not count. A strong step waits for a majority of the owners anyway.
+    fn require_owners(&self, keys: &Locked<'_>, router: &mut Router<'_>) {
+        if !self.terms.is_strong {
+            router.require_owners(keys, self.terms.w.min(self.routing.w));
+        }
     }
 
     fn acquire<'k>(

@@ -152,6 +152,9 @@ impl<'a> Seat<'a> {
         if let Some(deltas) = &intent.deltas {
             require_holders(keys, deltas);
         }
+        if !self.terms.is_sloppy {
+            self.require_owners(keys, router);
+        }
         self.replicate(keys, router);
         let is_seated = intent.needs_seat;
         Answer::Prepared { is_seated }
