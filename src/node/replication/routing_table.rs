@@ -156,6 +156,13 @@ impl Route {
         shares.find_map(|share| short(w.min(share.n), usize::from(share.own) + share.to.len()))
     }
 
+    /// Whether a fallback may count towards W. An owner in one layout can be a fallback in another. It stores no hint,
+    /// so only `missed` shows that case.
+    pub(crate) fn may_count_fallback(&self) -> bool {
+        self.targets.iter().any(|it| it.stands_for.is_some())
+            || self.shares.is_some() && !self.missed.is_empty()
+    }
+
     /// Does this node own it in some live layout?
     pub fn kept(&self) -> bool {
         self.keepers().any(|keeper| keeper == NodeIndex::ME)
@@ -356,6 +363,22 @@ impl RoutingTable {
         self.routes
             .get(usize::from(partition.0))
             .expect("a routing table has a route for every partition of the ring")
+    }
+
+    /// For each live layout, a share in which only its owners count.
+    pub(crate) fn owner_shares(&self, partition: PartitionId) -> Arc<[Share]> {
+        let shares = self.seats.owners_by_layout(partition).map(|owners| {
+            let mut share = Share::default();
+            for owner in owners {
+                share.n += 1;
+                match self.index_of(owner) {
+                    Some(NodeIndex::ME) => share.own = true,
+                    peer => share.to.extend(peer),
+                }
+            }
+            share
+        });
+        shares.collect()
     }
 
     /// Whether the owners among `nodes` are a majority in each live layout.

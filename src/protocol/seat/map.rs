@@ -91,6 +91,17 @@ impl SeatMap {
         quorums.map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// The owners of a partition in each live layout.
+    pub(crate) fn owners_by_layout(
+        &self,
+        partition: PartitionId,
+    ) -> impl Iterator<Item = impl Iterator<Item = NodeId>> {
+        self.quorums(partition).iter().map(move |quorum| {
+            let all = self.order(partition).iter().enumerate();
+            all.filter_map(|(index, id)| (quorum.members & (1 << index) != 0).then_some(*id))
+        })
+    }
+
     /// Whether the owners for which `counts` is true are a majority in each live layout.
     pub(crate) fn is_majority(
         &self,

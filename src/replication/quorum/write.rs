@@ -38,7 +38,7 @@ pub(crate) struct Copies {
     pub(in crate::replication) count: u32,
     /// Each recipient, and the number of the last operation on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 3]>,
-    /// During a layout change, the nodes whose copies count in each layout.
+    /// The nodes whose copies count in each layout. `None`: there is one layout, and all copies count.
     pub(crate) shares: Option<Arc<[Share]>>,
 }
 

@@ -133,26 +133,25 @@ impl Router<'_> {
         }
     }
 
-    /// Registers a wait for `w` copies on owners, in each written partition that uses a fallback. Call it before
-    /// [`Self::wrote`], whose wait counts fallbacks too.
+    /// Makes a seated node's writes wait for `w` owners in each live layout. Call it before [`Self::wrote`], whose wait
+    /// counts fallbacks too, and is enough if there are none.
     pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8) {
         let Some(fanout) = &keys.stage.fanout else {
             return;
         };
-        let fallbacks = |touched: &Touched| {
-            let targets = fanout.view.route(touched.partition).targets.iter();
-            targets.filter_map(|target| target.stands_for.map(|_| target.to))
-        };
-        if fanout.touched.iter().flat_map(fallbacks).next().is_none() {
+        let routing = &fanout.view;
+        let partitions = || fanout.touched.iter().rev().map(|it| it.partition);
+        if !partitions().any(|it| routing.route(it).may_count_fallback()) {
             return;
         }
         let mut copies = copies_of(fanout);
-        for (touched, copies) in fanout.touched.iter().rev().zip(&mut copies) {
-            let is_owner = |node| fallbacks(touched).all(|fallback| fallback != node);
-            copies.sent.retain(|(to, _)| is_owner(*to));
+        for (partition, copies) in partitions().zip(&mut copies) {
+            let shares = routing.owner_shares(partition);
+            debug_assert!(!shares.is_empty(), "a seated node has a layout");
+            copies.shares = Some(shares);
         }
         let wanted = Wanted {
-            w: w.min(fanout.view.widest),
+            w,
             dw: 0,
             synced: false,
         };

@@ -11,78 +11,140 @@ use crate::replication::codec::operations::Acknowledged;
 const SEAT: usize = 0;
 const OWNER: usize = 1;
 const FALLBACK: usize = 2;
+/// A member that does not run.
+const DOWN: usize = 3;
 
-/// Whether a step has its quorum once only `replica` has acknowledged it.
-fn has_quorum(replica: usize, is_sloppy: bool, step: fn(Key, Participants) -> Step) -> bool {
-    let mut world = World::seated();
-    world.has_capabilities = true;
-    world.publish(SEAT);
-    let (name, node) = (world.key_of(SEAT), Arc::clone(&world.peers[SEAT].node));
-    let key = Key::new(Database(0), name.as_bytes());
-    let partition = node.keyspace.partition_of(name.as_bytes());
-    let terms = Terms {
-        is_sloppy,
-        ..ordinary_terms(1)
-    };
-    let start = |step| RunningStep::new(SEAT, terms, partition, step);
-    let keys = vec![Want {
-        key: key.clone(),
-        parts: Parts::All,
-    }];
-    assert!(start(Step::Lock { keys }).finish(&mut world).is_success());
-
-    // There is no fourth node, so the seat's routing table names the third as a fallback.
-    let mut routing = RoutingTable::clone(&node.shared_routing());
-    let mut routes = routing.routes.to_vec();
-    for target in &mut routes[usize::from(partition.0)].targets {
-        target.stands_for = (target.to == index(SEAT, FALLBACK)).then_some(target.to);
-    }
-    (routing.routes, routing.number) = (routes.into(), routing.number + 1);
-    node.view.store(Arc::new(routing));
-
-    world.cut.extend([(SEAT, OWNER), (SEAT, FALLBACK)]);
-    let participants = Participants {
-        home: partition,
-        all: vec![partition],
-        is_sloppy,
-        is_strong: false,
-    };
-    let mut pending = start(step(key, participants)).attempt(&mut world);
-    world.pump();
-    let plane = &mut world.peers[SEAT].plane;
-    assert!(!pending.advance(plane, false));
-    plane
-        .link(index(SEAT, replica))
-        .acknowledged(&Acknowledged {
-            committed: 1,
-            ..Acknowledged::default()
-        });
-    pending.advance(plane, false)
+/// A transaction that has locked a key of `SEAT`, `OWNER` and `DOWN`.
+struct Transaction {
+    world: World,
+    terms: Terms,
+    key: Key,
+    participants: Participants,
 }
 
-fn assert_needs_owner_unless_sloppy(step: fn(Key, Participants) -> Step) {
-    assert!(has_quorum(OWNER, false, step));
-    assert!(has_quorum(FALLBACK, true, step));
-    assert!(!has_quorum(FALLBACK, false, step));
+impl Transaction {
+    /// With `is_moving`, a second live layout makes the fallback an owner instead of `DOWN`.
+    fn begin(is_moving: bool, is_sloppy: bool) -> Self {
+        let members = [SEAT, OWNER, FALLBACK, DOWN].map(member);
+        let first = Layout::found(member(SEAT), PARTITIONS, 3).expect("one member");
+        let layout = Arc::new(claim(&first, &members, 3).expect("four members"));
+        let next = Arc::new(claim(&layout, &members[..DOWN], 3).expect("three members"));
+        let mut world = World::empty();
+        world.has_capabilities = true;
+        world.next_layout = is_moving.then_some(next);
+        world.start_all(Arc::clone(&layout));
+
+        let node = Arc::clone(&world.peers[SEAT].node);
+        let partition_of = |name: &str| node.keyspace.partition_of(name.as_bytes());
+        let name = (0..1_000).map(|n| format!("key{n}")).find(|name| {
+            let mut owners = layout.owners(partition_of(name));
+            world.is_seated(SEAT, name) && owners.all(|owner| owner != id(FALLBACK))
+        });
+        let name = name.expect("a key with these owners");
+        let key = Key::new(Database(0), name.as_bytes());
+        let keys = vec![Want {
+            key: key.clone(),
+            parts: Parts::All,
+        }];
+        let mut transaction = Self {
+            world,
+            terms: Terms {
+                is_sloppy,
+                ..ordinary_terms(1)
+            },
+            key,
+            participants: Participants {
+                home: partition_of(&name),
+                all: vec![partition_of(&name)],
+                is_sloppy,
+                is_strong: false,
+            },
+        };
+        transaction.finish(Step::Lock { keys });
+        transaction
+    }
+
+    fn start(&self, step: Step) -> RunningStep {
+        RunningStep::new(SEAT, self.terms, self.participants.home, step)
+    }
+
+    fn finish(&mut self, step: Step) {
+        assert!(self.start(step).finish(&mut self.world).is_success());
+    }
+
+    /// Whether a step has its quorum once only `replica` has acknowledged it.
+    fn has_quorum(mut self, replica: usize, step: fn(&mut Self) -> Step) -> bool {
+        let step = step(&mut self);
+        self.world.cut.extend([(SEAT, OWNER), (SEAT, FALLBACK)]);
+        let mut pending = self.start(step).attempt(&mut self.world);
+        self.world.pump();
+        let (seat, replica) = (&mut self.world.peers[SEAT], index(SEAT, replica));
+        assert!(!pending.advance(&mut seat.plane, false));
+        let fanout = seat.write_batch.fanout.as_mut().expect("a cluster");
+        seat.plane.link(replica).acknowledged(&Acknowledged {
+            committed: fanout.batch(replica).last,
+            ..Acknowledged::default()
+        });
+        pending.advance(&mut seat.plane, false)
+    }
+}
+
+fn prepare(transaction: &mut Transaction) -> Step {
+    Step::Prepare {
+        writes: creation(transaction.key.clone()),
+        participants: transaction.participants.clone(),
+    }
+}
+
+fn decide(transaction: &mut Transaction) -> Step {
+    Step::Decide {
+        is_strict: !transaction.terms.is_sloppy,
+        proposal: Decision {
+            verdict: Verdict::Commit,
+            participants: transaction.participants.clone(),
+        },
+    }
+}
+
+fn assert_needs_owner(step: fn(&mut Transaction) -> Step) {
+    for is_moving in [false, true] {
+        let has_quorum = |replica| Transaction::begin(is_moving, false).has_quorum(replica, step);
+        assert!(!has_quorum(FALLBACK), "is_moving: {is_moving}");
+        assert!(has_quorum(OWNER), "is_moving: {is_moving}");
+    }
 }
 
 /// Otherwise the next seat can abort a committed transaction, which its executor then runs again.
 #[test]
-fn a_decision_needs_w_owners() {
-    assert_needs_owner_unless_sloppy(|_, participants| Step::Decide {
-        is_strict: !participants.is_sloppy,
-        proposal: Decision {
-            verdict: Verdict::Commit,
-            participants,
-        },
-    });
+fn a_decision_needs_w_owners_in_each_layout() {
+    assert_needs_owner(decide);
 }
 
 /// Otherwise the next seat can lack the intent, and report it as applied.
 #[test]
-fn an_intent_needs_w_owners() {
-    assert_needs_owner_unless_sloppy(|key, participants| Step::Prepare {
-        writes: creation(key),
-        participants,
+fn an_intent_needs_w_owners_in_each_layout() {
+    assert_needs_owner(prepare);
+}
+
+/// Otherwise the seat can end the reservation of an intent that its successor has applied.
+#[test]
+fn an_abort_by_recovery_needs_w_owners_in_each_layout() {
+    assert_needs_owner(|transaction| {
+        let step = prepare(transaction);
+        transaction.finish(step);
+        transaction.terms.owner.since = Hlc(0);
+        assert!(transaction.terms.is_recovery());
+        Step::Resolve {
+            verdict: Verdict::Abort,
+        }
     });
+}
+
+#[test]
+fn a_sloppy_transaction_counts_a_fallback() {
+    for is_moving in [false, true] {
+        for step in [prepare, decide] {
+            assert!(Transaction::begin(is_moving, true).has_quorum(FALLBACK, step));
+        }
+    }
 }

@@ -99,6 +99,8 @@ struct World {
     peers: Vec<Peer>,
     cut: BTreeSet<(usize, usize)>,
     layout: Option<Arc<Layout>>,
+    /// A second live layout, which receives writes.
+    next_layout: Option<Arc<Layout>>,
     now: u64,
     seat_frames: Vec<(usize, usize, Vec<u8>)>,
     exchanges: Vec<Exchange>,
@@ -158,6 +160,7 @@ impl World {
             peers: (0..3).map(|id| Peer::new(id, &founded)).collect(),
             cut: BTreeSet::new(),
             layout: None,
+            next_layout: None,
             now: 0,
             seat_frames: Vec::new(),
             exchanges: Vec::new(),
@@ -195,23 +198,33 @@ impl World {
         let mut world = Self::empty();
         let found = Layout::found(member(0), PARTITIONS, 3).expect("a cluster of one");
         let layout = claim(&found, &[member(0), member(1), member(2)], 3).expect("of three");
-        world.layout = Some(Arc::new(layout));
-        for me in 0..3 {
-            world.start(me);
-        }
-        world.connect();
-        world.pass_time(100);
+        world.start_all(Arc::new(layout));
         world
     }
 
-    /// Starts a node's seat state machine.
+    fn start_all(&mut self, layout: Arc<Layout>) {
+        self.layout = Some(layout);
+        for me in 0..3 {
+            self.start(me);
+        }
+        self.connect();
+        self.pass_time(100);
+    }
+
+    /// Starts a node's seat state machine. Members beyond the three nodes are down.
     fn start(&mut self, me: usize) {
         let layout = self.layout.clone().expect("a layout");
-        let ids = (0..PARTITIONS).map(PartitionId);
-        let table = ids.map(|partition| layout.owners(partition).collect());
-        let live = vec![table.collect()];
+        let table = |layout: &Arc<Layout>| {
+            let ids = (0..PARTITIONS).map(PartitionId);
+            ids.map(|it| layout.owners(it).collect()).collect()
+        };
+        let layouts = self.layout.iter().chain(&self.next_layout);
+        let live = layouts.map(table).collect();
         self.peers[me].seating = Seating::new(id(me));
         self.peers[me].up = BTreeSet::from([0, 1, 2]);
+        for absent in 3..layout.members().len() {
+            self.seat(me, Input::BelievedDown(id(absent)));
+        }
         self.seat(me, Input::LayoutsChanged { live, n: 3, w: 2 });
         self.publish(me);
     }
@@ -276,7 +289,7 @@ impl World {
             before: None,
             members: &Members::default(),
             layout: &layout,
-            others: &[],
+            others: self.next_layout.as_slice(),
             least: 0,
             quorums: Quorums {
                 r: 2,

@@ -184,8 +184,8 @@ impl<'a> Seat<'a> {
         router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
-    /// Makes the step wait until every later seat will find its writes. A claimant syncs with owners only, so fallbacks
-    /// do not count. A strong step waits for a majority of the owners anyway.
+    /// Counts only owners for the step's copies, up to `cluster.w`, because a claimant syncs with owners only. A strong
+    /// step waits for a majority of the owners anyway.
     fn require_owners(&self, keys: &Locked<'_>, router: &mut Router<'_>) {
         if !self.terms.is_strong {
             router.require_owners(keys, self.terms.w.min(self.routing.w));

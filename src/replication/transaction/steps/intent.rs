@@ -263,22 +263,12 @@ impl<'a> Seat<'a> {
         if let Err(refusal) = self.drop_intent(keys, partition) {
             return Answer::refused(&refusal);
         }
-        let fallbacks = routing
-            .route(partition)
-            .targets
-            .iter()
-            .filter(|it| it.stands_for.is_some());
-        let w = self.terms.w.saturating_add(fallbacks.count() as u8);
-        // A strong step waits for a majority of the owners anyway.
-        let can_confirm = is_here && tenure.is_seated && (w <= routing.n || self.terms.is_strong);
+        let can_confirm = is_here && tenure.is_seated;
         if can_confirm && Reservations::epoch_of(keys, branch) == Some(tenure.epoch) {
             (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
+            self.require_owners(keys, router);
         }
-        if one.awaited.is_some() && !self.terms.is_strong {
-            router.wrote(keys, Some(w), Some(self.terms.dw));
-        } else {
-            self.replicate(keys, router);
-        }
+        self.replicate(keys, router);
         Answer::DONE
     }
 

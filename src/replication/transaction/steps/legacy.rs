@@ -43,9 +43,8 @@ impl UnconfirmedApply {
         partition: PartitionId,
     ) {
         let unconfirmed = &node.keyspace.unconfirmed;
-        let mut targets = routing.route(partition).targets.iter();
         let may_have_missed_owner = unconfirmed.has_outage_since(self.prepared)
-            && targets.any(|it| it.stands_for.is_some());
+            && routing.route(partition).may_count_fallback();
         if self.tenure.holds(routing, partition) && !may_have_missed_owner {
             unconfirmed.confirm(self.intent);
         }
