@@ -9,8 +9,8 @@ use super::spec::{Group, KeySpec};
 use super::stream::read::Request;
 use crate::node::Waiter;
 use crate::record::Kind;
-use crate::resp::Argv;
 use crate::resp::number::{parse_f64, parse_i64};
+use crate::resp::{Argv, Value};
 use crate::types::WallMs;
 
 const NEGATIVE: CommandError = CommandError::text("ERR timeout is negative");
@@ -99,6 +99,34 @@ pub(crate) fn may_block(command: &Command, argv: Argv<'_>) -> bool {
 /// The consumer group of a stream read, if it has one.
 pub(crate) fn consumer_group(argv: Argv<'_>) -> Option<&[u8]> {
     Some(Request::parse(argv, true, WallMs(0)).ok()?.reader?.0)
+}
+
+/// Whether an attempt has found nothing.
+pub(crate) fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+/// The position of each `$` in an XREAD of these keys, with its key. It must mean the same entry in every attempt.
+pub(crate) fn last_id_positions<'a>(
+    argv: Argv<'a>,
+    keys: &'a [Box<[u8]>],
+) -> impl Iterator<Item = (usize, &'a [u8])> {
+    let ids = (argv.len() - keys.len()..).zip(keys.iter().map(|it| &**it));
+    ids.filter(move |(position, _)| argv.get(*position) == Some(b"$"))
+}
+
+/// The request that finds what `$` stands for.
+pub(crate) fn last_entry_request(key: &[u8]) -> [&[u8]; 6] {
+    [b"XREVRANGE", key, b"+", b"-", b"COUNT", b"1"]
+}
+
+/// The ID in the reply to that request, or 0 if it has no entry.
+pub(crate) fn last_id_in(reply: &Value) -> &[u8] {
+    let id = match reply {
+        Value::Array(items) => items.first().map(last_id_in),
+        id => id.as_bulk(),
+    };
+    id.unwrap_or(b"0")
 }
 
 /// How often a blocked XREADGROUP with CLAIM looks for entries that have become idle. No write announces that.

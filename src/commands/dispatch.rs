@@ -36,7 +36,7 @@ use super::registry::Command;
 use super::spec::Trait;
 use super::transaction;
 use super::unread::{NO_OWNER, must_refuse};
-use super::{audit, blocking, cluster, notifications, scripting, sort};
+use super::{audit, blocking, cluster, notifications, pubsub, scripting, sort};
 use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
@@ -233,8 +233,18 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         {
             return Ended::Hold;
         }
-        if command.is(Trait::RunsInParts) {
-            return Ended::Split;
+        let _change;
+        if command.is_any([Trait::RunsInParts, Trait::ChangesSubscriptions]) {
+            if command.is(Trait::RunsInParts) {
+                return Ended::Split;
+            }
+            // An EXEC would wait for its own commit.
+            if self.elsewhere.is_some() && !session.in_exec {
+                let Some(change) = pubsub::begin_change(self.node, session, argv) else {
+                    return Ended::Hold;
+                };
+                _change = change;
+            }
         }
         if let Some(elsewhere) = &mut self.elsewhere {
             let routed = if transaction::is_exec(command) {

@@ -121,7 +121,8 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
 fn inspect_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8])) -> Key<'a> {
     let selected = std::mem::replace(&mut locked.database, database);
     let existed = locked.exists(name).unwrap_or(true);
-    let was_unreaped = !existed && locked.is_unreaped(name);
+    // For a transaction, only the seat knows whether the expiry has been published.
+    let was_unreaped = !existed && locked.stage.draft.is_none() && locked.is_unreaped(name);
     let by_fields = was_unreaped && locked.has_only_expired_fields(name);
     locked.database = selected;
     Key {

@@ -98,6 +98,8 @@ pub(crate) enum Capability {
     Registration = 56,
     /// The JSON and search commands.
     Documents = 59,
+    /// Effects that only touch a key, surveys of a partition, and wait queues that report earlier clients of other nodes.
+    ExactCommits = 60,
 }
 
 impl Capability {
@@ -142,6 +144,7 @@ impl Capability {
         Self::StickySeat,
         Self::Registration,
         Self::Documents,
+        Self::ExactCommits,
     ];
 
     /// The name that operators see.
@@ -186,6 +189,7 @@ impl Capability {
             Self::StickySeat => "sticky-seat",
             Self::Registration => "registration",
             Self::Documents => "documents",
+            Self::ExactCommits => "exact-commits",
         }
     }
 

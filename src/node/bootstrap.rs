@@ -158,6 +158,8 @@ impl Node {
             clients: Clients::default(),
             pubsub: PubSub::default(),
             messages: super::clients::message_bus::MessageBus::new(identity.node),
+            channel_pins: super::clients::channel_pins::ChannelPins::default(),
+            blocked: super::clients::blocked_calls::BlockedCalls::default(),
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: RebuildState::new(has_disk.then(|| directory.to_owned())),

@@ -145,6 +145,8 @@ pub struct Node {
     pub pubsub: PubSub,
     /// Published messages on their way between nodes.
     pub(crate) messages: clients::message_bus::MessageBus,
+    pub(crate) channel_pins: clients::channel_pins::ChannelPins,
+    pub(crate) blocked: clients::blocked_calls::BlockedCalls,
     /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,
     /// The released name of [`Self::rebuild_state`].

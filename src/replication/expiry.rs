@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::PendingReplies;
 use super::data_plane::DataPlane;
 use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
@@ -17,7 +18,7 @@ use crate::node::{Keyspace, Locked, WriteBatch};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{PartitionId, WallMs};
+use crate::types::{PartitionId, WallMs, Writes};
 
 /// The number of expired hash fields that one call of `DataPlane::end` removes, shared among its hashes.
 const FIELDS_AT_ONCE: usize = 1_000;
@@ -142,8 +143,8 @@ impl DataPlane {
     }
 
     /// Publishes the queued keyspace notifications for key misses, and for keys whose seat is this node. Discards the
-    /// others. Returns whether it published any.
-    pub(crate) fn publish_events(&mut self) -> bool {
+    /// others. Returns whether it published any. `pending` gets the wait for the peers' answers.
+    pub(crate) fn publish_events(&mut self, mut pending: Option<&mut PendingReplies>) -> bool {
         let (node, mut has_published) = (Arc::clone(&self.node), false);
         let (events, routing) = (&node.keyspace.events, node.routing());
         for event in events.take() {
@@ -154,7 +155,10 @@ impl DataPlane {
             for message in events.messages(event.kind, event.database, &event.key) {
                 let published = Bus(&node).publish(message.argv(), false);
                 if let Some(push) = published.and_then(|it| it.push) {
-                    self.push_message(&push, None, |_, _| {});
+                    match pending.as_deref_mut() {
+                        Some(pending) => self.push_and_count(&push, Writes::Global, pending),
+                        None => self.push_message(&push, None, |_, _| {}),
+                    }
                 }
                 has_published = true;
             }

@@ -17,7 +17,7 @@ mod tests;
 mod tracking;
 
 pub use blocked::line;
-pub(crate) use blocked::{PROMISED, QUEUED, WaitRequest};
+pub(crate) use blocked::{BEHIND_OTHER_NODE, PROMISED, QUEUED, WaitRequest};
 pub(crate) use call::{Call, Raw, Response, RpcError, decode_reply};
 pub(crate) use catalog::*;
 pub(crate) use gc::{abridge, restore_abridged, summaries, summary};

@@ -221,7 +221,10 @@ impl Participant {
             if proposes
                 || matches!(
                     self.step,
-                    Step::Lock { .. } | Step::LockAndPrepare { .. } | Step::LockPartition
+                    Step::Lock { .. }
+                        | Step::LockAndPrepare { .. }
+                        | Step::LockPartition
+                        | Step::Survey { .. }
                 )
             {
                 keys.lock_unless_stuck(self.partition)
@@ -296,6 +299,7 @@ impl Participant {
         let refusal = match &self.step {
             Step::Lock { .. }
             | Step::LockPartition
+            | Step::Survey { .. }
             | Step::Validate { .. }
             | Step::Release
             | Step::Inquire { .. } => None,
@@ -469,7 +473,10 @@ impl Participant {
             inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
             let writes = !matches!(
                 one.step,
-                Step::Lock { .. } | Step::LockPartition | Step::Validate { .. }
+                Step::Lock { .. }
+                    | Step::LockPartition
+                    | Step::Survey { .. }
+                    | Step::Validate { .. }
             );
             let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
             if !has_kept_tenure || has_written && !is_logged {

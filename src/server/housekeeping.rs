@@ -334,7 +334,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
             worker.add_sums(write_batch);
             room == Room::Growing
         };
-        if worker.plane.borrow_mut().publish_events() {
+        if worker.plane.borrow_mut().publish_events(None) {
             worker.want_fan_out();
         }
         if !(reaps || forgets || grows) {

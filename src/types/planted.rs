@@ -189,6 +189,12 @@ wrong! {
     WalkIgnoresReadErrors "the walk of an index skips the keys that the LSM tree fails to list"
     FetchIsUnchecked "a query returns a document that has changed since it matched"
     RowsIgnoreFieldExpiry "an index keeps the value of a hash field that has expired"
+    NetEffectHidesWrites "a commit whose writes of a key cancel each other leaves the key untouched"
+    BlockedClientsMissRequests "a blocked client runs only after the whole commit that has written its key"
+    SubscribersChangeInCommit "a client subscribes or unsubscribes between a script's PUBLISH and its message"
+    ListingIsUnlocked "a transaction lists the keys of the only partition without its lock"
+    ClockPrecedesLocks "a transaction keeps a clock reading from before its locks"
+    OverwriteHidesExpiry "a transaction overwrites an expired key without publishing the expiry"
 }
 
 #[cfg(any(test, feature = "simulation"))]

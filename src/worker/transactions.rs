@@ -6,15 +6,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::commands::{Executed, Footprint, Job};
+use crate::node::clients::blocked_calls::Claim;
 use crate::node::transaction::{Query, Writers};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::batches::Batches;
 use crate::protocol::transaction::{Branch, Key, LockId};
 use crate::replication::transaction::term::MergedEntry;
-use crate::types::{MonoMs, PartitionId};
+use crate::types::{MonoMs, NodeId, PartitionId};
 
 /// How often a worker tries again to guess keys that were contended. A wrong guess wastes a run and a round trip, so
 /// the interval grows by [`CONTENDED_ROUND_TRIPS`].
@@ -54,6 +55,23 @@ pub(crate) enum Finish {
     Failed(String),
 }
 
+/// The connection of a job that lists the keys of a cluster's only partition.
+#[derive(Debug)]
+pub(crate) struct Lister {
+    /// The job locks the whole partition.
+    pub(crate) locks: bool,
+    pub(crate) questions: mpsc::UnboundedSender<Question>,
+}
+
+/// A listing that the connection runs while its job stays in the executor.
+#[derive(Debug)]
+pub(crate) struct Question {
+    pub(crate) query: Query,
+    pub(crate) seat: NodeId,
+    /// The connection drops it if the seat does not answer.
+    pub(crate) reply: oneshot::Sender<Vec<u8>>,
+}
+
 /// A job that waits or runs.
 #[derive(Debug)]
 pub(crate) struct Queued {
@@ -70,6 +88,9 @@ pub(crate) struct Queued {
     pub(crate) grace: Duration,
     /// [`Self::renew`] moves the deadline no further than this.
     pub(crate) limit: Instant,
+    pub(crate) lister: Option<Lister>,
+    /// The blocked clients that share the verdict of the job's commit. It is empty unless that commit may take effect.
+    pub(crate) claims: Vec<Claim>,
     pub(crate) done: oneshot::Sender<(Job, Finish)>,
 }
 
@@ -81,8 +102,19 @@ impl Queued {
     }
 
     pub(crate) fn finish(self, finish: Finish) {
+        let doubt = match &finish {
+            Finish::Failed(error) => Some(error.clone()),
+            Finish::Committed(_) | Finish::Asks(_) => None,
+        };
         // The connection is gone only if the node is stopping.
         let _ = self.done.send((self.job, finish));
+        // They wake after the job's connection, which publishes their messages.
+        for claim in self.claims {
+            match &doubt {
+                Some(error) => claim.doubt(error),
+                None => claim.commit(),
+            }
+        }
     }
 }
 

@@ -24,7 +24,9 @@ pub(super) async fn follow_recipe(cluster: &Cluster) -> u8 {
     seat
 }
 
-fn under_recipe<F: Future<Output = ()> + 'static>(body: impl FnOnce(Cluster, u8) -> F + 'static) {
+pub(super) fn under_recipe<F: Future<Output = ()> + 'static>(
+    body: impl FnOnce(Cluster, u8) -> F + 'static,
+) {
     with_one_partition(|| {
         script(3, |cluster| async move {
             let seat = follow_recipe(&cluster).await;
@@ -40,7 +42,7 @@ fn in_both_setups<F: Future<Output = ()> + 'static>(body: fn(Cluster) -> F) {
 }
 
 /// Sends a pipeline. Returns its replies without those of MULTI and of queued commands, and only the codes of errors.
-async fn replies(cluster: &Cluster, node: u8, pipeline: &str) -> String {
+pub(super) async fn replies(cluster: &Cluster, node: u8, pipeline: &str) -> String {
     let commands: Vec<&str> = pipeline.split("; ").collect();
     let replies = cluster.ask_all(node, &commands).await;
     let mut kept = Vec::new();
@@ -97,7 +99,7 @@ fn a_batch_divides_only_between_requests() {
     in_both_setups(|cluster| async move {
         cluster.ask(0, "SETRANGE large 1100000 x").await;
         let stopped = "EVAL redis.call('INCR',KEYS[1])string.rep('x',2^29) 1 a";
-        // A large reply, a stopped script and a transient key each end a run early.
+        // A large reply and a stopped script each end a run early. A transient key leaves only a tombstone.
         for first in ["GET large", stopped, "SADD s 1; SREM s 1"] {
             let exec = format!("MULTI; {first}; INCR a; INCR b; EXEC");
             let pipeline = [&*exec; 3].join("; ");

@@ -36,6 +36,7 @@ mod long_work;
 mod lost_writes;
 mod merges;
 mod no_quorum;
+mod observers;
 mod one_address;
 mod one_node_fails;
 mod one_partition;

@@ -154,6 +154,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Trait::WhileSubscribed,
             Trait::NotQueued,
             Trait::EndsMonitor,
+            Trait::ChangesSubscriptions,
         ],
         run: basic::reset,
         ..CommandSpec::new(Group::Connection, "6.2.0")

@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::commands::{CommandError, Context, Flow, Outcome, Trait, resolve};
+use crate::node::Node;
+use crate::node::clients::channel_pins::SubscriptionChange;
 use crate::node::clients::message_bus::Bus;
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
@@ -70,6 +72,30 @@ fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
         What::Pattern => &mut session.patterns,
         What::ShardChannel => &mut session.shard_channels,
     }
+}
+
+/// Lets a command change its client's subscriptions. `None`: a commit with a message for one of them must end first.
+#[cold]
+pub(in crate::commands) fn begin_change<'n>(
+    node: &'n Node,
+    session: &Session,
+    argv: Argv<'_>,
+) -> Option<SubscriptionChange<'n>> {
+    let names = if argv.len() > 1 {
+        argv.from(1).iter().map(Box::from).collect()
+    } else {
+        let all = [
+            &session.channels,
+            &session.patterns,
+            &session.shard_channels,
+        ];
+        all.into_iter()
+            .flatten()
+            .map(|it| Box::from(&**it))
+            .collect()
+    };
+    node.channel_pins
+        .begin_change(session.handle.id, names, node.mono_ms())
 }
 
 fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {

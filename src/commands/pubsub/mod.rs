@@ -4,5 +4,5 @@ mod channels;
 mod inspect;
 mod table;
 
-pub(super) use channels::{send, write_pending_pushes};
+pub(super) use channels::{begin_change, send, write_pending_pushes};
 pub(super) use table::COMMANDS;

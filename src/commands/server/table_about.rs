@@ -207,6 +207,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: &[Flag::Loading, Flag::Stale, Flag::Fast],
         summary: "Returns the server's time.",
         tips: &["nondeterministic_output"],
+        traits: &[Trait::ShowsTime],
         run: node::time,
         ..CommandSpec::new(Group::Server, "2.6.0")
     },

@@ -108,4 +108,10 @@ pub enum Trait {
     RunsInParts,
     /// Names a search index.
     UsesIndex,
+    /// Replies with the clock, which in a transaction is the transaction's.
+    ShowsTime,
+    /// Begins or ends the subscriptions that it names. Without arguments, it may end any of its client's.
+    ChangesSubscriptions,
+    /// Can end the wait of a blocked consumer, although it only [writes groups](Self::WritesGroups).
+    WakesConsumers,
 }

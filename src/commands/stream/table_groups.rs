@@ -98,6 +98,7 @@ const XGROUP: &[CommandSpec] = &[
         cells: Cells::Reach(group::reach_of_group),
         summary: "Removes a consumer group.",
         args: &[KEY, GROUP],
+        traits: &[Trait::WakesConsumers],
         run: group::destroy,
         ..REMOVE
     },
@@ -113,6 +114,7 @@ const XGROUP: &[CommandSpec] = &[
         keys: KeySpec::one(2, &["RW", "update"]),
         summary: "Sets the last delivered ID of a group.",
         args: &[KEY, GROUP, POSITION, ENTRIES_READ],
+        traits: &[Trait::WakesConsumers],
         run: group::setid,
         ..REMOVE
     },

@@ -1,40 +1,50 @@
 //! Runs a batch of transactions on copies of their keys, and collects their replies and effects.
 //!
 //! A run has no side effect, so the executor repeats it until nothing is missing. Every run of an attempt sees the same
-//! time and the same random numbers, so it asks for the same keys again.
+//! random numbers, and the same time until it needs a new [`ClockReading`]. So it asks for the same keys again.
 //!
 //! For a key that is not locked yet, the run uses a guess and continues (`node/transaction/sources.rs`). That finds all
 //! new keys in one run, and needs no second run if the seats confirm the guesses.
 //!
 //! A script that the server stops must write nothing. Its job records the error, and the next run skips the script.
 
+mod blocked;
 mod call;
+mod clock;
 mod footprint;
 mod optimistic;
 mod queries;
+mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+pub(crate) use self::blocked::Serving;
+use self::blocked::Servings;
 pub(in crate::commands) use self::call::{Interrupt, call};
+use self::clock::ClockReading;
 pub(crate) use self::footprint::Footprint;
 pub(crate) use self::optimistic::{Abandoned, OptimisticRun};
-use super::exec::{answer_at_once, in_databases, resolve};
+pub(crate) use self::queries::is_listing;
+use self::run::{EarlyEnd, Run};
+use super::exec::{in_databases, resolve};
 use crate::commands::blocking::is_blocking_pop;
-use crate::commands::dispatch::{Ended, named};
-use crate::commands::growth::Growth;
+use crate::commands::dispatch::named;
 use crate::commands::scratch::Again;
-use crate::commands::{Command, Context, Group};
+use crate::commands::{Command, Group};
+use crate::membership::Capability;
+use crate::node::clients::blocked_calls::BlockedCall;
+use crate::node::clients::channel_pins::ChannelPin;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Call, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, Replica, Snapshot, Sources, Text,
-    Want,
+    Call, Channel, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, ReadyKeys, Replica,
+    Snapshot, Sources, Text, Want,
 };
 use crate::node::{Keyspace, Locked, Node, WriteBatch, is_as_it_was};
-use crate::resp::{Argv, Gathered, OwnedArgv, Protocol, Reply};
+use crate::resp::{Argv, OwnedArgv, Protocol};
 use crate::session::{ClientHandle, Session, Watched};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
@@ -62,6 +72,8 @@ pub(crate) struct Job {
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
     /// The results of the scripts that the server has stopped in earlier runs, by their index in `commands`.
     pub(crate) stopped: BTreeMap<usize, Executed>,
+    /// Set if the job is an attempt of a blocked client, whom another transaction may serve first.
+    pub(crate) blocked: Option<Arc<BlockedCall>>,
 }
 
 impl Job {
@@ -92,12 +104,7 @@ impl Job {
     }
 
     fn session(&self) -> Session {
-        let mut session = Session::new(Arc::clone(&self.handle), true);
-        (session.protocol, session.database) = (self.protocol, self.database);
-        session.is_tracking = self.handle.tracker.lock().is_some();
-        // The connection reports the commands, once, after the commit.
-        (session.in_exec, session.in_unit, session.again) = (true, true, true);
-        session
+        session_of(&self.handle, self.database, self.protocol)
     }
 
     /// The keys that the job names or watches.
@@ -125,14 +132,28 @@ impl Job {
     }
 }
 
+/// The session in which a client's commands run on copies.
+fn session_of(handle: &Arc<ClientHandle>, database: Database, protocol: Protocol) -> Session {
+    let mut session = Session::new(Arc::clone(handle), true);
+    (session.protocol, session.database) = (protocol, database);
+    session.is_tracking = handle.tracker.lock().is_some();
+    // The connection reports the commands, once, after the commit.
+    (session.in_exec, session.in_unit, session.again) = (true, true, true);
+    session
+}
+
 /// What one command of a job has produced.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Executed {
     pub(crate) reply: Vec<u8>,
     /// If the seat replays the command, the number of the seat's reply, which replaces `reply`.
     pub(crate) replay: Option<u64>,
     /// PUBLISH commands, to be run after the commit.
     pub(crate) published: Vec<OwnedArgv>,
+    /// For the last command of a request, the messages of the blocked clients that the request has served.
+    pub(crate) published_after: Vec<OwnedArgv>,
+    /// Keeps the subscribers of those messages unchanged.
+    pub(crate) pin: Option<Arc<ChannelPin>>,
     /// The command itself, and those of its script.
     pub(crate) calls: Vec<Call>,
 }
@@ -152,6 +173,11 @@ pub(crate) struct Complete {
     pub(crate) results: Vec<Option<Vec<Executed>>>,
     pub(crate) effects: Vec<Effect>,
     pub(crate) denyoom: bool,
+    /// The subscribers that it has counted on this node.
+    pub(crate) subscribers: BTreeMap<Channel, usize>,
+    /// What it has done for blocked clients, and their count of arrivals when it began.
+    pub(crate) servings: Vec<Serving>,
+    pub(crate) arrivals: u64,
 }
 
 /// A script that the server has stopped at a limit, or for SCRIPT KILL.
@@ -179,26 +205,6 @@ pub(crate) enum RunResult {
     Stopped(StoppedScript),
 }
 
-/// Why a run ends before its last job.
-enum EarlyEnd {
-    Asks(Query),
-    Stopped(StoppedScript),
-}
-
-/// The state of one run.
-struct Run<'a> {
-    node: &'a Node,
-    stats: &'a WorkerStats,
-    keyspace: Arc<Keyspace>,
-    write_batch: WriteBatch,
-    /// See [`RUN_BUDGET`].
-    budget_end: Instant,
-    /// Excerpts of which a command needed more.
-    lacking: BTreeSet<Key>,
-    /// No command has been interrupted.
-    is_whole: bool,
-}
-
 /// How a run ended.
 #[derive(Debug)]
 pub(crate) enum Trial {
@@ -207,8 +213,8 @@ pub(crate) enum Trial {
     Ran {
         /// Keys to lock and read.
         wanted: Vec<Want>,
-        /// Channels whose subscribers are to be counted.
-        guessed: BTreeMap<Text, i64>,
+        /// Channels whose subscribers on other nodes are to be counted.
+        guessed: BTreeSet<Text>,
         /// The result if all guesses about those keys and channels are right. `None`: the run was interrupted.
         result: Option<RunResult>,
     },
@@ -221,16 +227,15 @@ pub(crate) struct Workspace {
     pub(crate) replica: Option<Replica>,
     /// The last run's guesses about keys that were not locked.
     pub(crate) guesses: BTreeMap<Key, Snapshot>,
-    /// The number of subscribers on all nodes, for each channel that has been counted.
+    /// The number of subscribers on other nodes, for each channel that has been counted.
     pub(crate) audiences: BTreeMap<Text, i64>,
     /// The clock reading and random seed of all runs, and the parts of collections that earlier runs lacked.
     again: Again,
     /// The parts of long strings that earlier runs lacked.
     ranges: BTreeMap<Key, LackedRanges>,
-    /// Commands that the current run has begun.
-    commands_begun: u64,
-    /// A divisible job runs only its first request.
-    must_divide: bool,
+    pub(crate) clock: ClockReading,
+    /// The commit is safe enough to take elements for blocked clients.
+    pub(crate) serves_blocked: bool,
 }
 
 impl Workspace {
@@ -258,14 +263,16 @@ impl Workspace {
             audiences: BTreeMap::new(),
             again: Again::for_transaction(node),
             ranges: BTreeMap::new(),
-            commands_begun: 0,
-            must_divide: false,
+            clock: ClockReading::default(),
+            serves_blocked: true,
         }
     }
 
-    /// Reads the clock again, because the executor has locked the declared keys only now.
+    /// Reads the clock again, because the executor has locked more keys.
     pub(crate) fn read_clock(&mut self, node: &Node) {
         self.again.since_us = node.clock.wall_micros();
+        self.clock
+            .note_reading(|key| self.snapshots.contains_key(key));
     }
 
     /// The transaction's clock reading.
@@ -300,50 +307,39 @@ impl Workspace {
     pub(crate) fn run<'j>(
         &mut self,
         (node, stats): (&Node, &WorkerStats),
-        jobs: impl Iterator<Item = &'j Job>,
+        jobs: impl Iterator<Item = &'j Job> + Clone,
     ) -> Result<Trial, String> {
-        let (keyspace, mut write_batch) = Copies::keyspace(
-            &node.keyspace,
-            self.replica.as_ref(),
-            self.again.random_seed,
-        );
-        let now = self.now();
-        let snapshots = Arc::clone(&self.snapshots);
-        write_batch.draft().sources =
-            Sources::new(snapshots, self.replica.clone(), self.again.random_seed);
-        write_batch.draft().audiences.clone_from(&self.audiences);
-        let mut run = Run {
-            node,
-            stats,
-            keyspace,
-            write_batch,
-            budget_end: node.clock.now() + RUN_BUDGET,
-            lacking: BTreeSet::new(),
-            is_whole: true,
-        };
-        let (mut results, mut stopped, mut has_joined_requests) = (Vec::new(), None, false);
-        self.commands_begun = 0;
+        let (arrivals, seed) = (node.blocked.arrivals(), self.again.random_seed);
+        let may_touch = node.routing().supports(Capability::ExactCommits);
+        inject!(Wrong::NetEffectHidesWrites, may_touch = false);
+        let mut run = Run::new(node, stats, &mut self.again, self.replica.as_ref());
+        let draft = run.draft();
+        draft.sources = Sources::new(Arc::clone(&self.snapshots), self.replica.clone(), seed);
+        draft.audiences.clone_from(&self.audiences);
+        draft.may_touch = may_touch;
+        draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
+        draft.ready = (self.serves_blocked && !node.blocked.is_empty()).then(ReadyKeys::default);
+        let (mut results, mut stopped, mut servings) = (Vec::new(), None, Servings::default());
         for (index, job) in jobs.enumerate() {
-            let has_failed =
-                self.has_watch_failed(&mut lock(&run.keyspace, now, &mut run.write_batch), job);
+            let has_failed = has_watch_failed(&mut run.lock(), &self.snapshots, job);
             inject!(Wrong::WatchIsUnchecked, has_failed = false);
             if has_failed {
                 results.push(None);
                 continue;
             }
-            match self.run_job(&mut run, index, job) {
-                Ok(executed) => {
-                    has_joined_requests |= job.requests_in(&executed) > 1;
-                    results.push(Some(executed));
-                }
+            match run.run_job(index, job, &mut servings) {
+                Ok(executed) => results.push(Some(executed)),
                 Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
                 Err(EarlyEnd::Stopped(script)) => {
-                    stopped = Some(script);
+                    stopped = Some(*script);
                     break;
                 }
             }
         }
-        let (draft, effects) = Copies(&mut lock(&run.keyspace, now, &mut run.write_batch)).finish();
+        let (mut draft, effects) = Copies(&mut run.lock()).finish();
+        let Run {
+            lacking, is_whole, ..
+        } = run;
         if let copies @ 1.. = draft.sources.whole_copies {
             node.transactions
                 .stats
@@ -351,88 +347,17 @@ impl Workspace {
                 .fetch_add(copies, Relaxed);
         }
         let result = match stopped {
-            Some(script) => Some(RunResult::Stopped(script)),
-            // If one request creates a key and another deletes it, WATCH and blocked clients must see it in between.
-            None if has_joined_requests && draft.has_transient_key => {
-                self.must_divide = true;
-                None
-            }
-            None => Some(RunResult::Complete(Complete {
+            Some(script) => RunResult::Stopped(script),
+            None => RunResult::Complete(Complete {
                 results,
                 effects,
                 denyoom: draft.denyoom,
-            })),
+                subscribers: std::mem::take(&mut draft.subscribers),
+                servings: servings.into_vec(),
+                arrivals,
+            }),
         };
-        self.conclude(*draft, run.lacking, result.filter(|_| run.is_whole))
-    }
-
-    /// Runs the commands of the job with this index.
-    fn run_job(
-        &mut self,
-        run: &mut Run<'_>,
-        index: usize,
-        job: &Job,
-    ) -> Result<Vec<Executed>, EarlyEnd> {
-        run.write_batch.draft().answers = Arc::clone(&job.answers);
-        let (mut session, mut growth) = (job.session(), Growth::default());
-        let (mut all, mut replies) = (Vec::with_capacity(job.commands.len()), Gathered::default());
-        let mut is_spent = self.must_divide;
-        for (position, (command, argv)) in job.planned().into_iter().enumerate() {
-            if let Some(stopped) = job.stopped.get(&position) {
-                all.push(stopped.clone());
-                // The script has used up the budget in an earlier run.
-                is_spent = true;
-                if job.may_stop_after(position) {
-                    break;
-                }
-                continue;
-            }
-            let mut reply = Vec::new();
-            let mut context = Context {
-                keys: lock(&run.keyspace, self.now(), &mut run.write_batch),
-                reply: Reply::new(&mut reply, job.protocol),
-                session: &mut session,
-                node: run.node,
-                stats: run.stats,
-            };
-            let outcome = match growth.admit(&mut context, (command, argv)) {
-                Ok(()) => self.run_command(&mut context, command, argv),
-                Err(error) => {
-                    error.write(&mut context.reply);
-                    Ok(None)
-                }
-            };
-            drop(context);
-            if let Some(query) = run.write_batch.draft().unanswered.take() {
-                return Err(EarlyEnd::Asks(query));
-            }
-            let executed = Executed {
-                reply: replies.keep(reply),
-                replay: None,
-                published: std::mem::take(&mut run.write_batch.published),
-                calls: std::mem::take(&mut run.write_batch.draft().calls),
-            };
-            match outcome {
-                Ok(_) if run.write_batch.has_stopped_script => {
-                    return Err(EarlyEnd::Stopped(StoppedScript {
-                        job: index,
-                        command: position,
-                        executed,
-                    }));
-                }
-                Ok(replay) => all.push(Executed { replay, ..executed }),
-                // Later commands run all the same, to show what they lack.
-                Err(key) => {
-                    run.lacking.extend(key);
-                    run.is_whole = false;
-                }
-            }
-            let is_full = is_spent || replies.bytes() > REPLY_BUDGET_BYTES;
-            if job.may_stop_after(position) && (is_full || run.node.clock.now() > run.budget_end) {
-                break;
-            }
-        }
-        Ok(all)
+        self.conclude(*draft, lacking, is_whole.then_some(result))
     }
 
     /// Collects what the seats must still send or confirm after a run.
@@ -447,6 +372,11 @@ impl Workspace {
         let result = result.filter(|_| sources.needed.is_empty());
         lacking.append(&mut sources.needed);
         self.guesses = std::mem::take(&mut sources.guesses);
+        self.clock.note_run(
+            !self.guesses.is_empty(),
+            draft.has_shown_time,
+            draft.expiring,
+        );
         Ok(Trial::Ran {
             wanted: self.wanted(lacking, &sources),
             guessed: draft.guessed,
@@ -486,52 +416,15 @@ impl Workspace {
         }));
         wanted
     }
+}
 
-    fn has_watch_failed(&self, keys: &mut Locked<'_>, job: &Job) -> bool {
-        job.watched.iter().any(|watched| {
-            let key = Key::new(watched.database, &watched.key);
-            let now = self.snapshots.get(&key).map(|one| one.fingerprint);
-            !now.is_some_and(|now| is_as_it_was(watched.fingerprint, now))
-                || Copies(keys).is_written(&key)
-        })
-    }
-
-    /// Runs one command, and returns the number of the seat's reply if the seat must replay it. `Err` means that data
-    /// was missing. It names the key if the command needs more of an excerpt.
-    fn run_command(
-        &mut self,
-        context: &mut Context<'_>,
-        command: &'static Command,
-        argv: Argv<'_>,
-    ) -> Result<Option<u64>, Option<Key>> {
-        let is_script = command.spec.group == Group::Scripting;
-        // Scripts derive IDs and scores from TIME, so each script gets its own microsecond.
-        context.session.script_since_us =
-            is_script.then_some(self.again.since_us + self.commands_begun);
-        self.commands_begun += 1;
-        let ran = call(context, (command, argv), false);
-        context.session.script_since_us = None;
-        let Interrupt { database, key } = match ran {
-            Ok((Ended::Load(database, key), _)) => Interrupt { database, key },
-            Err(interrupt) => interrupt,
-            Ok((ended, replay)) => {
-                if let Ended::Wait(wait) = ended {
-                    answer_at_once(&wait, &mut context.reply);
-                }
-                return Ok(replay);
-            }
-        };
-        context.keys.database = database;
-        context.keys.forget_places();
-        if context.keys.partly(&key).is_none() {
-            return Err(None);
-        }
-        self.again.note(&mut context.keys, key.clone(), argv);
-        Err(Some(Key {
-            database,
-            name: key,
-        }))
-    }
+fn has_watch_failed(keys: &mut Locked<'_>, snapshots: &BTreeMap<Key, Snapshot>, job: &Job) -> bool {
+    job.watched.iter().any(|watched| {
+        let key = Key::new(watched.database, &watched.key);
+        let now = snapshots.get(&key).map(|one| one.fingerprint);
+        !now.is_some_and(|now| is_as_it_was(watched.fingerprint, now))
+            || Copies(keys).is_changed(&key)
+    })
 }
 
 fn lock<'a>(keyspace: &'a Keyspace, now: WallMs, write_batch: &'a mut WriteBatch) -> Locked<'a> {

@@ -11,6 +11,7 @@ use crate::node::{Locked, Node};
 use crate::resp::{Gathered, OwnedArgv, Protocol, Reply};
 use crate::session::{ClientHandle, Session};
 use crate::types::WallMs;
+use crate::types::planted::{Wrong, inject};
 
 /// The session and the output of replayed commands. They must outlive the partition's lock.
 #[derive(Debug, Default)]
@@ -45,7 +46,24 @@ pub(crate) fn apply_effects<'e, 'a, T>(
     };
     for (effect, applier) in effects {
         context.keys.now = effect.time(then, now);
+        let (name, silent_writes) = (
+            select(&mut context.keys, &effect.key),
+            context.keys.stage.silent_writes,
+        );
+        // A replayed command may only read.
+        let replaces_expired = !effect.existed && !effect.replays();
+        inject!(Wrong::OverwriteHidesExpiry, replaces_expired = false);
+        if replaces_expired {
+            context.keys.note_expiry(name);
+        }
         for operation in &effect.operations {
+            if *operation == Operation::Touch
+                && effect.puts()
+                && context.keys.stage.silent_writes == silent_writes
+            {
+                // The put has changed a member, which is visible enough.
+                continue;
+            }
             let name = select(&mut context.keys, &effect.key);
             context.keys.backdated = applier.rank(operation);
             if let Operation::Replay {

@@ -4,6 +4,7 @@
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
 //! - `message_bus`: pub/sub between nodes.
+//! - `channel_pins`, `blocked_calls`: the subscribers and blocked clients that a commit depends on.
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
@@ -15,6 +16,8 @@
 //! - `script_cache`, `script_traits`: scripts by SHA-1, and what is known about them.
 
 pub(super) mod auth_limiter;
+pub(crate) mod blocked_calls;
+pub(crate) mod channel_pins;
 pub(crate) mod denial_log;
 pub(crate) mod departures;
 pub(crate) mod functions;

@@ -383,6 +383,32 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             .is_some_and(|first| first.waiter != waiter)
     }
 
+    /// Whether a client of another node is ahead of `waiter`, and competes with it.
+    pub(crate) fn is_behind_other_node(&mut self, kind: Kind, waiter: Waiter) -> bool {
+        let key = self.key;
+        let Some(line) = self.waiting().0.get(key) else {
+            return false;
+        };
+        // The index is ordered by node, so this spares a long queue of one node the search.
+        let ends = [
+            line.numbers.first_key_value(),
+            line.numbers.last_key_value(),
+        ];
+        let has_others = ends
+            .into_iter()
+            .flatten()
+            .any(|((it, _), _)| it.node != waiter.node);
+        let number = line.numbers.get(&(waiter, kind)).filter(|_| has_others);
+        number
+            .and_then(|it| line.places.get_key_value(it))
+            .is_some_and(|(number, own)| {
+                let mut ahead = line.places.range(..*number).map(|(_, it)| it);
+                ahead.any(|it| {
+                    it.waiter.node != waiter.node && it.kind == kind && it.group == own.group
+                })
+            })
+    }
+
     pub(crate) fn has_elements(&mut self, kind: Kind) -> bool {
         matches!(self.locked.collection(self.key, kind), Ok(Some(_)))
     }

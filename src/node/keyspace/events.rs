@@ -117,6 +117,30 @@ impl Events {
 }
 
 impl Locked<'_> {
+    /// Queues an event of a write. That of a dry run waits for the merge, because its transaction may abort.
+    pub(in crate::node) fn note_event(&mut self, kind: EventKind, key: &[u8]) {
+        let events = &self.keyspace.events;
+        match &mut self.stage.captured {
+            Some(captured) if events.is_on() => {
+                captured.events.push(Event::new(kind, self.database, key))
+            }
+            _ => events.note(kind, self.database, key),
+        }
+    }
+
+    /// Queues the events of an unreaped key that a transaction is about to replace.
+    pub(crate) fn note_expiry(&mut self, key: &[u8]) {
+        if !self.keyspace.events.is_on() || !self.is_unreaped(key) {
+            return;
+        }
+        if self.has_only_expired_fields(key) {
+            self.note_event(FIELD_EXPIRED, key);
+            self.note_event(DELETED, key);
+        } else {
+            self.note_event(EXPIRED, key);
+        }
+    }
+
     /// Whether the key has expired but housekeeping has not reaped it yet. A write that replaces the key must then
     /// publish the expiry event.
     pub(crate) fn is_unreaped(&mut self, key: &[u8]) -> bool {

@@ -117,9 +117,15 @@ impl Space {
             self.keys = self.keys.saturating_sub(1);
         } else if change > 0 {
             self.keys += 1;
-            if let Some(watches) = &mut self.missing_watches {
-                watches.created(token);
-            }
+            self.fail_missing_watch(token);
+        }
+    }
+
+    /// Fails the WATCH of a key that was missing, even if the key leaves no record.
+    #[inline]
+    pub(in crate::node) fn fail_missing_watch(&mut self, token: Token) {
+        if let Some(watches) = &mut self.missing_watches {
+            watches.created(token);
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use super::inspect::{MISSING, is_live};
 use super::locked::Locked;
+use crate::node::transaction::Copies;
 use crate::types::Token;
 
 /// The most aliases per partition and database.
@@ -69,8 +70,9 @@ impl BeforeWrite {
     /// Call this before a write that may change nothing.
     #[inline]
     pub(crate) fn of(locked: &mut Locked<'_>, key: &[u8]) -> Self {
+        let is_observed = locked.stage.draft.is_some() || alias(locked, key).is_some();
         Self {
-            fingerprint: alias(locked, key).map(|_| locked.fingerprint(key)),
+            fingerprint: is_observed.then(|| locked.fingerprint(key)),
             notices: locked.stage.notices.mark(),
         }
     }
@@ -82,8 +84,11 @@ impl BeforeWrite {
             captured.silence_last();
         }
         locked.stage.notices.withdraw(self.notices);
-        if let Some(shown) = self.fingerprint {
-            set_alias(locked, key, shown);
+        locked.stage.silent_writes += 1;
+        match self.fingerprint {
+            Some(shown) if locked.stage.draft.is_some() => Copies(locked).silence(key, shown),
+            Some(shown) => set_alias(locked, key, shown),
+            None => {}
         }
     }
 }

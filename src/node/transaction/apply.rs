@@ -72,12 +72,17 @@ pub(super) fn apply(
         Operation::Remove { kind, names } => {
             if let Some(mut change) = keys.change_there(key, *kind)? {
                 for name in names {
-                    change.remove(name);
+                    change.remove_field(name);
                 }
             }
         }
         Operation::Put { kind, elements } => {
             put_with(keys, key, *kind, elements, |change| {
+                if change.collection().field_deadlines().is_some() {
+                    elements
+                        .iter()
+                        .for_each(|(name, _)| change.drop_if_expired(name));
+                }
                 let elements = elements.iter();
                 change.put_all(
                     elements.map(|(name, value)| (&**name, Value::from_bytes(*kind, value))),
@@ -117,7 +122,26 @@ pub(super) fn apply(
                 None => change.expire_field(name, *at),
             }
         }
+        Operation::Touch => touch(keys, key)?,
         Operation::Replay { .. } => {}
+    }
+    Ok(())
+}
+
+/// Writes a version that shows what the key shows now.
+fn touch(keys: &mut Locked<'_>, key: &[u8]) -> Result<(), Refusal> {
+    match keys.kind(key)? {
+        Some(Kind::String) => {
+            let expiry = keys.expiry_of(key)?.flatten();
+            keys.set_expiry(key, expiry)?;
+        }
+        Some(kind) => keys.change(key, kind)?.touch(),
+        None => {
+            keys.overwrite(key, None, None, None)?;
+            let (place, database) = (keys.place(key), keys.database);
+            let space = keys.partition_mut(place.partition).space_mut(database);
+            space.fail_missing_watch(place.token);
+        }
     }
     Ok(())
 }

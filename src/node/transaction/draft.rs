@@ -5,7 +5,7 @@
 
 mod elements;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::elements::element_operations;
@@ -42,6 +42,39 @@ pub(crate) struct Call {
 /// A command about the whole keyspace or all nodes, which the connection runs for its transaction.
 pub(crate) type Query = (Database, Vec<Text>);
 
+/// A channel of PUBLISH or SPUBLISH.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Channel {
+    pub(crate) name: Text,
+    pub(crate) is_sharded: bool,
+}
+
+/// The keys whose blocked clients may have a reply, in the order of their first writes.
+#[derive(Debug, Default)]
+pub(crate) struct ReadyKeys {
+    order: VecDeque<Key>,
+    members: BTreeSet<Key>,
+}
+
+impl ReadyKeys {
+    pub(crate) fn push(&mut self, key: Key) {
+        if self.members.insert(key.clone()) {
+            self.order.push_back(key);
+        }
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Key> {
+        self.members.take(&self.order.pop_front()?)
+    }
+}
+
+/// The type of a key at the start of a run, and now. `None`: the key is missing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KnownKey {
+    pub(crate) before: Option<Kind>,
+    pub(crate) now: Option<Kind>,
+}
+
 /// The parts of a key that commands have touched since its last effect.
 #[derive(Debug, Default)]
 struct Marks {
@@ -53,6 +86,8 @@ struct Marks {
     elements: BTreeMap<(Kind, Text), Option<Text>>,
     /// Hash fields whose TTL has changed.
     retimed: BTreeSet<Text>,
+    /// An element was put, so a removed one may be unknown to the seat.
+    has_put: bool,
 }
 
 /// What a copy was like at some point.
@@ -83,8 +118,12 @@ impl State {
 /// What the draft knows about one key.
 #[derive(Debug, Default)]
 struct Tracked {
-    /// The state when the copy was installed.
-    loaded: State,
+    /// The fingerprint when the copy was installed.
+    loaded: u64,
+    /// The fingerprint that the copy has for as long as no write has changed anything visible.
+    unchanged: u64,
+    /// The type when the copy was installed. Only a run that `has_queries` records it.
+    loaded_kind: Option<Kind>,
     /// The state after the key's last effect. The next effect describes the changes since then.
     base: State,
     marks: Marks,
@@ -102,21 +141,43 @@ pub(crate) struct Draft {
     pub(crate) read_set: Option<ReadSet>,
     /// Commands that have run since the run became speculative.
     pub(crate) speculative_calls: usize,
-    /// Subscribers by channel, on all nodes.
+    /// The subscribers on other nodes, by channel.
     pub(crate) audiences: BTreeMap<Text, i64>,
-    /// The channels missing from `audiences`, each with the number of subscribers that the run assumed.
-    pub(crate) guessed: BTreeMap<Text, i64>,
+    /// The channels missing from `audiences`. The run has assumed that they have no such subscribers.
+    pub(crate) guessed: BTreeSet<Text>,
+    /// The subscribers on this node, as the run has counted them.
+    pub(crate) subscribers: BTreeMap<Channel, usize>,
+    /// `None`: the run serves no other blocked client.
+    pub(crate) ready: Option<ReadyKeys>,
+    /// A job of the run has the reply to a query.
+    pub(crate) has_queries: bool,
+    /// A RANDOMKEY has used that reply.
+    pub(crate) has_drawn: bool,
     /// The replies to queries, and the first query that had none.
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
     pub(crate) unanswered: Option<Query>,
     pub(crate) calls: Vec<Call>,
     /// A command has run that Redis refuses when memory is full.
     pub(crate) denyoom: bool,
-    /// The run has created a key and deleted it again, which leaves no effect.
-    pub(crate) has_transient_key: bool,
+    /// The seats know [`Operation::Touch`].
+    pub(crate) may_touch: bool,
+    /// TIME has run.
+    pub(crate) has_shown_time: bool,
+    /// The hashes that have come with field TTLs.
+    pub(crate) expiring: BTreeSet<Key>,
 }
 
 impl Draft {
+    fn note_field_ttls(&mut self, keys: &mut Locked<'_>, key: &Key) {
+        let place = keys.place(&key.name);
+        if keys
+            .tree_at(place, &key.name)
+            .is_some_and(|it| it.field_deadlines().is_some())
+        {
+            self.expiring.insert(key.clone());
+        }
+    }
+
     fn marks(&mut self, database: Database, name: &[u8]) -> &mut Marks {
         &mut self.keys.entry(Key::new(database, name)).or_default().marks
     }
@@ -150,9 +211,13 @@ impl Draft {
         name: &[u8],
         kind: Kind,
         elements: impl Iterator<Item = &'e [u8]>,
+        has_put: bool,
     ) {
-        let marks = &mut self.marks(database, name).elements;
-        marks.extend(elements.map(|element| ((kind, element.into()), None)));
+        let marks = self.marks(database, name);
+        marks.has_put |= has_put;
+        marks
+            .elements
+            .extend(elements.map(|element| ((kind, element.into()), None)));
     }
 
     /// An element that has this value is about to be incremented.
@@ -232,8 +297,11 @@ impl Copies<'_, '_> {
                 let writer = draft.sources.install(keys, &key);
                 let name = select(keys, &key);
                 let loaded = State::of(keys, name);
+                draft.note_field_ttls(keys, &key);
                 let tracked = Tracked {
-                    loaded,
+                    loaded: loaded.fingerprint,
+                    unchanged: loaded.fingerprint,
+                    loaded_kind: draft.has_queries.then(|| kind_of(keys, name)).flatten(),
                     base: loaded,
                     marks: Marks::default(),
                     writer,
@@ -252,11 +320,16 @@ impl Copies<'_, '_> {
             let is_extended = draft.sources.extend(keys, key).is_some();
             // An excerpt that becomes complete gets the replica's clock, which is no write.
             if let Some(tracked) = draft.keys.get_mut(key) {
-                let states = [&mut tracked.loaded, &mut tracked.base].into_iter();
-                for state in states.filter(|it| it.fingerprint == before) {
-                    state.fingerprint = keys.fingerprint(name);
+                let all = [
+                    &mut tracked.loaded,
+                    &mut tracked.unchanged,
+                    &mut tracked.base.fingerprint,
+                ];
+                for fingerprint in all.into_iter().filter(|it| **it == before) {
+                    *fingerprint = keys.fingerprint(name);
                 }
             }
+            draft.note_field_ttls(keys, key);
             is_extended
         })
     }
@@ -282,27 +355,49 @@ impl Copies<'_, '_> {
 
     /// Has the run written this key?
     pub(crate) fn is_written(&mut self, key: &Key) -> bool {
-        let loaded = self.draft().keys.get(key).map(|one| one.loaded.fingerprint);
+        let loaded = self.draft().keys.get(key).map(|one| one.loaded);
         let name = select(self.0, key);
         loaded.is_some_and(|loaded| loaded != self.0.fingerprint(name))
     }
 
-    /// The keys of a database that the run knows: whether each existed at the start, and its type now.
-    pub(crate) fn known(&mut self, database: Database) -> BTreeMap<Text, (bool, Option<Kind>)> {
-        let all = self
+    /// Has the run written this key in a way that WATCH notices?
+    pub(crate) fn is_changed(&mut self, key: &Key) -> bool {
+        let unchanged = self.draft().keys.get(key).map(|one| one.unchanged);
+        let name = select(self.0, key);
+        unchanged.is_some_and(|it| it != self.0.fingerprint(name))
+    }
+
+    /// The last write of a key has changed nothing visible. `before` is the fingerprint that it has found.
+    #[cold]
+    pub(in crate::node) fn silence(&mut self, name: &[u8], before: u64) {
+        let (key, after) = (Key::new(self.0.database, name), self.0.fingerprint(name));
+        if let Some(tracked) = self
             .draft()
             .keys
-            .iter()
-            .filter(|(key, _)| key.database == database);
-        let all: Vec<(Key, bool)> = all
-            .map(|(key, one)| (key.clone(), one.loaded.exists))
-            .collect();
-        let known = all.into_iter().map(|(key, existed)| {
-            let name = select(self.0, &key);
-            let kind = self.0.kind(name).ok().flatten();
-            (key.name, (existed, kind))
-        });
-        known.collect()
+            .get_mut(&key)
+            .filter(|it| it.unchanged == before)
+        {
+            tracked.unchanged = after;
+        }
+    }
+
+    /// The keys of a database that the run has used, or would find missing.
+    pub(crate) fn known(&mut self, database: Database) -> BTreeMap<Text, KnownKey> {
+        self.unrecorded(|draft, keys| {
+            let missing = draft
+                .sources
+                .missing_keys()
+                .filter(|it| it.database == database);
+            let mut known: BTreeMap<_, _> = missing
+                .map(|it| (it.name.clone(), KnownKey::default()))
+                .collect();
+            for (key, tracked) in draft.keys.iter().filter(|(it, _)| it.database == database) {
+                let name = select(keys, key);
+                let (before, now) = (tracked.loaded_kind, kind_of(keys, name));
+                known.insert(name.into(), KnownKey { before, now });
+            }
+            known
+        })
     }
 
     /// Turns what has happened to a key so far into an effect.
@@ -311,7 +406,8 @@ impl Copies<'_, '_> {
             return;
         };
         // A run that flushes has the record of the key, or does not count.
-        let effect = effect_of(self.0, key, &mut tracked, None);
+        let may_touch = self.draft().may_touch;
+        let effect = effect_of(self.0, key, &mut tracked, None, may_touch);
         let draft = self.draft();
         draft.effects.extend(effect);
         draft.keys.insert(key.clone(), tracked);
@@ -344,15 +440,17 @@ impl Copies<'_, '_> {
         let mut draft = self.0.stage.draft.take().unwrap_or_default();
         let mut effects = std::mem::take(&mut draft.effects);
         for (key, tracked) in &mut draft.keys {
-            let before = tracked.base.fingerprint;
             draft.sources.check_string(key);
-            match effect_of(self.0, key, tracked, draft.sources.strings.get(key)) {
-                Some(effect) => effects.push(effect),
-                None => draft.has_transient_key |= tracked.base.fingerprint != before,
-            }
+            let excerpt = draft.sources.strings.get(key);
+            effects.extend(effect_of(self.0, key, tracked, excerpt, draft.may_touch));
         }
         (draft, effects)
     }
+}
+
+/// The type of a copy. Only the siblings of a string can fail to show one.
+fn kind_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Kind> {
+    keys.kind(name).unwrap_or(Some(Kind::String))
 }
 
 /// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks.
@@ -361,13 +459,57 @@ fn effect_of(
     key: &Key,
     tracked: &mut Tracked,
     excerpt: Option<&StringExcerpt>,
+    may_touch: bool,
 ) -> Option<Effect> {
     let name = select(keys, key);
     let state = State::of(keys, name);
     let before = std::mem::replace(&mut tracked.base, state);
     let marks = std::mem::take(&mut tracked.marks);
-    if state.fingerprint == before.fingerprint || !state.exists && !before.exists {
+    if state.fingerprint == before.fingerprint {
         return None;
+    }
+    let has_put = marks.has_put;
+    let mut operations = net_operations(keys, name, before, state, marks, excerpt);
+    // Writes that cancel each other are writes all the same, to WATCH and to tracking clients.
+    let is_visible =
+        state.exists != before.exists || operations.iter().any(|it| is_surely_visible(it, has_put));
+    if may_touch && state.fingerprint != tracked.unchanged && !is_visible {
+        operations.push(Operation::Touch);
+    }
+    (!operations.is_empty()).then(|| Effect {
+        key: key.clone(),
+        existed: before.exists,
+        operations,
+    })
+}
+
+/// Whether the observers of a key notice an operation, whatever the key holds.
+fn is_surely_visible(operation: &Operation, has_put: bool) -> bool {
+    match operation {
+        Operation::Put { kind, .. } => !matches!(kind, Kind::Set | Kind::SortedSet),
+        Operation::Remove { .. } => !has_put,
+        Operation::Expire { is_changed, .. } => *is_changed,
+        Operation::ExpireField { value, .. } => value.is_some(),
+        Operation::Delete
+        | Operation::Set { .. }
+        | Operation::Increment { .. }
+        | Operation::Replay { .. }
+        | Operation::Patch { .. }
+        | Operation::Touch => true,
+    }
+}
+
+/// The operations that take a key from the state `before` to its present `state`.
+fn net_operations(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+    before: State,
+    state: State,
+    marks: Marks,
+    excerpt: Option<&StringExcerpt>,
+) -> Vec<Operation> {
+    if !state.exists && !before.exists {
+        return Vec::new();
     }
     debug_assert!(
         before.exists || marks.is_replaced || !marks.elements.is_empty(),
@@ -378,7 +520,7 @@ fn effect_of(
         .ok()
         .flatten()
         .map(|shown| shown.value.into());
-    let operations = match string {
+    match string {
         Some(value) if marks.is_replaced => {
             let expiry = state.expiry;
             vec![Operation::Set { value, expiry }]
@@ -408,10 +550,5 @@ fn effect_of(
             }
             operations
         }
-    };
-    Some(Effect {
-        key: key.clone(),
-        existed: before.exists,
-        operations,
-    })
+    }
 }

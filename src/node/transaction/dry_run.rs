@@ -11,6 +11,7 @@ use super::reservations::Reservation;
 use super::select;
 use crate::node::Locked;
 use crate::node::backup::portable;
+use crate::node::keyspace::events::Event;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::write::patch::LongString;
 use crate::node::sim_hooks::observer;
@@ -39,6 +40,8 @@ pub(in crate::node) struct Captured {
     keys: BTreeMap<LockId, Hlc>,
     /// The long strings whose copies lack their values.
     hollowed: BTreeMap<Key, Hollowed>,
+    /// The expiries that the writes have found.
+    pub(in crate::node) events: Vec<Event>,
 }
 
 impl Captured {
@@ -150,6 +153,7 @@ impl DryRun {
             prepared: self.began,
             epoch,
             keys: captured.keys,
+            events: captured.events,
         };
         keys.partition_mut(self.partition)
             .reservations

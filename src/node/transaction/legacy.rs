@@ -108,6 +108,8 @@ impl LegacyApplier {
     ) -> Result<(), Refusal> {
         let tag = Some(self.resolution.tag);
         match operation {
+            // The key has changed since, which its observers have seen.
+            Operation::Touch => Ok(()),
             Operation::Delete => self.replace(keys, key, history, None, None),
             Operation::Set { value, expiry } => {
                 self.replace(keys, key, history, Some(value), *expiry)

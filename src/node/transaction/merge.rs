@@ -70,6 +70,11 @@ pub(crate) fn merge_deltas(
     if reservation.is_none() {
         node.keyspace.floors.retirement.note_restored();
     }
+    for event in reservation.iter().flat_map(|it| &it.events) {
+        node.keyspace
+            .events
+            .note(event.kind, event.database, &event.key);
+    }
     // As after any local write, the next one may extend its interval, unless a later write may have been dropped.
     let is_mine = reservation.is_some_and(|it| held.last_dropped <= Some(it.prepared));
     // A restamp would give a write a second dot.
@@ -153,6 +158,8 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     let key = select(keys, &write.key);
     let (place, database) = (keys.place(key), keys.database);
     let space = keys.partition_mut(place.partition).space_mut(database);
+    // The transaction may have created the key and deleted it again.
+    space.fail_missing_watch(place.token);
     if is_mine
         && let Some(found) = space.table.get_mut(place.token, key, false)
         && !found.is(entry::ABSENT)

@@ -88,15 +88,6 @@ impl Replica {
         self.writers.0.contains_key(key)
     }
 
-    /// Whether a hash may have fields with a TTL. A digest does not show that one of them has expired.
-    pub(crate) fn may_have_expiring_fields(&self, key: &Key, now: WallMs) -> bool {
-        let has_none = |keys: &mut Locked<'_>| {
-            let collection = keys.shown_collection(&key.name).ok()??;
-            collection.field_deadlines().is_none().then_some(())
-        };
-        self.read(key, now, has_none).is_none()
-    }
-
     /// Whether a read of the key is likely to succeed.
     pub(crate) fn has(&self, key: &Key) -> bool {
         if self.keyspace.may_be_cold.load(Relaxed) {

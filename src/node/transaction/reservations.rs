@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::LedgerView;
+use crate::node::keyspace::events::Event;
 use crate::node::{Keyspace, Locked, Node, Place};
 use crate::protocol::codec;
 use crate::protocol::seat::Epoch;
@@ -36,6 +37,8 @@ pub(super) struct Reservation {
     pub(super) epoch: Option<Epoch>,
     /// The last dot of each written key.
     pub(super) keys: BTreeMap<LockId, Hlc>,
+    /// The keyspace events that the merge publishes.
+    pub(super) events: Vec<Event>,
 }
 
 /// The reservations of one partition, oldest first.
@@ -232,6 +235,7 @@ mod tests {
             prepared: Hlc(reserved.0 - 1),
             epoch: None,
             keys: [(LockId { database, token }, reserved)].into(),
+            events: Vec::new(),
         };
         keyspace
             .lock(place.partition)

@@ -78,6 +78,12 @@ impl Sources {
         self.snapshots.len()
     }
 
+    /// The locked keys that their seats have reported as missing.
+    pub(super) fn missing_keys(&self) -> impl Iterator<Item = &Key> {
+        let all = self.snapshots.iter();
+        all.filter_map(|(key, it)| (it.content == Content::Missing).then_some(key))
+    }
+
     /// Counts memory that the run holds until its end. The run fails if there is no room.
     pub(crate) fn count(&mut self, bytes: usize) {
         if self.failure.is_none() {

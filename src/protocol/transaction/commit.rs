@@ -229,6 +229,11 @@ impl Commit {
             && !self.participants.is_strong
     }
 
+    /// Whether the verdict is "commit". The effects will be applied, even if the attempt ends in doubt.
+    pub(crate) fn is_decided(&self) -> bool {
+        matches!(self.phase, Phase::Resolve(_))
+    }
+
     /// May the next steps store a decision? Its age counts from the first of them.
     pub(crate) fn is_proposing(&self) -> bool {
         matches!(self.phase, Phase::Decide { .. } | Phase::Pop(_))

@@ -63,6 +63,9 @@ pub(crate) enum Operation {
         pieces: Pieces,
         expiry: Option<WallMs>,
     },
+    /// Gives the key a new version, because commands have changed it although the operations before this one may not.
+    /// WATCH and tracking clients notice that version. Needs the capability `exact-commits`.
+    Touch,
 }
 
 wire_enum!(Operation {
@@ -75,6 +78,7 @@ wire_enum!(Operation {
     6 => Replay { number, protocol, words },
     7 => ExpireField { name, value, at },
     8 => Patch { pieces, expiry },
+    9 => Touch {},
 });
 
 /// All that a transaction did to one key.
@@ -121,6 +125,11 @@ impl Effect {
         matches!(*self.operations, [Operation::Patch { .. }])
     }
 
+    pub(crate) fn puts(&self) -> bool {
+        let mut operations = self.operations.iter();
+        operations.any(|one| matches!(one, Operation::Put { .. }))
+    }
+
     pub(crate) fn increments(&self) -> bool {
         let mut operations = self.operations.iter();
         operations.any(|one| matches!(one, Operation::Increment { .. }))
@@ -153,9 +162,10 @@ impl Effect {
             Operation::ExpireField { name, value, .. } => {
                 name.len() + value.as_ref().map_or(0, |value| value.len()) + ELEMENT_BYTES
             }
-            Operation::Delete | Operation::Increment { .. } | Operation::Expire { .. } => {
-                ELEMENT_BYTES
-            }
+            Operation::Delete
+            | Operation::Touch
+            | Operation::Increment { .. }
+            | Operation::Expire { .. } => ELEMENT_BYTES,
         });
         self.key.name.len() + each.sum::<usize>()
     }

@@ -138,7 +138,7 @@ impl<W: Clone> LockTable<W> {
         let is_contended = self
             .holders
             .iter()
-            .any(|holder| conflict(&holder.keys, &new));
+            .any(|holder| holder.owner != owner && conflict(&holder.keys, &new));
         if must_yield || is_contended {
             let is_free = self.wait(owner, &Scope::Keys(new.clone()), wake, now);
             if must_yield || !is_free {
@@ -146,7 +146,9 @@ impl<W: Clone> LockTable<W> {
             }
         }
         debug_assert!(
-            self.holders.iter().all(|it| !conflict(&it.keys, &new)),
+            self.holders
+                .iter()
+                .all(|it| it.owner == owner || !conflict(&it.keys, &new)),
             "a lock has one holder"
         );
         self.waiters.retain(|waiter| waiter.owner != owner);

@@ -10,7 +10,7 @@ use super::one_round::Proposal;
 use super::{Branch, Key, Owner, TransactionId, Verdict};
 use crate::protocol::seat::Epoch;
 use crate::record::stream::Writer;
-use crate::types::{PartitionId, WallMs};
+use crate::types::{NodeId, PartitionId, WallMs};
 
 /// What all steps of a request share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,6 +306,10 @@ pub(crate) enum Step {
         flush: Flush,
         participants: Participants,
     },
+    /// Make sure that the seat's copy has every acknowledged write, so that the executor can list its keys. With `locks`
+    /// the copy also stays as it is, which a later step validates as [`Key::whole_partition`]. Needs the capability
+    /// `exact-commits`.
+    Survey { locks: bool },
 }
 
 wire_enum!(Step {
@@ -326,6 +330,7 @@ wire_enum!(Step {
     32 => LockAndPrepare { guesses, writes, participants },
     40 => LockPartition {},
     41 => PrepareFlush { flush, participants },
+    50 => Survey { locks },
 });
 
 /// The replies of replayed commands, by their numbers.
@@ -367,6 +372,10 @@ pub(crate) enum Answer {
     OtherEpoch {
         epoch: Epoch,
     },
+    /// The node that has carried out a `Survey`, which another may have passed on.
+    Surveyed {
+        seat: NodeId,
+    },
 }
 
 wire_enum!(Answer {
@@ -380,6 +389,7 @@ wire_enum!(Answer {
     7 => Lost {},
     20 => Presumed { verdict },
     30 => OtherEpoch { epoch },
+    50 => Surveyed { seat },
 });
 
 /// The client's error when a transaction or a command could not get its locks in time.
@@ -407,7 +417,12 @@ impl Answer {
         use Answer::{Decided, Done, Locked, Prepared};
         matches!(
             self,
-            Locked { .. } | Prepared { .. } | Decided { .. } | Self::Presumed { .. } | Done { .. }
+            Locked { .. }
+                | Prepared { .. }
+                | Decided { .. }
+                | Self::Presumed { .. }
+                | Done { .. }
+                | Self::Surveyed { .. }
         )
     }
 

@@ -78,6 +78,15 @@ impl Key {
         let name = name.into();
         Self { database, name }
     }
+
+    /// Stands for [`LockId::PARTITION`] among the keys that a transaction has read. It never has a record.
+    pub(crate) fn whole_partition() -> Self {
+        Self::new(Database::INTERNAL, b"*")
+    }
+
+    pub(crate) fn is_whole_partition(&self) -> bool {
+        self.database == Database::INTERNAL && *self.name == *b"*"
+    }
 }
 
 /// What a lock covers. Two keys with the same token share a lock, which is harmless.
@@ -88,7 +97,7 @@ pub(crate) struct LockId {
 }
 
 impl LockId {
-    /// The lock of a flush, which conflicts with every lock of its partition. No client can name a key of its database.
+    /// The lock of a flush or a listing, which conflicts with every lock of its partition. No client can name it.
     pub(crate) const PARTITION: Self = Self {
         database: Database::INTERNAL,
         token: Token(0),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::call::{Arguments, Words};
+use crate::membership::Capability;
 use crate::node::{Locked, Node, WaitQueue, Waiter};
 use crate::record::Kind;
 use crate::session::Turn;
@@ -72,6 +73,9 @@ pub(crate) const PROMISED: i64 = -1;
 /// An answer to ENTER: none of the keys exists, and an earlier client waits for one of them.
 pub(crate) const QUEUED: i64 = -2;
 
+/// Is added to an answer to ENTER if a client of another node has come earlier. Needs the capability `exact-commits`.
+pub(crate) const BEHIND_OTHER_NODE: i64 = 1 << 40;
+
 /// Whether even the seat's own clients write this key in transactions.
 fn writes_in_transactions(node: &Node, key: &[u8]) -> bool {
     !node.routing().alone && node.keyspace.policies.load().is_strong(key)
@@ -84,6 +88,7 @@ impl WaitRequest {
     pub(super) fn enter(&self, node: &Node, locked: &mut Locked<'_>) -> Result<i64, Box<[u8]>> {
         let (waiter, kind) = (self.waiter, self.kind);
         let (mut some, mut is_behind, mut has_earlier, mut exists) = (0, false, false, false);
+        let mut is_behind_other_node = false;
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
             locked.lock_one(key);
@@ -111,13 +116,16 @@ impl WaitRequest {
                 }
             }
             has_earlier |= queue.has_earlier(waiter);
+            is_behind_other_node |= queue.is_behind_other_node(kind, waiter);
             exists |= locked.exists(key).unwrap_or(true);
         }
-        Ok(match some {
+        let is_marked = is_behind_other_node && node.routing().supports(Capability::ExactCommits);
+        let found = match some {
             0 if is_behind => PROMISED,
             0 if has_earlier && !exists => QUEUED,
             _ => some,
-        })
+        };
+        Ok(found + i64::from(is_marked) * BEHIND_OTHER_NODE)
     }
 
     pub(super) fn leave(&self, locked: &mut Locked<'_>) {

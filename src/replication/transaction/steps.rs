@@ -7,12 +7,14 @@ pub(super) mod flush;
 pub(super) mod intent;
 pub(super) mod legacy;
 pub(super) mod one_round;
+mod survey;
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use self::survey::survey;
 use super::{ColdKeys, Participant, SEAT_MOVING, Tenure, Wait, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::membership::Capability;
@@ -81,7 +83,9 @@ impl<'a> Seat<'a> {
                     );
                 }
                 if *confirms && !one.has_asked_replicas {
-                    router.confirm(&mut keys, reads.iter().map(|(key, _)| key), self.terms.r);
+                    let read = reads.iter().map(|(key, _)| key);
+                    let stored = read.filter(|key| !key.is_whole_partition());
+                    router.confirm(&mut keys, stored, self.terms.r);
                 }
                 return Ok(Answer::DONE);
             }
@@ -113,6 +117,7 @@ impl<'a> Seat<'a> {
                 let effects = effects.clone();
                 return self.revoke(one, &mut keys, router, &effects);
             }
+            &mut Step::Survey { locks } => return survey(self, one, &mut keys, router, locks),
             Step::LockPartition => return self.lock_partition(one, &mut keys),
             Step::Prepare { .. } | Step::LockAndPrepare { .. } | Step::PrepareFlush { .. }
                 if !is_seated && !self.terms.is_sloppy =>
@@ -164,6 +169,9 @@ impl<'a> Seat<'a> {
     }
 
     fn lock_id(&self, key: &Key) -> LockId {
+        if key.is_whole_partition() {
+            return LockId::PARTITION;
+        }
         lock_id(&self.node.keyspace, key.database, &key.name)
     }
 

@@ -109,7 +109,7 @@ impl Seat<'_> {
                 | Step::LockAndPrepare { writes, .. } => {
                     writes.effects.iter().any(|effect| is_strong(&effect.key))
                 }
-                Step::LockPartition | Step::PrepareFlush { .. } => true,
+                Step::LockPartition | Step::Survey { .. } | Step::PrepareFlush { .. } => true,
                 Step::Record { proposal } => proposal.keys().any(is_strong),
                 Step::Revoke { effects } => effects.iter().any(|effect| is_strong(&effect.key)),
                 _ => false,

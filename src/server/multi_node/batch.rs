@@ -2,8 +2,7 @@
 //! messages in one round. If safe writes need no order between their partitions, each partition has a transaction of its
 //! own, which commits in one round.
 //!
-//! Redis too may run a pipeline without another client's command in between. But here, blocked clients are served only
-//! after the commit.
+//! Redis too may run a pipeline without another client's command in between.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -342,7 +341,7 @@ async fn run_apart(
     let (worker, began, mut has_failed) = (Rc::clone(&sub.worker), sub.now(), false);
     let start = |positions: Vec<usize>| {
         let job = divisible_job(sub, positions.iter().filter_map(|it| requests.get(*it)));
-        (execute(&worker, job, sub.session.quorum), positions)
+        (execute(&worker, job, sub.session.quorum, None), positions)
     };
     let running: Vec<_> = partitions.into_values().map(start).collect();
     for (finished, positions) in running {

@@ -3,9 +3,10 @@
 //! The client joins the wait queue of each key, at the key's seat. When it is woken it runs the command again, and
 //! keeps its place if another client was faster.
 //!
-//! Nothing is taken for it between attempts, so a disconnect loses no element. When it leaves a queue, the next
-//! client is woken for what remains.
+//! When it leaves a queue, the next client is woken for what remains. A transaction of the client's own node does not
+//! wake it, but runs its command in the same commit ([`Offer`]).
 
+mod offer;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -14,13 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use self::offer::{Offer, Sharing};
 use super::{Subrequests, With};
 use crate::commands::blocking::Awaited;
+pub(super) use crate::commands::blocking::is_null;
 use crate::commands::context::Nothing;
 use crate::commands::{Command, Group, acl};
 use crate::env::net::has_ended;
 use crate::membership::Capability;
 use crate::node::clients::isolation::closing_fault;
+use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Waiter};
 use crate::replication::rpc;
@@ -51,11 +55,6 @@ enum Found {
     Something,
 }
 
-/// Whether an attempt found nothing.
-pub(super) fn is_null(reply: &[u8]) -> bool {
-    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
-}
-
 /// Runs a blocking command. The reply is empty if the client has left.
 pub(super) async fn run(
     sub: &mut Subrequests<'_>,
@@ -79,10 +78,13 @@ pub(super) async fn run(
     handle.unblock.store(0, Ordering::Relaxed);
     handle.await_invitation();
     sub.parent.trim(sub.session, sub.socket);
+    let sharing = Sharing::of(sub, command, argv);
     let reply = if command.spec.group == Group::Stream {
-        streams::run(sub, &awaited, deadline, argv).await
+        streams::run(sub, &awaited, sharing, deadline, argv).await
     } else {
-        wait_in_queues(sub, &awaited, deadline, argv).await
+        let offer = Offer::begin(sub, &awaited, sharing, argv);
+        let reply = wait_in_queues(sub, &awaited, &offer, deadline, argv).await;
+        offer.end(sub, reply).await
     };
     wait_for_scripts(sub, &awaited).await;
     leave(sub, &awaited);
@@ -129,15 +131,22 @@ fn is_alone(sub: &Subrequests<'_>) -> bool {
     sub.worker.node.routing().alone
 }
 
-/// Runs the command once, without blocking.
-async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+/// The reply, if the command must not run again.
+fn refusal(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Option<Vec<u8>> {
     if let Err(denied) = acl::recheck(&sub.worker.node, sub.session, argv) {
-        return sub.reply(|reply| denied.write(reply));
+        return Some(sub.reply(|reply| denied.write(reply)));
     }
     // A load balancer drops the connections of a stalled node, which finds their requests when it resumes.
-    let fault = closing_fault(&sub.worker.node, &sub.session.handle);
-    if fault.is_some() && has_ended(&sub.socket.stream) {
-        return give_up(sub, &Woken::Gone);
+    let (node, handle) = (&sub.worker.node, &sub.session.handle);
+    let has_left = closing_fault(node, handle).is_some() && has_ended(&sub.socket.stream)
+        || !ClientLease(node).covers(handle);
+    has_left.then(|| give_up(sub, &Woken::Gone))
+}
+
+/// Routes the command and runs it once, without blocking.
+async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+    if let Some(reply) = refusal(sub, argv) {
+        return reply;
     }
     let request = request_of(argv.iter());
     sub.with([With::NoBlock(true)]).run(request).await
@@ -147,6 +156,7 @@ async fn attempt(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
 async fn wait_in_queues(
     sub: &mut Subrequests<'_>,
     awaited: &Awaited,
+    offer: &Offer,
     deadline: Option<Instant>,
     argv: Argv<'_>,
 ) -> Vec<u8> {
@@ -156,7 +166,7 @@ async fn wait_in_queues(
     let mut was_empty = false;
     loop {
         // A push after this call wakes the client. An earlier push shows in `found`.
-        let found = enter(sub, awaited, None).await;
+        let found = enter(sub, awaited, offer, None).await;
         let has_element = found == Found::Something;
         is_first &= found != Found::Queued;
         if found == Found::Promised || !is_first && (!has_element || refused) {
@@ -171,12 +181,15 @@ async fn wait_in_queues(
                 Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
                 Woken::Due => {}
                 Woken::TimedOut if !was_empty => {
-                    return time_out(sub, awaited, deadline, argv).await;
+                    return time_out(sub, awaited, offer, deadline, argv).await;
                 }
                 ended => return give_up(sub, &ended),
             }
         }
-        let reply = attempt(sub, argv).await;
+        let reply = offer.attempt(sub, argv).await;
+        if offer.is_served() {
+            return reply;
+        }
         let code = ErrorCode::of_reply(&reply);
         was_empty |= is_null(&reply);
         if std::mem::take(&mut is_first) {
@@ -199,6 +212,7 @@ async fn wait_in_queues(
 async fn time_out(
     sub: &mut Subrequests<'_>,
     awaited: &Awaited,
+    offer: &Offer,
     deadline: Option<Instant>,
     argv: Argv<'_>,
 ) -> Vec<u8> {
@@ -206,7 +220,7 @@ async fn time_out(
     let is_strong = awaited.keys.iter().any(|key| policies.is_strong(key));
     // CLIENT UNBLOCK ends a wait before its deadline, and must take no element.
     if is_strong && !is_alone(sub) && deadline.is_some_and(|at| at <= sub.now()) {
-        let reply = attempt(sub, argv).await;
+        let reply = offer.attempt(sub, argv).await;
         if !is_null(&reply) && ErrorCode::of_reply(&reply) != Some(ErrorCode::WrongType) {
             return reply;
         }
@@ -225,11 +239,19 @@ fn give_up(sub: &mut Subrequests<'_>, ended: &Woken) -> Vec<u8> {
 }
 
 /// Joins each wait queue, or renews the place in it.
-async fn enter(sub: &mut Subrequests<'_>, awaited: &Awaited, group: Option<&[u8]>) -> Found {
+async fn enter(
+    sub: &mut Subrequests<'_>,
+    awaited: &Awaited,
+    offer: &Offer,
+    group: Option<&[u8]>,
+) -> Found {
     wait_for_scripts(sub, awaited).await;
     let calls = seat_requests(sub, rpc::Enter::call, awaited, group);
     let replies = sub.rpcs(&calls).await;
-    let numbers = || replies.iter().map(|reply| *reply.as_ref().unwrap_or(&0));
+    let answers = || replies.iter().map(|reply| *reply.as_ref().unwrap_or(&0));
+    let is_marked = |answer: i64| answer > rpc::BEHIND_OTHER_NODE / 2;
+    offer.note_position(sub, answers().any(is_marked));
+    let numbers = || answers().map(|it| it - i64::from(is_marked(it)) * rpc::BEHIND_OTHER_NODE);
     if numbers().any(|number| number > 0) {
         Found::Something
     } else if numbers().any(|number| number == rpc::PROMISED) {

@@ -1,11 +1,14 @@
 //! The parts of a scan across nodes (`scan.rs`) that differ between SCAN and CONFLICTS.
 
+use crate::node::replication::routing_table::NodeIndex;
 use crate::resp::{Value, request};
 
 /// The keys that a walk lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Listing {
     Keys,
+    /// The keys in the copy of this node, which is the seat of the only partition.
+    KeysAt(NodeIndex),
     Conflicts,
 }
 
@@ -13,7 +16,7 @@ impl Listing {
     /// The command that walks one owner's partitions.
     pub(super) fn command(self) -> &'static [u8] {
         match self {
-            Self::Keys => b"SCAN",
+            Self::Keys | Self::KeysAt(_) => b"SCAN",
             Self::Conflicts => b"CONFLICTS",
         }
     }
@@ -21,7 +24,7 @@ impl Listing {
     /// The quorum read that decides on a key which only some owners have listed.
     pub(super) fn probe(self, key: &[u8]) -> Vec<u8> {
         match self {
-            Self::Keys => request(&[b"EXISTS", key]),
+            Self::Keys | Self::KeysAt(_) => request(&[b"EXISTS", key]),
             Self::Conflicts => request(&[b"GETVERSIONS", key, b"WITHMETA"]),
         }
     }
@@ -29,7 +32,7 @@ impl Listing {
     /// Whether to list the key, given the reply to its probe. A key whose probe has failed is listed.
     pub(super) fn confirms(self, reply: &Value) -> bool {
         match (self, reply) {
-            (Self::Keys, _) => *reply != Value::Integer(0),
+            (Self::Keys | Self::KeysAt(_), _) => *reply != Value::Integer(0),
             (Self::Conflicts, Value::Array(parts)) => matches!(
                 parts.last(),
                 Some(Value::Array(versions)) if versions.len() > 1 && versions.iter().any(is_live)

@@ -17,6 +17,7 @@ mod publish;
 mod scan;
 pub(super) mod script_search;
 mod search;
+mod seat_listing;
 mod settings;
 pub(super) mod snapshot;
 mod sort;
@@ -120,14 +121,14 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
     let routing = &sub.worker.node.view;
     let value = match command.spec.plan {
         Plan::PerKey(join) => return per_key::run(sub, command, argv, join).await,
-        Plan::Scan(Scan::Page) => scan::page(sub, Listing::Keys, argv).await,
         Plan::Scan(Scan::Conflicts) => match routing.load_full().require(Capability::Conflicts) {
             Ok(()) => scan::page(sub, Listing::Conflicts, argv).await,
             Err(refusal) => error(refusal),
         },
-        Plan::Scan(Scan::Keys) => return scan::all_keys(sub, argv).await,
-        Plan::Scan(Scan::Random) => scan::random_key(sub).await,
-        Plan::Scan(Scan::Count) => scan::count_keys(sub).await,
+        Plan::Scan(_) if seat_listing::applies_alone(sub) => {
+            return transaction::run(sub, argv).await;
+        }
+        Plan::Scan(scan) => return scan::run(sub, scan, Listing::Keys, argv).await,
         Plan::Broadcast(kind) => broadcast::run(sub, command, argv, kind).await,
         Plan::ClusterSetting if policy::is_policy(argv) => {
             return Box::pin(policy::change(sub, argv)).await;

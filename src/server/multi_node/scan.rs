@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::in_sync::InSync;
 use super::listing::Listing;
 use super::{Subrequests, error};
+use crate::commands::Scan;
 use crate::commands::acl::key_filter;
 use crate::commands::context::Found;
 use crate::commands::generic::walks::{SCAN_BYTES, random_cursor};
@@ -99,6 +100,30 @@ fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
         || SlotMap(&sub.worker.node.routing()).primary(partition) == NodeIndex::ME
 }
 
+/// SCAN, KEYS, RANDOMKEY or DBSIZE.
+pub(super) async fn run(
+    sub: &mut Subrequests<'_>,
+    scan: Scan,
+    listing: Listing,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    let value = match scan {
+        Scan::Page | Scan::Conflicts => page(sub, listing, argv).await,
+        Scan::Keys => return all_keys(sub, listing, argv).await,
+        Scan::Random => random_key(sub, listing).await,
+        Scan::Count => count_keys(sub, listing).await,
+    };
+    sub.reply(|reply| value.write(reply))
+}
+
+/// The nodes that may answer for a partition.
+fn sources(sub: &Subrequests<'_>, listing: Listing, partition: PartitionId) -> Vec<NodeIndex> {
+    match listing {
+        Listing::KeysAt(seat) => vec![seat],
+        Listing::Keys | Listing::Conflicts => owners_up(sub, partition),
+    }
+}
+
 fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
     let plane = sub.worker.plane.borrow();
     plane.owners_up(partition).to_vec()
@@ -128,14 +153,19 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     let words = [&[listing.command(), start.as_bytes()], options].concat();
     let deadline = sub.deadline();
     let (mut asked, mut pages) = (Vec::new(), Vec::new());
+    let is_at_seat = matches!(listing, Listing::KeysAt(_));
     loop {
-        let r = read_quorum(sub, partition, options);
+        let r = if is_at_seat {
+            1
+        } else {
+            read_quorum(sub, partition, options)
+        };
         let left = r.saturating_sub(pages.len());
-        let mut nodes = owners_up(sub, partition);
+        let mut nodes = sources(sub, listing, partition);
         nodes.retain(|owner| !asked.contains(owner));
         nodes.truncate(left);
         if nodes.is_empty() && left > 0 {
-            if sub.now() > deadline {
+            if is_at_seat || sub.now() > deadline {
                 return Step::Refused(no_quorum(r, pages.len()));
             }
             // A node has failed or the layout is changing. The routing table will soon name other owners.
@@ -225,7 +255,7 @@ async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>
         let keyspace = &sub.worker.node.keyspace;
         joined(pages, |key| cursor_at(keyspace.place(key)))
     };
-    if sub.session.handle.is_cluster_client && listing == Listing::Keys {
+    if sub.session.handle.is_cluster_client && listing != Listing::Conflicts {
         let is_shown = |key: &Vec<u8>| shows(sub, sub.worker.node.keyspace.partition_of(key));
         keys.retain(is_shown);
         doubtful.retain(is_shown);
@@ -248,7 +278,7 @@ async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>
 pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv<'_>) -> Value {
     let text = argv.get(1).and_then(|text| std::str::from_utf8(text).ok());
     let default: &[&[u8]] = match listing {
-        Listing::Keys => &[b"COUNT", SCAN_COUNT],
+        Listing::Keys | Listing::KeysAt(_) => &[b"COUNT", SCAN_COUNT],
         Listing::Conflicts => &[],
     };
     // The last COUNT applies.
@@ -282,14 +312,14 @@ pub(super) async fn page(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv
 }
 
 /// KEYS.
-pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+async fn all_keys(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv<'_>) -> Vec<u8> {
     let pattern = argv.get(1).unwrap_or_default();
     let options: [&[u8]; 4] = [b"MATCH", pattern, b"COUNT", KEYS_STEP];
     let (mut at, mut found) = (0, Found::upto(gathered_bytes_max()));
     let (since, mut in_sync) = (sub.now(), None);
     loop {
         // One step lists a small keyspace, so it needs no comparison.
-        if at != 0 && in_sync.is_none() {
+        if at != 0 && in_sync.is_none() && listing == Listing::Keys {
             in_sync = Some(InSync::find(sub).await);
         }
         let own = match &in_sync {
@@ -298,7 +328,7 @@ pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u
         };
         let page = match own {
             Some(page) => page,
-            None => step(sub, Listing::Keys, at, &options).await,
+            None => step(sub, listing, at, &options).await,
         };
         match page {
             Step::Page { cursor, keys } => {
@@ -314,16 +344,18 @@ pub(super) async fn all_keys(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u
         if is_client_gone(sub.session, &sub.socket.stream, waited) {
             return sub.reply(|reply| reply.error(CLIENT_GONE));
         }
+        // A step at this node does not wait, and a transaction must renew its lease.
+        tokio::task::yield_now().await;
     }
 }
 
 /// RANDOMKEY for a user who sees only some keys: one of the first such keys after a random position.
-async fn visible_key(sub: &mut Subrequests<'_>) -> Value {
+async fn visible_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     let options: [&[u8]; 2] = [b"COUNT", KEYS_STEP];
     let mut at = random_cursor(&sub.worker.node, rng::random_u64());
     let (since, mut has_wrapped) = (sub.now(), false);
     loop {
-        let (cursor, keys) = match step(sub, Listing::Keys, at, &options).await {
+        let (cursor, keys) = match step(sub, listing, at, &options).await {
             Step::Page { cursor, keys } => (cursor, keys),
             Step::Refused(reply) => return reply,
         };
@@ -343,9 +375,13 @@ async fn visible_key(sub: &mut Subrequests<'_>) -> Value {
 }
 
 /// RANDOMKEY: asks an owner of a random partition, and then every node until one has a key.
-pub(super) async fn random_key(sub: &mut Subrequests<'_>) -> Value {
+async fn random_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     if key_filter(&sub.worker.node, sub.session).is_some() {
-        return visible_key(sub).await;
+        return visible_key(sub, listing).await;
+    }
+    if let Listing::KeysAt(seat) = listing {
+        let mut replies = sub.ask_each(&[seat], [&b"RANDOMKEY"[..]]).await;
+        return replies.pop().flatten().unwrap_or_else(|| no_quorum(1, 0));
     }
     let partitions = partition_count(sub);
     let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
@@ -369,7 +405,7 @@ pub(super) async fn random_key(sub: &mut Subrequests<'_>) -> Value {
 }
 
 /// DBSIZE: each partition counted at its seat, which has all that was acknowledged, or at another owner.
-pub(super) async fn count_keys(sub: &mut Subrequests<'_>) -> Value {
+async fn count_keys(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     let of = partition_count(sub);
     let mut left: Vec<PartitionId> = (0..of).map(PartitionId).collect();
     left.retain(|partition| shows(sub, *partition));
@@ -378,7 +414,7 @@ pub(super) async fn count_keys(sub: &mut Subrequests<'_>) -> Value {
         let mut parts: BTreeMap<NodeIndex, Vec<PartitionId>> = BTreeMap::new();
         for partition in left.drain(..) {
             let seat = sub.worker.plane.borrow().view.route(partition).seat;
-            let mut owners = owners_up(sub, partition);
+            let mut owners = sources(sub, listing, partition);
             owners.sort_by_key(|owner| Some(*owner) != seat);
             let Some(to) = owners.into_iter().find(|to| !failed.contains(to)) else {
                 return no_quorum(1, 0);

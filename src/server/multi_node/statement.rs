@@ -36,6 +36,7 @@ impl Role {
             _ if command.spec.semantics == Semantics::Coverage || is_script(command) => {
                 Self::Executor
             }
+            _ if command.is(Trait::ShowsTime) => Self::Executor,
             _ if command.publishes => Self::Message,
             KeySpec::None if command.is(Trait::SelectsDatabase) => Self::Both,
             KeySpec::None | KeySpec::All => Self::Connection,
@@ -52,6 +53,8 @@ pub(super) struct Statement {
     pub(super) role: Role,
     /// What the executor has committed.
     executed: Option<Executed>,
+    /// For the last statement of a request, the messages of the blocked clients that the request has served.
+    published_after: Vec<OwnedArgv>,
     /// The subscribers that have got its messages.
     receivers: i64,
 }
@@ -66,6 +69,7 @@ impl Statement {
                 words,
                 role: Role::for_command(command, is_queued),
                 executed: None,
+                published_after: Vec::new(),
                 receivers: 0,
             })
         };
@@ -123,8 +127,15 @@ pub(super) fn record_commit(
     statements: &mut [Statement],
     executed: &mut impl Iterator<Item = Executed>,
 ) {
+    let mut published_after = Vec::new();
     for statement in statements.iter_mut().filter(|it| it.is_for_executor()) {
         statement.executed = executed.next();
+        if let Some(executed) = &mut statement.executed {
+            published_after.append(&mut executed.published_after);
+        }
+    }
+    if let Some(last) = statements.last_mut() {
+        last.published_after = published_after;
     }
 }
 
@@ -133,20 +144,26 @@ pub(super) async fn publish_messages(
     sub: &mut Subrequests<'_>,
     mut statements: Vec<&mut Statement>,
 ) {
-    statements.retain(|it| !it.messages().is_empty());
+    statements.retain(|it| !it.messages().is_empty() || !it.published_after.is_empty());
     if statements.is_empty() {
         return;
     }
     if statements.iter().any(|it| it.role == Role::Message) {
         publish::await_room(sub).await;
     }
-    let messages = statements.iter().flat_map(|it| it.messages());
+    let messages = statements
+        .iter()
+        .flat_map(|it| it.messages().iter().chain(&it.published_after));
     let messages: Vec<_> = messages.map(OwnedArgv::argv).collect();
     let mut receivers = publish::send(sub, messages, Writes::Global)
         .await
         .into_iter();
     for statement in statements {
         statement.receivers = receivers.by_ref().take(statement.messages().len()).sum();
+        receivers
+            .by_ref()
+            .take(statement.published_after.len())
+            .for_each(drop);
     }
 }
 

@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::statement::{self, Role, Statement};
-use super::{Subrequests, With, optimistic_read, publish};
+use super::{Subrequests, With, optimistic_read, publish, seat_listing};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
-use crate::commands::{Executed, Job, is_script, preload_script, report_calls, resolve};
+use crate::commands::{
+    Executed, Job, is_listing, is_script, preload_script, report_calls, resolve,
+};
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
@@ -44,6 +46,11 @@ pub(super) enum Patience {
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let job = job(sub, vec![argv.into()]);
+    run_command(sub, job).await
+}
+
+/// Runs a job of one command, and returns its reply.
+pub(super) async fn run_command(sub: &mut Subrequests<'_>, job: Job) -> Vec<u8> {
     match run_job(sub, job, Patience::Full).await {
         Ok(executed) => match executed.and_then(|mut all| all.pop()) {
             Some(executed) => conclude(sub, executed).await,
@@ -133,6 +140,7 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         handle: Arc::clone(&sub.session.handle),
         answers: Arc::new(BTreeMap::new()),
         stopped: BTreeMap::new(),
+        blocked: None,
     }
 }
 
@@ -160,9 +168,16 @@ pub(super) async fn run_job(
     let retry_until = sub.deadline();
     let retries_read = |last| worker.plane.borrow_mut().retries_read(last);
     let (mut quorum, mut answers) = (sub.session.quorum, Gathered::default());
+    // An EXEC or a script shows only by running that it lists keys.
+    let mut lists = matches!(&*job.commands, [only] if only.argv().get(0).is_some_and(is_listing));
     loop {
+        let finished = if lists && seat_listing::applies(sub) {
+            Box::pin(seat_listing::run(sub, job, quorum)).await
+        } else {
+            execute(&worker, job, quorum, None).await
+        };
         let finish;
-        (job, finish) = execute(&worker, job, quorum).await.ok_or(STOPPING)?;
+        (job, finish) = finished.ok_or(STOPPING)?;
         let (database, words) = match finish {
             Finish::Committed(executed) => {
                 let all = executed.as_deref().unwrap_or_default();
@@ -201,6 +216,10 @@ pub(super) async fn run_job(
             }
             Finish::Asks(query) => query,
         };
+        if words.first().is_some_and(|name| is_listing(name)) && seat_listing::applies(sub) {
+            lists = true;
+            continue;
+        }
         let resp2 = With::Protocol(Protocol::Resp2);
         let mut scope = sub.with([
             With::Database(database),
@@ -254,9 +273,10 @@ fn is_transient_refusal(error: &str) -> bool {
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.
-async fn conclude(sub: &mut Subrequests<'_>, executed: Executed) -> Vec<u8> {
+async fn conclude(sub: &mut Subrequests<'_>, mut executed: Executed) -> Vec<u8> {
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
+    executed.published.append(&mut executed.published_after);
     publish::committed(sub, &executed.published, false).await;
     executed.reply
 }

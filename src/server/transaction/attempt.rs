@@ -2,6 +2,7 @@
 
 mod flush;
 mod guesses;
+mod observers;
 mod one_round;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,33 +10,36 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
+
 pub(super) use self::guesses::Approach;
+use self::observers::{Observers, count_remote_subscribers};
 use super::transport::{BRIEF_WAIT_MS, send};
-use crate::commands::{Complete, Executed, RunResult, Trial, Workspace};
+use crate::commands::{Complete, Executed, RunResult, Trial, Workspace, is_listing};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
+use crate::node::clients::blocked_calls::Claim;
 use crate::node::clients::lease::ClientLease;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::Replica;
+use crate::node::transaction::{Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
-use crate::protocol::transaction::effect::{Effect, Text};
+use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::lease::Lease;
 use crate::protocol::transaction::message::{
     Answer, Answers, BEGAN_LATE, CONTENDED, HELD, Parts, Snapshot, Step, Steps, Terms, UNANSWERED,
     Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
-use crate::replication::{rpc, travel_ms};
+use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
 use crate::session::ClientHandle;
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{MonoMs, PartitionId};
+use crate::types::{MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
-use crate::worker::rpc::Calls;
-use crate::worker::transactions::{Finish, Queued};
+use crate::worker::transactions::{Finish, Question, Queued};
 
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
 const COMMIT_RETRY_MIN: Duration = Duration::from_secs(3);
@@ -43,8 +47,8 @@ const COMMIT_RETRY_MIN: Duration = Duration::from_secs(3);
 /// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run.
 const DISCOVERY_MAX: Duration = Duration::from_secs(30);
 
-/// A node that takes longer to count its subscribers counts as having none.
-const SUBSCRIBER_COUNT_TIMEOUT: Duration = Duration::from_millis(250);
+/// While the connection lists keys, the attempt renews its lease this often.
+const LISTING_RENEWAL: Duration = Duration::from_millis(100);
 
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
@@ -105,6 +109,11 @@ pub(super) struct Attempt {
     allows_one_round: bool,
     /// The clients of the jobs that need the client lease.
     leased: Vec<Arc<ClientHandle>>,
+    observers: Observers,
+    /// The seat at which its only job lists keys.
+    surveyed: Option<NodeId>,
+    /// The home has stored "commit".
+    is_decided: bool,
 }
 
 impl Attempt {
@@ -124,6 +133,9 @@ impl Attempt {
             approach: Approach::TwoPhases,
             allows_one_round: false,
             leased: Vec::new(),
+            observers: Observers::default(),
+            surveyed: None,
+            is_decided: false,
         }
     }
 
@@ -135,6 +147,10 @@ impl Attempt {
         (self.approach, self.allows_one_round) = (*approach, self.needs_one_round(jobs));
         let began = self.worker.node.clock.now();
         let outcome = self.draft_and_commit(jobs).await;
+        self.observers = Observers::default();
+        if outcome != Outcome::InDoubt {
+            jobs.iter_mut().for_each(|it| it.claims.clear());
+        }
         *approach = self.approach.max(Approach::Lock);
         let now = self.worker.node.clock.now();
         if self.setback == Setback::Held
@@ -163,7 +179,8 @@ impl Attempt {
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
-        self.run_for(jobs.iter().map(|queued| &queued.job.handle));
+        let served = jobs.iter().flat_map(|it| &it.claims).map(Claim::handle);
+        self.run_for(jobs.iter().map(|it| &it.job.handle).chain(served));
         if self.has_lapsed() {
             self.release();
             return Outcome::Restart(CONTENDED.to_owned());
@@ -177,12 +194,15 @@ impl Attempt {
             results,
             effects,
             denyoom,
+            ..
         } = complete;
         let has_guessed = !unlocked.is_empty();
         let plan = Plan {
             denyoom,
             is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
-            wants_intents: jobs.iter().any(|queued| queued.job.wants_intents),
+            wants_intents: jobs
+                .iter()
+                .any(|it| it.job.wants_intents || !it.claims.is_empty()),
             always_prepares: self.worker.node.has_only_safe_writes(),
             ..Plan::default()
         };
@@ -200,8 +220,12 @@ impl Attempt {
                 queued.finish(Finish::Committed(result));
             }
         } else if outcome == Outcome::InDoubt {
-            for (queued, result) in jobs.iter().zip(&results) {
+            for (queued, result) in jobs.iter_mut().zip(&results) {
                 self.drop_messages(queued, result.as_deref());
+                // Recovery will remove the elements, so their clients must get them.
+                if self.is_decided {
+                    queued.claims.drain(..).for_each(Claim::commit);
+                }
             }
         } else if has_guessed {
             let keys = jobs.iter().flat_map(|queued| &queued.keys);
@@ -222,6 +246,11 @@ impl Attempt {
         let writers = worker.transactions.writers.borrow().clone();
         let replica = Replica::of(node).map(|it| it.with_writers(writers));
         let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        workspace.serves_blocked =
+            self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
+        if let [only] = jobs.as_mut_slice() {
+            self.survey(only, &mut workspace).await?;
+        }
         if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
             if let Some(drafted) = self.try_run(jobs, &mut workspace, true).await? {
                 return Ok((workspace, drafted));
@@ -239,6 +268,7 @@ impl Attempt {
         workspace.learn(snapshots);
         workspace.read_clock(node);
         let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
+        let mut is_first_listing = self.surveyed.is_some();
         while node.clock.now() < began + DISCOVERY_MAX {
             // The copies may have shown that the run needs a longer lease.
             self.lock(Vec::new()).await?;
@@ -246,7 +276,8 @@ impl Attempt {
             if let Some(drafted) = self.try_run(jobs, &mut workspace, false).await? {
                 return Ok((workspace, drafted));
             }
-            if stopped(jobs) > stopped_before {
+            // A single listing of a large partition can take longer than all discovery.
+            if stopped(jobs) > stopped_before || std::mem::take(&mut is_first_listing) {
                 began = node.clock.now();
             }
         }
@@ -264,8 +295,7 @@ impl Attempt {
         let worker = Rc::clone(&self.worker);
         let (node, started) = (&worker.node, worker.node.clock.now());
         let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
-        let ended = node.clock.now();
-        self.running += ended - started;
+        self.running += node.clock.now() - started;
         let (wanted, guessed, result) = match trial {
             Ok(Trial::Ran {
                 wanted,
@@ -273,55 +303,136 @@ impl Attempt {
                 result,
             }) if !(is_first && wanted.is_empty()) => (wanted, guessed, result),
             Ok(Trial::Asks(index, query)) if !is_first => {
-                jobs.remove(index).finish(Finish::Asks(query));
+                match (self.surveyed, jobs.first_mut()) {
+                    (Some(seat), Some(only)) if lists(&query) => {
+                        self.list(only, seat, query).await?
+                    }
+                    _ => jobs.remove(index).finish(Finish::Asks(query)),
+                }
                 return Ok(None);
             }
             Err(error) if !is_first => return Err(Outcome::Refused(error)),
             _ => return Ok(None),
         };
+        // A listed key may have expired since. The run after its lock leaves it out.
+        let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
         let commit = match &result {
-            Some(RunResult::Complete(complete)) if guessed.is_empty() => {
+            Some(RunResult::Complete(complete))
+                if guessed.is_empty() && self.is_current(workspace) =>
+            {
                 self.commit_with_guesses(jobs, workspace, complete, &wanted)
             }
             _ => None,
         };
-        let result = match (result, commit) {
-            (Some(RunResult::Complete(complete)), Some(commit)) => {
-                return Ok(Some(Drafted {
-                    complete,
-                    unlocked: wanted,
-                    commit,
-                }));
-            }
-            (result, _) => result,
-        };
-        let (snapshots, counted) = tokio::join!(
-            self.lock(wanted),
-            count_subscribers(&worker, guessed.clone())
-        );
-        let holds = workspace.learn(snapshots?)
-            && counted == guessed
-            && (!is_first || self.is_current(workspace, ended));
-        inject!(Wrong::UndeclaredKeysAreAssumed, holds = true);
-        workspace.audiences.extend(counted);
-        match result.filter(|_| holds) {
-            Some(RunResult::Complete(complete)) => {
+        let mut drafted = match (result, commit) {
+            (Some(RunResult::Complete(complete)), Some(commit)) => Drafted {
+                complete,
+                unlocked: wanted,
+                commit,
+            },
+            (result, _) => {
+                let (snapshots, counted) = tokio::join!(
+                    self.lock(wanted),
+                    count_remote_subscribers(&worker, guessed)
+                );
+                let holds = workspace.learn(snapshots?) && counted.values().all(|it| *it == 0);
+                inject!(Wrong::UndeclaredKeysAreAssumed, holds = true);
+                workspace.audiences.extend(counted);
+                let Some(complete) = self.accept(jobs, workspace, result.filter(|_| holds)) else {
+                    return Ok(None);
+                };
                 let commit = self.commit_with_guesses(jobs, workspace, &complete, &[]);
-                let commit = commit.unwrap_or(CommitKind::Stepwise);
-                return Ok(Some(Drafted {
+                Drafted {
                     complete,
                     unlocked: Vec::new(),
-                    commit,
-                }));
-            }
-            Some(RunResult::Stopped(script)) => {
-                if let Some(queued) = jobs.get_mut(script.job) {
-                    script.record_in(&mut queued.job);
+                    commit: commit.unwrap_or(CommitKind::Stepwise),
                 }
             }
-            None => {}
+        };
+        let is_held = self.observers.hold(node, jobs, &mut drafted.complete).await;
+        Ok(is_held.then_some(drafted))
+    }
+
+    /// Takes the result of a run whose keys are locked now, if its guesses were right. `None`: another run must follow.
+    fn accept(
+        &self,
+        jobs: &mut [Queued],
+        workspace: &mut Workspace,
+        result: Option<RunResult>,
+    ) -> Option<Complete> {
+        match result {
+            Some(RunResult::Complete(complete)) if self.is_current(workspace) => {
+                return Some(complete);
+            }
+            Some(RunResult::Stopped(script)) => {
+                let queued = jobs
+                    .get_mut(script.job)
+                    .expect("the run has had these jobs");
+                script.record_in(&mut queued.job);
+            }
+            None if !workspace.clock.is_worth_renewing() => {}
+            Some(RunResult::Complete(_)) | None => workspace.read_clock(&self.worker.node),
         }
-        Ok(None)
+        None
+    }
+
+    /// Prepares the seat of the only partition, if the job lists its keys there.
+    async fn survey(
+        &mut self,
+        queued: &mut Queued,
+        workspace: &mut Workspace,
+    ) -> Result<(), Outcome> {
+        let Some(locks) = queued.lister.as_ref().map(|it| it.locks) else {
+            return Ok(());
+        };
+        Arc::make_mut(&mut queued.job.answers).retain(|query, _| !lists(query));
+        if locks {
+            self.locked.insert(PartitionId(0));
+            workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
+        }
+        let answers = self
+            .send(vec![(PartitionId(0), Step::Survey { locks })])
+            .await;
+        if let [(_, Answer::Surveyed { seat })] = *answers {
+            self.surveyed = Some(seat);
+        }
+        failure(&answers).map_or(Ok(()), Err)
+    }
+
+    /// Has the job's connection run a listing at that seat.
+    async fn list(
+        &mut self,
+        queued: &mut Queued,
+        seat: NodeId,
+        query: Query,
+    ) -> Result<(), Outcome> {
+        let (reply, mut replied) = oneshot::channel();
+        let lister = queued.lister.as_ref().expect("the job has surveyed");
+        // If the connection has gone, this drops `reply`.
+        let _ = lister.questions.send(Question {
+            query: query.clone(),
+            seat,
+            reply,
+        });
+        loop {
+            match tokio::time::timeout(LISTING_RENEWAL, &mut replied).await {
+                Ok(Ok(answer)) => {
+                    Arc::make_mut(&mut queued.job.answers).insert(query, answer);
+                    return Ok(());
+                }
+                Ok(Err(_)) => {
+                    self.setback = Setback::Fault;
+                    return Err(Outcome::Restart(UNANSWERED.to_owned()));
+                }
+                Err(_) => {
+                    let renewals = self
+                        .locked
+                        .iter()
+                        .map(|at| (*at, Step::Lock { keys: Vec::new() }));
+                    failure(&self.send(renewals.collect()).await).map_or(Ok(()), Err)?;
+                }
+            }
+        }
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
@@ -426,7 +537,7 @@ impl Attempt {
         if result
             .into_iter()
             .flatten()
-            .any(|it| !it.published.is_empty())
+            .any(|it| !it.published.is_empty() || !it.published_after.is_empty())
         {
             Bus(&self.worker.node).report_doubt(queued.keys.iter().map(|key| &*key.name));
         }
@@ -471,6 +582,7 @@ impl Attempt {
             };
             next = match next {
                 Next::End { outcome, cleanup } => {
+                    self.is_decided = commit.is_decided();
                     self.clean_up(cleanup);
                     return outcome;
                 }
@@ -520,7 +632,10 @@ impl Attempt {
         if steps.is_empty() {
             return Answers::new();
         }
-        let locks = matches!(steps.first(), Some((_, Step::Lock { .. })));
+        let locks = matches!(
+            steps.first(),
+            Some((_, Step::Lock { .. } | Step::Survey { .. }))
+        );
         let mut answers = send(&self.worker, self.terms, steps).await;
         let failed = answers
             .iter_mut()
@@ -590,28 +705,6 @@ impl Attempt {
     }
 }
 
-/// Adds the subscribers of other nodes to this node's own.
-async fn count_subscribers(
-    worker: &Worker,
-    mut counts: BTreeMap<Text, i64>,
-) -> BTreeMap<Text, i64> {
-    if counts.is_empty() {
-        return counts;
-    }
-    let (call, mut calls) = (
-        rpc::Audience::call(&counts.keys().cloned().collect()),
-        Calls::new(),
-    );
-    let nodes = worker.plane.borrow().publish_targets();
-    for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
-        calls.send(worker, to, &call);
-    }
-    let round_trip = Duration::from_millis(worker.node.routing().round_trip_ms());
-    let deadline = worker.node.clock.now() + SUBSCRIBER_COUNT_TIMEOUT + round_trip;
-    for theirs in calls.replies(worker, deadline).await.into_iter().flatten() {
-        for (count, more) in counts.values_mut().zip(theirs) {
-            *count += more as i64;
-        }
-    }
-    counts
+fn lists(query: &Query) -> bool {
+    query.1.first().is_some_and(|name| is_listing(name))
 }

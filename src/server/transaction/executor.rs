@@ -23,7 +23,7 @@ use crate::server::retry::{RETRY, pause_before_retry};
 use crate::session::{Quorum, Reads};
 use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
-use crate::worker::transactions::{Class, Finish, Queued, Quorums};
+use crate::worker::transactions::{Class, Finish, Lister, Queued, Quorums};
 
 /// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request
 /// timeout. A restart asks for twice the time that the last attempt took.
@@ -50,12 +50,14 @@ pub(in crate::server) fn execute(
     worker: &Rc<Worker>,
     job: Job,
     quorum: Quorum,
+    lister: Option<Lister>,
 ) -> impl Future<Output = Option<(Job, Finish)>> {
     let node = &worker.node;
     let keys = job.keys(node);
     let names = keys.iter().map(|key| &*key.name);
     node.stats.untagged.note(names, || node.mono_ms());
-    let quorums = quorums_of(worker, &keys, quorum);
+    let mut quorums = quorums_of(worker, &keys, quorum);
+    quorums.is_strong |= lister.is_some() && node.keyspace.policies.load().has_strong();
     let locks = keys
         .iter()
         .map(|key| lock_id(&node.keyspace, key.database, &key.name))
@@ -69,13 +71,14 @@ pub(in crate::server) fn execute(
     } else {
         Footprint::Wide
     };
-    let class = (!job.must_run_alone()).then_some(Class {
+    let class = (!job.must_run_alone() && lister.is_none()).then_some(Class {
         quorums,
         pops_at,
         footprint,
     });
     // The wait for the verdict on a lost proposal could outlast the client's own timeout.
-    let may_skip_locks = quorum.timeout_ms.is_none() && job.may_skip_locks(node);
+    let may_skip_locks =
+        quorum.timeout_ms.is_none() && lister.is_none() && job.may_skip_locks(node);
     let (done, finished) = oneshot::channel();
     let deadline = node.clock.now() + Duration::from_millis(quorums.request_timeout_ms);
     let (grace, overtime) = match (quorum.timeout_ms, quorums.request_timeout_ms) {
@@ -91,6 +94,8 @@ pub(in crate::server) fn execute(
         deadline,
         grace,
         limit: deadline + overtime,
+        lister,
+        claims: Vec::new(),
         done,
     };
     worker

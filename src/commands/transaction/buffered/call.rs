@@ -8,7 +8,7 @@ use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
 use crate::commands::{Command, Context, Flag, Group, Trait, is_script, ring, sort};
 use crate::membership::Capability;
-use crate::node::transaction::{Call, Copies, Key, Text, select};
+use crate::node::transaction::{Call, Channel, Copies, Key, Text, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
 
@@ -61,6 +61,7 @@ pub(in crate::commands) fn call(
     }
     let index = draft.calls.len();
     draft.denyoom |= command.denyoom;
+    draft.has_shown_time |= command.is(Trait::ShowsTime);
     draft.calls.push(Call {
         command: command.number,
         database,
@@ -81,7 +82,12 @@ pub(in crate::commands) fn call(
         queries::answer(context, (command, argv), is_from_script).ok_or_else(|| no_key(database))?
     } else {
         context.keys.forget_places();
-        dispatch::run(command, context, argv, &mut { began })
+        let writes = context.keys.stage.writes;
+        let ended = dispatch::run(command, context, argv, &mut { began });
+        if context.keys.stage.writes != writes && !is_script(command) {
+            note_ready(context, command, argv, database);
+        }
+        ended
     };
     context.keys.forget_places();
     if is_optimistic {
@@ -103,6 +109,19 @@ pub(in crate::commands) fn call(
         call.error = error;
     }
     Ok((ended, replay))
+}
+
+/// Notes the keys of a write for which clients are blocked.
+fn note_ready(context: &mut Context<'_>, command: &Command, argv: Argv<'_>, database: Database) {
+    let (node, ready) = (context.node, context.keys.stage.draft().ready.as_mut());
+    let may_wake = !command.is(Trait::WritesGroups) || command.is(Trait::WakesConsumers);
+    if let Some(ready) = ready.filter(|_| may_wake) {
+        for (database, name) in named(node, command, argv, database) {
+            if node.blocked.is_awaited(database, name) {
+                ready.push(Key::new(database, name));
+            }
+        }
+    }
 }
 
 /// Leaves the merge of a backup's record to the seat, because no effect can carry its versions. The copy stays as it
@@ -203,12 +222,15 @@ fn replayed_key(
 fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended {
     let (channel, write_batch) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
     let draft = write_batch.draft();
-    let guess = || context.node.pubsub.audience(channel) as i64;
-    let count = match draft.audiences.get(channel) {
-        _ if is_sharded => context.node.pubsub.receivers(channel, true) as i64,
-        Some(count) => *count,
-        None => *draft.guessed.entry(channel.into()).or_insert_with(guess),
-    };
+    let name = channel.into();
+    let here = draft.subscribers.entry(Channel { name, is_sharded });
+    let mut count =
+        *here.or_insert_with(|| context.node.pubsub.receivers(channel, is_sharded)) as i64;
+    match draft.audiences.get(channel) {
+        _ if is_sharded => {}
+        Some(elsewhere) => count += elsewhere,
+        None => drop(draft.guessed.insert(channel.into())),
+    }
     write_batch.published.push(OwnedArgv::from(argv));
     context.reply.integer(count);
     Ended::Replied

@@ -7,7 +7,7 @@ use super::call::{Interrupt, call, no_key};
 use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, queries};
 use crate::commands::dispatch::{Ended, lock, next_cold};
 use crate::commands::scripting::{reads_many, set_reads_many};
-use crate::commands::{Command, Context, Group, Registry, is_script, sort};
+use crate::commands::{Command, Context, Group, Registry, Trait, is_script, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Key, ReadSet};
 use crate::node::{Locked, Node, WriteBatch};
@@ -34,6 +34,7 @@ pub(crate) enum Abandoned {
 fn only_reads(command: &Command) -> bool {
     !(command.write || command.publishes || command.tells || command.waits)
         && command.spec.group != Group::Dynamo
+        && !command.is(Trait::ShowsTime)
         && !queries::is_query(command)
 }
 
@@ -114,8 +115,8 @@ impl Job {
             let mut one = Executed {
                 calls: std::mem::take(&mut draft.calls),
                 reply: replies.keep(reply),
-                replay: None,
                 published: std::mem::take(&mut write_batch.published),
+                ..Executed::default()
             };
             if std::mem::take(&mut write_batch.has_stopped_script) {
                 one.forget_script();

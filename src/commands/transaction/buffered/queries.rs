@@ -1,18 +1,22 @@
 //! Answers *queries* inside a transaction: commands about the whole keyspace or node, such as KEYS, SCAN, DBSIZE,
 //! RANDOMKEY and INFO.
 //!
-//! Queries take no locks. The connection runs one outside the transaction, which then restarts with the reply. This
-//! file adjusts that reply for the transaction's own uncommitted writes.
+//! The connection runs a query on the stored keys, and the run is repeated with the reply. This file adjusts that reply
+//! for the transaction's own uncommitted writes. With one partition, the transaction holds the partition's lock while
+//! the connection lists keys (`server/multi_node/seat_listing.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::commands::acl::key_filter;
 use crate::commands::dispatch::Ended;
 use crate::commands::generic::type_name;
-use crate::commands::{Command, Context, KeySpec, Plan, SWAPDB_ON_CLUSTER, Scan, Semantics};
+use crate::commands::{
+    Command, Context, KeySpec, Plan, Registry, SWAPDB_ON_CLUSTER, Scan, Semantics,
+};
 use crate::glob;
-use crate::node::transaction::{Copies, Text};
-use crate::record::Kind;
+use crate::node::cursor_at;
+use crate::node::transaction::{Copies, KnownKey, Query, Text};
 use crate::resp::{Argv, Reply, line_number, split_line};
 
 /// Each step of a SCAN makes its script start again, so a step covers more keys than the script asks for.
@@ -20,8 +24,34 @@ const SCRIPT_SCAN_COUNT: [&[u8]; 2] = [b"COUNT", b"10000"];
 
 const NO_FLUSH: &str = "ERR a script cannot flush a database on a cluster";
 
-/// Whether each key that the transaction knows existed before it, and its type now.
-type KeyStates = BTreeMap<Text, (bool, Option<Kind>)>;
+/// A transaction's later RANDOMKEYs draw among at least this many keys, if the database has them.
+const SAMPLE_MIN: usize = 1_000;
+
+/// The keys that the transaction knows.
+type KeyStates = BTreeMap<Text, KnownKey>;
+
+/// The replies to queries, in RESP2.
+type Answers = BTreeMap<Query, Vec<u8>>;
+
+/// Whether the command with this name lists or counts the keys of a database.
+pub(crate) fn is_listing(name: &[u8]) -> bool {
+    let command = Registry::get().find(name);
+    command.is_some_and(|it| matches!(it.spec.plan, Plan::Scan(scan) if scan != Scan::Conflicts))
+}
+
+/// The reply to a query. `None`: the connection has yet to run it.
+fn look_up<'a>(
+    context: &mut Context<'_>,
+    answers: &'a Answers,
+    words: Vec<Text>,
+) -> Option<&'a [u8]> {
+    let query = (context.session.database, words);
+    let answer = answers.get(&query).map(Vec::as_slice);
+    if answer.is_none() {
+        context.keys.stage.draft().unanswered = Some(query);
+    }
+    answer
+}
 
 pub(super) fn is_query(command: &Command) -> bool {
     let is_wide = matches!(
@@ -48,12 +78,8 @@ pub(super) fn answer(
     if plan == Plan::Scan(Scan::Page) && is_from_script && words.len().is_multiple_of(2) {
         words.extend(SCRIPT_SCAN_COUNT.map(Text::from));
     }
-    let (query, draft) = ((database, words), context.keys.stage.draft());
-    let answers = std::sync::Arc::clone(&draft.answers);
-    let Some(answer) = answers.get(&query) else {
-        draft.unanswered = Some(query);
-        return None;
-    };
+    let answers = Arc::clone(&context.keys.stage.draft().answers);
+    let answer = look_up(context, &answers, words)?;
     let mut known = Copies(&mut context.keys).known(database);
     // The copies include the keys of other clients' transactions in the same batch.
     if let Some(user) =
@@ -72,35 +98,74 @@ pub(super) fn answer(
             let before = split_line(answer).map_or(0, |(line, _)| line_number(line));
             let changes = known
                 .values()
-                .map(|(existed, now)| i64::from(now.is_some()) - i64::from(*existed));
+                .map(|it| i64::from(it.now.is_some()) - i64::from(it.before.is_some()));
             reply.integer((before + changes.sum::<i64>()).max(0));
         }
         Plan::Scan(Scan::Keys) => {
             let pattern = argv.get(1).unwrap_or_default();
             let mut names = bulks(answer);
-            names.retain(|name| !known.contains_key(*name));
-            names.extend(existing(&known).filter(|name| glob::matches(pattern, name)));
+            names.retain(|name| !is_gone(&known, name));
+            let mut unlisted: BTreeSet<_> =
+                existing(&known).filter(|it| matches(pattern, it)).collect();
+            for name in &names {
+                unlisted.remove(name);
+            }
+            names.extend(unlisted);
             write_names(reply, &names);
         }
         Plan::Scan(Scan::Page) => scan(reply, argv, answer, &known, &created),
-        Plan::Scan(Scan::Random) => {
-            let drawn = bulks(answer).pop().filter(|name| !is_gone(&known, name));
-            match drawn.or_else(|| existing(&known).next()) {
-                Some(name) => reply.bulk(name),
-                None => reply.null(),
-            }
-        }
+        Plan::Scan(Scan::Random) => random_key(context, &answers, bulks(answer).pop(), &known)?,
         _ => reply.raw(answer),
     }
     Some(Ended::Replied)
 }
 
-/// The keys that the transaction has created, each with the name of its type.
+/// Writes the reply of RANDOMKEY. The key that the connection has `drawn` serves once. Later calls draw among the keys
+/// that follow it in a scan. `None`: the connection has yet to run a step of that scan.
+fn random_key(
+    context: &mut Context<'_>,
+    answers: &Answers,
+    drawn: Option<&[u8]>,
+    known: &KeyStates,
+) -> Option<()> {
+    let mut sample: BTreeSet<&[u8]> = existing(known).collect();
+    if let Some(drawn) = drawn {
+        let is_first = !std::mem::replace(&mut context.keys.stage.draft().has_drawn, true);
+        if is_first && !is_gone(known, drawn) {
+            context.reply.bulk(drawn);
+            return Some(());
+        }
+        let start = cursor_at(context.node.keyspace.place(drawn)).to_string();
+        let (mut cursor, mut ends, wanted) = (start.as_bytes(), 0, sample.len() + SAMPLE_MIN);
+        // The scan wraps around once.
+        while sample.len() < wanted && ends < 2 {
+            let words = [b"SCAN".as_slice(), cursor]
+                .into_iter()
+                .chain(SCRIPT_SCAN_COUNT);
+            let page = look_up(context, answers, words.map(Text::from).collect())?;
+            let mut names = bulks(page).into_iter();
+            let Some(next) = names.next() else {
+                context.reply.raw(page);
+                return Some(());
+            };
+            sample.extend(names.filter(|name| !is_gone(known, name)));
+            (cursor, ends) = (next, ends + usize::from(next == b"0"));
+        }
+    }
+    let rank = context.keys.stage.sampler.below(sample.len().max(1));
+    match sample.into_iter().nth(rank) {
+        Some(name) => context.reply.bulk(name),
+        None => context.reply.null(),
+    }
+    Some(())
+}
+
+/// The keys that the transaction has created or given another type, each with the name of its type.
 fn created_with_types<'k>(
     context: &mut Context<'_>,
     known: &'k KeyStates,
 ) -> Vec<(&'k [u8], &'static str)> {
-    let created = known.iter().filter(|(_, (existed, _))| !existed);
+    let created = known.iter().filter(|(_, it)| it.before != it.now);
     let with_type = created.filter_map(|(name, _)| {
         context.keys.forget_places();
         Some((&**name, type_name(context, name).ok()??))
@@ -123,7 +188,11 @@ fn scan(
     } else {
         names.remove(0)
     };
-    names.retain(|name| !is_gone(known, name));
+    names.retain(|name| {
+        known
+            .get(*name)
+            .is_none_or(|it| it.now.is_some() && it.now == it.before)
+    });
     let option = |wanted: &[u8]| {
         let at = (2..argv.len()).step_by(2).rfind(|at| {
             argv.get(*at)
@@ -134,7 +203,7 @@ fn scan(
     let (pattern, kind) = (option(b"MATCH"), option(b"TYPE"));
     for &(name, type_name) in created.iter().filter(|_| cursor == b"0") {
         if kind.is_none_or(|kind| kind.eq_ignore_ascii_case(type_name.as_bytes()))
-            && pattern.is_none_or(|pattern| glob::matches(pattern, name))
+            && pattern.is_none_or(|pattern| matches(pattern, name))
         {
             names.push(name);
         }
@@ -144,14 +213,19 @@ fn scan(
     write_names(reply, &names);
 }
 
+/// In KEYS and SCAN, `*` also matches the empty key.
+fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    pattern == b"*" || glob::matches(pattern, name)
+}
+
 fn is_gone(known: &KeyStates, name: &[u8]) -> bool {
-    known.get(name).is_some_and(|(_, now)| now.is_none())
+    known.get(name).is_some_and(|it| it.now.is_none())
 }
 
 fn existing(known: &KeyStates) -> impl Iterator<Item = &[u8]> {
     known
         .iter()
-        .filter_map(|(name, (_, now))| now.map(|_| &**name))
+        .filter_map(|(name, it)| it.now.map(|_| &**name))
 }
 
 fn write_names(reply: &mut Reply<'_>, names: &[&[u8]]) {

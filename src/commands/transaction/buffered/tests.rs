@@ -28,6 +28,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         handle: Arc::clone(&bench.session.handle),
         answers: Arc::default(),
         stopped: BTreeMap::new(),
+        blocked: None,
     }
 }
 

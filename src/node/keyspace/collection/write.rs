@@ -266,6 +266,11 @@ impl Change<'_, '_> {
         Some(removed.into_parts().1)
     }
 
+    /// Gives the collection a new dot, and changes no element.
+    pub(in crate::node) fn touch(&mut self) {
+        (self.adds_only, self.needs_dot, self.touched) = (false, true, true);
+    }
+
     /// The rank of a random element. See [`Locked::draw`].
     #[inline]
     pub fn draw(&mut self, chance: u64) -> usize {
@@ -293,6 +298,7 @@ impl Change<'_, '_> {
 
     /// Stores the collection and adds the delta to the write batch.
     fn finish(&mut self) {
+        let has_put = self.first.is_some();
         if self.touched {
             self.settle_deadline();
         }
@@ -316,7 +322,7 @@ impl Change<'_, '_> {
                 draft.filled(self.locked.database, self.key);
             }
             let elements = self.changed.iter().map(|element| &**element);
-            draft.written(self.locked.database, self.key, self.kind, elements);
+            draft.written(self.locked.database, self.key, self.kind, elements, has_put);
             Vec::new()
         } else {
             self.delta(&collection)

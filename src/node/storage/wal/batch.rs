@@ -70,6 +70,8 @@ pub struct WriteBatch {
     pub dirty_bytes: isize,
     /// The number of writes since this batch was created. A caller compares it to see whether its command wrote.
     pub writes: u64,
+    /// The writes that have changed nothing visible, including those of dry runs.
+    pub(crate) silent_writes: u64,
     /// Is there a log?
     pub logged: bool,
     groups: Groups,
@@ -127,6 +129,7 @@ impl WriteBatch {
             table_bytes: 0,
             dirty_bytes: 0,
             writes: 0,
+            silent_writes: 0,
             logged: false,
             groups: Groups::default(),
             parts: Parts::default(),

@@ -6,37 +6,57 @@
 use std::time::Instant;
 
 use super::{
-    Found, RENEW_INTERVAL, Subrequests, With, Woken, attempt, enter, give_up, is_null, time_out,
+    Found, Offer, RENEW_INTERVAL, Sharing, Subrequests, With, Woken, enter, give_up, is_null,
+    time_out,
 };
-use crate::commands::blocking::{Awaited, claim_interval, consumer_group};
-use crate::resp::{Argv, ErrorCode, OwnedArgv, Value};
+use crate::commands::blocking::{
+    Awaited, claim_interval, consumer_group, last_entry_request, last_id_in, last_id_positions,
+};
+use crate::resp::{Argv, ErrorCode, OwnedArgv};
 
 /// Runs the command until it has a reply or the wait is over.
 pub(super) async fn run(
     sub: &mut Subrequests<'_>,
     awaited: &Awaited,
+    sharing: Sharing,
+    deadline: Option<Instant>,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    let mut words: Vec<Vec<u8>> = argv.iter().map(Vec::from).collect();
+    // An attempt that is a transaction resolves `$` itself, under the key's lock.
+    if consumer_group(argv).is_none() && sharing != Sharing::Always {
+        for (position, key) in last_id_positions(argv, &awaited.keys) {
+            let entries = sub
+                .with([With::NoBlock(true)])
+                .call(&last_entry_request(key))
+                .await;
+            if entries.code().is_some() {
+                return sub.reply(|reply| entries.write(reply));
+            }
+            *words.get_mut(position).expect("`argv` has a word there") =
+                last_id_in(&entries).into();
+        }
+    }
+    let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
+    let offer = Offer::begin(sub, awaited, sharing, words.argv());
+    let reply = wait(sub, awaited, &offer, deadline, words.argv()).await;
+    offer.end(sub, reply).await
+}
+
+async fn wait(
+    sub: &mut Subrequests<'_>,
+    awaited: &Awaited,
+    offer: &Offer,
     deadline: Option<Instant>,
     argv: Argv<'_>,
 ) -> Vec<u8> {
     let group = consumer_group(argv);
     let interval = claim_interval(argv).unwrap_or(RENEW_INTERVAL);
     let is_plain = group.is_none();
-    let mut words: Vec<Vec<u8>> = argv.iter().map(Vec::from).collect();
-    // The `$` of an XREAD must mean the same entry in every attempt.
-    let ids = words.iter_mut().rev().zip(awaited.keys.iter().rev());
-    for (id, key) in ids.filter(|(id, _)| is_plain && *id == b"$") {
-        let last: [&[u8]; 6] = [b"XREVRANGE", key, b"+", b"-", b"COUNT", b"1"];
-        let entries = sub.with([With::NoBlock(true)]).call(&last).await;
-        if entries.code().is_some() {
-            return sub.reply(|reply| entries.write(reply));
-        }
-        *id = first_id(&entries).unwrap_or(b"0").into();
-    }
-    let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
     let (mut is_first, mut was_wrong_type, mut was_empty) = (true, false, false);
-    loop {
-        let found = enter(sub, awaited, group).await;
-        let reply = attempt(sub, words.argv()).await;
+    while !offer.is_served() {
+        let found = enter(sub, awaited, offer, group).await;
+        let reply = offer.attempt(sub, argv).await;
         let code = ErrorCode::of_reply(&reply);
         was_empty |= is_null(&reply);
         // The stream that the client found may have been replaced just before the attempt, so it looks once more.
@@ -66,17 +86,10 @@ pub(super) async fn run(
             Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
             Woken::Due => {}
             Woken::TimedOut if !was_empty => {
-                return time_out(sub, awaited, deadline, words.argv()).await;
+                return time_out(sub, awaited, offer, deadline, argv).await;
             }
             ended => return give_up(sub, &ended),
         }
     }
-}
-
-/// The ID of the first entry in a reply.
-fn first_id(reply: &Value) -> Option<&[u8]> {
-    match reply {
-        Value::Array(items) => first_id(items.first()?),
-        id => id.as_bulk(),
-    }
+    Vec::new()
 }

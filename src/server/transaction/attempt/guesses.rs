@@ -5,7 +5,6 @@
 
 use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
 use super::{Attempt, CommitKind};
 use crate::commands::{Complete, Workspace};
@@ -25,7 +24,7 @@ const GUESSES_MAX: usize = 2_048;
 /// the round for locks is a small part of their cost.
 const DECLARED_MAX: usize = 64;
 
-/// A run that waits longer than this and two round trips for its first locks is repeated with a new clock reading.
+/// A run that waits longer than this and two round trips for its locks is repeated with a new clock reading.
 const CLOCK_AGE_MAX_MS: u64 = 50;
 
 /// The fastest way to commit that an attempt may try. A batch moves down this list as its attempts fail.
@@ -86,18 +85,14 @@ impl Attempt {
         self.contended().extend(keys.take(GUESSES_MAX).map(lock_of));
     }
 
-    /// Whether a run that `ended` before its first locks is as good as one after them. Its clock reading must be
-    /// recent, and no other command can have seen a field expire that the run has not.
-    pub(super) fn is_current(&self, workspace: &Workspace, ended: Instant) -> bool {
+    /// Whether the last run is as good as one that reads the clock under all of its locks.
+    pub(super) fn is_current(&self, workspace: &Workspace) -> bool {
         let node = &self.worker.node;
-        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.routing().round_trip_ms();
-        let may_expire = |key| {
-            let replica = workspace.replica.as_ref();
-            replica.is_none_or(|it| it.may_have_expiring_fields(key, workspace.now()))
-        };
-        let mut guesses = workspace.guesses.iter();
-        node.clock.now() <= ended + Duration::from_millis(age_max_ms)
-            && !guesses.any(|(key, guess)| guess.content.digest().is_some() && may_expire(key))
+        let work_ms = self.running.as_millis() as u64 + self.lease.allowance_ms();
+        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.routing().round_trip_ms() + work_ms;
+        workspace
+            .clock
+            .stands(node.clock.wall().0 > workspace.now().0 + age_max_ms)
     }
 
     /// The commit whose first step can confirm the guesses about the `unlocked` keys, if there is one.

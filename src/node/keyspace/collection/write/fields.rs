@@ -11,8 +11,7 @@ impl Change<'_, '_> {
     pub(in crate::node) fn drop_if_expired(&mut self, field: &[u8]) {
         if self.collection().is_field_expired(field, self.locked.now) {
             self.remove(field);
-            let events = &self.locked.keyspace.events;
-            events.note(FIELD_EXPIRED, self.locked.database, self.key);
+            self.locked.note_event(FIELD_EXPIRED, self.key);
         }
     }
 

@@ -1,0 +1,91 @@
+//! Decides when a transaction must read its clock again.
+//!
+//! A transaction takes effect while it holds all of its locks, so its time should lie there too. But it finds its
+//! undeclared keys only by running, and locks them *late*: after the reading. Such a run counts only if nothing can
+//! show the difference.
+
+use std::collections::BTreeSet;
+
+use crate::node::transaction::Key;
+use crate::types::planted::{Wrong, is_planted};
+
+/// A run that is repeated anyway gets a new reading, until the attempt has had this many.
+const FREE_READINGS_MAX: u32 = 2;
+
+/// The most readings for the sake of TIME or of their age. A script that names a key after the microsecond finds
+/// another late key with each one.
+const READINGS_MAX: u32 = 4;
+
+/// What an attempt knows about its clock reading.
+#[derive(Debug, Default)]
+pub(crate) struct ClockReading {
+    /// The readings since the declared keys were locked.
+    readings: u32,
+    /// A run has used a key that was not locked at the reading.
+    has_late_keys: bool,
+    /// The last run has called TIME.
+    is_shown: bool,
+    /// The hashes with field TTLs that the runs have used. No fingerprint shows that a field has expired.
+    expiring: BTreeSet<Key>,
+    /// How many of those were locked at the reading.
+    expiring_locked: usize,
+}
+
+impl ClockReading {
+    pub(super) fn note_reading(&mut self, is_locked: impl Fn(&Key) -> bool) {
+        self.expiring.retain(is_locked);
+        self.expiring_locked = self.expiring.len();
+        self.has_late_keys = false;
+        self.readings += 1;
+    }
+
+    pub(super) fn note_run(&mut self, has_guessed: bool, is_shown: bool, expiring: BTreeSet<Key>) {
+        self.has_late_keys |= has_guessed;
+        self.is_shown = is_shown;
+        self.expiring.extend(expiring);
+    }
+
+    /// Whether the last run counts with this reading. `is_old`: the attempt has waited long since the reading.
+    pub(crate) fn stands(&self, is_old: bool) -> bool {
+        if is_planted(Wrong::ClockPrecedesLocks) {
+            return true;
+        }
+        let could_show = self.expiring.len() > self.expiring_locked
+            || (self.is_shown || is_old) && self.readings < READINGS_MAX;
+        !(self.has_late_keys && could_show)
+    }
+
+    /// Whether a run that is repeated for another reason should get a new reading.
+    pub(crate) fn is_worth_renewing(&self) -> bool {
+        if is_planted(Wrong::ClockPrecedesLocks) {
+            return false;
+        }
+        self.has_late_keys && self.readings < FREE_READINGS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Database;
+
+    #[test]
+    fn a_script_that_names_keys_after_the_time_ends_but_never_revives_a_field() {
+        let mut clock = ClockReading::default();
+        clock.note_run(true, false, BTreeSet::new());
+        assert!(clock.stands(false) && !clock.stands(true));
+        for _ in 0..READINGS_MAX {
+            clock.note_run(true, true, BTreeSet::new());
+            assert!(!clock.stands(false));
+            clock.note_reading(|_| true);
+        }
+        clock.note_run(true, true, BTreeSet::new());
+        assert!(clock.stands(true));
+        let hash = || BTreeSet::from([Key::new(Database(0), b"h")]);
+        clock.note_run(true, true, hash());
+        assert!(!clock.stands(false));
+        clock.note_reading(|_| true);
+        clock.note_run(true, true, hash());
+        assert!(clock.stands(false));
+    }
+}

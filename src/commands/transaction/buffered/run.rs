@@ -1,0 +1,200 @@
+//! One run of a batch: the copies, and the commands that use them in order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::blocked::Servings;
+use super::call::{Interrupt, call};
+use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, StoppedScript, lock};
+use crate::commands::dispatch::Ended;
+use crate::commands::growth::Growth;
+use crate::commands::scratch::Again;
+use crate::commands::{Command, Context, Group, Trait, answer_at_once};
+use crate::node::status::stats::WorkerStats;
+use crate::node::transaction::{Copies, Draft, Key, Query, Replica};
+use crate::node::{Keyspace, Locked, Node, WriteBatch};
+use crate::resp::{Argv, Gathered, Reply};
+use crate::session::Session;
+use crate::types::WallMs;
+
+/// Why a run ends before its last job.
+pub(super) enum EarlyEnd {
+    Asks(Query),
+    Stopped(Box<StoppedScript>),
+}
+
+pub(super) struct Run<'a> {
+    pub(super) node: &'a Node,
+    stats: &'a WorkerStats,
+    /// What the attempt's runs share.
+    again: &'a mut Again,
+    keyspace: Arc<Keyspace>,
+    write_batch: WriteBatch,
+    /// See [`RUN_BUDGET`].
+    budget_end: Instant,
+    commands_begun: u64,
+    /// Excerpts of which a command needed more.
+    pub(super) lacking: BTreeSet<Key>,
+    /// No command has been interrupted.
+    pub(super) is_whole: bool,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        node: &'a Node,
+        stats: &'a WorkerStats,
+        again: &'a mut Again,
+        replica: Option<&Replica>,
+    ) -> Self {
+        let (keyspace, write_batch) = Copies::keyspace(&node.keyspace, replica, again.random_seed);
+        Self {
+            node,
+            stats,
+            again,
+            keyspace,
+            write_batch,
+            budget_end: node.clock.now() + RUN_BUDGET,
+            commands_begun: 0,
+            lacking: BTreeSet::new(),
+            is_whole: true,
+        }
+    }
+
+    pub(super) fn draft(&mut self) -> &mut Draft {
+        self.write_batch.draft()
+    }
+
+    /// Locks the copies.
+    pub(super) fn lock(&mut self) -> Locked<'_> {
+        lock(
+            &self.keyspace,
+            WallMs(self.again.since_us / 1_000),
+            &mut self.write_batch,
+        )
+    }
+
+    /// Runs the commands of the job with this index, and serves blocked clients after each of its requests.
+    pub(super) fn run_job(
+        &mut self,
+        index: usize,
+        job: &Job,
+        servings: &mut Servings,
+    ) -> Result<Vec<Executed>, EarlyEnd> {
+        self.draft().answers = Arc::clone(&job.answers);
+        let (mut session, mut growth) = (job.session(), Growth::default());
+        let (mut all, mut replies) = (Vec::with_capacity(job.commands.len()), Gathered::default());
+        let mut is_spent = false;
+        for (position, (command, argv)) in job.planned().into_iter().enumerate() {
+            let executed = if let Some(stopped) = job.stopped.get(&position) {
+                // The script has used up the budget in an earlier run.
+                is_spent = true;
+                Some(stopped.clone())
+            } else if let Some(call) = &job.blocked {
+                servings.attempt(self, index, call, argv)
+            } else {
+                self.execute(&mut session, &mut growth, command, argv)
+            };
+            if let Some(query) = self.draft().unanswered.take() {
+                return Err(EarlyEnd::Asks(query));
+            }
+            // After an interrupted command, the later ones run all the same, to show what they lack.
+            if let Some(mut executed) = executed {
+                executed.reply = replies.keep(executed.reply);
+                if self.write_batch.has_stopped_script {
+                    return Err(EarlyEnd::Stopped(Box::new(StoppedScript {
+                        job: index,
+                        command: position,
+                        executed,
+                    })));
+                }
+                if job.may_stop_after(position) || position + 1 == job.commands.len() {
+                    executed.published_after = servings.serve_ready(self, index);
+                }
+                all.push(executed);
+            }
+            let is_full = is_spent || replies.bytes() > REPLY_BUDGET_BYTES;
+            if job.may_stop_after(position) && (is_full || self.node.clock.now() > self.budget_end)
+            {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Like [`Self::execute`], for a command that belongs to no job.
+    pub(super) fn execute_alone(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        argv: Argv<'_>,
+    ) -> Option<Executed> {
+        self.execute(session, &mut Growth::default(), command, argv)
+    }
+
+    /// Runs one command. `None`: data was missing, so the run does not count.
+    fn execute(
+        &mut self,
+        session: &mut Session,
+        growth: &mut Growth,
+        command: &'static Command,
+        argv: Argv<'_>,
+    ) -> Option<Executed> {
+        let (mut reply, since_us) = (Vec::new(), self.again.since_us);
+        let mut context = Context {
+            keys: lock(
+                &self.keyspace,
+                WallMs(since_us / 1_000),
+                &mut self.write_batch,
+            ),
+            reply: Reply::new(&mut reply, session.protocol),
+            session,
+            node: self.node,
+            stats: self.stats,
+        };
+        let ran = match growth.admit(&mut context, (command, argv)) {
+            Ok(()) => {
+                // Scripts derive IDs and scores from TIME, so each command gets its own microsecond.
+                let shows_time =
+                    command.spec.group == Group::Scripting || command.is(Trait::ShowsTime);
+                context.session.script_since_us =
+                    shows_time.then_some(since_us + self.commands_begun);
+                self.commands_begun += 1;
+                call(&mut context, (command, argv), false)
+            }
+            Err(error) => {
+                error.write(&mut context.reply);
+                Ok((Ended::Replied, None))
+            }
+        };
+        context.session.script_since_us = None;
+        let replay = match ran {
+            Ok((Ended::Load(database, key), _)) | Err(Interrupt { database, key }) => {
+                context.keys.database = database;
+                context.keys.forget_places();
+                if context.keys.partly(&key).is_some() {
+                    self.lacking.insert(Key::new(database, &key));
+                    self.again.note(&mut context.keys, key, argv);
+                }
+                self.is_whole = false;
+                None
+            }
+            Ok((ended, replay)) => {
+                if let Ended::Wait(wait) = ended {
+                    answer_at_once(&wait, &mut context.reply);
+                }
+                Some(replay)
+            }
+        };
+        drop(context);
+        let published = std::mem::take(&mut self.write_batch.published);
+        let calls = std::mem::take(&mut self.draft().calls);
+        Some(Executed {
+            reply,
+            replay: replay?,
+            published,
+            calls,
+            ..Executed::default()
+        })
+    }
+}

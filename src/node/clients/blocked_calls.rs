@@ -1,0 +1,303 @@
+//! The commands in which this node's clients are blocked, for the transactions that serve them.
+//!
+//! Redis serves blocked clients after each request. A commit may hold many requests, so it runs the blocked commands
+//! between them (`commands/transaction/buffered/blocked.rs`). Any other write wakes the client through the seat's wait
+//! queue (`node/keyspace/blocked.rs`).
+//!
+//! Invariant: a call takes effect once. A commit [claims](BlockedCall::claim) it before its first step, and the
+//! connection neither runs nor ends the call until that claim has ended.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::node::transaction::{Call, Text};
+use crate::record::Kind;
+use crate::resp::{OwnedArgv, Protocol};
+use crate::session::{ClientHandle, Turn};
+use crate::types::Database;
+
+/// Who waits, and for what.
+#[derive(Debug)]
+pub(crate) struct BlockedClient {
+    pub(crate) handle: Arc<ClientHandle>,
+    pub(crate) database: Database,
+    pub(crate) protocol: Protocol,
+    pub(crate) keys: Vec<Text>,
+    pub(crate) kind: Kind,
+    /// The consumer group of an XREADGROUP.
+    pub(crate) group: Option<Text>,
+}
+
+impl BlockedClient {
+    /// Whether its command is XREAD, which takes nothing from other clients.
+    pub(crate) fn only_reads(&self) -> bool {
+        self.kind == Kind::Stream && self.group.is_none()
+    }
+}
+
+/// What a commit has produced for a blocked client.
+#[derive(Debug)]
+pub(crate) struct Served {
+    pub(crate) reply: Vec<u8>,
+    pub(crate) calls: Vec<Call>,
+}
+
+/// What a run has done for a call.
+#[derive(Debug)]
+pub(crate) enum Service {
+    Reply(Served),
+    /// It has replaced each `$` of an XREAD by an ID. The client goes on waiting.
+    Resolved(OwnedArgv),
+}
+
+#[derive(Debug)]
+enum Stage {
+    Waiting,
+    Claimed,
+    /// The connection runs the command outside a transaction, or has stopped waiting.
+    Withdrawn,
+    /// The error is that of a commit whose outcome is unknown.
+    Served(Result<Served, String>),
+}
+
+#[derive(Debug)]
+struct State {
+    stage: Stage,
+    /// The command. `None`: it has a `$` that no transaction has resolved.
+    words: Option<OwnedArgv>,
+    /// Other clients' transactions may serve it.
+    is_offered: bool,
+}
+
+/// Whether another client's transaction can serve a call.
+#[derive(Debug)]
+pub(crate) enum Offer {
+    Open(OwnedArgv),
+    /// Only its connection can run it, and later clients must not overtake it.
+    Closed,
+    /// It has its reply.
+    Served,
+}
+
+/// One blocked command.
+#[derive(Debug)]
+pub(crate) struct BlockedCall {
+    pub(crate) client: BlockedClient,
+    /// Its position in the order of arrival. It is above 0.
+    pub(crate) number: u64,
+    state: Mutex<State>,
+    unclaimed: Notify,
+}
+
+impl BlockedCall {
+    pub(crate) fn offer(&self) -> Offer {
+        let state = self.state.lock();
+        match (&state.stage, &state.words) {
+            (Stage::Served(_), _) => Offer::Served,
+            (Stage::Waiting | Stage::Claimed, Some(words)) if state.is_offered => {
+                Offer::Open(words.clone())
+            }
+            _ => Offer::Closed,
+        }
+    }
+
+    /// The command, unless it has an unresolved `$`.
+    pub(crate) fn words(&self) -> Option<OwnedArgv> {
+        self.state.lock().words.clone()
+    }
+
+    pub(crate) fn is_served(&self) -> bool {
+        matches!(self.state.lock().stage, Stage::Served(_))
+    }
+
+    /// Reserves the call for one commit. `None`: the call is not waiting, so the run does not count.
+    pub(crate) fn claim(self: &Arc<Self>, service: Service) -> Option<Claim> {
+        let mut state = self.state.lock();
+        if !matches!(state.stage, Stage::Waiting) {
+            return None;
+        }
+        state.stage = Stage::Claimed;
+        // The key's next writer can get its lock before this claim ends, and must then wait for it.
+        if let Service::Resolved(words) = &service {
+            state.words = Some(words.clone());
+        }
+        Some(Claim {
+            call: Arc::clone(self),
+            service: Some(service),
+        })
+    }
+
+    /// Waits until no commit has claimed the call.
+    pub(crate) async fn await_unclaimed(&self) {
+        self.when_unclaimed(|_| ()).await;
+    }
+
+    /// Keeps transactions from serving the call, unless one has done so.
+    pub(crate) async fn withdraw(&self) {
+        let withdraw = |stage: &mut Stage| {
+            if matches!(stage, Stage::Waiting) {
+                *stage = Stage::Withdrawn;
+            }
+        };
+        self.when_unclaimed(withdraw).await;
+    }
+
+    /// Undoes [`Self::withdraw`].
+    pub(crate) fn resume(&self) {
+        let mut state = self.state.lock();
+        if matches!(state.stage, Stage::Withdrawn) {
+            state.stage = Stage::Waiting;
+        }
+    }
+
+    async fn when_unclaimed<T>(&self, act: impl FnOnce(&mut Stage) -> T) -> T {
+        loop {
+            let unclaimed = self.unclaimed.notified();
+            {
+                let mut state = self.state.lock();
+                if !matches!(state.stage, Stage::Claimed) {
+                    return act(&mut state.stage);
+                }
+            }
+            unclaimed.await;
+        }
+    }
+}
+
+/// A commit's hold on a call. If it is only dropped, the client goes on waiting.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    call: Arc<BlockedCall>,
+    /// `None` once the commit's outcome is recorded.
+    service: Option<Service>,
+}
+
+impl Claim {
+    pub(crate) fn handle(&self) -> &Arc<ClientHandle> {
+        &self.call.client.handle
+    }
+
+    /// Gives the client its reply.
+    pub(crate) fn commit(mut self) {
+        if let Some(Service::Reply(served)) = self.service.take() {
+            self.serve(Ok(served));
+        }
+    }
+
+    /// Fails a command that may have taken an element.
+    pub(crate) fn doubt(self, error: &str) {
+        if !self.call.client.only_reads() {
+            self.serve(Err(error.to_owned()));
+        }
+    }
+
+    fn serve(&self, result: Result<Served, String>) {
+        self.call.state.lock().stage = Stage::Served(result);
+        self.handle().invite(&Turn::unawaited());
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut state = self.call.state.lock();
+        if matches!(self.service, Some(Service::Resolved(_))) {
+            state.words = None;
+        }
+        if matches!(state.stage, Stage::Claimed) {
+            state.stage = Stage::Waiting;
+        }
+        drop(state);
+        self.call.unclaimed.notify_waiters();
+    }
+}
+
+/// The calls that wait for one name, by database and order of arrival.
+type Queue = BTreeMap<(Database, u64), Arc<BlockedCall>>;
+
+/// All blocked calls of a node of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct BlockedCalls {
+    queues: Mutex<BTreeMap<Text, Queue>>,
+    /// Counts the calls that have arrived or have been offered.
+    arrivals: AtomicU64,
+}
+
+impl BlockedCalls {
+    /// Adds a call that is not offered yet. `words` is `None` if the command has a `$`.
+    pub(crate) fn add(&self, client: BlockedClient, words: Option<OwnedArgv>) -> Arc<BlockedCall> {
+        let call = Arc::new(BlockedCall {
+            client,
+            number: self.arrivals.fetch_add(1, SeqCst) + 1,
+            state: Mutex::new(State {
+                stage: Stage::Waiting,
+                words,
+                is_offered: false,
+            }),
+            unclaimed: Notify::new(),
+        });
+        let mut queues = self.queues.lock();
+        for key in &call.client.keys {
+            let queue = queues.entry(key.clone()).or_default();
+            queue.insert((call.client.database, call.number), Arc::clone(&call));
+        }
+        call
+    }
+
+    /// Sets whether other clients' transactions may serve a call.
+    pub(crate) fn set_offered(&self, call: &BlockedCall, is_offered: bool) {
+        let was_offered = std::mem::replace(&mut call.state.lock().is_offered, is_offered);
+        self.arrivals
+            .fetch_add(u64::from(is_offered && !was_offered), SeqCst);
+    }
+
+    /// Ends a call, and returns its result if a transaction has served it.
+    pub(crate) async fn remove(&self, call: &BlockedCall) -> Option<Result<Served, String>> {
+        for key in &call.client.keys {
+            let mut queues = self.queues.lock();
+            if let Some(queue) = queues.get_mut(key) {
+                queue.remove(&(call.client.database, call.number));
+                if queue.is_empty() {
+                    queues.remove(key);
+                }
+            }
+        }
+        match call
+            .when_unclaimed(|stage| std::mem::replace(stage, Stage::Withdrawn))
+            .await
+        {
+            Stage::Served(result) => Some(result),
+            Stage::Waiting | Stage::Claimed | Stage::Withdrawn => None,
+        }
+    }
+
+    /// A number that changes whenever a run could serve a further call.
+    pub(crate) fn arrivals(&self) -> u64 {
+        self.arrivals.load(SeqCst)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.lock().is_empty()
+    }
+
+    pub(crate) fn is_awaited(&self, database: Database, name: &[u8]) -> bool {
+        self.next(database, name, 0).is_some()
+    }
+
+    /// The first call that waits for a key and has arrived after the call with this number.
+    pub(crate) fn next(
+        &self,
+        database: Database,
+        name: &[u8],
+        after: u64,
+    ) -> Option<Arc<BlockedCall>> {
+        let queues = self.queues.lock();
+        let mut later = queues
+            .get(name)?
+            .range((database, after + 1)..=(database, u64::MAX));
+        later.next().map(|(_, call)| Arc::clone(call))
+    }
+}

@@ -1,0 +1,138 @@
+//! Keeps the subscribers of a channel unchanged while a transaction with a message for it commits.
+//!
+//! A script counts the subscribers when it runs, but its message leaves after the commit. So the commit *pins* its
+//! channels, and a client of this node that subscribes or unsubscribes waits for the pins. New commits give way to such
+//! a client, or a busy channel would starve it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::glob;
+use crate::node::transaction::Text;
+
+/// A pin ends after this long, which exceeds the time limit of a commit. Its client may have stopped reading.
+const PIN_MAX_MS: u64 = 10_000;
+
+/// A waiting client asks again every few milliseconds. After this long without a request, it has left.
+const WAITER_LEASE_MS: u64 = 50;
+
+/// Channels or patterns, and the time until which they count.
+#[derive(Debug)]
+struct Names {
+    names: BTreeSet<Text>,
+    until_ms: u64,
+}
+
+/// Whether a subscription to one of `names`, as a channel or as a pattern, gets a message of these channels.
+fn hears(names: &BTreeSet<Text>, channels: &BTreeSet<Text>) -> bool {
+    let mut patterns = names
+        .iter()
+        .filter(|it| it.iter().any(|byte| b"*?[\\".contains(byte)));
+    !names.is_disjoint(channels)
+        || patterns.any(|pattern| channels.iter().any(|it| glob::matches(pattern, it)))
+}
+
+#[derive(Debug, Default)]
+struct State {
+    pins: BTreeMap<u64, Names>,
+    last_pin: u64,
+    /// The subscriptions that clients wait to change, by client ID.
+    waiters: BTreeMap<u64, Names>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ChannelPins(Arc<Mutex<State>>);
+
+/// The pin of one commit. Drop it once the messages are published.
+#[derive(Debug)]
+pub(crate) struct ChannelPin {
+    state: Arc<Mutex<State>>,
+    number: u64,
+}
+
+impl Drop for ChannelPin {
+    fn drop(&mut self) {
+        self.state.lock().pins.remove(&self.number);
+    }
+}
+
+/// Keeps new pins out while a client changes its subscriptions.
+pub(crate) struct SubscriptionChange<'a> {
+    _state: MutexGuard<'a, State>,
+}
+
+impl ChannelPins {
+    /// Whether a client waits to change its subscription to one of these channels.
+    pub(crate) fn has_waiter(&self, channels: &BTreeSet<Text>, now_ms: u64) -> bool {
+        let state = self.0.lock();
+        let mut waiters = state.waiters.values();
+        waiters.any(|it| now_ms < it.until_ms && hears(&it.names, channels))
+    }
+
+    pub(crate) fn pin(&self, names: BTreeSet<Text>, now_ms: u64) -> ChannelPin {
+        let mut state = self.0.lock();
+        state.waiters.retain(|_, it| now_ms < it.until_ms);
+        state.last_pin += 1;
+        let (number, until_ms) = (state.last_pin, now_ms + PIN_MAX_MS);
+        state.pins.insert(number, Names { names, until_ms });
+        ChannelPin {
+            state: Arc::clone(&self.0),
+            number,
+        }
+    }
+
+    /// Lets a client change these subscriptions. `None`: it must ask again.
+    pub(crate) fn begin_change(
+        &self,
+        client: u64,
+        names: BTreeSet<Text>,
+        now_ms: u64,
+    ) -> Option<SubscriptionChange<'_>> {
+        let mut state = self.0.lock();
+        if state
+            .pins
+            .values()
+            .any(|it| now_ms < it.until_ms && hears(&names, &it.names))
+        {
+            let until_ms = now_ms + WAITER_LEASE_MS;
+            state.waiters.insert(client, Names { names, until_ms });
+            return None;
+        }
+        state.waiters.remove(&client);
+        Some(SubscriptionChange { _state: state })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn only(name: &str) -> BTreeSet<Text> {
+        [name.as_bytes().into()].into()
+    }
+
+    #[test]
+    fn a_subscription_waits_only_for_the_commits_that_it_would_hear() {
+        let pins = ChannelPins::default();
+        let pin = pins.pin(only("user:1"), 0);
+        assert!(pins.begin_change(1, only("user:2"), 0).is_some());
+        assert!(pins.begin_change(1, only("user:1"), 0).is_none());
+        assert!(pins.begin_change(2, only("user:*"), 0).is_none());
+        assert!(pins.has_waiter(&only("user:3"), 1));
+        assert!(!pins.has_waiter(&only("other"), 1));
+        drop(pin);
+        assert!(pins.begin_change(2, only("user:*"), 1).is_some());
+        assert!(!pins.has_waiter(&only("user:3"), 1));
+    }
+
+    #[test]
+    fn a_client_that_has_stalled_holds_up_no_other_for_long() {
+        let pins = ChannelPins::default();
+        let _pin = pins.pin(only("c"), 0);
+        assert!(pins.begin_change(1, only("c"), 0).is_none());
+        assert!(!pins.has_waiter(&only("c"), WAITER_LEASE_MS));
+        assert!(pins.begin_change(1, only("c"), PIN_MAX_MS).is_some());
+    }
+}

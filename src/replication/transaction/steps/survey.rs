@@ -1,0 +1,43 @@
+//! The step that makes a seat's copy fit for listing the keys of its partition.
+
+use super::{Seat, Tried};
+use crate::node::Locked;
+use crate::node::transaction::Ledger;
+use crate::protocol::transaction::message::Answer;
+use crate::replication::route::Router;
+use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, is_seated};
+use crate::types::MonoMs;
+
+/// See [`Step::Survey`](crate::protocol::transaction::message::Step::Survey).
+pub(super) fn survey(
+    seat: &Seat<'_>,
+    one: &mut Participant,
+    keys: &mut Locked<'_>,
+    router: &mut Router<'_>,
+    locks: bool,
+) -> Tried {
+    let (node, partition) = (seat.node, one.partition);
+    if !is_seated(seat.routing, partition) {
+        return Ok(Answer::retry(SEAT_MOVING));
+    }
+    if locks {
+        // The commit confirms the lock, and with it the epoch.
+        seat.lock_partition(one, keys)?;
+        return Ok(Answer::Surveyed { seat: node.id });
+    }
+    seat.await_fence(keys, partition)?;
+    // A running transaction has not replied yet. An orphan may have, although this copy lacks its writes.
+    let (ledger, now) = (Ledger::new(keys, partition).view(), MonoMs(node.mono_ms()));
+    let mut unapplied = ledger
+        .entries()
+        .filter_map(|(field, value)| ledger.unapplied(field, value));
+    if !unapplied.all(|id| node.transactions.locks.is_active(id.at(partition), now)) {
+        node.transactions.orphaned.notify_one();
+        return Err(Wait::Hold);
+    }
+    let Some(epoch) = seat.routing.seats.strong_epoch(partition) else {
+        return Ok(Answer::retry(SEAT_MOVING));
+    };
+    one.confirmation.ask(router, partition, epoch);
+    Ok(Answer::Surveyed { seat: node.id })
+}

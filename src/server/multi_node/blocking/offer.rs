@@ -1,0 +1,153 @@
+//! A connection's side of a blocked command that this node's transactions may serve (`node/clients/blocked_calls.rs`).
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::is_null;
+use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
+use crate::commands::{Command, Job, report_calls};
+use crate::membership::Capability;
+use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient};
+use crate::record::Kind;
+use crate::resp::Argv;
+use crate::server::multi_node::{Subrequests, is_local, transaction};
+use crate::session::Quorum;
+use crate::types::planted::{Wrong, is_planted};
+
+/// Which transactions can run a blocked command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// None: it would change their partitions or their quorums.
+    Never,
+    /// Those that write its keys. Its own attempts are routed as usual.
+    WithWriters,
+    /// Its own attempts are transactions too, so it can be served at any moment.
+    Always,
+}
+
+impl Sharing {
+    pub(super) fn of(sub: &Subrequests<'_>, command: &Command, argv: Argv<'_>) -> Self {
+        if is_planted(Wrong::BlockedClientsMissRequests) {
+            return Self::Never;
+        }
+        let (node, keyspace) = (&sub.worker.node, &sub.worker.node.keyspace);
+        let (routing, policies) = (node.routing(), keyspace.policies.load());
+        let terms_of = |key: &[u8]| {
+            let policy = policies.of(key);
+            (
+                keyspace.partition_of(key),
+                policy.strong,
+                policy.w,
+                policy.dw,
+            )
+        };
+        let Some(first) = command.keys(argv).next().filter(|_| !routing.alone) else {
+            return Self::Never;
+        };
+        let fits = |key: &[u8]| terms_of(key) == terms_of(first) && !is_local(sub, key);
+        if !routing.supports(Capability::ExactCommits)
+            || sub.session.quorum != Quorum::default()
+            || !command.keys(argv).all(fits)
+        {
+            Self::Never
+        } else if policies.is_strong(first) || command.write && node.has_only_safe_writes() {
+            Self::Always
+        } else {
+            Self::WithWriters
+        }
+    }
+}
+
+/// The entry of a blocked command. The connection must [end](Self::end) it.
+pub(super) struct Offer {
+    /// `None` on a single node, which has no transactions.
+    call: Option<Arc<BlockedCall>>,
+    sharing: Sharing,
+}
+
+impl Offer {
+    pub(super) fn begin(
+        sub: &Subrequests<'_>,
+        awaited: &Awaited,
+        sharing: Sharing,
+        argv: Argv<'_>,
+    ) -> Self {
+        let node = &sub.worker.node;
+        let call = (!node.routing().alone).then(|| {
+            let is_stream = awaited.kind == Kind::Stream;
+            let client = BlockedClient {
+                handle: Arc::clone(&sub.session.handle),
+                database: sub.session.database,
+                protocol: sub.session.protocol,
+                keys: awaited.keys.clone(),
+                kind: awaited.kind,
+                group: consumer_group(argv).filter(|_| is_stream).map(Box::from),
+            };
+            let is_unresolved =
+                client.only_reads() && last_id_positions(argv, &client.keys).next().is_some();
+            node.blocked
+                .add(client, (!is_unresolved).then(|| argv.into()))
+        });
+        Self { call, sharing }
+    }
+
+    /// Records the seat's answer. A transaction must not serve this client before an earlier one of another node.
+    pub(super) fn note_position(&self, sub: &Subrequests<'_>, is_behind_other_node: bool) {
+        if let Some(call) = self
+            .call
+            .as_ref()
+            .filter(|_| self.sharing != Sharing::Never)
+        {
+            let is_offered = !is_behind_other_node || call.client.only_reads();
+            sub.worker.node.blocked.set_offered(call, is_offered);
+        }
+    }
+
+    /// Whether [`Self::end`] has the reply.
+    pub(super) fn is_served(&self) -> bool {
+        self.call.as_ref().is_some_and(|it| it.is_served())
+    }
+
+    /// Runs the command once, without blocking. The reply means nothing if the client [is served](Self::is_served).
+    pub(super) async fn attempt(&self, sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
+        let Some(call) = &self.call else {
+            return super::attempt(sub, argv).await;
+        };
+        if self.sharing != Sharing::Always {
+            call.withdraw().await;
+        }
+        if call.is_served() {
+            return Vec::new();
+        }
+        if self.sharing != Sharing::Always {
+            let reply = super::attempt(sub, argv).await;
+            if is_null(&reply) {
+                call.resume();
+            }
+            return reply;
+        }
+        if let Some(reply) = super::refusal(sub, argv) {
+            return reply;
+        }
+        let job = Job {
+            blocked: Some(Arc::clone(call)),
+            ..transaction::job(sub, vec![argv.into()])
+        };
+        transaction::run_command(sub, job).await
+    }
+
+    /// Returns the client's reply: that of a transaction which has served it, or else `own`.
+    pub(super) async fn end(self, sub: &mut Subrequests<'_>, own: Vec<u8>) -> Vec<u8> {
+        let (worker, Some(call)) = (Rc::clone(&sub.worker), self.call) else {
+            return own;
+        };
+        match worker.node.blocked.remove(&call).await {
+            Some(Ok(served)) => {
+                report_calls((&worker.node, &worker.stats), sub.session, &served.calls);
+                served.reply
+            }
+            Some(Err(error)) => transaction::refusal(sub, &error),
+            None => own,
+        }
+    }
+}

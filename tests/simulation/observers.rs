@@ -1,0 +1,303 @@
+//! A transaction commits only its net effect, but its observers see each request: watchers, blocked clients and
+//! subscribers. A script sees one moment, also when it lists keys or finds them as it runs.
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, Subscription, script};
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::batches::{replies, under_recipe};
+use super::scenarios::NOTICED_MS;
+
+/// Runs a test under the recipe, at the seat and at another node.
+fn at_each_position<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
+    for offset in [0, 1] {
+        under_recipe(move |cluster, seat| body(cluster, (seat + offset) % 3));
+    }
+}
+
+/// Also runs it with safe writes in many partitions.
+fn wherever_commits_are_shared<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
+    at_each_position(body);
+    script(3, move |cluster| async move {
+        assert_eq!(
+            cluster.ask(0, "CONFIG SET client.safe_writes all").await,
+            "OK"
+        );
+        cluster.wait_ms(NOTICED_MS).await;
+        body(cluster, 0).await;
+    });
+}
+
+/// Sends a command on a connection of its own.
+fn begin(cluster: &Cluster, node: u8, command: &str) -> JoinHandle<String> {
+    let (mut client, command) = (cluster.connect(node), command.to_owned());
+    spawn_local(async move { client.ask_all(&[&command]).await.remove(0) })
+}
+
+fn eval(text: &str, arguments: &str) -> String {
+    format!("EVAL {} {arguments}", text.replace(' ', "\t"))
+}
+
+#[test]
+fn watch_sees_writes_that_cancel_each_other() {
+    wherever_commits_are_shared(|cluster, node| async move {
+        for (setup, writes, is_change) in [
+            ("PING", "SET k v; DEL k", true),
+            ("PING", "MULTI; RPUSH k v; LPOP k; INCR other; EXEC", true),
+            ("SET k v", "EXPIRE k 100; PERSIST k", true),
+            ("INCR k", "INCR k; DECR k", true),
+            ("RPUSH k a", "RPUSH k b; RPOP k", true),
+            ("HSET k f v", "HSET k g v; HDEL k g", true),
+            (
+                "HSET k f v",
+                "HEXPIRE k 100 FIELDS 1 f; HPERSIST k FIELDS 1 f",
+                true,
+            ),
+            ("SADD k a b", "SREM k a; SADD k a", true),
+            ("ZADD k 1 a", "ZADD k 2 a; ZADD k 1 a", true),
+            ("XADD k 1 f v", "EXPIRE k 100; PERSIST k", true),
+            ("SADD k a", "SADD k a; SADD k a; SREM k b", false),
+            ("ZADD k 1 a", "ZADD k 1 a; ZADD k 1 a", false),
+        ] {
+            let mut watcher = cluster.connect(node);
+            let before = watcher
+                .ask_all(&["DEL k", setup, "WATCH k", "TYPE k", "TTL k"])
+                .await;
+            replies(&cluster, node, writes).await;
+            let after = watcher
+                .ask_all(&["MULTI", "INCR ran", "EXEC", "TYPE k", "TTL k"])
+                .await;
+            assert_eq!(after[2] == "(nil)", is_change, "{writes}");
+            assert_eq!(after[3..], before[3..], "{writes}");
+        }
+    });
+}
+
+#[test]
+fn blocked_clients_are_served_after_each_request() {
+    wherever_commits_are_shared(|cluster, node| async move {
+        let (read, consume) = (
+            "XREAD BLOCK 900 STREAMS s $",
+            "XREADGROUP GROUP g c BLOCK 900 STREAMS s >",
+        );
+        let (five, six) = ("[[s, [[5-0, [f, a]]]]]", "[[s, [[6-0, [f, b]]]]]");
+        let cases: [(&[&str], &str, &str, &[&str]); 7] = [
+            (&[read, read], "XADD s 5 f a; DEL s", "5-0 1", &[five, five]),
+            (
+                &[consume, consume],
+                "XADD s 5 f a; XADD s 6 f b",
+                "5-0 6-0",
+                &[five, six],
+            ),
+            (&["BLPOP l 1"], "LPUSH l a; LPUSH l b", "1 1", &["[l, a]"]),
+            (
+                &["BLPOP l 1"],
+                "MULTI; LPUSH l a; LPUSH l b; EXEC",
+                "[1,2]",
+                &["[l, b]"],
+            ),
+            (
+                &["BLPOP l 1"],
+                "MULTI; LPUSH l a; DEL l; EXEC",
+                "[1,1]",
+                &["(nil)"],
+            ),
+            (
+                &["BLPOP l 1", "BZPOPMIN l 1"],
+                "ZADD l 1 a; LPUSH l b",
+                "1 1",
+                &["[l, b]", "[l, a, 1]"],
+            ),
+            (
+                &["BLPOP {l}2 1", "BRPOPLPUSH l {l}2 1"],
+                "LPUSH l a; LPOP {l}2",
+                "1 (nil)",
+                &["[{l}2, a]", "a"],
+            ),
+        ];
+        for (blocked, writes, written, served) in cases {
+            replies(
+                &cluster,
+                node,
+                "DEL s; DEL l; XADD s 1 f old; XGROUP CREATE s g $",
+            )
+            .await;
+            let mut clients = Vec::new();
+            for command in blocked {
+                clients.push(begin(&cluster, node, command));
+                cluster.wait_ms(100).await;
+            }
+            assert_eq!(replies(&cluster, node, writes).await, written, "{writes}");
+            for (client, expected) in clients.into_iter().zip(served) {
+                assert_eq!(client.await.unwrap(), *expected, "{writes}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_commit_serves_no_client_before_an_earlier_one_of_another_node() {
+    at_each_position(|cluster, node| async move {
+        let first = begin(&cluster, (node + 1) % 3, "BLPOP l 1");
+        cluster.wait_ms(100).await;
+        let second = begin(&cluster, node, "BLPOP l 1");
+        cluster.wait_ms(100).await;
+        cluster.ask(node, "LPUSH l a").await;
+        assert_eq!(
+            [first.await.unwrap(), second.await.unwrap()],
+            ["[l, a]", "(nil)"]
+        );
+    });
+}
+
+#[test]
+fn a_script_counts_exactly_the_subscribers_that_get_its_message() {
+    wherever_commits_are_shared(|cluster, node| async move {
+        (0..3).for_each(|it| cluster.set_fsync(it, 10));
+        let publish = "redis.call('INCR',KEYS[1]) return redis.call('PUBLISH',ARGV[1],'m')";
+        for delay_ms in 0..20 {
+            let (channel, mut leaver) = (format!("c{delay_ms}"), cluster.connect(node));
+            leaver.ask_all(&[&format!("SUBSCRIBE {channel}")]).await;
+            let count = begin(&cluster, node, &eval(publish, &format!("1 k {channel}")));
+            cluster.wait_ms(delay_ms).await;
+            let has_heard = leaver.ask_all(&["UNSUBSCRIBE"]).await[0].starts_with("[message");
+            assert_eq!(count.await.unwrap(), u8::from(has_heard).to_string());
+
+            let count = begin(&cluster, node, &eval(publish, &format!("1 k {channel}")));
+            cluster.wait_ms(delay_ms).await;
+            let joiner = Subscription::to(node, &channel).await.unwrap();
+            let count = count.await.unwrap();
+            cluster.wait_ms(10).await;
+            assert_eq!(count, joiner.messages().len().to_string());
+        }
+    });
+}
+
+#[test]
+fn an_expiry_is_published_once_before_the_write_that_follows_it() {
+    wherever_commits_are_shared(|cluster, node| async move {
+        for it in 0..3 {
+            cluster
+                .ask(it, "CONFIG SET notify-keyspace-events KA")
+                .await;
+        }
+        let subscription = Subscription::to(node, "__keyspace@0__:k").await.unwrap();
+        for (setup, write, expected) in [
+            ("SET k v PX 40", "SET k v NX", "set expire expired set"),
+            (
+                "SET k v PX 40",
+                "SET k v; DEL k",
+                "set expire expired set del",
+            ),
+            (
+                "RPUSH k v; PEXPIRE k 40",
+                "RPUSH k v",
+                "rpush expire expired rpush",
+            ),
+            (
+                "HSET k f v g v; HPEXPIRE k 40 FIELDS 1 f",
+                "HSET k f v",
+                "hset hexpire hexpired hset",
+            ),
+            (
+                "HSET k f v; HPEXPIRE k 40 FIELDS 1 f",
+                "HSET k f v",
+                "hset hexpire hexpired del hset",
+            ),
+        ] {
+            for _ in 0..3 {
+                cluster.ask(node, "DEL k").await;
+                cluster.wait_ms(70).await;
+                subscription.messages();
+                replies(&cluster, node, setup).await;
+                cluster.wait_ms(41).await;
+                replies(&cluster, node, write).await;
+                cluster.wait_ms(300).await;
+                assert_eq!(subscription.messages().join(" "), expected);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_script_that_lists_keys_is_isolated() {
+    at_each_position(|cluster, node| async move {
+        for is_empty in [
+            "#redis.call('KEYS','*')==0",
+            "#redis.call('SCAN',0)[2]==0",
+            "redis.call('DBSIZE')==0",
+            "not redis.call('RANDOMKEY')",
+        ] {
+            let admit = format!("if {is_empty} then redis.call('SET',KEYS[1],1) end");
+            let rivals = [0, 1, 2, 3].map(|it| {
+                begin(
+                    &cluster,
+                    (node + it) % 3,
+                    &eval(&admit, &format!("1 k{it}")),
+                )
+            });
+            for rival in rivals {
+                assert_eq!(rival.await.unwrap(), "(nil)");
+            }
+            assert_eq!(
+                cluster.ask(node, "DEL k0 k1 k2 k3").await,
+                "1",
+                "{is_empty}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_script_lists_its_own_writes() {
+    wherever_commits_are_shared(|cluster, node| async move {
+        cluster.ask(node, "MSET a 1 b 1 c 1").await;
+        let retype = "redis.call('DEL','a') redis.call('RPUSH','a',1) return redis.call('SCAN',0,'TYPE','list')[2]";
+        assert_eq!(cluster.ask(node, &eval(retype, "0")).await, "[a]");
+        let drain = "for n=0,9 do local k=redis.call('RANDOMKEY') if not k then return n end redis.call('DEL',k) end";
+        assert_eq!(cluster.ask(node, &eval(drain, "0")).await, "3");
+    });
+}
+
+#[test]
+fn a_scan_waits_for_no_commit_but_needs_a_majority() {
+    under_recipe(|cluster, seat| async move {
+        cluster.ask(seat, "SET a 1").await;
+        cluster.set_round_trip(seat, (seat + 1) % 3, 50);
+        cluster.set_round_trip(seat, (seat + 2) % 3, 50);
+        let write = begin(&cluster, seat, "SET a 2");
+        cluster.wait_ms(10).await;
+        let began_ms = simulated_ms();
+        assert_eq!(cluster.ask(seat, "SCAN 0").await, "[0, [a]]");
+        assert!(simulated_ms() - began_ms < 75);
+        write.await.unwrap();
+        cluster.part(&[seat]);
+        let listings =
+            ["SCAN 0", "KEYS *", "DBSIZE", "RANDOMKEY"].map(|it| begin(&cluster, seat, it));
+        for (listing, stale) in listings.into_iter().zip(["[0, [a]]", "[a]", "1", "a"]) {
+            assert_ne!(listing.await.unwrap(), stale);
+        }
+    });
+}
+
+#[test]
+fn a_script_does_not_revive_a_field_that_has_expired_before_its_lock() {
+    under_recipe(|cluster, seat| async move {
+        let far = (seat + 1) % 3;
+        cluster.set_round_trip(seat, far, 40);
+        let renew =
+            "redis.call('PUBLISH','c',1) return redis.call('HPERSIST',ARGV[1],'FIELDS',1,'f')";
+        let mut outcomes = std::collections::BTreeSet::new();
+        for lead_ms in (0..150).step_by(10) {
+            replies(&cluster, seat, "HSET h f v g v; HPEXPIRE h 300 FIELDS 1 f").await;
+            cluster.wait_ms(300 - lead_ms).await;
+            let renewal = begin(&cluster, far, &eval(renew, "1 declared h"));
+            cluster.wait_ms(lead_ms).await;
+            let first = cluster.ask(seat, "HEXISTS h f").await;
+            renewal.await.unwrap();
+            assert_eq!(cluster.ask(seat, "HEXISTS h f").await, first, "{lead_ms}");
+            outcomes.insert(first);
+        }
+        assert_eq!(outcomes.len(), 2);
+    });
+}
