@@ -209,6 +209,12 @@ fn the_comparison_with_one_server_catches_its_bugs() {
         (Wrong::FlushKeepsBusyKeys, SAME_REPLIES),
         (Wrong::AbandonedRequestRuns, SAME_REPLIES),
         (Wrong::LaterReadStands, SAME_REPLIES),
+        (Wrong::NetEffectHidesWrites, SAME_REPLIES),
+        (Wrong::BlockedClientsMissRequests, SAME_REPLIES),
+        (Wrong::SubscribersChangeInCommit, SAME_REPLIES),
+        (Wrong::ListingIsUnlocked, SAME_REPLIES),
+        (Wrong::ClockPrecedesLocks, SAME_REPLIES),
+        (Wrong::OverwriteHidesExpiry, SAME_REPLIES),
     ];
     assert_all_caught(
         bugs.map(|(bug, invariant)| control(Kind::OneServer, Variant::With(bug), invariant)),

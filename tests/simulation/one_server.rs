@@ -1,23 +1,30 @@
-//! Compares a cluster with one server, for every command (docs/internals/simulator.md).
+//! Compares a cluster with one server, for every command (docs/internals/one-server.md).
 //!
 //! Concurrent clients use a few keys on a simulated cluster. Some serial order that respects real time and each
-//! connection's order must give the same replies and final data on our own single node. That holds for strong keys
-//! through all faults, and for ordinary keys while nothing fails, apart from the rules in `exceptions`.
+//! connection's order must give the same replies, messages and final data on our own single node. That holds for
+//! strong keys through all faults, and for ordinary keys while nothing fails, apart from the rules in `exceptions`.
 
 mod balancer;
+mod bounds;
 mod client;
+mod division;
 mod exceptions;
 mod features;
 mod history;
+mod message;
 mod model;
+mod observers;
 pub(crate) mod queries;
 mod reply;
 mod request;
 mod schedule;
 mod search;
+mod step;
+mod subscriber;
 mod workload;
 
 use std::cell::{Cell, RefCell, RefMut};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
@@ -32,14 +39,17 @@ use dynamo::sim::{
     set_restless_seats,
 };
 use dynamo::types::planted::plant;
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 
 use self::balancer::Balancer;
 use self::client::{Client, Connection, NO_REPLY};
+use self::division::Division;
 use self::exceptions::Rules;
 use self::features::{Dice, Features};
 use self::history::{Ending, Exchange};
+use self::message::{Subscription, Topic};
 use self::model::DATABASES;
+use self::observers::Observers;
 use self::reply::Value;
 use self::request::{Form, OTHER_KEY, Words, load_code, words};
 use self::schedule::{Outage, Schedule};
@@ -57,6 +67,9 @@ pub(crate) const UNDECIDED: &str = "history undecided";
 /// The founder has handed over its seats by then.
 const SETTLE_MS: u64 = 10_000;
 
+/// The seat of the only partition stays with the founder.
+const ONE_SEAT_SETTLE_MS: u64 = 2_000;
+
 /// Recovery delivers a leftover decision after 10 s, which must change nothing.
 const LATE_EFFECTS_MS: u64 = 12_000;
 
@@ -64,6 +77,9 @@ const RECOVERY_MAX_MS: u64 = 90_000;
 
 /// A client that is later than this for a burst leaves it out.
 const BURST_MS: u64 = 300;
+
+/// Consumers begin a burst this much earlier, so that they are blocked when others write.
+const CONSUMER_LEAD_MS: u64 = 20;
 
 /// One seed in so many uses JSON documents. A draw would change the runs of all seeds that are kept as regressions.
 const DOCUMENTS_EVERY: u64 = 16;
@@ -80,6 +96,13 @@ struct Run {
     balancer: Balancer,
     workload: RefCell<Workload>,
     history: RefCell<Vec<Exchange>>,
+    subscriptions: RefCell<Vec<Subscription>>,
+    /// The tasks of the subscribers, which end when the run `is_over`.
+    listeners: RefCell<Vec<JoinHandle<()>>>,
+    is_over: Cell<bool>,
+    /// When the keys became strong.
+    strong_ms: Cell<u64>,
+    outages_ms: RefCell<Vec<Range<u64>>>,
     outcome: RefCell<Outcome>,
 }
 
@@ -94,7 +117,12 @@ impl Run {
             cluster,
             features,
             dice: RefCell::new(dice),
-            balancer: Balancer::default(),
+            balancer: Balancer::new(features.entry),
+            subscriptions: RefCell::default(),
+            listeners: RefCell::default(),
+            is_over: Cell::new(false),
+            strong_ms: Cell::new(u64::MAX),
+            outages_ms: RefCell::default(),
             workload: RefCell::new(workload),
             history: RefCell::default(),
             outcome: RefCell::new(Outcome {
@@ -119,6 +147,22 @@ impl Run {
             .borrow_mut()
             .violations
             .push(Violation { invariant, text });
+    }
+
+    fn listen(&self, subscriber: impl Future<Output = ()> + 'static) {
+        self.listeners.borrow_mut().push(spawn_local(subscriber));
+    }
+
+    /// Starts the subscribers that stay for the whole run.
+    async fn subscribe(self: &Rc<Self>) {
+        if self.features.has_notifications {
+            self.listen(subscriber::follow(Rc::clone(self), Topic::Events));
+        }
+        if self.features.has_subscribers && self.dice().one_in(2) {
+            let topic = self.dice().pick(&[Topic::Channel, Topic::ShardChannel]);
+            self.listen(subscriber::follow(Rc::clone(self), topic));
+        }
+        self.cluster.wait_ms(BURST_MS).await;
     }
 
     async fn wait_until(&self, time_ms: u64) {
@@ -194,13 +238,23 @@ impl Run {
         {
             self.administer(command).await;
         }
-        self.cluster.wait_ms(SETTLE_MS).await;
+        self.cluster
+            .wait_ms(if features.partitions == 1 {
+                ONE_SEAT_SETTLE_MS
+            } else {
+                SETTLE_MS
+            })
+            .await;
     }
 
     /// Runs the clients through bursts of requests, and returns when all have their replies.
     async fn drive(self: &Rc<Self>, bursts_ms: &[u64]) {
         let start_ms = simulated_ms();
-        let count = 3 + self.dice().below(3) as usize;
+        let count = if self.features.has_consumers {
+            5
+        } else {
+            3 + self.dice().below(3) as usize
+        };
         let steps_max = self.dice().pick(if self.features.has_faults {
             &[1, 2, 4]
         } else {
@@ -214,10 +268,17 @@ impl Run {
             );
             spawn_local(async move {
                 for burst_ms in bursts_ms.into_iter().map(|it| start_ms + it) {
-                    run.wait_until(burst_ms).await;
+                    let lead_ms = if client.consumes(&run) {
+                        CONSUMER_LEAD_MS
+                    } else {
+                        0
+                    };
+                    run.wait_until(burst_ms - lead_ms).await;
                     let steps = 1 + run.dice().below(steps_max);
                     for _ in (0..steps).take_while(|_| simulated_ms() < burst_ms + BURST_MS) {
-                        let pause_ms = run.dice().below(8);
+                        let pause_ms =
+                            run.dice()
+                                .below(if run.features.is_crowded { 2 } else { 8 });
                         run.cluster.wait_ms(pause_ms).await;
                         client.step(&run).await;
                     }
@@ -239,6 +300,9 @@ impl Run {
             lasts_ms,
         } = outage;
         self.cluster.wait_ms(begins_ms).await;
+        self.outages_ms
+            .borrow_mut()
+            .push(simulated_ms()..simulated_ms() + lasts_ms);
         if self.cluster.strike(&fault) {
             self.balancer.fault_begins(&fault);
             self.log(&format!("{fault:?} for {lasts_ms} ms"));
@@ -390,6 +454,7 @@ impl Run {
     async fn direct(self: &Rc<Self>, variant: Variant) {
         let features = self.features;
         self.set_up().await;
+        self.subscribe().await;
         if features.is_strong && variant != Variant::WithoutPolicy {
             // The policy is set on existing data. Ordinary keys promise nothing while the seats move.
             if !features.has_restless_seats {
@@ -398,6 +463,7 @@ impl Run {
             let prefix = if features.partitions == 1 { "" } else { "k" };
             self.administer(["POLICY", "SET", prefix, "STRONG"].map(Vec::from).to_vec())
                 .await;
+            self.strong_ms.set(simulated_ms());
         }
         if features.w != 2 {
             self.administer(words(&format!("CONFIG SET cluster.w {}", features.w)))
@@ -418,6 +484,12 @@ impl Run {
                 .eviction
                 .map(|_| spawn_local(Rc::clone(self).fill_disks())),
         );
+        for _ in (0..2).filter(|_| features.has_subscribers) {
+            tasks.push(spawn_local(subscriber::come_and_go(
+                Rc::clone(self),
+                bursts_ms.clone(),
+            )));
+        }
         self.drive(&bursts_ms).await;
         for task in tasks {
             task.await.unwrap();
@@ -433,6 +505,10 @@ impl Run {
                 3_000
             })
             .await;
+        self.is_over.set(true);
+        for listener in self.listeners.take() {
+            listener.await.unwrap();
+        }
         if features.engine == Engine::Fjall && self.dice().one_in(2) {
             self.restart_all().await;
         }
@@ -449,7 +525,7 @@ fn check_failures(features: &Features, history: &[Exchange]) -> Option<Violation
         let invariant = match &exchange.ending {
             Ending::Reply(_) => return None,
             Ending::Lost(NO_REPLY) => "every request ends",
-            _ if features.has_faults || features.eviction.is_some() => return None,
+            _ if !features.is_healthy() => return None,
             _ => NO_FAILURE,
         };
         Some(Violation {
@@ -459,52 +535,87 @@ fn check_failures(features: &Features, history: &[Exchange]) -> Option<Violation
     })
 }
 
+/// The requests that pass a filter, and all that subscribers have heard, by time.
+fn timeline(
+    history: &[Exchange],
+    subscriptions: &[Subscription],
+    until_ms: u64,
+    is_listed: impl Fn(&Exchange) -> bool,
+) -> Vec<String> {
+    let listed = history.iter().filter(|it| is_listed(it));
+    let mut lines: Vec<_> = listed.map(|it| (it.from_ms, it.to_string())).collect();
+    for (number, subscription) in subscriptions.iter().enumerate() {
+        for together in subscription
+            .heard
+            .chunk_by(|one, next| one.at_ms == next.at_ms)
+        {
+            let texts: Vec<_> = together.iter().map(|it| it.message.to_string()).collect();
+            let ms = together[0].at_ms;
+            lines.push((
+                ms,
+                format!("{ms} ms, subscription {number} hears {}", texts.join(", ")),
+            ));
+        }
+        let ms = subscription.ends_ms.end;
+        lines.extend(
+            subscription
+                .is_broken
+                .then(|| (ms, format!("{ms} ms, subscription {number} breaks"))),
+        );
+    }
+    lines.sort_by_key(|it| it.0);
+    lines
+        .into_iter()
+        .filter(|it| it.0 <= until_ms)
+        .map(|it| it.1)
+        .collect()
+}
+
 /// Searches for a serial order. A violation lists the last requests on the keys of the step that none explains.
 fn check_order(
-    features: Features,
+    rules: &Rules<'_>,
+    subscriptions: &[Subscription],
     workload: &Workload,
-    history: &[Exchange],
     outcome: &mut Outcome,
 ) {
     const LISTED: usize = 40;
-    let rules = Rules {
-        features,
-        key_count: workload.key_count,
-    };
-    let steps = rules.steps(history);
-    let keys = (0..workload.key_count)
-        .map(|key| features.key(key))
+    let steps = Division {
+        rules,
+        subscriptions,
+    }
+    .steps();
+    let observers = Observers::new(rules, &steps, subscriptions);
+    let keys = (0..rules.key_count)
+        .map(|key| rules.features.key(key))
         .collect();
-    match Search::new(&steps, keys, &workload.deadlines_ms, rules.evictable()).run() {
+    match Search::new(
+        &steps,
+        &observers,
+        keys,
+        &workload.deadlines_ms,
+        rules.evictable(),
+    )
+    .run()
+    {
         Verdict::Explained => {}
         Verdict::Undecided => *outcome.faults.entry(UNDECIDED).or_default() += 1,
-        Verdict::Stuck { step, model_reply } => {
+        Verdict::Stuck { step, objections } => {
             let step = &steps[step];
-            let is_near = |(_, it): &(usize, &Exchange)| {
-                it.from_ms < step.to_ms
-                    && (it.to_ms >= step.from_ms || it.request.keys().overlaps(step.keys))
+            let mut lines = vec![format!(
+                "no order explains {}",
+                rules.history[step.exchange]
+            )];
+            lines.extend(objections.iter().map(|(index, objection)| {
+                format!("If {} comes next, {objection}", steps[*index].request)
+            }));
+            let is_near = |it: &Exchange| {
+                it.to_ms + BURST_MS >= step.from_ms || it.request.keys().overlaps(step.keys)
             };
-            let line = |(number, it): (usize, &Exchange)| {
-                format!(
-                    "      {} {it}",
-                    if number == step.exchange { '>' } else { ' ' }
-                )
-            };
-            let lines: Vec<_> = history
-                .iter()
-                .enumerate()
-                .filter(is_near)
-                .map(line)
-                .collect();
-            let text = format!(
-                "no order explains {}\n      One order gives {} => {model_reply}\n{}",
-                history[step.exchange],
-                step.request,
-                lines[lines.len().saturating_sub(LISTED)..].join("\n"),
-            );
+            let near = timeline(rules.history, subscriptions, step.to_ms + 2, is_near);
+            lines.extend_from_slice(&near[near.len().saturating_sub(LISTED)..]);
             outcome.violations.push(Violation {
                 invariant: SAME_REPLIES,
-                text,
+                text: lines.join("\n      "),
             });
         }
     }
@@ -518,9 +629,31 @@ fn prepare(features: Features, variant: Variant) {
     plant(variant.bug());
 }
 
-fn run_cluster(seed: u64, variant: Variant) -> Outcome {
+/// What is left of a run for the checks.
+struct Record {
+    workload: Workload,
+    history: Vec<Exchange>,
+    subscriptions: Vec<Subscription>,
+    strong_ms: u64,
+    outages_ms: Vec<Range<u64>>,
+}
+
+fn draw_features(seed: u64) -> (Features, Dice) {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
-    let features = Features::draw(&mut dice);
+    (Features::draw(&mut dice).with_observers(&mut dice), dice)
+}
+
+/// Whether a seed has all the features in `SIM_FEATURES`, which are written as a run prints them.
+pub(crate) fn is_selected(seed: u64) -> bool {
+    let features = format!("{:?}", draw_features(seed).0);
+    let wanted = std::env::var("SIM_FEATURES").unwrap_or_default();
+    wanted
+        .split(',')
+        .all(|it| features.contains(&format!("{},", it.trim())))
+}
+
+fn run_cluster(seed: u64, variant: Variant) -> Outcome {
+    let (features, mut dice) = draw_features(seed);
     seed_thread(Some(seed));
     let has_documents = seed % DOCUMENTS_EVERY == 4;
     let workload = Workload::draw(
@@ -533,23 +666,34 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
     let body = async move |cluster| {
         let run = Run::new(cluster, (features, dice, workload), seed, log);
         run.direct(variant).await;
-        let Run {
-            workload,
-            history,
-            outcome,
-            ..
-        } = Rc::into_inner(run).unwrap();
-        let mut outcome = outcome.into_inner();
+        let mut outcome = run.outcome.take();
         outcome.simulated_ms = simulated_ms();
         (outcome.trace, outcome.delivered) = with(|network| network.trace());
-        (workload.into_inner(), history.into_inner(), outcome)
+        let run = Rc::into_inner(run).unwrap();
+        let record = Record {
+            workload: run.workload.into_inner(),
+            history: run.history.take(),
+            subscriptions: run.subscriptions.take(),
+            strong_ms: run.strong_ms.get(),
+            outages_ms: run.outages_ms.take(),
+        };
+        (record, outcome)
     };
-    let ((workload, mut history, mut outcome), violation) =
+    let ((record, mut outcome), violation) =
         seeded_script(seed, features.nodes, features.durability, body);
+    let Record {
+        workload,
+        mut history,
+        subscriptions,
+        strong_ms,
+        outages_ms,
+    } = record;
     plant(None);
     history.sort_by_key(|it| (it.from_ms, it.client));
     if number("SIM_HISTORY").is_some() {
-        outcome.log.extend(history.iter().map(Exchange::to_string));
+        outcome
+            .log
+            .extend(timeline(&history, &subscriptions, u64::MAX, |_| true));
     }
     outcome.requests = history.len() as u64;
     outcome.acknowledged = history
@@ -557,7 +701,20 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
         .filter(|it| matches!(it.ending, Ending::Reply(_)))
         .count() as u64;
     seed_thread(Some(seed));
-    check_order(features, &workload, &history, &mut outcome);
+    let rules = Rules {
+        features,
+        key_count: workload.key_count,
+        history: &history,
+        strong_ms,
+        outages_ms: &outages_ms,
+    };
+    match bounds::check(&rules, &subscriptions) {
+        Err(text) => outcome.violations.push(Violation {
+            invariant: SAME_REPLIES,
+            text,
+        }),
+        Ok(()) => check_order(&rules, &subscriptions, &workload, &mut outcome),
+    }
     outcome
         .violations
         .extend(check_failures(&features, &history));

@@ -138,6 +138,7 @@ impl Kind {
             .filter(|_| self == Self::Application);
         let seeds = (first..first.saturating_add(runs))
             .take_while(|seed| *seed == first || deadline.is_none_or(|it| Instant::now() < it))
+            .filter(|seed| self != Self::OneServer || one_server::is_selected(*seed))
             .filter(|seed| {
                 workload
                     .as_ref()

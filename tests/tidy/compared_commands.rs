@@ -24,7 +24,7 @@ fn covered(text: &str) -> BTreeSet<String> {
             names.extend(line.split_whitespace().map(str::to_lowercase));
         } else if !line.starts_with('#') {
             let mut words = line
-                .trim_start_matches(['!', '?', '~', '+'])
+                .trim_start_matches(['!', '?', '~', '+', '-', '='])
                 .split_whitespace();
             let (first, second) = (
                 words.next().unwrap_or_default(),

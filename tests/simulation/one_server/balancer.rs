@@ -7,7 +7,7 @@ use dynamo::env::clock::simulated_ms;
 use dynamo::sim::plan::Fault;
 use dynamo::sim::{BALANCER_WAIT_MS, Cluster};
 
-use super::features::Dice;
+use super::features::{Dice, Entry};
 
 #[derive(Default)]
 struct Health {
@@ -16,12 +16,21 @@ struct Health {
     crashes: u64,
 }
 
-#[derive(Default)]
-pub(super) struct Balancer(RefCell<BTreeMap<u8, Health>>);
+pub(super) struct Balancer {
+    entry: Entry,
+    health: RefCell<BTreeMap<u8, Health>>,
+}
 
 impl Balancer {
+    pub(super) fn new(entry: Entry) -> Self {
+        Self {
+            entry,
+            health: RefCell::default(),
+        }
+    }
+
     fn with<T>(&self, node: u8, act: impl FnOnce(&mut Health) -> T) -> T {
-        act(self.0.borrow_mut().entry(node).or_default())
+        act(self.health.borrow_mut().entry(node).or_default())
     }
 
     pub(super) fn fault_begins(&self, fault: &Fault) {
@@ -72,6 +81,13 @@ impl Balancer {
         let members = cluster.members();
         let mut answering = members.clone();
         answering.retain(|node| !self.gives_up(*node));
+        if self.entry != Entry::AnyNode {
+            let owners = cluster.owners("k").into_iter();
+            let mut ready = owners.filter(|it| answering.contains(it) && cluster.is_ready(*it));
+            if let Some(node) = ready.nth(usize::from(self.entry == Entry::Replica)) {
+                return node;
+            }
+        }
         dice.pick(if answering.is_empty() {
             &members
         } else {

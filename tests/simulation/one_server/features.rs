@@ -27,6 +27,16 @@ pub(super) enum Eviction {
     AllKeys,
 }
 
+/// Where a balancer sends new connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    AnyNode,
+    /// The seat of the only partition, as in the recipe.
+    Seat,
+    /// The seat's successor.
+    Replica,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Features {
     pub(super) nodes: u8,
@@ -34,6 +44,13 @@ pub(super) struct Features {
     pub(super) is_strong: bool,
     /// `client.when_cut_off` and `client.unknown_outcome` are `close`, and a balancer picks the nodes.
     pub(super) closes: bool,
+    pub(super) entry: Entry,
+    /// Clients send without pauses, mostly on one key, and undo each other's writes. So many requests share a commit.
+    pub(super) is_crowded: bool,
+    /// Some clients only wait for the first key, which others fill.
+    pub(super) has_consumers: bool,
+    pub(super) has_subscribers: bool,
+    pub(super) has_tracking: bool,
     /// Only strong keys are compared through faults.
     pub(super) has_faults: bool,
     pub(super) has_membership_changes: bool,
@@ -83,6 +100,11 @@ impl Features {
             },
             is_strong,
             closes: is_recipe || dice.one_in(4),
+            entry: Entry::AnyNode,
+            is_crowded: false,
+            has_consumers: false,
+            has_subscribers: false,
+            has_tracking: false,
             has_faults,
             has_membership_changes: has_faults && dice.one_in(3),
             has_restless_seats: has_faults && dice.one_in(5),
@@ -109,6 +131,44 @@ impl Features {
             workers: if dice.one_in(6) { 2 } else { 1 },
             is_sloppy: !dice.one_in(4),
         }
+    }
+
+    /// Adds the features that only the comparison's own clients have.
+    pub(super) fn with_observers(mut self, dice: &mut Dice) -> Self {
+        if self.is_strong && self.partitions == 1 {
+            self.entry = match dice.below(6) {
+                0 => Entry::AnyNode,
+                1 => Entry::Replica,
+                _ => Entry::Seat,
+            };
+        }
+        // The order of messages and of blocked clients shows only while nothing fails.
+        if self.entry != Entry::AnyNode && dice.one_in(3) {
+            self.has_faults = false;
+            self.has_membership_changes = false;
+            self.has_restless_seats = false;
+        }
+        self.is_crowded = dice.one_in(2);
+        self.has_consumers = self.entry != Entry::AnyNode && dice.one_in(5);
+        self.has_subscribers = dice.one_in(3);
+        self.has_tracking = dice.one_in(3);
+        self.has_notifications |= dice.one_in(4);
+        self
+    }
+
+    /// Whether every request must succeed.
+    pub(super) fn is_healthy(&self) -> bool {
+        !self.has_faults && self.eviction.is_none()
+    }
+
+    /// Whether all clocks show the simulated time. Only runs without short TTLs have faults of clocks.
+    pub(super) fn has_true_clocks(&self) -> bool {
+        self.has_short_ttls || !self.has_skewed_clocks && !self.has_faults
+    }
+
+    /// Whether a key can be only on disk, with a small cache or after a restart.
+    pub(super) fn has_cold_keys(&self) -> bool {
+        self.engine == Engine::Fjall && (self.cache_bytes < 1 << 30 || !self.is_healthy())
     }
 
     /// Applies the features that are fixed when a node starts.
@@ -142,7 +202,7 @@ impl Features {
             ),
             (
                 self.has_notifications,
-                "CONFIG SET notify-keyspace-events KEA",
+                "CONFIG SET notify-keyspace-events KEAn",
             ),
             (self.eviction.is_some(), "POLICY SET cache: LWW"),
             (

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::reply::Value;
-use super::request::Request;
+use super::request::{Call, Form, Request};
 
 /// The errors that promise that nothing was written (docs/consistency.md).
 const REFUSALS: [&str; 8] = [
@@ -63,6 +63,27 @@ pub(super) struct Exchange {
     pub(super) ending: Ending,
     /// For an EXEC, the start of the WATCH that guards it.
     pub(super) watch_ms: Option<u64>,
+    /// When CLIENT LIST had shown the client as blocked.
+    pub(super) blocked_ms: Option<u64>,
+    /// For a tracking client, the number of the subscription that gets its invalidations.
+    pub(super) invalidations: Option<usize>,
+}
+
+impl Exchange {
+    /// The calls that may have run, each with its reply if that is known.
+    pub(super) fn calls(&self) -> Vec<(&Call, Option<&Value>)> {
+        let calls = self.request.calls.iter();
+        match (&self.ending, self.request.form) {
+            (Ending::Refused(_), _) | (_, Form::Discarded) => Vec::new(),
+            (Ending::Reply(reply), Form::Alone) => calls.zip([Some(reply)]).collect(),
+            (Ending::Reply(reply), _) => calls.zip(reply.items().iter().map(Some)).collect(),
+            (Ending::Unknown(_) | Ending::Lost(_), _) => calls.map(|it| (it, None)).collect(),
+        }
+    }
+
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.from_ms <= other.to_ms && other.from_ms <= self.to_ms
+    }
 }
 
 impl fmt::Display for Exchange {
@@ -80,6 +101,12 @@ impl fmt::Display for Exchange {
             f,
             "{from_ms} to {to_ms} ms, client {client}, node {node}, db {database}: {request} => "
         )?;
+        if let Some(ms) = self.blocked_ms {
+            write!(f, "(blocked by {ms} ms) ")?;
+        }
+        if let Some(number) = self.invalidations {
+            write!(f, "(tracked for subscription {number}) ")?;
+        }
         match &self.ending {
             Ending::Reply(reply) => write!(f, "{reply}"),
             Ending::Refused(reply) => write!(f, "refused: {reply}"),

@@ -60,6 +60,20 @@ impl Value {
         }
     }
 
+    /// The bytes of a bulk string. Any other reply has none.
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Bulk(bytes) => bytes,
+            _ => &[],
+        }
+    }
+
+    /// The simulated time in a reply of TIME.
+    pub(super) fn time_ms(&self) -> Option<u64> {
+        let part = |index: usize| parsed::<u64>(self.items().get(index)?.bytes());
+        (part(0)? * 1_000 + part(1)? / 1_000).checked_sub(EPOCH_MS)
+    }
+
     /// Changes this reply and all that it contains.
     fn visit(&mut self, change: &impl Fn(&mut Self)) {
         change(self);
@@ -67,6 +81,10 @@ impl Value {
             items.iter_mut().for_each(|item| item.visit(change));
         }
     }
+}
+
+pub(super) fn parsed<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
+    std::str::from_utf8(word).ok()?.parse().ok()
 }
 
 /// Prints a word of a request or a reply. A long one keeps its end, where appends go.
@@ -127,7 +145,7 @@ pub(super) enum Comparison {
     Versions,
     /// Only whether the key exists.
     Presence,
-    /// An exception leaves the reply open.
+    /// The model does not decide the reply. Another check does, or an exception leaves it open.
     Ignored,
 }
 

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use dynamo::commands::{Command, KeySpec, Registry};
+use dynamo::commands::{Broadcast, Command, Group, KeySpec, Plan, Registry, blocking};
 
-use super::reply::{Comparison, EPOCH_MS, Value, joined, shown};
+use super::model::KEYS_MAX;
+use super::reply::{Comparison, EPOCH_MS, TTL_UNIT_MS, Value, joined, parsed, shown};
 
 /// The body of the stored script and of the functions. Each command in `ARGV` follows its number of words.
 const INTERPRETER: &str = "local replies, at = {}, 1 while at <= #ARGV do local last = at + ARGV[at] \
@@ -57,6 +58,18 @@ impl KeySet {
         self.0 & (1 << key) != 0
     }
 
+    pub(super) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(super) fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = usize> {
+        (0..KEYS_MAX).filter(move |key| self.has(*key))
+    }
+
     pub(super) fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -100,6 +113,35 @@ impl Call {
 
     pub(super) fn exact(text: &str) -> Self {
         Self::new(words(text), Comparison::Exact)
+    }
+
+    /// The keys that it names.
+    pub(super) fn keys(&self) -> KeySet {
+        self.words.iter().filter_map(|it| key_number(it)).collect()
+    }
+
+    pub(super) fn is_flush(&self) -> bool {
+        matches!(
+            self.command.spec.plan,
+            Plan::Broadcast(Broadcast::FlushAll | Broadcast::FlushDb)
+        )
+    }
+
+    pub(super) fn is_time(&self) -> bool {
+        self.command.spec.name == "time"
+    }
+
+    /// The near deadlines among its arguments, in simulated time.
+    fn deadlines_ms(&self) -> impl Iterator<Item = u64> {
+        let times_ms = self
+            .words
+            .iter()
+            .filter_map(|it| parsed::<u64>(it)?.checked_sub(EPOCH_MS));
+        times_ms.filter(|it| *it < TTL_UNIT_MS)
+    }
+
+    pub(super) fn expires_field(&self) -> bool {
+        self.command.spec.group == Group::Hash && self.deadlines_ms().next().is_some()
     }
 }
 
@@ -151,10 +193,33 @@ impl Request {
         calls.any(|call| call.comparison == Comparison::Random)
     }
 
-    /// Whether an argument is this simulated time.
-    pub(super) fn names_deadline(&self, time_ms: u64) -> bool {
-        let word = (EPOCH_MS + time_ms).to_string().into_bytes();
-        self.calls.iter().any(|call| call.words.contains(&word))
+    pub(super) fn deadlines_ms(&self) -> Vec<u64> {
+        self.calls.iter().flat_map(Call::deadlines_ms).collect()
+    }
+
+    /// How long it may block. `None`: it never does.
+    pub(super) fn timeout_ms(&self) -> Option<u64> {
+        let Call { words, command, .. } = &self.calls[0];
+        if self.form != Form::Alone || !command.waits {
+            return None;
+        }
+        if command.spec.group == Group::Stream {
+            return parsed(words.iter().skip_while(|it| *it != b"BLOCK").nth(1)?);
+        }
+        let seconds: f64 = words.iter().find_map(|it| parsed(it))?;
+        Some((seconds * 1_000.0) as u64)
+    }
+
+    /// The keys that can end its wait.
+    pub(super) fn awaited(&self) -> KeySet {
+        let call = &self.calls[0];
+        match self.timeout_ms() {
+            None => KeySet::default(),
+            Some(_) if blocking::moves(call.command) => {
+                key_number(&call.words[1]).into_iter().collect()
+            }
+            Some(_) => call.keys(),
+        }
     }
 
     fn key_names(&self) -> Words {
@@ -171,16 +236,16 @@ impl Request {
     pub(super) fn keys(&self) -> KeySet {
         // A listing whose reply is not checked orders nothing.
         let uses_all = |it: &Call| {
-            it.command.spec.keys == KeySpec::All
+            (it.command.spec.keys == KeySpec::All || matches!(it.command.spec.plan, Plan::Scan(_)))
                 && (it.command.write || it.comparison != Comparison::Ignored)
         };
         if self.calls.iter().any(uses_all) {
             return KeySet(u8::MAX);
         }
-        self.key_names()
+        self.calls
             .iter()
-            .filter_map(|it| key_number(it))
-            .collect()
+            .map(Call::keys)
+            .fold(KeySet::default(), KeySet::with)
     }
 
     /// The commands to send. The reply to the last one is the request's.

@@ -1,41 +1,23 @@
-//! A depth-first search for a serial order of steps that respects real time, and gives the same replies on the model.
+//! A depth-first search for a serial order of steps that respects real time, and in which the model shows every client
+//! what the cluster has shown it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
 
-use super::model::{Model, State};
+use super::message::Message;
+use super::model::{Effect, Model, Slot, State};
+use super::observers::Observers;
 use super::reply::Value;
-use super::request::{Call, KeySet, Request};
+use super::step::{Role, Step, Subset};
 
 /// The problem is NP-complete. Most histories need a few runs of the model for each step.
 const RUNS_MAX: usize = 15_000;
 
-const POSITIONS_MAX: usize = 40_000;
+const POSITIONS_MAX: usize = 60_000;
 
 /// The model picks among at most five elements, so this many tries miss one less than once in a billion times.
 const RANDOM_TRIES: usize = 100;
-
-/// A request, or a part of one, that takes effect at one instant.
-pub(super) struct Step {
-    /// Its request's place in the history.
-    pub(super) exchange: usize,
-    pub(super) database: usize,
-    pub(super) request: Request,
-    /// `None`: any reply.
-    pub(super) reply: Option<Value>,
-    pub(super) keys: KeySet,
-    /// The outcome is unknown. It cannot take effect after a step on its keys that began after its end.
-    pub(super) is_optional: bool,
-    /// Its clock may be behind that of an earlier step. What has expired by then stays gone.
-    pub(super) may_read_clock_early: bool,
-    pub(super) from_ms: u64,
-    pub(super) to_ms: u64,
-    /// The steps of its pipeline that cannot follow it.
-    pub(super) after: Vec<usize>,
-    /// The steps that are another way to explain the same reply.
-    pub(super) rivals: Vec<usize>,
-    /// The WATCH whose key must not change before this step.
-    pub(super) watch: Option<usize>,
-}
 
 /// The keys that may vanish at any moment.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,125 +27,132 @@ pub(super) enum Evictable {
     All,
 }
 
-pub(super) enum Verdict {
-    Explained,
-    /// No order gets past this step. The model's reply is from the order that got furthest.
-    Stuck {
-        step: usize,
-        model_reply: Value,
-    },
-    Undecided,
+/// Why a step cannot come next.
+pub(super) enum Objection {
+    Reply(Rc<Effect>),
+    /// The same for a blocked client, which must be served before any other step.
+    Served(Rc<Effect>),
+    Clock(u64),
+    WatchMisses(Slot),
+    NeedlessAbort,
+    Subscribers(usize),
+    Unheard(Message),
+    OutOfOrder(Message),
+    Surplus(Message, u64),
+    StaysCached(Slot),
 }
 
-/// A set of steps.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Steps(Vec<u64>);
-
-impl Steps {
-    fn of(steps: &[Step], is_member: impl Fn(&Step) -> bool) -> Self {
-        let word = |chunk: &[Step]| {
-            chunk
-                .iter()
-                .rev()
-                .fold(0, |word, it| word << 1 | u64::from(is_member(it)))
-        };
-        Self(steps.chunks(64).map(word).collect())
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Reply(effect) => write!(f, "one server replies {}", effect.reply),
+            Self::Served(effect) => write!(f, "the blocked client gets {}", effect.reply),
+            Self::Clock(ms) => write!(f, "the clock has reached {ms} ms"),
+            Self::WatchMisses(slot) => write!(f, "WATCH misses the change of {slot}"),
+            Self::NeedlessAbort => f.write_str("the watched key is unchanged"),
+            Self::Subscribers(count) => write!(f, "there are {count} subscribers"),
+            Self::Unheard(message) => write!(f, "a subscriber misses {message}"),
+            Self::OutOfOrder(message) => {
+                write!(f, "a subscriber hears something else before {message}")
+            }
+            Self::Surplus(message, ms) => write!(f, "nothing has sent {message}, heard at {ms} ms"),
+            Self::StaysCached(slot) => write!(f, "a tracking client keeps {slot}"),
+        }
     }
+}
 
-    fn has(&self, step: usize) -> bool {
-        self.0[step / 64] >> (step % 64) & 1 == 1
-    }
-
-    fn remove(&mut self, step: usize) {
-        self.0[step / 64] &= !(1 << (step % 64));
-    }
-
-    fn is_within(&self, other: &Self) -> bool {
-        self.0
-            .iter()
-            .zip(&other.0)
-            .all(|(own, other)| own & !other == 0)
-    }
-
-    fn iter(&self) -> impl Iterator<Item = usize> {
-        let words = self.0.iter().enumerate().filter(|(_, word)| **word != 0);
-        words.flat_map(|(index, word)| {
-            (0..64)
-                .filter(move |bit| word >> bit & 1 == 1)
-                .map(move |bit| index * 64 + bit)
-        })
-    }
+pub(super) enum Verdict {
+    Explained,
+    /// No order gets past this step. The objections, by step, are from the longest orders.
+    Stuck {
+        step: usize,
+        objections: BTreeMap<usize, Objection>,
+    },
+    Undecided,
 }
 
 /// The state after some steps, and the steps that must still run.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Progress {
-    required: Steps,
+    required: Subset,
     state: State,
-    /// Each WATCH whose EXEC is still to come.
-    watches: Vec<usize>,
+    /// Each EXEC whose key is watched, and unchanged so far.
+    guarded: Vec<usize>,
+    /// What subscribers have heard, and no step has sent so far.
+    unexplained: Subset,
 }
 
 #[derive(Clone)]
 struct Position {
     progress: Progress,
-    optional: Steps,
+    optional: Subset,
 }
 
 /// What to try at a position. The search runs the model only when it gets to a move.
 #[derive(Clone, Copy)]
 enum Move {
     Run { step: usize, time_ms: u64 },
-    Evict { database: usize, key: usize },
+    Evict(Slot),
 }
 
 pub(super) struct Search<'a> {
     /// Sorted by their start.
     steps: &'a [Step],
-    keys: Vec<String>,
+    observers: &'a Observers<'a>,
+    /// The steps that change nothing, and that nothing observes.
+    plain_reads: Vec<bool>,
     evictable: Evictable,
-    /// The model's clock takes only these values: 0, and the times at which a deadline changes a result.
+    has_deadlines: bool,
+    /// The model's clock takes only these values: 0, those of TIME, and those at which a deadline changes a result.
     times_ms: BTreeSet<u64>,
     model: Model,
-    /// The states in which a step can end with its reply.
-    results: BTreeMap<(usize, State), Vec<State>>,
-    later_states: BTreeMap<(State, u64), State>,
+    /// What a step can do, by the state of its keys.
+    effects: BTreeMap<(usize, State), Vec<Rc<Effect>>>,
 }
 
 impl<'a> Search<'a> {
     pub(super) fn new(
         steps: &'a [Step],
+        observers: &'a Observers<'a>,
         keys: Vec<String>,
         deadlines_ms: &BTreeSet<u64>,
         evictable: Evictable,
     ) -> Self {
+        let shown_ms = steps.iter().filter_map(|it| it.clock_ms);
+        let is_plain_read = |(index, step): (usize, &Step)| {
+            step.role == Role::Runs
+                && !step.is_optional()
+                && !step.request.may_write()
+                && step.rivals.is_empty()
+                && step.watch.is_none()
+                && !observers.observe(index, step)
+        };
+        let edges_ms = deadlines_ms.iter().flat_map(|it| [*it, it + 1]);
         Self {
             steps,
-            model: Model::new(keys.clone()),
-            keys,
+            observers,
+            plain_reads: steps.iter().enumerate().map(is_plain_read).collect(),
             evictable,
-            times_ms: deadlines_ms
-                .iter()
-                .flat_map(|it| [*it, it + 1])
-                .chain([0])
-                .collect(),
-            results: BTreeMap::new(),
-            later_states: BTreeMap::new(),
+            has_deadlines: !deadlines_ms.is_empty(),
+            times_ms: edges_ms.chain(shown_ms).chain([0]).collect(),
+            model: Model::new(keys),
+            effects: BTreeMap::new(),
         }
     }
 
     pub(super) fn run(mut self) -> Verdict {
         let start = Position {
             progress: Progress {
-                required: Steps::of(self.steps, |it| !it.is_optional),
-                state: State::EMPTY,
-                watches: Vec::new(),
+                required: Subset::of(self.steps, |it| !it.is_optional()),
+                state: State::default(),
+                guarded: Vec::new(),
+                unexplained: self.observers.all_deliveries(),
             },
-            optional: Steps::of(self.steps, |it| it.is_optional),
+            optional: Subset::of(self.steps, Step::is_optional),
         };
-        let mut visited: BTreeMap<Progress, Vec<Steps>> = BTreeMap::new();
-        let mut furthest = (0, 0, State::EMPTY);
-        let (mut stack, mut reached) = (Vec::<(Position, Vec<Move>)>::new(), vec![start]);
+        let mut visited: BTreeMap<Progress, Vec<Subset>> = BTreeMap::new();
+        let (mut furthest, mut objections) = ((0, 0, 0), BTreeMap::new());
+        let (mut stack, mut reached) = (Vec::new(), vec![start]);
         loop {
             for position in reached.drain(..) {
                 let Some(due) = self.next_due(&position) else {
@@ -173,28 +162,40 @@ impl<'a> Search<'a> {
                 let earlier = visited.entry(position.progress.clone()).or_default();
                 if !earlier.iter().any(|left| position.optional.is_within(left)) {
                     earlier.push(position.optional.clone());
-                    if (self.steps[due].to_ms, due) > (furthest.0, furthest.1) {
-                        furthest = (self.steps[due].to_ms, due, position.progress.state);
+                    let distance = (self.steps[due].to_ms, due, stack.len());
+                    if distance > furthest {
+                        furthest = distance;
+                        objections.clear();
                     }
                     let moves = self.moves(&position, self.steps[due].to_ms);
-                    stack.push((position, moves));
+                    stack.push((position, moves, distance));
                 }
             }
             if self.model.runs > RUNS_MAX || visited.len() > POSITIONS_MAX {
                 return Verdict::Undecided;
             }
-            let Some((position, moves)) = stack.last_mut() else {
-                let (_, due, state) = furthest;
-                let step = &self.steps[due];
-                let state = self.advance(state, self.time_at(step.from_ms).max(state.time_ms));
-                let (model_reply, _) = self.model.apply(state, step.database, &step.request);
+            let Some((position, moves, distance)) = stack.last_mut() else {
                 return Verdict::Stuck {
-                    step: due,
-                    model_reply,
+                    step: furthest.1,
+                    objections,
                 };
             };
             match moves.pop() {
-                Some(next) => reached = self.take(position, next),
+                Some(Move::Run { step, time_ms }) => match self.take(position, step, time_ms) {
+                    Ok(positions) => reached = positions,
+                    Err(objection) if *distance == furthest => {
+                        // A wrong reply says least, because most orders give one.
+                        if matches!(objections.get(&step), None | Some(Objection::Reply(_))) {
+                            objections.insert(step, objection);
+                        }
+                    }
+                    Err(_) => {}
+                },
+                Some(Move::Evict(slot)) => {
+                    let mut after = position.clone();
+                    after.progress.state.remove(slot);
+                    reached.push(after);
+                }
                 None => drop(stack.pop()),
             }
         }
@@ -231,102 +232,139 @@ impl<'a> Search<'a> {
         let mut ready: Vec<usize> = required.iter().take_while(has_begun).collect();
         ready.extend(position.optional.iter().take_while(has_begun));
         ready.retain(|index| !steps[*index].after.iter().any(|it| required.has(*it)));
-        ready.sort_by_key(|index| (steps[*index].is_optional, steps[*index].to_ms));
+        ready.sort_by_key(|index| (steps[*index].is_optional(), steps[*index].to_ms));
+        let now = |step| Move::Run {
+            step,
+            time_ms: state.time_ms,
+        };
+        let mut woken = ready.clone();
+        woken.retain(|it| self.wakes(*it, *state).is_some());
+        if !woken.is_empty() {
+            ready.retain(|it| {
+                woken
+                    .iter()
+                    .all(|first| self.may_be_served_before(*it, *first))
+            });
+            return ready.into_iter().rev().map(now).collect();
+        }
+        ready.retain(
+            |it| !matches!(steps[*it].role, Role::TimesOut { earliest_ms } if earliest_ms > due_ms),
+        );
         // A read that fits now can go first in any order, unless it rules out another step or a time.
         for &index in &ready {
-            let step = &steps[index];
-            if !step.is_optional
-                && !step.request.may_write()
-                && step.rivals.is_empty()
-                && step.watch.is_none()
-                && !self.is_watch(index)
-                && self.time_at(step.from_ms) <= state.time_ms
+            if self.plain_reads[index]
+                && self.earliest_ms(index, *state) <= state.time_ms
                 && !position.optional.iter().any(|it| self.rules_out(index, it))
-                && !self.results(index, *state).is_empty()
+                && self.take(position, index, state.time_ms).is_ok()
             {
-                return vec![Move::Run {
-                    step: index,
-                    time_ms: state.time_ms,
-                }];
+                return vec![now(index)];
             }
         }
         let mut moves = Vec::new();
         for &step in &ready {
-            let mut earliest_ms = self.time_at(steps[step].from_ms);
-            if !steps[step].may_read_clock_early {
-                earliest_ms = earliest_ms.max(state.time_ms);
-            }
-            let mut earlier = self.advance(*state, earliest_ms);
-            moves.push(Move::Run {
-                step,
-                time_ms: earliest_ms,
-            });
-            let later_ms = self
-                .times_ms
-                .range(earliest_ms..=due_ms.max(earliest_ms))
-                .skip(1);
-            // A later time is worth a try only if something expires then.
-            for time_ms in later_ms.copied().collect::<Vec<_>>() {
-                let later = self.advance(earlier, time_ms);
-                let request = &steps[step].request;
-                if !later.has_contents_of(earlier)
-                    || request.names_deadline(time_ms)
-                    || request.names_deadline(time_ms - 1)
-                {
-                    moves.push(Move::Run { step, time_ms });
-                }
-                earlier = later;
-            }
+            let times_ms = self.times_to_try(step, *state, due_ms).into_iter();
+            moves.extend(times_ms.map(|time_ms| Move::Run { step, time_ms }));
         }
-        for database in 0..super::model::DATABASES {
-            for key in
-                (0..self.keys.len()).filter(|key| ready.iter().any(|it| steps[*it].keys.has(*key)))
-            {
-                let is_evictable = self.model.content(*state, database, key).is_some_and(|it| {
-                    match self.evictable {
-                        Evictable::None => false,
-                        Evictable::WithTtl => it.deadline.is_some(),
-                        Evictable::All => true,
-                    }
-                });
-                moves.extend(is_evictable.then_some(Move::Evict { database, key }));
-            }
+        if self.evictable != Evictable::None {
+            let is_evictable = |slot: &Slot| {
+                let content = self.model.content(*state, *slot);
+                ready.iter().any(|it| steps[*it].keys.has(slot.key))
+                    && content
+                        .is_some_and(|it| self.evictable == Evictable::All || it.deadline.is_some())
+            };
+            moves.extend(Slot::all().filter(is_evictable).map(Move::Evict));
         }
         moves.reverse();
         moves
     }
 
-    fn is_watch(&self, index: usize) -> bool {
-        self.steps[index].request.calls[0].command.spec.plan == dynamo::commands::Plan::Watch
+    fn earliest_ms(&self, index: usize, state: State) -> u64 {
+        let step = &self.steps[index];
+        step.clock_ms
+            .unwrap_or_else(|| self.time_at(step.from_ms))
+            .max(state.time_ms)
+    }
+
+    /// A later time than the earliest is worth a try only if something expires then.
+    fn times_to_try(&mut self, index: usize, state: State, due_ms: u64) -> Vec<u64> {
+        let (step, earliest_ms) = (&self.steps[index], self.earliest_ms(index, state));
+        let mut times_ms = vec![earliest_ms];
+        if let Some(ms) = step.clock_ms {
+            times_ms.retain(|_| ms <= due_ms);
+        } else if self.has_deadlines && earliest_ms < due_ms {
+            let (mut state, named_ms) = (state, step.request.deadlines_ms());
+            self.model.advance(&mut state, earliest_ms);
+            for &time_ms in self.times_ms.range(earliest_ms + 1..=due_ms) {
+                if !self.model.advance(&mut state, time_ms).is_empty()
+                    || named_ms
+                        .iter()
+                        .any(|it| time_ms == *it || time_ms == it + 1)
+                {
+                    times_ms.push(time_ms);
+                }
+            }
+        }
+        times_ms
+    }
+
+    /// If this step ends the wait of a blocked client: what one server would give that client at once.
+    fn wakes(&mut self, index: usize, state: State) -> Option<Rc<Effect>> {
+        if self.steps[index.checked_sub(1)?].role != Role::Blocks {
+            return None;
+        }
+        let effect = self.effects(index, state).pop()?;
+        // A key of another type wakes nobody. A stream that has expired does so only once the server has found it.
+        let has_lost_group = effect.reply.is_error("NOGROUP") && !self.has_deadlines;
+        (has_lost_group || !matches!(effect.reply, Value::Nil | Value::Error(_))).then_some(effect)
+    }
+
+    /// Only a client that may have blocked earlier, or on another key, can come before a woken one.
+    fn may_be_served_before(&self, index: usize, woken: usize) -> bool {
+        let (step, blocked) = (&self.steps[index], &self.steps[woken - 1]);
+        index == woken
+            || step.role == Role::Runs
+                && !step.awaited.is_empty()
+                && (step.from_ms < blocked.to_ms
+                    || step.database != blocked.database
+                    || step.awaited.with(blocked.awaited) != blocked.awaited)
     }
 
     /// Whether an optional step can no longer take effect after another step.
     fn rules_out(&self, index: usize, optional: usize) -> bool {
         let (step, other) = (&self.steps[index], &self.steps[optional]);
         step.keys.overlaps(other.keys)
+            && matches!(step.role, Role::Runs | Role::Watches)
             && (other.to_ms <= step.from_ms || step.after.contains(&optional))
     }
 
-    fn take(&mut self, position: &Position, next: Move) -> Vec<Position> {
+    /// The positions after a step that runs at this time.
+    fn take(
+        &mut self,
+        position: &Position,
+        index: usize,
+        time_ms: u64,
+    ) -> Result<Vec<Position>, Objection> {
+        let (step, mut state) = (&self.steps[index], position.progress.state);
+        if step.clock_ms.is_some_and(|ms| ms != time_ms) {
+            return Err(Objection::Clock(time_ms));
+        }
+        let expiries = self.model.advance(&mut state, time_ms);
+        let effects = self.matching_effects(index, state)?;
         let mut after = position.clone();
-        let (index, time_ms) = match next {
-            Move::Run { step, time_ms } => (step, time_ms),
-            Move::Evict { database, key } => {
-                let delete = Call::exact(&format!("DEL {}", self.keys[key])).into();
-                after.progress.state = self
-                    .model
-                    .apply(position.progress.state, database, &delete)
-                    .1;
-                return vec![after];
-            }
-        };
-        let (step, state) = (
-            &self.steps[index],
-            self.advance(position.progress.state, time_ms),
-        );
-        if self.is_watch(index) {
-            after.progress.watches.push(index);
-            after.progress.watches.sort_unstable();
+        after.progress.state = state;
+        for expiry in expiries {
+            let Progress {
+                required,
+                unexplained,
+                ..
+            } = &mut after.progress;
+            self.observers.expire(&expiry, required, unexplained)?;
+            self.abort_execs(&mut after, |_, slot| {
+                slot == expiry.slot && expiry.is_of_key
+            })?;
+        }
+        if step.role == Role::Aborts && after.progress.guarded.contains(&index) {
+            return Err(Objection::NeedlessAbort);
         }
         for done in step.rivals.iter().chain([&index]) {
             after.progress.required.remove(*done);
@@ -339,76 +377,129 @@ impl<'a> Search<'a> {
         {
             after.optional.remove(optional);
         }
-        let mut results = self.results(index, state);
-        results.retain(|it| !step.is_optional || *it != state);
-        let each = results.into_iter();
-        each.filter_map(|next| self.change(after.clone(), step.keys, state, next))
-            .collect()
+        let Progress {
+            required,
+            guarded,
+            unexplained,
+            ..
+        } = &mut after.progress;
+        if step.role == Role::Watches {
+            guarded
+                .extend((index..self.steps.len()).find(|it| self.steps[*it].watch == Some(index)));
+            guarded.sort_unstable();
+        }
+        guarded.retain(|it| required.has(*it) || after.optional.has(*it));
+        self.observers.admit(step, required, unexplained)?;
+        let apply = |after, effect: &Rc<Effect>| self.apply(position, after, step, effect);
+        Ok(match effects.as_deref() {
+            None => vec![after],
+            Some([only]) => vec![apply(after, only)?],
+            Some(all) => all
+                .iter()
+                .filter_map(|it| apply(after.clone(), it).ok())
+                .collect(),
+        })
     }
 
-    /// Moves a position to the state after a step on these keys. `None`: that aborts an EXEC which has run.
-    fn change(
+    /// What a step can do if it is to get its reply. `None`: it runs no command on the model.
+    fn matching_effects(
+        &mut self,
+        index: usize,
+        state: State,
+    ) -> Result<Option<Vec<Rc<Effect>>>, Objection> {
+        let step = &self.steps[index];
+        if let Some(effect) = self
+            .wakes(index, state)
+            .filter(|it| step.reply.as_ref() != Some(&it.reply))
+        {
+            return Err(Objection::Served(effect));
+        }
+        if !matches!(step.role, Role::Runs | Role::Blocks) {
+            return Ok(None);
+        }
+        let mut effects = self.effects(index, state);
+        match &step.reply {
+            Some(reply) if *reply != effects[0].reply => {
+                return Err(Objection::Reply(effects.remove(0)));
+            }
+            Some(_) => {}
+            None => effects.retain(|it| it.state != state.only(step.keys)),
+        }
+        Ok(Some(effects))
+    }
+
+    /// Completes the position after a step, and checks that each observer has seen the step's effect.
+    fn apply(
         &self,
-        mut position: Position,
-        keys: KeySet,
-        before: State,
-        after: State,
-    ) -> Option<Position> {
-        position.progress.state = after;
-        for watch in std::mem::take(&mut position.progress.watches) {
-            let mut left = position
-                .progress
-                .required
-                .iter()
-                .chain(position.optional.iter());
-            let Some(exec) = left.find(|it| self.steps[*it].watch == Some(watch)) else {
-                continue;
-            };
-            drop(left);
-            let Step {
-                database,
-                keys: watched,
-                ..
-            } = self.steps[watch];
-            let content = |state, key| self.model.content(state, database, key);
-            let has_changed = |key: usize| {
-                watched.has(key) && keys.has(key) && content(before, key) != content(after, key)
-            };
-            if !(0..self.keys.len()).any(has_changed) {
-                position.progress.watches.push(watch);
-            } else if self.steps[exec].is_optional {
-                position.optional.remove(exec);
-            } else {
-                return None;
+        before: &Position,
+        mut after: Position,
+        step: &Step,
+        effect: &Effect,
+    ) -> Result<Position, Objection> {
+        let Progress {
+            required,
+            state,
+            unexplained,
+            ..
+        } = &mut after.progress;
+        state.update(step.keys, effect.state);
+        for message in &effect.messages {
+            self.observers
+                .explain(message, step.from_ms, required, unexplained)?;
+        }
+        for slot in effect.written.iter().filter(|_| !step.is_optional()) {
+            self.observers
+                .invalidate(*slot, step.to_ms, &before.progress.required)?;
+        }
+        self.abort_execs(&mut after, |exec, slot| {
+            effect.written.contains(&slot)
+                || exec.role == Role::Aborts && effect.has_written && step.keys.has(slot.key)
+        })?;
+        Ok(after)
+    }
+
+    /// Ends the watches whose key has changed. Their EXECs must not have run.
+    fn abort_execs(
+        &self,
+        position: &mut Position,
+        has_changed: impl Fn(&Step, Slot) -> bool,
+    ) -> Result<(), Objection> {
+        for index in std::mem::take(&mut position.progress.guarded) {
+            let exec = &self.steps[index];
+            let Step { database, keys, .. } = self.steps[exec.watch.unwrap()];
+            let mut watched = keys.iter().map(|key| Slot { database, key });
+            match watched.find(|slot| has_changed(exec, *slot)) {
+                None => position.progress.guarded.push(index),
+                Some(_) if exec.is_optional() => position.optional.remove(index),
+                Some(_) if exec.role == Role::Aborts => {}
+                Some(slot) => return Err(Objection::WatchMisses(slot)),
             }
         }
-        Some(position)
+        Ok(())
     }
 
-    fn advance(&mut self, state: State, time_ms: u64) -> State {
-        let later = self.later_states.entry((state, time_ms));
-        *later.or_insert_with(|| self.model.advance(state, time_ms))
-    }
-
-    fn results(&mut self, index: usize, state: State) -> Vec<State> {
+    /// The one effect that has the step's reply, or else all that the model can have.
+    fn effects(&mut self, index: usize, state: State) -> Vec<Rc<Effect>> {
         let step = &self.steps[index];
+        let state = state.only(step.keys);
         let run = || {
-            let mut states = Vec::new();
+            let mut effects: Vec<Rc<Effect>> = Vec::new();
             for _ in 0..if step.request.is_random() {
                 RANDOM_TRIES
             } else {
                 1
             } {
-                let (reply, next) = self.model.apply(state, step.database, &step.request);
-                match &step.reply {
-                    Some(expected) if *expected == reply => return vec![next],
-                    None if !states.contains(&next) => states.push(next),
-                    _ => {}
+                let effect = Rc::new(self.model.apply(state, step.database, &step.request));
+                if step.reply.as_ref() == Some(&effect.reply) {
+                    return vec![effect];
+                }
+                if !effects.iter().any(|it| it.state == effect.state) {
+                    effects.push(effect);
                 }
             }
-            states
+            effects
         };
-        self.results
+        self.effects
             .entry((index, state))
             .or_insert_with(run)
             .clone()

@@ -9,13 +9,16 @@ use dynamo::env::clock::simulated_ms;
 use super::features::{Dice, Features};
 use super::model::Model;
 use super::reply::{Comparison, EPOCH_MS, TTL_UNIT_MS, Value};
-use super::request::{Call, Form, Request, Script, Words, words};
+use super::request::{Call, Form, OTHER_KEY, Request, Script, Words, words};
 
 /// More elements than a packed collection holds.
 const MANY: u64 = 140;
 
 /// `$old` and `$id` pick among this many.
 const RECENT: u64 = 6;
+
+/// The words that mark the lines of blocking commands.
+const BLOCKING: [&str; 2] = ["0.3", "BLOCK"];
 
 /// A line of the file.
 #[derive(Clone)]
@@ -39,7 +42,7 @@ fn read_sections() -> BTreeMap<String, Vec<Template>> {
             name = header.trim_end_matches(']');
         } else if !matches!(name, "forms" | "exempt") {
             let (text, comparison) = line.split_once(" => ").unwrap_or((line, ""));
-            let mark = text.chars().next().filter(|it| "!?~+".contains(*it));
+            let mark = text.chars().next().filter(|it| "!?~+-=".contains(*it));
             sections.entry(name.to_owned()).or_default().push(Template {
                 mark,
                 text: text[usize::from(mark.is_some())..].trim().to_owned(),
@@ -56,6 +59,12 @@ pub(super) struct Workload {
     dice: Dice,
     pub(super) key_count: usize,
     templates: Vec<Template>,
+    /// The lines whose commands cancel each other.
+    sequences: Vec<Template>,
+    /// Of eight pipelines with writes, so many are one of those.
+    sequence_share: u64,
+    /// The lines that consumers send.
+    waits: Vec<Template>,
     forms: Vec<Form>,
     /// The longest pipeline.
     depth: u64,
@@ -88,24 +97,34 @@ impl Workload {
             .iter()
             .flat_map(|(name, it)| std::iter::repeat_n(it, weight(name, it.len())));
         let kinds: Vec<_> = kinds.collect();
-        let (mut templates, mut key_count) = (Vec::new(), 0);
+        let (mut templates, mut waits, mut key_count) = (Vec::new(), Vec::new(), 0);
         for _ in 0..dice.pick(&[1, 1, 2]) {
             let first = key_count;
             key_count += dice.pick(&[2, 2, 3]);
             let mut kind = dice.pick(&kinds);
             if has_documents && first == 0 {
                 kind = &documents;
+            } else if features.has_consumers && first == 0 {
+                kind = &sections
+                    [dice.pick(&["list", "list", "sorted set", "stream", "consumer group"])];
+                waits = matching(kind, 0..key_count, &BLOCKING);
             }
             templates.extend(subset(kind, first..key_count, &features, &mut dice));
             // Clients are woken together only if several wait for one key.
-            if dice.one_in(2) {
-                templates.extend(matching(kind, first..first + 1, &["0.3", "BLOCK"]));
+            if dice.one_in(2) && waits.is_empty() {
+                templates.extend(matching(kind, first..first + 1, &BLOCKING));
             }
         }
         templates.extend(subset(&generic, 0..key_count, &features, &mut dice));
-        // These share the commits of their pipelines.
-        if dice.one_in(3) {
-            templates.extend(matching(&generic, 0..key_count, &["PUBLISH", "PING"]));
+        // These share the commits of their pipelines, or show more of a request than its keys.
+        let extras: [(bool, &[&str]); 4] = [
+            (features.has_subscribers, &["PUBLISH", "SPUBLISH"]),
+            (dice.one_in(5), &["PUBLISH", "PING"]),
+            (dice.one_in(4), &["TIME"]),
+            (dice.one_in(6), &["KEYS"]),
+        ];
+        for (_, texts) in extras.into_iter().filter(|it| it.0) {
+            templates.extend(matching(&generic, 0..key_count, texts));
         }
         let scripts = [
             Script::Declared,
@@ -117,10 +136,19 @@ impl Workload {
         forms.extend(scripts.map(Form::Script));
         forms.retain(|_| dice.one_in(3));
         forms.extend(std::iter::repeat_n(Form::Alone, dice.pick(&[1, 3, 6])));
+        let (sequences, templates): (Vec<_>, _) =
+            templates.into_iter().partition(|it| it.mark == Some('='));
         Self {
             features,
             key_count,
             templates,
+            sequence_share: if sequences.is_empty() {
+                0
+            } else {
+                dice.pick(&[0, 2, 6])
+            },
+            sequences,
+            waits,
             forms,
             depth: dice.pick(&[1, 3, 5]),
             mixes_types: dice.one_in(4),
@@ -141,6 +169,9 @@ impl Workload {
 
     /// The requests that a client sends together. A reader sends long pipelines without writes.
     pub(super) fn pipeline(&mut self, only_reads: bool) -> Vec<Request> {
+        if !only_reads && self.dice.below(8) < self.sequence_share {
+            return self.sequence();
+        }
         let count = 1 + self.dice.below(if only_reads { 6 } else { self.depth });
         let request = |_| {
             let form = self.dice.pick(&self.forms);
@@ -149,13 +180,47 @@ impl Workload {
         (0..count).map(request).collect()
     }
 
+    /// Writes of one key that cancel each other, in one request or in several.
+    fn sequence(&mut self) -> Vec<Request> {
+        let template = self.dice.pick(&self.sequences);
+        let (key, form) = (self.pick_key(&template.keys), self.dice.pick(&self.forms));
+        let line = |text: &str| Template {
+            text: text.to_owned(),
+            ..template.clone()
+        };
+        let calls = template.text.split(';').map(|it| self.call(&line(it), key));
+        match form {
+            Form::Alone => calls.map(Request::from).collect(),
+            _ => vec![Request {
+                form,
+                calls: calls.collect(),
+            }],
+        }
+    }
+
+    /// In runs with consumers, a request that waits for the first key.
+    pub(super) fn wait(&mut self) -> Option<Request> {
+        let template = (!self.waits.is_empty()).then(|| self.dice.pick(&self.waits))?;
+        Some(self.call(&template, 0).into())
+    }
+
     /// In runs with EXEC, sometimes a WATCH for the next one.
     pub(super) fn watch(&mut self) -> Option<Request> {
-        let key = self
-            .features
-            .key(self.dice.below(self.key_count as u64) as usize);
-        let is_due = self.forms.contains(&Form::Exec) && self.dice.one_in(8);
+        let key = self.pick_key(&(0..self.key_count).collect::<Vec<_>>());
+        let key = self.features.key(key);
+        let is_due = self.forms.contains(&Form::Exec)
+            && self
+                .dice
+                .one_in(if self.features.is_crowded { 4 } else { 8 });
         is_due.then(|| Call::exact(&format!("WATCH {key}")).into())
+    }
+
+    fn pick_key(&mut self, keys: &[usize]) -> usize {
+        if self.features.is_crowded && self.dice.one_in(2) {
+            keys[0]
+        } else {
+            self.dice.pick(keys)
+        }
     }
 
     pub(super) fn request(&mut self, form: Form, only_reads: bool) -> Request {
@@ -170,7 +235,7 @@ impl Workload {
         };
         while request.calls.len() < count {
             let template = self.dice.pick(&self.templates);
-            let mut key = self.dice.pick(&template.keys);
+            let mut key = self.pick_key(&template.keys);
             if self.mixes_types && self.dice.one_in(8) {
                 key = self.dice.below(self.key_count as u64) as usize;
             }
@@ -295,12 +360,16 @@ fn subset(
 ) -> Vec<Template> {
     let mut others = section.to_vec();
     others.retain(|it| {
-        it.mark.is_none() && !(features.has_large_keys && it.comparison == Comparison::Random)
+        // With one partition, the policy covers all keys.
+        let is_needless = features.partitions == 1 && it.text.contains(OTHER_KEY);
+        let has_many_picks = features.has_large_keys && it.comparison == Comparison::Random;
+        matches!(it.mark, None | Some('-')) && !is_needless && !has_many_picks
     });
     let mut chosen = section.to_vec();
     chosen.retain(|it| match it.mark {
         Some('~') => features.has_short_ttls,
         Some('+') => features.has_large_keys,
+        Some('-' | '=') => features.is_crowded,
         mark => mark.is_some(),
     });
     chosen.extend((0..dice.pick(&[1, 2, 3, 5])).map(|_| dice.pick(&others)));
@@ -310,10 +379,16 @@ fn subset(
     chosen
 }
 
-/// The lines that contain one of these texts.
+/// The lines that contain one of these words.
 fn matching(section: &[Template], keys: Range<usize>, texts: &[&str]) -> Vec<Template> {
     let mut chosen = section.to_vec();
-    chosen.retain(|it| texts.iter().any(|text| it.text.contains(text)));
+    chosen.retain(|it| {
+        texts.iter().any(|text| {
+            it.text
+                .split([' ', '{', '|', '}'])
+                .any(|word| word == *text)
+        })
+    });
     for template in &mut chosen {
         template.keys = keys.clone().collect();
     }
