@@ -181,7 +181,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             session.script_search = ScriptSearch::Wanted;
             return Err(Ended::Hold);
         }
-        if command.write {
+        if command.write || super::is_script(command) {
             session.write_window.note_write(self.instant);
         }
         if session.queue.is_some() && !command.is(Trait::NotQueued) {

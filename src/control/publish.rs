@@ -16,7 +16,7 @@ use crate::membership::{
 };
 use crate::node::clients::isolation::serves_zone;
 use crate::node::clients::sentinel::announce_switches;
-use crate::node::replication::routing_table::{Condition, RoutingTable};
+use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
 use crate::types::{MonoMs, NodeId};
@@ -193,6 +193,15 @@ impl Control {
             let keyspace = &self.node.keyspace;
             keyspace.unconfirmed.note_outage(keyspace.clock.last());
         }
+        let keyspace = &self.node.keyspace;
+        let is_seat = |table: &RoutingTable, id| table.route(id).seat == Some(NodeIndex::ME);
+        if keyspace
+            .partition_ids()
+            .any(|id| is_seat(before, id) && !is_seat(&next, id))
+        {
+            keyspace.seat_losses.fetch_add(1, Relaxed);
+        }
+        self.node.write_quorums.note(&self.node);
         self.node.view.store(Arc::clone(&next));
         if next.layout != before.layout {
             // Invalidate all client-side caches. A client may have read a stale copy that this node now gives away, and

@@ -96,6 +96,8 @@ pub(crate) enum Capability {
     StickySeat = 55,
     /// Publishers that register with a quorum, and polls that ask about silent nodes.
     Registration = 56,
+    /// Scores that store the result of their last increment, and replayed commands that refer to an earlier context.
+    ExactReplies = 57,
     /// The JSON and search commands.
     Documents = 59,
     /// Effects that only touch a key, surveys of a partition, and wait queues that report earlier clients of other nodes.
@@ -145,6 +147,7 @@ impl Capability {
         Self::Registration,
         Self::Documents,
         Self::ExactCommits,
+        Self::ExactReplies,
     ];
 
     /// The name that operators see.
@@ -188,6 +191,7 @@ impl Capability {
             Self::SparseExcerpts => "sparse-excerpts",
             Self::StickySeat => "sticky-seat",
             Self::Registration => "registration",
+            Self::ExactReplies => "exact-replies",
             Self::Documents => "documents",
             Self::ExactCommits => "exact-commits",
         }

@@ -18,6 +18,7 @@ use super::control::heartbeats::Heartbeats;
 use super::identity::{Identity, IdentityError};
 use super::keyspace::{Founding, Keyspace};
 use super::replication::routing_table::RoutingTable;
+use super::replication::write_quorums::WriteQuorums;
 use super::replication::zone_lag::ZoneLag;
 use super::status::headroom::memory_limit;
 use super::storage::{self, DiskEngine, DurableConfig, OpenError, Storage};
@@ -164,6 +165,7 @@ impl Node {
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: RebuildState::new(has_disk.then(|| directory.to_owned())),
             zone_lag,
+            write_quorums: WriteQuorums::default(),
             monitors: Monitors::default(),
             receipts: super::replication::receipts::Receipts::default(),
             users: super::clients::users::Users::new(config.client.disabled_commands.clone()),

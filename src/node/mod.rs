@@ -154,6 +154,8 @@ pub struct Node {
     pub wholeness: RebuildState,
     /// How far other zones are behind this node.
     pub(crate) zone_lag: replication::zone_lag::ZoneLag,
+    /// The earlier values of W, for WAIT.
+    pub(crate) write_quorums: replication::write_quorums::WriteQuorums,
     /// Counters for INFO and /metrics.
     pub stats: Stats,
     /// Connections in MONITOR.

@@ -21,6 +21,7 @@
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
+mod exact_score;
 mod fold;
 mod intent_tag;
 mod number;
@@ -37,6 +38,7 @@ use super::{Kind, Version};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, has_injected_bug, inject, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
+pub(super) use exact_score::keep_score_exact;
 pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
@@ -202,9 +204,11 @@ pub(super) fn summed_values(kind: Kind, versions: &[Version], actors: &ActorTabl
             return greatest.map_or(start, |greatest| start.plus(greatest));
         }
         let sum = runs.iter().fold(start, |sum, run| run.added_to(kind, sum));
-        duplicates
-            .iter()
-            .fold(sum, |sum, amount| sum.minus(*amount))
+        let sum = duplicates.iter().copied().fold(sum, Number::minus);
+        match sum {
+            Number::Double(_) => exact_score::stored(&runs, sum, actors).unwrap_or(sum),
+            Number::Integer(_) => sum,
+        }
     };
     let values = versions
         .iter()

@@ -36,6 +36,7 @@ use crate::node::clients::message_bus::Bus;
 use crate::node::control::activation::activation_report;
 use crate::node::keyspace::flushdb::{Fixed, Marker};
 use crate::node::repair::gc::retirement::census_answer;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Checksum;
 use crate::node::{Locked, Node, WriteBatch};
 use crate::resp::Reply;
@@ -78,13 +79,16 @@ fn serve(
     out: &mut Reply<'_>,
 ) -> Option<Box<[u8]>> {
     match request {
-        Request::Count(Raw(bitmap)) => Count::reply(&count(locked, &bitmap), out),
-        Request::Fingerprint(WatchedKey { key, .. }) => {
+        Request::Count(Raw(bitmap)) => match count(locked, &bitmap) {
+            Some(keys) => Count::reply(&keys, out),
+            None => out.error("TRYAGAIN this node is counting its keys"),
+        },
+        Request::Fingerprint(WatchedKey { key, is_local }) => {
             locked.lock_one(&key);
             if locked.lacks_cells(&key, std::iter::empty()) {
                 return Some(key);
             }
-            Fingerprint::reply(&(locked.watch(&key) as i64), out);
+            Fingerprint::reply(&(watch(node, locked, &key, is_local) as i64), out);
         }
         Request::ConfirmReads(Raw(keys)) => {
             ConfirmReads::reply(&Checksum::of(node, locked, &keys), out);
@@ -146,14 +150,28 @@ fn serve(
     None
 }
 
-fn count(locked: &mut Locked<'_>, bitmap: &[u8]) -> i64 {
-    let (database, mut keys) = (locked.database, 0);
+/// The keys of these partitions. `None`: this node does not know their number yet.
+fn count(locked: &mut Locked<'_>, bitmap: &[u8]) -> Option<i64> {
+    let (database, mut keys, mut is_exact) = (locked.database, 0, true);
+    let (keyspace, now) = (locked.keyspace(), locked.now);
     locked.for_each_partition(|id, partition| {
-        if has(bitmap, id) {
-            keys += partition.space(database).map_or(0, |space| space.keys);
+        if let Some(space) = partition.space(database).filter(|_| has(bitmap, id)) {
+            keys += space.live_keys(keyspace, now);
+            is_exact &= !space.is_recounting();
         }
     });
-    keys as i64
+    is_exact.then_some(keys as i64)
+}
+
+/// The fingerprint for a peer's WATCH. A peer that cannot reach the seat of an ordinary key sends its EXEC through this
+/// node, so it needs a fingerprint that is valid on another node.
+fn watch(node: &Node, locked: &mut Locked<'_>, key: &[u8], is_local: bool) -> u64 {
+    let seat = node.routing().route(node.keyspace.partition_of(key)).seat;
+    if is_local || seat == Some(NodeIndex::ME) || node.keyspace.policies.load().is_strong(key) {
+        locked.watch(key)
+    } else {
+        locked.exact_fingerprint(key)
+    }
 }
 
 /// A set of partitions, a bit for each.

@@ -230,10 +230,31 @@ impl Socket {
         session: &Session,
         piece: &mut Vec<u8>,
     ) -> io::Result<()> {
-        self.write(session, piece).await
+        self.write_all(session, piece).await
     }
 
+    /// Writes replies or pushed frames, and discards them if the client has closed the connection. The requests that it
+    /// sent before still run, and the end of its input ends the connection. The client lease stops those that a load
+    /// balancer has given up.
+    #[inline]
     async fn write(&mut self, session: &Session, output: &mut Vec<u8>) -> io::Result<()> {
+        match self.write_all(session, output).await {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
+                ) && !session.handle.killed.load(Ordering::Acquire) =>
+            {
+                session.handle.output_bytes.store(0, Ordering::Relaxed);
+                output.clear();
+                release_invalidations(session);
+                Ok(())
+            }
+            written => written,
+        }
+    }
+
+    async fn write_all(&mut self, session: &Session, output: &mut Vec<u8>) -> io::Result<()> {
         if output.is_empty() {
             release_invalidations(session);
             return Ok(());

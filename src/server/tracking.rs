@@ -136,6 +136,8 @@ pub(super) async fn append_invalidations(node: &Node, session: &mut Session, out
     }
     // The mailbox may also hold messages of a channel that the user has lost. That kills the connection.
     if !acl::refresh(node, session) && !session.handle.killed.load(Relaxed) {
-        session.handle.mailbox.drain(output);
+        for frame in session.handle.mailbox.take() {
+            output.extend_from_slice(&frame);
+        }
     }
 }

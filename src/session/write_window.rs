@@ -7,6 +7,8 @@ use std::time::Instant;
 pub(crate) struct WriteWindow {
     since: Option<Instant>,
     is_open: bool,
+    /// The time of the first write that no WAIT has found on all owners.
+    pub(crate) unconfirmed_since: Option<Instant>,
     /// The connection has chosen `WRITES LOCAL` at some time.
     pub(crate) has_chosen_local: bool,
 }
@@ -16,6 +18,7 @@ impl WriteWindow {
     pub(crate) fn note_write(&mut self, now: Instant) {
         if !self.is_open {
             (self.since, self.is_open) = (Some(now), true);
+            self.unconfirmed_since.get_or_insert(now);
         }
     }
 

@@ -22,6 +22,7 @@ mod disk_limit;
 mod disk_limit_types;
 mod documents;
 mod eviction;
+mod exact_replies;
 mod flushes;
 mod forgetting;
 mod gathering;

@@ -146,7 +146,10 @@ pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &Batch
     if node.users.need_checks() && !guard::try_admit(node, session, &calls) {
         return false;
     }
-    if calls.iter().any(|(command, _)| command.write) {
+    if calls
+        .iter()
+        .any(|(command, _)| command.write || is_script(command))
+    {
         session.write_window.note_write(node.clock.now());
     }
     true

@@ -13,7 +13,9 @@ use crate::types::Database;
 pub(super) fn dbsize(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let (database, mut keys) = (context.keys.database, 0);
     context.keys.for_each_partition(|_, partition| {
-        keys += partition.space(database).map_or(0, |space| space.keys);
+        if let Some(space) = partition.space(database) {
+            keys += space.shown_keys();
+        }
     });
     context.reply.integer(keys as i64);
     Ok(Flow::Done)

@@ -5,7 +5,7 @@ use super::group::moved;
 use super::idempotent::{self, Idempotent};
 use super::ids::{self, NewId};
 use super::trim::{Threshold, Trim, drop_emptied_runs};
-use super::{change, check_capability, reach};
+use super::{change, check_capability, reach, reused_ids};
 use crate::commands::args::Args;
 use crate::commands::{Asking, CommandError, Context, Dependence, Flow, Outcome};
 use crate::datatypes::stream::Id;
@@ -122,10 +122,8 @@ pub(super) fn reach_of_xadd(asking: Asking<'_>) -> Result<Reach, CommandError> {
         if options.idempotent.is_some() {
             Producers::of(stream)?;
         }
-        match options.trim {
-            Some(trim) => trim.probe(stream, 1),
-            None => stream.totals().map(drop),
-        }
+        reused_ids::may_reuse(stream, stream.totals()?.last)?;
+        options.trim.map_or(Ok(()), |trim| trim.probe(stream, 1))
     })
 }
 
@@ -159,7 +157,9 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.bulk(&id.text());
         return Ok(Flow::Done);
     }
-    let id = options.id.behind(change.stream().totals()?.last, now_ms)?;
+    let last = change.stream().totals()?.last;
+    let id = options.id.behind(last, now_ms)?;
+    let may_reuse = reused_ids::may_reuse(change.stream(), last)?;
     let writer = change.writer();
     let is_own =
         |(run, state): &(u64, Run)| Some(*run) == writer.run && state.owner == writer.owner;
@@ -178,6 +178,9 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             },
         )
     });
+    if may_reuse {
+        reused_ids::inherit_pending(&mut change, EntryKey { id, run }, state.last)?;
+    }
     let value = Entry::encode(id, state.last, words.iter());
     change.put_encoded(&name::entry(EntryKey { id, run }), value);
     (state.last, state.added) = (id, state.added.saturating_add(1));
@@ -269,6 +272,9 @@ pub(super) fn xsetid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         },
     };
     replace_totals(&mut change, header)?;
+    if last < totals.last {
+        reused_ids::mark(&mut change, totals.last);
+    }
     drop(change);
     context.notify(('t', "xsetid"), key);
     context.reply.ok();

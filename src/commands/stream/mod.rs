@@ -18,6 +18,7 @@ mod pending;
 mod range;
 pub(super) mod read;
 mod release;
+mod reused_ids;
 mod table;
 mod table_groups;
 mod trim;

@@ -118,6 +118,13 @@ pub(in crate::commands) fn restore(change: &mut Change<'_, '_>, stream: &rdb::St
     for (run, state) in runs {
         change.put_encoded(&name::run(run), state.encode());
     }
+    let pending = stream
+        .groups
+        .values()
+        .filter_map(|it| it.pending.keys().max());
+    if let Some(last) = pending.max().filter(|it| **it > stream.last) {
+        super::reused_ids::mark(change, *last);
+    }
 }
 
 fn restore_producers(change: &mut Change<'_, '_>, saved: &rdb::Producers) {

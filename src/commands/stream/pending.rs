@@ -50,7 +50,10 @@ impl<'n> OpenGroup<'n> {
         let last = match stream.runs()?.find(|(run, _)| *run == key.run) {
             Some((_, run)) if run.owner != Run::ENDED => run.last,
             Some(_) => Id::MAX,
-            None => stream.header()?.last,
+            None => stream
+                .header()?
+                .last
+                .max(super::reused_ids::marked(stream)?),
         };
         Ok(self.is_gapless && key.id <= last)
     }

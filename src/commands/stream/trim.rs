@@ -278,7 +278,11 @@ pub(super) fn drop_emptied_runs(change: &mut Change<'_, '_>) -> Read<()> {
 ///
 /// Only XADD may do this. The new header survives a concurrent DEL, so XTRIM would bring back an empty stream.
 fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
-    let runs = change.stream().runs()?.filter(|(_, run)| run.last < id);
+    // The marker of XSETID has its greatest ID in `first` (`reused_ids.rs`).
+    let runs = change
+        .stream()
+        .runs()?
+        .filter(|(_, run)| run.last.max(run.first) < id);
     let runs: Vec<(u64, Run)> = runs.collect();
     // An entry that is still to arrive needs its run, or no group would look for it.
     if runs.is_empty() || !change.writer().is_gapless {
@@ -287,7 +291,7 @@ fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
     let mut header = change.stream().header()?;
     for (number, run) in runs {
         header.added = header.added.saturating_add(run.added);
-        header.last = header.last.max(run.last);
+        header.last = header.last.max(run.last).max(run.first);
         change.remove(&name::run(number));
     }
     change.put_encoded(&name::header(), header.encode());

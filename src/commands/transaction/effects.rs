@@ -72,7 +72,8 @@ pub(crate) fn apply_effects<'e, 'a, T>(
                 words,
             } = operation
             {
-                let reply = gathered.keep(replay(&mut context, *protocol, words));
+                let words = super::contexts::resolved(words, &replies);
+                let reply = gathered.keep(replay(&mut context, *protocol, &words));
                 replies.push((*number, reply.into()));
             } else if let Err(refusal) = applier.apply(&mut context.keys, name, operation) {
                 tracing::warn!(%refusal, "skipped an effect of a transaction: a concurrent write changed its key");

@@ -196,6 +196,31 @@ fn watch_detects_a_key_that_is_created_and_flushed() {
     }
 }
 
+/// Regression: the seat forgot the watch, and the flush removed every trace of the write.
+#[test]
+fn many_other_watches_do_not_hide_a_write() {
+    for (pause_ms, write, reply) in [
+        (0, "GET {k}", "[]"),
+        (0, "SET {k} 1", "nil"),
+        (20_000, "SET {k} 1", "nil"),
+    ] {
+        let mut bench = Bench::new();
+        let share = (1 << 16) / usize::from(bench.node.keyspace.partition_count());
+        bench.run("WATCH {k}");
+        let watched = std::mem::take(&mut bench.session.watched);
+        for round in 0..3 {
+            let others: Vec<String> = (0..share).map(|it| format!("{{k}}{round}:{it}")).collect();
+            bench.run(&format!("WATCH {}", others.join(" ")));
+            bench.pass(pause_ms);
+        }
+        bench.session.watched = watched;
+        for line in [write, "FLUSHALL", "MULTI"] {
+            bench.run(line);
+        }
+        assert_eq!(bench.run("EXEC"), reply, "{write} after {pause_ms} ms");
+    }
+}
+
 /// Regression: all emptied collections had one fingerprint.
 #[test]
 fn watch_detects_a_deleted_key_that_lives_for_a_moment() {

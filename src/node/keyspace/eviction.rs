@@ -379,7 +379,7 @@ fn drop_key(
         return false;
     };
     unindex(&mut space.expiring, &gone, token);
-    space.keys = space.keys.saturating_sub(1);
+    space.change_count(token, -1);
     write_batch.table_bytes -= gone.bytes() as isize;
     let last = if let Ok(Peek::Collection(number)) = record::peek(gone.record()) {
         let collection = space.collections.remove(number);

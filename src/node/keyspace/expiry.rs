@@ -110,9 +110,11 @@ impl ExpiryPass<'_> {
                 skipped.push((due, token));
                 continue;
             }
+            space.hidden.remove(&token);
             let mark = self.write_batch.notices.mark();
             for key in space.table.keys_of(token) {
                 if let Some(since) = space.overdue_since(token, &key, self.now) {
+                    space.hide_if_expired(self.keyspace, token, &key, self.now);
                     // The collection is rechecked until the seat deletes it. Notify clients only the first time.
                     if since == due {
                         self.write_batch.notices.removed(database, &key);
@@ -274,7 +276,7 @@ fn reap(
     );
     if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);
-        space.keys = space.keys.saturating_sub(1);
+        space.change_count(at.token, -1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         // In a cluster, queue it by its expiry time, so that all owners drop it together.
         let ended = decoded

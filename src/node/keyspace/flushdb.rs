@@ -98,7 +98,7 @@ impl Flush {
     }
 }
 
-/// The number of surviving keys per partition and database.
+/// For each partition and database in which keys may have survived, the number of those in memory.
 type Left = Vec<(PartitionId, Database, u64)>;
 
 impl Node {
@@ -106,6 +106,7 @@ impl Node {
     pub fn fix(&self, locked: &mut Locked<'_>) -> Fixed {
         locked.lock_all();
         let last = self.keyspace.clock.last();
+        self.keyspace.fixed_at.store(last.0, Ordering::Relaxed);
         let actors = self.keyspace.actors.lock();
         let routing = self.routing();
         let peers = (1..routing.nodes.len()).filter_map(|place| {
@@ -213,14 +214,23 @@ pub(in crate::node) fn flush_below(locked: &mut Locked<'_>, markers: &[(Database
         locked.database = *database;
         let marker = flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE);
         let all_below = all_below(locked.keyspace(), marker);
+        let reported = reported_for(locked.keyspace(), marker);
         for id in locked.keyspace().partition_ids() {
             let space = locked.partition_mut(id).space_mut(*database);
             if all_below.is_some_and(|at| space.newest <= at) {
                 whole.add(space.empty());
                 continue;
             }
+            let is_late = reported.is_none_or(|at| space.newest > at);
             let keys = flush_partition(locked, id, marker, &mut gone);
-            if keys > 0 {
+            let partition = locked.partition_mut(id);
+            if keys > 0 || is_late {
+                let has_cold_keys = !partition.complete;
+                let space = partition.space_mut(*database);
+                if is_late && has_cold_keys || space.collections.iter().any(Collection::is_doubtful)
+                {
+                    space.begin_recount();
+                }
                 left.push((id, *database, keys));
             }
         }
@@ -242,6 +252,12 @@ fn all_below(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
     let covered = actors.map(|actor| marker.get(actor).unwrap_or_default());
     // For data from before this start, the only known bound is `began`.
     covered.min().filter(|all| *all >= keyspace.began)
+}
+
+/// The time that this node has reported for the marker, which then covers the writes that the node had received.
+fn reported_for(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
+    let at = Hlc(keyspace.fixed_at.load(Ordering::Relaxed));
+    (at >= keyspace.began && marker.get(keyspace.actor()) >= Some(at)).then_some(at)
 }
 
 /// Applies the marker to one database of one partition, and returns the number of surviving keys.

@@ -19,14 +19,14 @@ pub fn is_as_it_was(then: u64, now: u64) -> bool {
     then == now || (then & LIVE == 0 && now == MISSING)
 }
 
-/// Whether a fingerprint is that of a key with a value.
+/// Whether an exact fingerprint is that of a key with a value.
 pub(super) fn is_live(fingerprint: u64) -> bool {
     fingerprint & LIVE != 0
 }
 
-/// Another fingerprint of a missing key, for one that has been created since it had `fingerprint`.
-pub(super) fn after_creation(fingerprint: u64) -> u64 {
-    fingerprint.wrapping_add(4) | 2
+/// A ticket for a missing key (`missing_watches.rs`). Like the fingerprint of a value, it matches only itself.
+pub(super) fn new_ticket(random: u64) -> u64 {
+    random | LIVE
 }
 
 /// Whether two fingerprints show that the key has expired in between, and was not written.

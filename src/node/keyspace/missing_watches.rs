@@ -1,44 +1,65 @@
 //! Lets WATCH see a key that was created and has since left no record.
 //!
 //! A flush, an eviction or tombstone GC removes every trace of a key, which then looks as if it had never been written.
-//! So the seat notes each missing key that a client watches, with the fingerprint to show while it has no record.
-//! Creating the key changes that fingerprint.
+//! So the seat notes each missing key that a client watches, and gives it a random fingerprint, its *ticket*. Any write
+//! of the key removes the note.
+//!
+//! Invariant: only a note shows its ticket. So a lost note can abort a transaction, but never lets one pass.
 
 use std::collections::BTreeMap;
 
-use super::inspect::after_creation;
-use crate::types::Token;
+use super::inspect::MISSING;
+use crate::node::status::memory_watch::is_short;
+use crate::types::{Token, WallMs};
 
-/// The most keys that a node notes in one database. The partitions have equal shares.
-const NOTED_MAX: usize = 1 << 17;
+/// A node keeps at least the last this many notes of a database. The partitions have equal shares.
+const NOTES_KEPT: usize = 1 << 16;
+
+/// It also keeps each note for this long, unless memory is short. One transaction can then watch any number of keys.
+const KEPT_MS: u64 = 10_000;
+
+/// What the seat knows about a missing key that a client has watched.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Note {
+    pub(super) ticket: u64,
+    /// The fingerprint of the key's dead record, if it had one.
+    pub(super) exact: u64,
+    /// `Keyspace::seat_losses` at that time. This node may miss the writes of another seat.
+    pub(super) seat_losses: u64,
+}
 
 /// The missing keys of one space that were watched last. No UNWATCH reaches the seat, so the oldest are dropped.
 #[derive(Debug, Default)]
 pub(in crate::node) struct MissingWatches {
-    recent: BTreeMap<Token, u64>,
-    older: BTreeMap<Token, u64>,
+    recent: BTreeMap<Token, Note>,
+    older: BTreeMap<Token, Note>,
+    /// When `older` got its last note.
+    rotated_ms: u64,
 }
 
 impl MissingWatches {
-    /// Notes that a client watches a missing key, and has got this fingerprint.
-    pub(super) fn note(&mut self, token: Token, fingerprint: u64, partitions: u16) {
-        if self.recent.len() >= NOTED_MAX / 2 / usize::from(partitions) {
-            self.older = std::mem::take(&mut self.recent);
+    /// Notes that a client watches a missing key.
+    pub(super) fn note(&mut self, token: Token, note: Note, now: WallMs, partitions: u16) {
+        if self.recent.len() >= NOTES_KEPT / usize::from(partitions)
+            && (now.0.abs_diff(self.rotated_ms) >= KEPT_MS || is_short())
+        {
+            (self.older, self.rotated_ms) = (std::mem::take(&mut self.recent), now.0);
         }
         self.older.remove(&token);
-        self.recent.insert(token, fingerprint);
+        self.recent.insert(token, note);
     }
 
-    /// Changes the fingerprint of a key that has been created, if it is noted.
+    /// Ends the ticket of a key that has been written.
     #[cold]
-    pub(super) fn created(&mut self, token: Token) {
-        if let Some(fingerprint) = self.recent.get_mut(&token).or(self.older.get_mut(&token)) {
-            *fingerprint = after_creation(*fingerprint);
-        }
+    pub(super) fn written(&mut self, token: Token) {
+        self.recent.remove(&token);
+        self.older.remove(&token);
     }
 
-    /// The fingerprint of a key without a record, if it is noted.
-    pub(super) fn fingerprint(&self, token: Token) -> Option<u64> {
-        self.recent.get(&token).or(self.older.get(&token)).copied()
+    /// The valid ticket of a missing key whose record has the fingerprint `exact`.
+    pub(super) fn ticket(&self, token: Token, exact: u64, seat_losses: u64) -> Option<u64> {
+        let note = self.recent.get(&token).or_else(|| self.older.get(&token))?;
+        let is_valid = note.seat_losses == seat_losses && [note.exact, MISSING].contains(&exact);
+        is_valid.then_some(note.ticket)
     }
 }

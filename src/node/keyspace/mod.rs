@@ -139,6 +139,10 @@ pub struct Keyspace {
     pub flushed: ArcSwap<Vec<Floor>>,
     /// Counts the FLUSHDB markers and partition releases that have removed keys without writing them.
     pub(super) resets: AtomicU64,
+    /// The hybrid time that this node has last reported for a FLUSHDB marker.
+    fixed_at: AtomicU64,
+    /// Counts the routing tables that have taken a seat from this node.
+    pub(crate) seat_losses: AtomicU64,
     /// Conflict policies by prefix.
     pub policies: ArcSwap<Policies>,
     /// Runs their merge functions. Set when the node starts.
@@ -191,6 +195,8 @@ impl Keyspace {
             write_batches: WriteBatches::default(),
             flushed: ArcSwap::from_pointee(Vec::new()),
             resets: AtomicU64::new(0),
+            fixed_at: AtomicU64::new(0),
+            seat_losses: AtomicU64::new(0),
             policies: ArcSwap::from_pointee(Policies::default()),
             merge_runner: OnceLock::new(),
             eviction: Eviction::default(),

@@ -3,7 +3,7 @@
 //! It has a memtable and a key count for each database. Its floor and `last_dropped` decide how much history a new dot
 //! may claim.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -17,6 +17,7 @@ use super::expiry::index::Deadlines;
 use super::lazy_free::free;
 use super::missing_watches::MissingWatches;
 use super::rewrites::Watches;
+use super::scan::recount::Recount;
 use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
@@ -41,6 +42,10 @@ pub struct Space {
     pub newest: Hlc,
     /// Keys that exist, hot or cold; expired ones count until they are reaped, as in Redis.
     pub keys: u64,
+    /// Set while `keys` may be wrong.
+    pub(super) recount: Option<Box<Recount>>,
+    /// The expired collections among `keys` that wait for their seat's delete.
+    pub(super) hidden: BTreeSet<Token>,
     /// The missing keys that clients have watched.
     pub(super) missing_watches: Option<Box<MissingWatches>>,
     /// The backups that need the old content of a key before it changes.
@@ -113,19 +118,27 @@ impl Space {
     /// Counts a write, which has created its key (1), deleted it (-1) or done neither (0).
     #[inline]
     pub(super) fn count_write(&mut self, token: Token, change: i8) {
-        if change < 0 {
-            self.keys = self.keys.saturating_sub(1);
-        } else if change > 0 {
-            self.keys += 1;
-            self.fail_missing_watch(token);
-        }
+        self.change_count(token, change);
+        self.fail_missing_watch(token);
     }
 
     /// Fails the WATCH of a key that was missing, even if the key leaves no record.
     #[inline]
     pub(in crate::node) fn fail_missing_watch(&mut self, token: Token) {
         if let Some(watches) = &mut self.missing_watches {
-            watches.created(token);
+            watches.written(token);
+        }
+    }
+
+    /// Like [`Self::count_write`], for a change that is no write, such as an expiry.
+    #[inline]
+    pub(in crate::node) fn change_count(&mut self, token: Token, change: i8) {
+        self.keys = self.keys.saturating_add_signed(change.into());
+        if let Some(recount) = &mut self.recount {
+            recount.note(token, change);
+        }
+        if !self.hidden.is_empty() {
+            self.hidden.remove(&token);
         }
     }
 

@@ -5,9 +5,11 @@
 //! keeps the fingerprint from before such writes. Losing an entry can abort a transaction, but never lets one pass.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::inspect::{MISSING, is_live};
+use super::inspect::{is_live, new_ticket};
 use super::locked::Locked;
+use super::missing_watches::Note;
 use crate::node::transaction::Copies;
 use crate::types::Token;
 
@@ -39,12 +41,8 @@ impl Locked<'_> {
     /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
-        if exact == MISSING {
-            let place = self.place(key);
-            let space = self.partition(place.partition).space(self.database);
-            let watches = space.and_then(|it| it.missing_watches.as_ref());
-            let noted = watches.and_then(|it| it.fingerprint(place.token));
-            return noted.unwrap_or(MISSING);
+        if !is_live(exact) {
+            return ticket(self, key, exact).unwrap_or(exact);
         }
         let alias = alias(self, key).filter(|alias| alias.exact == exact);
         alias.map_or(exact, |alias| alias.shown)
@@ -52,18 +50,38 @@ impl Locked<'_> {
 
     /// WATCH: returns the key's fingerprint, and keeps it stable across writes that change nothing.
     pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
-        let (shown, place) = (self.fingerprint(key), self.place(key));
-        if self.collection_at(place, key).is_some() {
+        let (exact, place) = (self.exact_fingerprint(key), self.place(key));
+        if is_live(exact) {
+            if self.collection_at(place, key).is_none() {
+                return exact;
+            }
+            let shown = self.fingerprint(key);
             set_alias(self, key, shown);
+            return shown;
         }
-        if !is_live(shown) {
-            let (database, partitions) = (self.database, self.keyspace.partition_count());
-            let space = self.partition_mut(place.partition).space_mut(database);
-            let watches = space.missing_watches.get_or_insert_default();
-            watches.note(place.token, shown, partitions);
-        }
-        shown
+        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let note = Note {
+            seat_losses: keyspace.seat_losses.load(Relaxed),
+            ticket: ticket(self, key, exact)
+                .unwrap_or_else(|| new_ticket(self.stage.sampler.bits())),
+            exact,
+        };
+        let space = self.partition_mut(place.partition).space_mut(database);
+        let watches = space.missing_watches.get_or_insert_default();
+        watches.note(place.token, note, now, keyspace.partition_count());
+        note.ticket
     }
+}
+
+fn ticket(locked: &mut Locked<'_>, key: &[u8], exact: u64) -> Option<u64> {
+    let place = locked.place(key);
+    let space = locked.partition(place.partition).space(locked.database)?;
+    let watches = space.missing_watches.as_ref()?;
+    watches.ticket(
+        place.token,
+        exact,
+        locked.keyspace.seat_losses.load(Relaxed),
+    )
 }
 
 impl BeforeWrite {

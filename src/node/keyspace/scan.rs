@@ -8,8 +8,10 @@
 
 mod cold;
 mod digests;
+pub(in crate::node) mod recount;
 mod select;
 pub(in crate::node) mod stored;
+mod unreaped;
 
 pub use digests::{HeldPage, Wanted};
 pub(crate) use select::Select;
@@ -23,7 +25,7 @@ use super::flushdb::reclaim::Emptied;
 use super::locked::Locked;
 use crate::env::rng::Sampler;
 use crate::node::storage::DiskEngine;
-use crate::record::Kind;
+use crate::record::{Collection, Kind};
 use crate::store::table::{Slot, entry};
 use crate::types::{Database, PartitionId, Token};
 
@@ -283,6 +285,7 @@ impl Scanner<'_, '_> {
             self.locked.now,
             self.locked.keyspace(),
         );
+        let durable = self.durable;
         let (mut known, mut end, complete, mut looked) =
             self.locked.with_partition(id, |partition| {
                 let Some(space) = partition.space(database) else {
@@ -295,6 +298,15 @@ impl Scanner<'_, '_> {
                 // A key that is being loaded is still in the tree, and only there.
                 for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
                     looked += 1;
+                    // Whether a partly loaded collection exists can depend on the cells that only the tree has.
+                    if !complete
+                        && space
+                            .standing_for(&slot.entry)
+                            .is_some_and(Collection::is_partial)
+                        && durable.is_some_and(|it| it.has()(&slot.entry))
+                    {
+                        continue;
+                    }
                     let kind = select.in_table((keyspace, space), &slot.entry, now);
                     // An entry that is not selected still hides its older record in the tree.
                     if kind.is_some() || !complete {
@@ -306,7 +318,8 @@ impl Scanner<'_, '_> {
         let mut keys = Vec::new();
         if let Some(durable) = self.durable.filter(|_| !complete) {
             let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let cold = cold::cold_keys(self.locked, durable, query, end, &hot);
+            let (cold, _) =
+                cold::ColdScan::new(keyspace, database, now, query).run(durable, end, &hot);
             if let Some(stopped) = cold.end {
                 end = Some(stopped);
                 known.retain(|(token, _, _)| *token < stopped);

@@ -12,5 +12,6 @@ pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;
 pub(crate) mod shared_entries;
+pub(crate) mod write_quorums;
 pub(crate) mod zone_lag;
 pub(crate) mod zone_table;

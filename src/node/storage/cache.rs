@@ -128,7 +128,8 @@ impl DiskEngine {
         self.loader.expire_unreadable(&self.keyspace);
         self.evict_failed_partials();
         self.flush_if_short();
-        self.evict_some(sampler) || self.scan_filter(scan)
+        let has_counted = self.recount_some();
+        self.evict_some(sampler) || self.scan_filter(scan) || has_counted
     }
 
     /// A collection that keeps growing is always dirty. It can leave the memory once writes are refused and flushed.

@@ -23,6 +23,7 @@ mod flush;
 mod limits;
 mod load;
 mod metadata;
+mod recount;
 mod recovery;
 pub(crate) mod retire;
 #[cfg(feature = "simulation")]
@@ -31,6 +32,7 @@ mod simulated;
 pub(crate) mod tests;
 pub(super) mod wal;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -61,7 +63,7 @@ use crate::store::lock::DirectoryLock;
 use crate::store::log::{Extent, Log};
 use crate::store::tree::Tree;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{ActorIndex, WallMs};
+use crate::types::{ActorIndex, PartitionId, WallMs};
 use flush::flusher::Applier;
 use metadata::watermarks::LoggedFloors;
 use wal::batch::Change;
@@ -95,6 +97,8 @@ pub struct DiskEngine {
     clock: Clock,
     durability: Mutex<Durability>,
     writer: Mutex<Writer>,
+    /// The partitions whose counts in `writer` may be wrong. It changes under the lock of `writer`.
+    counts_in_doubt: Mutex<BTreeSet<PartitionId>>,
     log_usage: Arc<Extent>,
     /// Keeps other processes out of the data directory while the node runs.
     _lock: Option<Arc<DirectoryLock>>,

@@ -4,6 +4,7 @@
 //! marks and from what the copy holds by then.
 
 mod elements;
+mod field_order;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) struct Call {
     pub(crate) is_from_script: bool,
     pub(crate) nanos: u64,
     pub(crate) error: Option<String>,
+    /// The provisional contexts in its reply, each with the number of the seat's reply that has the real one.
+    pub(crate) contexts: Vec<(Text, u64)>,
     /// For the audit log: the commands that this script was refused, with their errors.
     pub(crate) refusals: Vec<(crate::session::AuditEntry, String)>,
 }
@@ -88,6 +91,8 @@ struct Marks {
     retimed: BTreeSet<Text>,
     /// An element was put, so a removed one may be unknown to the seat.
     has_put: bool,
+    /// Hash fields that were removed or put with a TTL. Either ends a field's place in the order.
+    displaced: BTreeSet<Text>,
 }
 
 /// What a copy was like at some point.
@@ -96,6 +101,8 @@ struct State {
     fingerprint: u64,
     exists: bool,
     expiry: Option<WallMs>,
+    /// Later writes of the copy have greater times.
+    at: Hlc,
 }
 
 impl State {
@@ -111,6 +118,7 @@ impl State {
             fingerprint: keys.fingerprint(name),
             exists: expiry.is_some(),
             expiry: expiry.flatten(),
+            at: keys.keyspace().clock.last(),
         }
     }
 }
@@ -237,6 +245,12 @@ impl Draft {
         };
         let marks = &mut self.marks(database, name).elements;
         marks.entry((kind, element.into())).or_insert(Some(before));
+    }
+
+    /// A hash field was removed, or put with a TTL.
+    #[cold]
+    pub(in crate::node) fn displaced(&mut self, database: Database, name: &[u8], field: &[u8]) {
+        self.marks(database, name).displaced.insert(field.into());
     }
 
     /// The TTL of a hash field has changed.
@@ -539,7 +553,13 @@ fn net_operations(
             let deletes = marks.is_replaced && before.exists;
             let mut operations: Vec<Operation> =
                 deletes.then_some(Operation::Delete).into_iter().collect();
-            operations.extend(element_operations(keys, name, marks, string.as_deref()));
+            operations.extend(element_operations(
+                keys,
+                name,
+                marks,
+                before.at,
+                string.as_deref(),
+            ));
             let is_changed = state.expiry != before.expiry;
             // The operations may create the key, or empty and recreate it. It then has no expiry time or that of its
             // policy, so the effect must state the right one.

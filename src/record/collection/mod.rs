@@ -19,6 +19,7 @@ mod listing;
 mod loading;
 mod memory;
 mod prefetch;
+pub(crate) mod presence;
 pub mod shown;
 pub mod stored;
 mod sync;

@@ -6,6 +6,7 @@ mod field_expiry;
 mod incremental_delete;
 mod overwrites;
 mod packed;
+mod scores;
 mod trimming;
 
 use std::collections::BTreeSet;

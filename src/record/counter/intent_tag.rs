@@ -32,9 +32,14 @@ pub(crate) struct IntentId(u64);
 impl IntentId {
     /// The ID of the intent that `actor` has prepared at `hlc`.
     pub(crate) fn new(actor: Actor, hlc: Hlc) -> Self {
+        Self::hash_of(&[actor.0, hlc.0])
+    }
+
+    pub(super) fn hash_of(words: &[u64]) -> Self {
         let mut hasher = SipHasher13::new();
-        hasher.write(&actor.0.to_le_bytes());
-        hasher.write(&hlc.0.to_le_bytes());
+        for word in words {
+            hasher.write(&word.to_le_bytes());
+        }
         Self(hasher.finish() & (PERMANENT - 1))
     }
 }

@@ -481,3 +481,42 @@ fn session_changes_in_a_multi_node_exec_persist() {
         assert_eq!(connection.session.reply_mode, ReplyMode::Off);
     });
 }
+
+/// Regression: the first reply that could not be written ended the connection.
+#[test]
+fn a_pipeline_runs_whole_although_its_client_has_closed() {
+    run(async {
+        let (connection, client) = connected().await;
+        let node = Arc::clone(&connection.worker.node);
+        let mut requests = b"SETRANGE long 2000000 x\r\nGET long\r\n".to_vec();
+        for key in 0..3_000 {
+            requests.extend(format!("INCR {key}\r\n").bytes());
+        }
+        client.try_write(&requests).expect("takes everything");
+        // Closing with unread data resets the connection.
+        connection
+            .socket
+            .stream
+            .try_write(b"+OK\r\n")
+            .expect("takes everything");
+        deliver();
+        drop(client);
+        deliver();
+        assert!(connection.socket.stream.try_write(b"+OK\r\n").is_err());
+        connection.run().await;
+        assert_eq!(node.keyspace.count(Database(0)), 3_001);
+    });
+}
+
+/// Regression: after 1 MB of replies, the invalidation left in a later write.
+#[test]
+fn a_clients_own_invalidation_leaves_with_large_replies() {
+    run(async {
+        let (mut connection, _client) = connected().await;
+        let (node, session) = (&connection.worker.node, &mut connection.session);
+        assert!(session.handle.mailbox.push(Bytes::from("invalidate")));
+        let mut output = vec![b'x'; 2 * MIB];
+        crate::server::tracking::append_invalidations(node, session, &mut output).await;
+        assert!(output.ends_with(b"invalidate"));
+    });
+}

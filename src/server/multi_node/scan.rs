@@ -429,6 +429,10 @@ async fn count_keys(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
         for ((to, part), reply) in parts.into_iter().zip(replies) {
             if let Ok(some) = reply {
                 keys += some;
+            } else if matches!(listing, Listing::KeysAt(_))
+                && key_filter(&sub.worker.node, sub.session).is_none()
+            {
+                return Box::pin(count_by_scan(sub, listing)).await;
             } else {
                 failed.push(to);
                 left.extend(part);
@@ -436,6 +440,25 @@ async fn count_keys(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
         }
     }
     Value::Integer(keys)
+}
+
+/// DBSIZE at a seat that does not know its count, because it is counting its keys again.
+async fn count_by_scan(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
+    let options: [&[u8]; 2] = [b"COUNT", KEYS_STEP];
+    let (since, mut at, mut count) = (sub.now(), 0, 0);
+    loop {
+        match step(sub, listing, at, &options).await {
+            Step::Page { cursor, keys } => (at, count) = (cursor, count + keys.len()),
+            Step::Refused(reply) => return reply,
+        }
+        if at == 0 {
+            return Value::Integer(count as i64);
+        }
+        if is_client_gone(sub.session, &sub.socket.stream, sub.now() - since) {
+            return error(CLIENT_GONE);
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
 fn parse_page(both: Vec<Value>) -> Option<OwnerPage> {

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::Subrequests;
 use crate::commands::Wait;
-use crate::node::Policies;
-use crate::node::replication::routing_table::RoutingTable;
+use crate::node::replication::write_quorums::lowest_w;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::replication::rpc;
 use crate::server::copies::CopyCounter;
@@ -38,8 +37,10 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         // The W of a local write is capped at the owners in its zone.
         let routes = routing.zone_routes().filter(|_| may_be_local);
         let owners = routes.map(|route| route.owners.len() as u8);
+        let since = sub.session.write_window.unconfirmed_since;
+        let earlier = since.and_then(|since| node.write_quorums.lowest_since(since));
         lowest_w(
-            owners.fold(sub.session.least_w, u8::min),
+            owners.chain(earlier).fold(sub.session.least_w, u8::min),
             &policies,
             &routing,
         )
@@ -55,6 +56,9 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
             let Some(found) = confirmed(sub, &mut counter, left, on_disk).await else {
                 return copies - 1;
             };
+            if found >= all {
+                sub.session.write_window.unconfirmed_since = None;
+            }
             if found > copies {
                 copies = found;
                 continue;
@@ -94,18 +98,12 @@ async fn confirmed(
     Some(if counts { copies } else { 0 })
 }
 
-/// The lowest W that an acknowledged write may have had. `chosen` is the lowest that the client asked for.
-fn lowest_w(chosen: u8, policies: &Policies, routing: &RoutingTable) -> u8 {
-    let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
-    let least = by_policy.fold(chosen.min(routing.w).min(routing.n), u8::min);
-    least.max(1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Durability;
-    use crate::node::Policy;
+    use crate::node::replication::routing_table::RoutingTable;
+    use crate::node::{Policies, Policy};
     use crate::server::connection::tests::{connected, run};
     use crate::types::NodeId;
 

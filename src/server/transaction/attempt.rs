@@ -210,12 +210,7 @@ impl Attempt {
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
-                    let replayed = replies
-                        .iter()
-                        .find(|(number, _)| Some(*number) == executed.replay);
-                    if let Some((_, reply)) = replayed {
-                        executed.reply = reply.to_vec();
-                    }
+                    executed.take_replayed(replies);
                 }
                 queued.finish(Finish::Committed(result));
             }

@@ -47,6 +47,8 @@ impl EntryKind {
     pub const ABOUT: Self = Self(15);
     /// A release that does not know a kind from this number on can safely skip it.
     pub const OPTIONAL: Self = Self(128);
+    /// The key counts may be wrong from here on, so a start must count again. It has no body.
+    pub(crate) const RECOUNT: Self = Self(140);
 }
 
 /// Flag bit: this entry created the key.

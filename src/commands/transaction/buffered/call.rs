@@ -6,9 +6,10 @@
 use super::{optimistic, queries};
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
+use crate::commands::transaction::contexts;
 use crate::commands::{Command, Context, Flag, Group, Trait, is_script, ring, sort};
 use crate::membership::Capability;
-use crate::node::transaction::{Call, Channel, Copies, Key, Text, select};
+use crate::node::transaction::{Call, Channel, Copies, Key, Text};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
 
@@ -69,6 +70,7 @@ pub(in crate::commands) fn call(
         is_from_script,
         nanos: 0,
         error: None,
+        contexts: Vec::new(),
         refusals: Vec::new(),
     });
     let replayed = replayed_key(context, (command, argv), is_from_script);
@@ -99,14 +101,18 @@ pub(in crate::commands) fn call(
         .map(|(line, _)| String::from_utf8_lossy(line).into_owned());
     let replay = replayed.filter(|_| error.is_none()).map(|key| {
         let protocol = 2 + u8::from(context.reply.protocol() == Protocol::Resp3);
-        Copies(&mut context.keys).replay(&key, protocol, argv.iter().map(Text::from).collect())
+        let words = contexts::with_reference(context, argv);
+        Copies(&mut context.keys).replay(&key, protocol, words)
     });
+    let contexts =
+        (!is_optimistic).then(|| contexts::provisional(context, command, argv, from, replay));
     if let Some(call) = context.keys.stage.draft().calls.get_mut(index) {
         // The connection times its own commands.
         if is_from_script {
             call.nanos = node.clock.now().duration_since(began).as_nanos() as u64;
         }
         call.error = error;
+        call.contexts = contexts.unwrap_or_default();
     }
     Ok((ended, replay))
 }
@@ -210,11 +216,7 @@ fn replayed_key(
     if is_from_script || !command.is(Trait::ReadsVersions) {
         return None;
     }
-    key().filter(|key| {
-        let keys = &mut context.keys;
-        let name = select(keys, key);
-        keys.partly(name).is_some() || Copies(keys).is_written(key)
-    })
+    key().filter(|key| contexts::is_provisional(&mut context.keys, key))
 }
 
 /// Defers a message until after the commit. Replies with the number of subscribers on all nodes, or on this node for

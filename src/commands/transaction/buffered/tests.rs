@@ -2,6 +2,7 @@
 
 mod deltas;
 mod field_expiry;
+mod field_order;
 mod long_strings;
 mod replica;
 mod stopped;

@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 
 use super::finish::Settled;
 use crate::datatypes::position::{self, Position};
+use crate::membership::Capability;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
@@ -204,6 +205,8 @@ impl Change<'_, '_> {
         let settled = self.locked.settled(self.place.partition);
         let settled = settled.as_deref().unwrap_or(Floor::NONE);
         let retired = self.locked.retired(self.place.partition);
+        let fanout = self.locked.stage.fanout.as_ref();
+        let has_exact_scores = fanout.is_none_or(|it| it.view.supports(Capability::ExactReplies));
         let (collection, history) = self.parts();
         let known = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.read();
@@ -215,6 +218,7 @@ impl Change<'_, '_> {
                 new: tag,
                 is_unconfirmed: &|intent| keyspace.unconfirmed.contains(intent),
             },
+            has_exact_scores,
         };
         collection.increment_with((kind, element), to, mint, rules, &actors, known);
         drop(actors);
@@ -260,6 +264,9 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         let removed = collection.take(kind, element, gone(has_consumer, history))?;
         self.note(element);
+        if kind == Kind::Hash {
+            self.displace(element);
+        }
         self.adds_only = false;
         self.needs_dot = true;
         self.touched = true;

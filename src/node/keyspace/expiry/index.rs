@@ -103,6 +103,19 @@ impl Deadlines {
         self.first().inspect(|due| self.remove(due))
     }
 
+    /// The tokens whose deadline has passed. It visits only the subtrees that have some.
+    pub(in crate::node::keyspace) fn due(&self, now: WallMs) -> impl Iterator<Item = Token> {
+        let mut open = vec![0];
+        let buckets = std::iter::from_fn(move || {
+            let number =
+                std::iter::from_fn(|| open.pop()).find(|it| self.subtree_earliest(*it) <= now)?;
+            open.extend([2 * number + 1, 2 * number + 2]);
+            self.buckets.get(number)
+        });
+        let entries = buckets.flat_map(|it| &it.entries);
+        entries.filter(move |it| it.0 <= now).map(|it| it.1)
+    }
+
     /// An entry that `chance` selects. A random `chance` samples almost uniformly.
     pub fn sample(&self, chance: u64) -> Option<(WallMs, Token)> {
         let (before, from) = self.buckets.split_at(self.bucket_of(Token(chance)));

@@ -4,58 +4,122 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{RangeQuery, Stretch, behind};
-use crate::node::keyspace::locked::Locked;
+use super::{RangeQuery, Select, Stretch, behind};
+use crate::node::keyspace::Keyspace;
 use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::Kind;
-use crate::store::key::{parse_record_key, parse_record_value, token_range};
-use crate::types::Token;
+use crate::record::collection::presence::{CellTest, Presence};
+use crate::record::collection::stored::Head;
+use crate::store::key::{parse_cell_name, parse_record_key, parse_record_value, token_range};
+use crate::types::{Database, Token, WallMs};
+use crate::version::Floor;
 
-/// Reads the selected keys from the LSM tree up to the token `end`, except the `hot` keys of the memtable.
-pub(super) fn cold_keys(
-    locked: &Locked<'_>,
-    durable: &DiskEngine,
-    query: &RangeQuery<'_>,
-    end: Option<Token>,
-    hot: &BTreeSet<&[u8]>,
-) -> Stretch {
-    let (database, now, keyspace) = (locked.database, locked.now, locked.keyspace());
-    let last = end.map_or(Token(u64::MAX), |end| Token(end.0.saturating_sub(1)));
-    let (low, high) = token_range(query.id, database, query.from, last);
-    let mut keys: Vec<(Token, Vec<u8>, Kind)> = Vec::new();
-    let (mut stopped, mut last_seen, mut looked) = (None, None, 0);
-    let visited = durable.tree().visit(&low, Some(&high), &mut |name, value| {
-        let Some(parsed) = parse_record_key(name) else {
-            return ControlFlow::Continue(());
-        };
-        if (keys.len() >= query.wanted || looked >= query.left)
-            && let Some(boundary) = last_seen.and_then(behind)
-            && parsed.token >= boundary
-        {
-            stopped = Some(boundary);
-            return ControlFlow::Break(());
+/// One pass over a range of the LSM tree.
+pub(super) struct ColdScan<'a> {
+    keyspace: &'a Keyspace,
+    database: Database,
+    now: WallMs,
+    query: &'a RangeQuery<'a>,
+    marker: Floor,
+    keys: Vec<(Token, Vec<u8>, Kind)>,
+    /// The key whose cells come next, if it exists only when one of them passes the test.
+    undecided: Option<(Vec<u8>, CellTest)>,
+}
+
+impl<'a> ColdScan<'a> {
+    pub(super) fn new(
+        keyspace: &'a Keyspace,
+        database: Database,
+        now: WallMs,
+        query: &'a RangeQuery<'a>,
+    ) -> Self {
+        Self {
+            keyspace,
+            database,
+            now,
+            query,
+            marker: keyspace.flushed_by(database, Floor::clone),
+            keys: Vec::new(),
+            undecided: None,
         }
-        looked += 1;
-        last_seen = Some(parsed.token);
-        if !parsed.rest.is_empty() {
-            return ControlFlow::Continue(()); // A cell: its key came before it.
-        }
-        if let Some((key, bytes)) = parse_record_value(parsed.name, value)
-            && !hot.contains(key)
-            && let Some(bytes) = surviving_flushdb(keyspace, database, bytes)
-            && let Some(kind) = query.select.in_tree(keyspace, (key, &*bytes), now)
-        {
-            keys.push((parsed.token, key.to_vec(), kind));
-        }
-        ControlFlow::Continue(())
-    });
-    if let Err(error) = visited {
-        tracing::error!(%error, "a scan failed to read the LSM tree");
-        keyspace.sums.unreadable.fetch_add(1, Relaxed);
     }
-    Stretch {
-        keys,
-        end: stopped,
-        looked,
+
+    /// Reads the selected keys up to the token `end`, except the `hot` keys of the memtable. Also returns whether the
+    /// tree was readable.
+    pub(super) fn run(
+        mut self,
+        durable: &DiskEngine,
+        end: Option<Token>,
+        hot: &BTreeSet<&[u8]>,
+    ) -> (Stretch, bool) {
+        let query = self.query;
+        let last = end.map_or(Token(u64::MAX), |end| Token(end.0.saturating_sub(1)));
+        let (low, high) = token_range(query.id, self.database, query.from, last);
+        let (mut stopped, mut last_seen, mut looked) = (None, None, 0);
+        let visited = durable.tree().visit(&low, Some(&high), &mut |name, value| {
+            let Some(parsed) = parse_record_key(name) else {
+                return ControlFlow::Continue(());
+            };
+            if (self.keys.len() >= query.wanted || looked >= query.left)
+                && let Some(boundary) = last_seen.and_then(behind)
+                && parsed.token >= boundary
+            {
+                stopped = Some(boundary);
+                return ControlFlow::Break(());
+            }
+            looked += 1;
+            last_seen = Some(parsed.token);
+            if parsed.rest.is_empty() {
+                self.undecided = None;
+                if let Some((key, bytes)) = parse_record_value(parsed.name, value)
+                    && !hot.contains(key)
+                    && let Some(kind) = self.kind_of(key, bytes)
+                {
+                    self.keys.push((parsed.token, key.to_vec(), kind));
+                }
+            } else if let Some(kind) = self.kind_by_cell(parsed.rest, value)
+                && let Some((key, _)) = self.undecided.take()
+            {
+                self.keys.push((parsed.token, key, kind));
+            }
+            ControlFlow::Continue(())
+        });
+        if let Err(error) = &visited {
+            tracing::error!(%error, "a scan failed to read the LSM tree");
+            self.keyspace.sums.unreadable.fetch_add(1, Relaxed);
+        }
+        let stretch = Stretch {
+            keys: self.keys,
+            end: stopped,
+            looked,
+        };
+        (stretch, visited.is_ok())
+    }
+
+    /// The type of a key, if its record or header shows that it is selected.
+    fn kind_of(&mut self, key: &[u8], bytes: &[u8]) -> Option<Kind> {
+        let (keyspace, select) = (self.keyspace, self.query.select);
+        let bytes = surviving_flushdb(keyspace, self.database, bytes)?;
+        if matches!(select, Select::Live | Select::Counted)
+            && Head::is(&bytes)
+            && let Ok(head) = Head::decode(&bytes)
+        {
+            return match head.presence(&self.marker, self.now, || keyspace.actors.read().clone()) {
+                Presence::Known(kind) => kind,
+                Presence::ByCells(test) => {
+                    self.undecided = Some((key.to_vec(), test));
+                    None
+                }
+            };
+        }
+        select.in_tree(keyspace, (key, &*bytes), self.now)
+    }
+
+    /// The type of the undecided key, if this cell shows that it exists.
+    fn kind_by_cell(&self, rest: &[u8], value: &[u8]) -> Option<Kind> {
+        let (_, test) = self.undecided.as_ref()?;
+        let cell = parse_cell_name(rest).filter(|it| it.generation == test.generation)?;
+        let (_, versions) = parse_record_value(cell.name, value)?;
+        Kind::from_code(cell.kind).filter(|kind| test.passes(*kind, versions, &self.marker))
     }
 }

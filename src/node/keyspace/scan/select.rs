@@ -14,6 +14,8 @@ use crate::version::History;
 pub(crate) enum Select<'a> {
     /// Keys that exist.
     Live,
+    /// Keys that the key count includes: those that hold a value, even if it is hidden.
+    Counted,
     /// Keys with this prefix that have siblings.
     Conflicts(&'a [u8]),
     /// The strings that are JSON documents, or those that are not.
@@ -24,7 +26,7 @@ impl Select<'_> {
     /// The entries that one step may examine, however few keys it is asked for.
     pub(super) fn min_examined(self) -> usize {
         match self {
-            Self::Live | Self::Strings { .. } => 1_000,
+            Self::Live | Self::Counted | Self::Strings { .. } => 1_000,
             // Most entries are rejected by their header.
             Self::Conflicts(_) => 10_000,
         }
@@ -49,7 +51,9 @@ impl Select<'_> {
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
         match self {
-            Self::Live => collection.shown_kind(now, || keyspace.actors.read().clone()),
+            Self::Live | Self::Counted => {
+                collection.shown_kind(now, || keyspace.actors.read().clone())
+            }
             Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
             Self::Strings { .. } => {
                 let shown = collection.shown_kind(now, || keyspace.actors.read().clone());
@@ -76,7 +80,7 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         match self {
-            Self::Live => head.shown_kind(now, || keyspace.actors.read().clone()),
+            Self::Live | Self::Counted => head.shown_kind(now, || keyspace.actors.read().clone()),
             Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
             Self::Strings { .. } => {
                 let shown = head.shown_kind(now, || keyspace.actors.read().clone());
@@ -121,7 +125,7 @@ impl Select<'_> {
 
     fn admits(self, key: &[u8]) -> bool {
         match self {
-            Self::Live | Self::Strings { .. } => true,
+            Self::Live | Self::Counted | Self::Strings { .. } => true,
             Self::Conflicts(prefix) => key.starts_with(prefix),
         }
     }
@@ -136,6 +140,10 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         match (self, peeked) {
+            (Self::Counted, Peek::Simple(simple)) => simple.value.map(|_| Kind::String),
+            (Self::Counted, _) => record::decode(bytes)
+                .is_ok_and(|it| it.has_value())
+                .then_some(Kind::String),
             (Self::Live | Self::Strings { .. }, Peek::Simple(Simple { expiry, value, .. })) => {
                 self.of_value(value.filter(|_| expiry.is_none_or(|at| now < at))?)
             }

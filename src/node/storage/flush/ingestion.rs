@@ -25,11 +25,19 @@ const LARGE_RECORDS_WAIT: Duration = Duration::from_secs(3);
 pub(in crate::node::storage) struct Flush {
     /// The last log segment that it covers, and the clock when that was sealed.
     sealed: (u64, Hlc),
-    /// The counts, FLUSHDB markers and floors of that moment.
-    metadata: [Vec<u8>; 3],
+    metadata: Metadata,
     pub(in crate::node::storage) collected: Collected,
     /// The keys of the partitions that were released before it began.
     released_keys: u64,
+}
+
+/// The encoded counts, FLUSHDB markers and floors at the end of a log segment.
+#[derive(Clone)]
+struct Metadata {
+    counts: Vec<u8>,
+    needs_recount: bool,
+    flushed: Vec<u8>,
+    floors: Vec<u8>,
 }
 
 impl DiskEngine {
@@ -57,15 +65,25 @@ impl DiskEngine {
         // Capture markers and counts at the same instant. Recovery finds any later FLUSHDB in the log.
         let capture = |writer: &Writer| {
             let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
-            ([writer.counts.encode(), flushed], writer.known.clone())
+            let needs_recount = !self.counts_in_doubt.lock().is_empty();
+            (
+                [writer.counts.encode(), flushed],
+                needs_recount,
+                writer.known.clone(),
+            )
         };
-        let (segment, ([counts, flushed], known)) = self.rotate(capture)?;
+        let (segment, ([counts, flushed], needs_recount, known)) = self.rotate(capture)?;
         applier.flushing_bytes.store(taken, Ordering::Release);
         applier.pending.fetch_sub(taken, Ordering::Release);
         let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
         let flush = Flush {
             sealed: (segment, self.keyspace.clock.last()),
-            metadata: [counts, flushed, floors],
+            metadata: Metadata {
+                counts,
+                needs_recount,
+                flushed,
+                floors,
+            },
             collected: Collected {
                 epoch: next_epoch(applier.finished_flushes()),
                 ..Collected::default()
@@ -165,18 +183,22 @@ impl DiskEngine {
     fn put_meta(
         &self,
         (sealed, last): (u64, Hlc),
-        [counts, flushed, floors]: [Vec<u8>; 3],
+        metadata: Metadata,
         sweep: bool,
     ) -> Result<(), String> {
         let keyspace = &self.keyspace;
         let actors = meta::encode_actors(&keyspace.actors.lock());
         let ceiling = meta::encode_u64(keyspace.clock.ceiling().0);
         let mut all = vec![
-            (meta::COUNTS.to_vec(), Some(counts)),
+            (meta::COUNTS.to_vec(), Some(metadata.counts)),
+            (
+                meta::RECOUNT.to_vec(),
+                metadata.needs_recount.then(|| meta::encode_u64(1)),
+            ),
             (meta::ACTORS.to_vec(), Some(actors)),
             (meta::CEILING.to_vec(), Some(ceiling)),
-            (meta::FLOORS.to_vec(), Some(floors)),
-            (meta::FLUSHED.to_vec(), Some(flushed)),
+            (meta::FLOORS.to_vec(), Some(metadata.floors)),
+            (meta::FLUSHED.to_vec(), Some(metadata.flushed)),
             (
                 meta::POLICIES.to_vec(),
                 Some(meta::encode_policies(&keyspace.policies.load())),

@@ -168,9 +168,7 @@ fn replace_with_record(
         space.expiring.remove(&(expiry, token));
     }
     let left = in_place_of_collection(keyspace, space, key, &collection.into_plain());
-    space.keys = space
-        .keys
-        .saturating_sub(u64::from(!left.is(entry::COUNTED)));
+    space.change_count(token, -i8::from(!left.is(entry::COUNTED)));
     space.hashes.toggle(token, left.record());
     insert_entry(keyspace, space, token, left);
 }

@@ -14,12 +14,15 @@ const DATABASES: usize = 256;
 pub(in crate::node::storage) struct Counts {
     /// Indexed by partition, then by database up to the highest one used.
     partitions: Vec<Vec<i64>>,
+    /// Recovery has found that the counts may be wrong.
+    pub(in crate::node::storage) needs_recount: bool,
 }
 
 impl Counts {
     pub(in crate::node::storage) fn new(partitions: u16) -> Self {
         Self {
             partitions: vec![Vec::new(); usize::from(partitions)],
+            needs_recount: false,
         }
     }
 

@@ -17,6 +17,8 @@ pub(in crate::node::storage) const LAST: &[u8] = b"last";
 pub(in crate::node::storage) const ACTORS: &[u8] = b"actors";
 pub(in crate::node::storage) const CEILING: &[u8] = b"ceiling";
 pub(in crate::node::storage) const COUNTS: &[u8] = b"counts";
+/// Present if the counts may be wrong.
+pub(in crate::node::storage) const RECOUNT: &[u8] = b"recount";
 pub(in crate::node::storage) const FLOORS: &[u8] = b"floors";
 pub(in crate::node::storage) const FLUSHED: &[u8] = b"flushed";
 pub(in crate::node::storage) const POLICIES: &[u8] = b"policies";

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 use crate::env::files;
 use crate::node::RebuildState;
 use crate::node::storage::data_dir::{NEW_TREE, TREE, open_tree};
+use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, OpenError, Storage};
 use crate::record::collection::stored::Head;
 use crate::store::disk::Disk as _;
@@ -78,6 +79,8 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     let made = open_tree(&place, &shown)?;
     let copied = readable.copy(&*storage.tree, &*made);
     let copied = copied.and_then(|()| invalidate_indexes(&*made));
+    let recount = [(meta::RECOUNT.to_vec(), Some(meta::encode_u64(1)))];
+    let copied = copied.and_then(|()| made.put_meta_all(&recount));
     drop(made);
     if copied.is_err() {
         // Free the space, in case a full disk caused the failure.

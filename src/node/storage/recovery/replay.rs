@@ -212,6 +212,7 @@ impl Replay {
             EntryKind::HASHES => self.hashed.entry(bytes),
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
             EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
+            EntryKind::RECOUNT => self.counts.needs_recount = true,
             EntryKind::BESIDE => {}
             _ if kind >= EntryKind::OPTIONAL => {}
             _ => return None,

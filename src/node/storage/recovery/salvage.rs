@@ -126,6 +126,7 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     let keep = |end: u64| {
         let kept = storage.tree.put_meta_all(&[
             (meta::APPLIED.to_vec(), Some(meta::encode_u64(applied))),
+            (meta::RECOUNT.to_vec(), Some(meta::encode_u64(1))),
             (meta::GAPS.to_vec(), Some(meta::encode_u64(end))),
         ]);
         kept.map_err(|error| OpenError::Tree(error, directory.display().to_string()))

@@ -202,6 +202,7 @@ pub fn open(
         "replayed the commit log"
     );
     let cells = replay.cells;
+    let needs_recount = std::mem::take(&mut replay.counts.needs_recount);
     let begun = Begun {
         // A crash may have come between an ingestion and its metadata.
         stored_any: stored_any || cells,
@@ -222,6 +223,7 @@ pub fn open(
         durability: config.durability.into(),
         log_usage: Arc::clone(log.extent()),
         writer: Mutex::new(Writer { log, counts, known }),
+        counts_in_doubt: Mutex::default(),
         _lock: lock,
         disk,
         tree: Arc::clone(&tree),
@@ -265,6 +267,11 @@ pub fn open(
     durable.sync_now().map_err(failed)?;
     keyspace.clock.granted(ceiling);
     crate::node::transaction::load_ledgers(&keyspace, &durable);
+    if needs_recount {
+        durable.begin_recounts();
+        // A node with peers and cold keys counts in the background. Its peers answer DBSIZE meanwhile.
+        while (config.alone || !stored_any) && durable.recount_some() {}
+    }
     if threads {
         start_threads(&durable)?;
     }

@@ -212,3 +212,106 @@ fn flushdb_of_a_partly_loaded_set_keeps_counts_and_hashes_correct() {
         assert_trees_match_rebuild(store, &several);
     }
 }
+
+/// The keys that a scan of the memtable and the tree finds.
+fn listed(store: &Store) -> u64 {
+    let mut write_batch = WriteBatch::unlogged();
+    let mut locked = Locked::new(
+        &store.keyspace,
+        Database(0),
+        store.clock.wall(),
+        &mut write_batch,
+    );
+    locked.scan(0, usize::MAX, Some(&store.durable)).keys.len() as u64
+}
+
+/// Regression: the count omitted cold survivors, and a scan listed cold collections that the flush had emptied.
+#[test]
+fn counts_and_scans_are_exact_after_a_late_marker() {
+    for restarts in 0..3 {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut several = config(directory.path());
+        (several.alone, several.partitions) = (false, 1);
+        let open = || Store::open_with(&several, |storage| storage.threads = false);
+        let reopen = |store: Store, ingests: bool| {
+            if ingests {
+                store.durable.ingest_dirty().expect("ingests");
+            }
+            store.stop();
+            open()
+        };
+        let sets = [("packed", 3), ("cells", 600), ("partial", LARGE)];
+        let mut store = open();
+        store.set("old", "1");
+        sets.iter().for_each(|(key, size)| store.add(key, 0..*size));
+        store.add("kept", 0..600);
+        let marker = [(store.keyspace.actor(), store.keyspace.clock.last())];
+        for (key, _) in sets {
+            assert!(store.change_one(key, LARGE, true) && store.change_one(key, LARGE, false));
+        }
+        assert!(store.change_one("kept", LARGE, true));
+        (0..200).for_each(|key| store.set(&format!("k{key}"), "1"));
+        store = reopen(store, true);
+        assert!(
+            store.change_one("partial", LARGE, true) && store.change_one("partial", LARGE, false)
+        );
+        hear_marker(&store, marker.into_iter().collect());
+        if restarts > 0 {
+            store = reopen(store, restarts == 2);
+        }
+        // Between the steps, writes land on both sides of the recount's position.
+        let (mut keys, mut doomed) = (201, 0..200);
+        while store.durable.recount_some() {
+            for key in doomed.by_ref().take(20) {
+                keys -= u64::from(store.delete(&format!("k{key}")));
+                if key % 3 == 0 {
+                    store.set(&format!("new{key}"), "1");
+                    keys += 1;
+                }
+            }
+        }
+        assert!(doomed.start > 20, "the recount takes several steps");
+        assert_eq!(
+            [store.keyspace.count(Database(0)), listed(&store)],
+            [keys; 2]
+        );
+        store = reopen(store, true);
+        assert!(!store.durable.recount_some());
+        assert_eq!(
+            [store.keyspace.count(Database(0)), listed(&store)],
+            [keys; 2]
+        );
+        store.stop();
+    }
+}
+
+/// Regression: a scan judged a cold collection by its deadline alone.
+#[test]
+fn a_scan_lists_a_cold_collection_that_outlives_a_concurrent_expire() {
+    for (size, has_survivor) in [(3, true), (3, false), (600, true), (600, false)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut several = config(directory.path());
+        (several.alone, several.cache_bytes) = (false, 0);
+        let store = Store::open(&several);
+        store.add("k", 0..size);
+        let (me, past) = (store.keyspace.actor(), Some(WallMs(1)));
+        let at = store.keyspace.tick(store.clock.wall());
+        let mint = Mint {
+            dot: Dot::new(me, at),
+            interval_from: at,
+        };
+        let actors = store.keyspace.actors.lock().clone();
+        let record = store.on("k", |l| l.record(b"k")).expect("decodes");
+        let mut set = crate::record::Collection::from_record(record, 1, [1; 16], &actors);
+        set.put_deadline(past, set.seen(me, Floor::NONE, &actors), mint, |_| {});
+        hear(&store, &set.record());
+        if has_survivor {
+            hear(&store, &written(&store, 8, Kind::Set, "concurrent"));
+        }
+        store.drain();
+        store.stop();
+        let store = Store::open(&several);
+        assert_eq!(listed(&store), u64::from(has_survivor), "{size} members");
+        store.stop();
+    }
+}

@@ -69,6 +69,7 @@ fn a_rebuild_keeps_the_readable_records() {
     let found = (0..KEYS).filter_map(|key| Some((value_of(key), store.get(&format!("k{key}"))?)));
     let found: Vec<(String, String)> = found.collect();
     assert!(found.iter().all(|(written, found)| written == found));
+    assert_eq!(store.keyspace.count(Database(0)), found.len() as u64);
     let lost = KEYS - found.len();
     assert!((1..KEYS / 10).contains(&lost), "{lost} are lost");
     store.stop();

@@ -191,3 +191,27 @@ fn an_older_tree_and_one_that_does_not_open_are_accepted() {
         store.stop();
     }
 }
+
+/// Regression: a key whose creation was lost did not count, although a later write brought it back.
+#[test]
+fn the_key_count_is_exact_after_a_loss() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path();
+    let store = Store::open(&config(path));
+    store.set("cold", "1");
+    store.drain();
+    store.set("k", "the lost value");
+    store.stop();
+    let store = Store::open(&config(path));
+    store.set("k", "2");
+    close(store);
+    corrupt(path, b"the lost value");
+    accept(path);
+    for _ in 0..2 {
+        let store = Store::open(&config(path));
+        assert_eq!(store.keyspace.count(Database(0)), 2);
+        assert_eq!(store.get("k").as_deref(), Some("2"));
+        store.drain();
+        store.stop();
+    }
+}

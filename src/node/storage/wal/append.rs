@@ -161,7 +161,7 @@ impl DiskEngine {
     }
 
     /// Logs the markers of FLUSHDB or FLUSHALL. The caller holds all partition locks, so the markers precede any new
-    /// write. `left` counts the keys that survive.
+    /// write. `left` counts the keys that survive in memory, and puts the counts of their partitions in doubt.
     pub fn log_flush(
         &self,
         databases: &[Database],
@@ -171,11 +171,13 @@ impl DiskEngine {
         let entries: Vec<_> = databases
             .iter()
             .map(|database| (EntryKind::FLUSH, meta::encode_flush(*database, &flushed)))
+            .chain((!left.is_empty()).then(|| (EntryKind::RECOUNT, Vec::new())))
             .collect();
         let logged = self.append_own(&entries, |Writer { counts, .. }| {
             counts.clear(databases);
             for (partition, database, keys) in left {
                 counts.change(*partition, *database, *keys as i64);
+                self.counts_in_doubt.lock().insert(*partition);
             }
         });
         self.applier.sweep_all();

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use super::field_order::{FieldOrder, Write};
 use super::{Marks, encoded};
 use crate::node::Locked;
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::Element;
 use crate::record::{Collection, Kind, stream};
+use crate::types::Hlc;
 
 /// Returns the operations for one key. `string` is its value if it is a string counter. Removals come first, because
-/// the key may have been emptied and recreated with another type.
+/// the key may have been emptied and recreated with another type. The marks began at the time `since`.
 pub(super) fn element_operations(
     keys: &mut Locked<'_>,
     name: &[u8],
     mut marks: Marks,
+    since: Hlc,
     string: Option<&[u8]>,
 ) -> Vec<Operation> {
     let collection = keys.shown_collection(name).ok().flatten();
@@ -32,28 +35,49 @@ pub(super) fn element_operations(
     let mut writes: Vec<Operation> = Vec::new();
     let deadline = |field: &[u8]| collection.and_then(|all| all.field_deadline(field));
     // A field that is put gets its deadline with its value.
-    let is_put = |field: &Text| marks.elements.get(&(Kind::Hash, field.clone())) == Some(&None);
     let retimed = marks
         .retimed
-        .into_iter()
-        .filter(|field| !marks.is_replaced && !is_put(field));
+        .iter()
+        .filter(|field| !marks.is_replaced && !marks.is_put(field));
     let retimed = retimed.map(|name| Operation::ExpireField {
-        at: deadline(&name),
+        at: deadline(name),
         value: None,
-        name,
+        name: name.clone(),
     });
     let retimed: Vec<Operation> = retimed.collect();
-    let mut elements: Vec<_> = marks.elements.into_iter().collect();
-    // The seat creates new fields in the order of these writes.
-    let ordered = collection.filter(|all| all.keeps_order(Kind::Hash));
-    elements.sort_by_cached_key(|((kind, name), before)| {
-        let field = ordered.and_then(|all| all.element(*kind, name));
-        let field = field.filter(|_| *kind == Kind::Hash);
-        let is_summary = *kind == Kind::Stream && stream::name::is_summary(name);
-        (field.map(Element::created), before.is_some(), is_summary)
-    });
-    for ((kind, name), before) in elements {
+    let hash = collection.filter(|all| all.count(Kind::Hash) > 0);
+    let order = hash.map(|hash| FieldOrder { hash, since });
+    let moves = order
+        .filter(|it| !marks.is_replaced && it.hash.keeps_order(Kind::Hash))
+        .map(|it| it.moves(&marks));
+    let elements = marks
+        .elements
+        .into_iter()
+        .map(|((kind, name), before)| Write {
+            kind,
+            name,
+            before,
+            is_placeholder: false,
+        });
+    let mut elements: Vec<Write> = elements.collect();
+    match order {
+        Some(order) => elements = order.sorted(elements),
+        None => elements.sort_by_cached_key(|it| {
+            let is_summary = it.kind == Kind::Stream && stream::name::is_summary(&it.name);
+            (it.before.is_some(), is_summary)
+        }),
+    }
+    // No put names a field twice, so the one that has a placeholder ends with it.
+    let mut is_put_open = true;
+    for Write {
+        kind,
+        name,
+        before,
+        is_placeholder,
+    } in elements
+    {
         let value = match kind {
+            _ if is_placeholder => Some(Text::default()),
             Kind::String => string.map(Text::from),
             _ => collection.and_then(|all| Some(encoded(all.element(kind, &name)?.value()))),
         };
@@ -71,7 +95,7 @@ pub(super) fn element_operations(
                 writes.push(Operation::ExpireField { name, value, at });
             }
             (Some(value), _) => match writes.last_mut() {
-                Some(Operation::Put { kind: of, elements }) if *of == kind => {
+                Some(Operation::Put { kind: of, elements }) if *of == kind && is_put_open => {
                     elements.push((name, value));
                 }
                 _ => writes.push(Operation::Put {
@@ -82,11 +106,16 @@ pub(super) fn element_operations(
             (None, _) if marks.is_replaced || kind == Kind::String => {}
             (None, _) => removed.entry(kind).or_default().push(name),
         }
+        is_put_open = !is_placeholder;
     }
     let removed = removed
         .into_iter()
         .map(|(kind, names)| Operation::Remove { kind, names });
-    removed.chain(writes).chain(retimed).collect()
+    removed
+        .chain(moves.into_iter().flatten())
+        .chain(writes)
+        .chain(retimed)
+        .collect()
 }
 
 /// Puts all elements in the order of their tree, which spares the seat a sort. The summaries of a stream come last.

@@ -260,7 +260,10 @@ pub(in crate::record::collection) fn is_leftover(single: &[Cell], digest: &Diges
 
 /// The dots that the deadline among `cells` covers, or `None` if it covers all. Among concurrent TTLs, the winner
 /// applies to the union of their dots.
-pub(super) fn covered_dots(cells: &[Cell], actors: &ActorTable) -> Option<History> {
+pub(in crate::record::collection) fn covered_dots(
+    cells: &[Cell],
+    actors: &ActorTable,
+) -> Option<History> {
     let mut covered = History::default();
     let covers = |it: &&Version| {
         let has_ttl = it.expiry.is_some();

@@ -230,6 +230,18 @@ impl Element {
         }
     }
 
+    /// When a hash field last got a value other than by an increment, or 0 if it never did.
+    pub(crate) fn value_time(&self) -> Hlc {
+        if self.is_plain() {
+            return self.dot.hlc;
+        }
+        let values = self
+            .versions()
+            .into_iter()
+            .filter(|it| it.counts.run.is_none());
+        values.map(|it| it.stamp).max().unwrap_or_default()
+    }
+
     /// When a hash field expires.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<WallMs> {

@@ -74,6 +74,7 @@ impl Cluster {
                 _ => Value::Bytes(time.to_string().as_bytes().into()),
             };
             let rules = RunRules {
+                has_exact_scores: true,
                 settled: Floor::NONE,
                 retired: floor,
                 split_at: Hlc(0),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Value};
-use crate::record::counter::{Increment, IntentTags, fold_runs, overwrite_notes};
+use crate::record::counter::{Increment, IntentTags, fold_runs, keep_score_exact, overwrite_notes};
 use crate::record::{Kind, Version};
 use crate::types::Hlc;
 use crate::version::{ActorTable, Dot, Floor, Mint};
@@ -19,6 +19,8 @@ pub(crate) struct RunRules<'a> {
     /// When this node last noticed the start of a network partition.
     pub(crate) split_at: Hlc,
     pub(crate) tags: IntentTags<'a>,
+    /// All members have the capability `exact-replies`.
+    pub(crate) has_exact_scores: bool,
 }
 
 impl Collection {
@@ -57,6 +59,7 @@ impl Collection {
             retired: Floor::NONE,
             split_at: Hlc(0),
             tags: IntentTags::NONE,
+            has_exact_scores: true,
         };
         self.increment_with(element, to, mint, rules, actors, known);
     }
@@ -87,6 +90,10 @@ impl Collection {
             tags: rules.tags,
         };
         increment.add_to(&mut versions, actors);
+        // An increment has room for one tag.
+        if kind == Kind::SortedSet && rules.has_exact_scores && rules.tags.new.is_none() {
+            keep_score_exact(&mut versions, mint.dot, to.score(), actors);
+        }
         // A run has the field's deadline, so that it does not live for ever if it outlives the value.
         if let Some(run) = versions.iter_mut().find(|version| version.dot == mint.dot) {
             run.expiry = deadline;

@@ -127,10 +127,9 @@ fn keys_are_watched_in_the_databases_that_they_are_in() {
         let then = watch_keys(sub, &keys).await.expect("its seat answers");
         let named = then.iter().map(|one| (one.database, &*one.key));
         assert!(named.eq(keys));
-        let is_there = then.iter().map(|one| one.fingerprint != 0);
-        assert_eq!(is_there.collect::<Vec<_>>(), [false, true, false]);
         assert_eq!(are_unchanged(sub, &then).await, Ok(true));
         sub.with([With::Database(here)]).values(set).await;
         assert_eq!(are_unchanged(sub, &then).await, Ok(false));
+        assert_eq!(are_unchanged(sub, &then[1..]).await, Ok(true));
     });
 }

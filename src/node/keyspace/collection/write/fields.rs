@@ -30,6 +30,15 @@ impl Change<'_, '_> {
             self.written.clear();
             let (collection, _) = self.parts();
             collection.attach_deadline(field, at);
+            self.displace(field);
+        }
+    }
+
+    /// Tells a transaction's draft that a field has left its place in the order.
+    #[inline]
+    pub(super) fn displace(&mut self, field: &[u8]) {
+        if let Some(draft) = &mut self.locked.stage.draft {
+            draft.displaced(self.locked.database, self.key, field);
         }
     }
 

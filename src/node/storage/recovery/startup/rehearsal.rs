@@ -172,8 +172,8 @@ impl DiskEngine {
             }
         }
         for (database, space) in partition.spaces() {
-            // The count omits the cold keys that have survived a flush command.
-            if self.keyspace.flushed_by(database, |it| !it.is_empty()) {
+            // The start would count the keys again.
+            if replay.counts.needs_recount {
                 continue;
             }
             let mut counts = replay.counts.iter();

@@ -46,12 +46,13 @@ impl Stored {
             None if any => u64::MAX,
             found => or_default(found, meta::decode_u64, "last")?,
         };
-        let counts = match get(meta::COUNTS)? {
+        let mut counts = match get(meta::COUNTS)? {
             None => Counts::new(partitions),
             Some(bytes) => {
                 Counts::decode(&bytes, partitions).ok_or(OpenError::Metadata("counts"))?
             }
         };
+        counts.needs_recount = get(meta::RECOUNT)?.is_some();
         let mut handoff = or_default(get(meta::HANDOFF)?, meta::decode_handoff, "handoff")?;
         let hints = tree.meta_prefix(meta::HINTS);
         for (_, bytes) in hints.map_err(|error| OpenError::Tree(error, directory.to_owned()))? {

@@ -1,0 +1,152 @@
+//! Counts the keys of a space again, while writes go on.
+//!
+//! Writes keep the count exact without reading the disk. That fails after a loss of data, and if a FLUSHDB marker
+//! arrives when later writes may already be cold. `node/storage/recount.rs` drives the steps.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::cold::ColdScan;
+use super::{RangeQuery, Select, Stretch};
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::partition::{Partition, Space};
+use crate::node::storage::DiskEngine;
+use crate::record::Collection;
+use crate::record::collection::Lack;
+use crate::store::table::{Slot, entry};
+use crate::types::{KeyLocation, PartitionId, Token, WallMs};
+
+/// One step reads about this many entries of the LSM tree. Evictions wait for it.
+const STEP_ENTRIES: usize = 2_048;
+
+/// The progress of a recount.
+#[derive(Debug)]
+pub(in crate::node) struct Recount {
+    /// The first token that is not counted yet.
+    next: Token,
+    /// The current number of keys before `next`.
+    keys: u64,
+    /// The LSM tree is unreadable. The next start verifies it, and counts again.
+    has_failed: bool,
+}
+
+impl Recount {
+    /// Follows a change of the key count.
+    #[cold]
+    pub(in crate::node::keyspace) fn note(&mut self, token: Token, change: i8) {
+        if token < self.next {
+            self.keys = self.keys.saturating_add_signed(change.into());
+        }
+    }
+}
+
+impl Space {
+    pub(in crate::node) fn begin_recount(&mut self) {
+        self.recount = Some(Box::new(Recount {
+            next: Token(0),
+            keys: 0,
+            has_failed: false,
+        }));
+    }
+
+    /// Whether the key count may be wrong.
+    pub(crate) fn is_recounting(&self) -> bool {
+        self.recount.is_some()
+    }
+}
+
+/// Counts the next keys of a partition. Returns false if it cannot, or has none left. Blocks.
+pub(in crate::node) fn step(keyspace: &Keyspace, durable: &DiskEngine, id: PartitionId) -> bool {
+    let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
+        return false;
+    };
+    let Some(at) = position(id, &partition) else {
+        return false;
+    };
+    load_doubtful(durable, &mut partition, at);
+    let page_end = partition.space_mut(at.database).table.page_end(at.token);
+    let (evictions, flushed) = (partition.evictions, keyspace.flushed.load_full());
+    drop(partition);
+    let query = RangeQuery {
+        select: Select::Counted,
+        id,
+        from: at.token,
+        wanted: STEP_ENTRIES,
+        left: STEP_ENTRIES,
+    };
+    // Expired keys count until they are reaped.
+    let scan = ColdScan::new(keyspace, at.database, WallMs(0), &query);
+    let (mut cold, is_readable) = scan.run(durable, page_end, &BTreeSet::new());
+    let mut partition = keyspace.lock(id);
+    // What the tree had is still current, unless a key has left the memtable or a marker has grown.
+    if partition.evictions == evictions
+        && Arc::ptr_eq(&flushed, &keyspace.flushed.load())
+        && position(id, &partition) == Some(at)
+    {
+        // The tree keeps the records of a released partition until the next ingestion.
+        if partition.given_up.is_some() {
+            cold.keys.clear();
+        }
+        cold.end = cold.end.or(page_end);
+        advance(partition.space_mut(at.database), &cold, is_readable);
+    }
+    true
+}
+
+/// Where the next step begins.
+fn position(id: PartitionId, partition: &Partition) -> Option<KeyLocation> {
+    partition.spaces().find_map(|(database, space)| {
+        let recount = space.recount.as_ref().filter(|it| !it.has_failed)?;
+        Some(KeyLocation::new(id, database, recount.next))
+    })
+}
+
+/// Completes the partly loaded collections of one page that a FLUSHDB may have emptied.
+fn load_doubtful(durable: &DiskEngine, partition: &mut Partition, at: KeyLocation) {
+    let space = &*partition.space_mut(at.database);
+    let is_doubtful = |it: &&Slot| {
+        space
+            .standing_for(&it.entry)
+            .is_some_and(Collection::is_doubtful)
+    };
+    let doubtful = space.table.page(at.token).filter(is_doubtful);
+    let doubtful: Vec<(Token, Box<[u8]>)> = doubtful
+        .map(|it| (it.token, it.entry.key().into()))
+        .collect();
+    for (token, key) in doubtful {
+        partition
+            .space_mut(at.database)
+            .wanted
+            .insert(key.clone(), Lack::All);
+        // The loader reports an error, and the key then counts as it is.
+        let _ = durable.read_in_place(partition, KeyLocation { token, ..at }.with_key(&key));
+    }
+}
+
+/// Adds the keys up to the end of `cold`. The memtable takes precedence over the tree.
+fn advance(space: &mut Space, cold: &Stretch, is_readable: bool) {
+    let Some(recount) = &mut space.recount else {
+        return;
+    };
+    if !is_readable {
+        recount.has_failed = true;
+        return;
+    }
+    let is_within = |token: &Token| cold.end.is_none_or(|end| *token < end);
+    let mut page = Some(recount.next);
+    while let Some(from) = page.filter(is_within) {
+        let hot = space.table.page(from).filter(|it| is_within(&it.token));
+        recount.keys += hot.filter(|it| it.entry.is(entry::COUNTED)).count() as u64;
+        page = space.table.page_end(from);
+    }
+    for (token, key, _) in &cold.keys {
+        let found = space.table.get(*token, key);
+        recount.keys += u64::from(found.is_none_or(|it| it.is(entry::LOADING)));
+    }
+    if let Some(end) = cold.end {
+        recount.next = end;
+    } else {
+        space.keys = recount.keys;
+        space.recount = None;
+    }
+}

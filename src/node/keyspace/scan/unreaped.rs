@@ -1,0 +1,59 @@
+//! Leaves the keys that have expired, but are not reaped yet, out of DBSIZE.
+//!
+//! The expiry index finds those that active expiry has not reached. An expired collection then waits for its seat's
+//! delete, which can take minutes in a network partition. So those are remembered as *hidden*.
+
+use std::collections::BTreeSet;
+
+use super::Select;
+use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::partition::Space;
+use crate::store::table::entry;
+use crate::types::{Token, WallMs};
+
+impl Space {
+    /// The number of keys without the hidden collections. As in Redis, it includes keys that have only just expired.
+    pub(crate) fn shown_keys(&self) -> u64 {
+        self.keys.saturating_sub(self.hidden.len() as u64)
+    }
+
+    /// Like [`Self::shown_keys`], without any expired key that is in memory.
+    pub(crate) fn live_keys(&self, keyspace: &Keyspace, now: WallMs) -> u64 {
+        let due = self
+            .expiring
+            .due(now)
+            .filter(|it| !self.hidden.contains(it));
+        let (due, mut keys): (BTreeSet<Token>, u64) = (due.collect(), self.shown_keys());
+        for token in due {
+            for key in self.table.keys_of(token) {
+                keys = keys.saturating_sub(self.is_unreaped(keyspace, token, &key, now).into());
+            }
+        }
+        keys
+    }
+
+    /// Hides an overdue collection until its next check or write, unless some elements survive.
+    pub(in crate::node::keyspace) fn hide_if_expired(
+        &mut self,
+        keyspace: &Keyspace,
+        token: Token,
+        key: &[u8],
+        now: WallMs,
+    ) {
+        if self.is_unreaped(keyspace, token, key, now) {
+            self.hidden.insert(token);
+        }
+    }
+
+    /// Whether a key counts although clients cannot see it.
+    fn is_unreaped(&self, keyspace: &Keyspace, token: Token, key: &[u8], now: WallMs) -> bool {
+        self.table.get(token, key).is_some_and(|found| {
+            let partial = self.standing_for(found).filter(|it| it.is_partial());
+            found.is(entry::COUNTED)
+                && !partial.is_some_and(|it| it.is_ruled_in_part(&keyspace.actors.read()))
+                && Select::Live
+                    .in_table((keyspace, self), found, now)
+                    .is_none()
+        })
+    }
+}

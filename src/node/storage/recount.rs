@@ -1,0 +1,69 @@
+//! Repairs the key counts of partitions that are *in doubt*, after a late FLUSHDB marker or a loss of data.
+//!
+//! The cache thread counts their keys again (`node/keyspace/scan/recount.rs`), and then replaces the counts of the commit
+//! log. Until an ingestion has stored those, the log or the tree's metadata makes the next start count again.
+
+use std::ops::ControlFlow;
+
+use super::DiskEngine;
+use crate::node::keyspace::scan::recount::step;
+use crate::store::key::{parse_record_key, partition_range, token_range};
+use crate::store::tree::TreeError;
+use crate::types::{Database, PartitionId, Token};
+
+impl DiskEngine {
+    /// Puts all counts in doubt, at a start.
+    pub(super) fn begin_recounts(&self) {
+        for id in self.keyspace.partition_ids() {
+            let mut partition = self.keyspace.lock(id);
+            let mut from = partition_range(id).0;
+            // The counts may lack a whole database. The recount meets a read error again, and reports it.
+            while let Ok(Some(database)) = self.first_database(id, &from) {
+                partition.space_mut(database);
+                from = token_range(id, database, Token(0), Token(u64::MAX)).1;
+            }
+            partition
+                .spaces_mut()
+                .for_each(|(_, space)| space.begin_recount());
+            self.counts_in_doubt.lock().insert(id);
+        }
+    }
+
+    /// The database of a partition's first entry in the tree, from this name on.
+    fn first_database(&self, id: PartitionId, from: &[u8]) -> Result<Option<Database>, TreeError> {
+        let (end, mut first) = (partition_range(id).1, None);
+        self.tree.visit(from, Some(&end), &mut |name, _| {
+            first = parse_record_key(name).map(|it| it.database);
+            ControlFlow::Break(())
+        })?;
+        Ok(first)
+    }
+
+    /// Takes one step. Returns false if none is needed or possible. Blocks.
+    pub(super) fn recount_some(&self) -> bool {
+        let partitions = self.counts_in_doubt.lock().clone();
+        partitions.into_iter().any(|id| {
+            let has_counted = step(&self.keyspace, self, id);
+            self.end_doubt(id);
+            has_counted
+        })
+    }
+
+    /// Gives the log a partition's counts, if they are exact and no change of them is on its way to the log.
+    fn end_doubt(&self, id: PartitionId) {
+        let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
+            return;
+        };
+        if partition.spaces().any(|(_, it)| it.is_recounting())
+            || !self.keyspace.open_groups().is_settled()
+        {
+            return;
+        }
+        let mut writer = self.writer.lock();
+        writer.counts.clear_partition(id);
+        for (database, space) in partition.spaces() {
+            writer.counts.change(id, database, space.keys as i64);
+        }
+        self.counts_in_doubt.lock().remove(&id);
+    }
+}
