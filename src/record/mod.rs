@@ -9,7 +9,7 @@
 //! - [`Record::merge_into`] merges all incoming state, whatever its path. A caller that stores the result then calls
 //!   [`Record::trim`] with the partition's floor.
 //! - `write` applies local writes, `counter` applies and sums increments, `view` computes what readers see, `flush`
-//!   applies FLUSHDB, and `codec` encodes records.
+//!   applies FLUSHDB, `succession` keeps an expired string out of the next one, and `codec` encodes records.
 
 pub mod codec;
 pub mod collection;
@@ -19,6 +19,7 @@ mod hyperloglog;
 pub(crate) mod merge;
 mod patch;
 pub(crate) mod stream;
+mod succession;
 mod view;
 mod volatile;
 mod write;
@@ -285,7 +286,7 @@ impl Record {
     pub(crate) fn absorb_with(
         &mut self,
         floor: &Floor,
-        theirs: Self,
+        mut theirs: Self,
         now: WallMs,
         is_collectable: impl FnOnce(&Self) -> bool,
     ) -> bool {
@@ -305,6 +306,7 @@ impl Record {
             is_outlived = self.last_deadline() > Some(now) && self.dots().all(is_gone);
             *self = Self::default();
         }
+        theirs.supersede_expired(self.siblings(), &self.history, floor, now);
         self.merge_into(floor, theirs, Floor::NONE) || is_outlived
     }
 

@@ -178,10 +178,11 @@ impl Record {
             .filter(|last| last.0 > 0)
     }
 
-    /// The latest expiry time of any value, including expired values that were dropped.
+    /// The latest expiry time of any value, including expired values that were dropped, or of a collection's TTL. GC
+    /// waits for it, so a node never forgets a TTL that is still running on another.
     pub fn last_deadline(&self) -> Option<WallMs> {
         let read = self.read();
-        let versions = read.valued().flat_map(|cell| &cell.versions);
+        let versions = read.cells.iter().flat_map(|cell| &cell.versions);
         versions.filter_map(|version| version.expiry).max()
     }
 

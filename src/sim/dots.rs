@@ -16,9 +16,7 @@ use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
-use crate::node::sim_hooks::observer::{
-    self, Change, Happened, KeyCopy, Name, PreparedWrite, Stretch,
-};
+use crate::node::sim_hooks::observer::{Change, Happened, KeyCopy, Name, PreparedWrite, Stretch};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
 type Key = (Database, Box<[u8]>);
@@ -67,8 +65,7 @@ pub(super) struct Dots {
 
 impl Dots {
     /// Checks the changes made by the last step of machine `place`.
-    pub(super) fn look(&mut self, machines: &[Machine], place: usize) {
-        let happened = observer::take();
+    pub(super) fn look(&mut self, machines: &[Machine], place: usize, happened: Vec<Happened>) {
         let Some((machine, node)) = machines.get(place).and_then(|one| Some((one, one.node()?)))
         else {
             return;

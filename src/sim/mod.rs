@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A seed produces exactly the same run on every machine. The oracle sees only the clients' history and the owners'
-//! final values, so its checks are independent of the mechanisms that they test. A second oracle checks dots after
-//! every step.
+//! final values, so its checks are independent of the mechanisms that they test. Two more check dots and replicas
+//! after every step.
 
 mod application;
 mod cache;
@@ -31,6 +31,7 @@ pub mod operate;
 pub mod oracle;
 mod parts;
 pub mod plan;
+mod replicas;
 mod reply;
 mod residue;
 mod restart;

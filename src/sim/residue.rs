@@ -25,6 +25,11 @@ impl Cluster {
             .map_or(0, |record| record.len())
     }
 
+    /// The nodes that have collected a dead record of a key.
+    pub fn collectors(&self, key: &str) -> Vec<Host> {
+        super::world::collectors(key.as_bytes())
+    }
+
     /// The bytes that nodes and clients have received so far.
     pub fn traffic_bytes(&self) -> u64 {
         with(|network| network.received_bytes)

@@ -34,8 +34,8 @@ where
     outcome
 }
 
-/// Like [`script`], with a choice of seed and durability. Also returns the violation that the dot oracle or the
-/// check of restarts has found, if any.
+/// Like [`script`], with a choice of seed and durability. Also returns the violation that a check of dots,
+/// restarts or replicas has found, if any.
 pub fn seeded_script<T: 'static, F>(
     seed: u64,
     nodes: u8,

@@ -15,10 +15,11 @@ use tokio::time::{Instant, Sleep};
 use super::dots::Dots;
 use super::machine::{Machine, Shape};
 use super::oracle::Violation;
+use super::replicas::Replicas;
 use crate::env::clock::{begin_simulation, simulated_ms};
 use crate::env::net::simulated::{self, Delay, Host, with};
 use crate::env::{files, rng};
-use crate::node::sim_hooks::observer;
+use crate::node::sim_hooks::{copies, observer};
 
 /// The host of the clients and the director. It is not a member, and is never cut off.
 pub(super) const OUTSIDE: Host = 200;
@@ -65,6 +66,8 @@ where
     count_panics();
     let _clean = Clean;
     DOTS.take();
+    REPLICAS.take();
+    copies::take_collected();
     CHANGED_BY_RESTART.take();
     SCALE.set(scale(shape.machines).pow(3));
     super::conditions::begin(seed);
@@ -123,13 +126,22 @@ thread_local! {
     static PANICS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
     static SCALE: std::cell::Cell<u64> = const { std::cell::Cell::new(1) };
     static DOTS: RefCell<Dots> = RefCell::default();
+    static REPLICAS: RefCell<Replicas> = RefCell::default();
     static CHANGED_BY_RESTART: RefCell<Option<Violation>> = const { RefCell::new(None) };
 }
 
-/// The dot oracle's first violation in this run, or else the first change by a restart.
+/// The dot oracle's first violation in this run, or else the first change by a restart, or else the first two
+/// replicas that differ.
 pub(super) fn wrong_copy() -> Option<Violation> {
     let wrong = DOTS.with_borrow(|dots| dots.broken.clone());
-    wrong.or_else(|| CHANGED_BY_RESTART.with_borrow(Clone::clone))
+    wrong
+        .or_else(|| CHANGED_BY_RESTART.with_borrow(Clone::clone))
+        .or_else(|| REPLICAS.with_borrow(|replicas| replicas.broken.clone()))
+}
+
+/// The nodes that have collected a dead record of this key in this run.
+pub(super) fn collectors(key: &[u8]) -> Vec<Host> {
+    REPLICAS.with_borrow(|replicas| replicas.collectors(key))
 }
 
 /// Records that a restart changes what a node holds.
@@ -188,8 +200,12 @@ impl Drive {
             let count = self.machines.borrow().len();
             for place in 0..count {
                 let machines = &mut *self.machines.borrow_mut();
-                if machines.get_mut(place).is_some_and(Machine::drive) {
-                    DOTS.with_borrow_mut(|dots| dots.look(machines, place));
+                if let Some(machine) = machines.get_mut(place)
+                    && machine.drive()
+                {
+                    let happened = observer::take();
+                    REPLICAS.with_borrow_mut(|replicas| replicas.look(machine, &happened));
+                    DOTS.with_borrow_mut(|dots| dots.look(machines, place, happened));
                     any = true;
                 }
             }

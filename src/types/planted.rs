@@ -195,6 +195,7 @@ wrong! {
     ListingIsUnlocked "a transaction lists the keys of the only partition without its lock"
     ClockPrecedesLocks "a transaction keeps a clock reading from before its locks"
     OverwriteHidesExpiry "a transaction overwrites an expired key without publishing the expiry"
+    ExpiredPastJoinsWrite "an owner merges an expired string with the write of an owner that has collected it"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -1,10 +1,13 @@
-//! What a node has forgotten stays forgotten after a crash.
+//! What a node has forgotten stays forgotten after a crash, and on the other owners.
 
 use dynamo::config::Durability;
+use dynamo::env::rng::Sampler;
 use dynamo::sim::{Cluster, Violation, Wrong, seeded_script};
 use dynamo::types::planted::plant;
 
 use super::scenarios::NOTICED_MS;
+
+pub(crate) const SAME_COPIES: &str = "owners with the same writes show the same value";
 
 /// Keys of each type, as a write before their end, a write after it, and a read.
 const KEYS: [(&str, [&str; 3]); 7] = [
@@ -40,6 +43,51 @@ async fn restart(cluster: &Cluster, nodes: &[u8]) {
     nodes.iter().for_each(|node| cluster.kill(*node));
     nodes.iter().for_each(|node| cluster.start(*node));
     cluster.wait_ms(NOTICED_MS).await;
+}
+
+/// Lets keys of random types expire after a restart, and writes each again as soon as one owner has collected it.
+/// Clients that cannot see GC rarely hit that moment. The simulator's replica checker judges the result.
+pub(crate) async fn rewrite_collected_keys(cluster: &Cluster, seed: u64) {
+    const WRITES: [&str; 10] = [
+        "INCRBY # 100",
+        "INCR #",
+        "DECR #",
+        "SET # 7",
+        "APPEND # 1",
+        "HINCRBY # f 1",
+        "ZINCRBY # 1 m",
+        "SADD # a",
+        "RPUSH # a",
+        "XADD # * f v",
+    ];
+    let random = &mut Sampler::seeded(seed);
+    let mut keys: Vec<String> = (0..24).map(|it| format!("k{{past}}{it}")).collect();
+    let owners = cluster.owners(&keys[0]);
+    let mut write = async |keys: &[String]| {
+        let draw = |key: &String| WRITES[random.below(WRITES.len())].replace('#', key);
+        let lines: Vec<String> = keys.iter().map(draw).collect();
+        let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+        cluster.ask_all(owners[0], &lines).await;
+    };
+    write(&keys).await;
+    // The floor of an actor ends before its last writes.
+    cluster.wait_ms(2_000).await;
+    restart(cluster, &owners[..1]).await;
+    for (number, key) in keys.iter().enumerate() {
+        let line = format!("PEXPIRE {key} {}", 100 + 50 * number);
+        cluster.ask(owners[0], &line).await;
+    }
+    for _ in 0..1_000 {
+        let is_collected = |key: &mut String| !cluster.collectors(key).is_empty();
+        let collected: Vec<String> = keys.extract_if(.., is_collected).collect();
+        if !collected.is_empty() {
+            write(&collected).await;
+        }
+        cluster.wait_ms(10).await;
+        if keys.is_empty() {
+            break;
+        }
+    }
 }
 
 /// The keys expire, are collected, and start again under another actor. Then all nodes are killed. Returns what the

@@ -205,6 +205,7 @@ fn moving_jobs_catch_a_torn_snapshot() {
 fn the_comparison_with_one_server_catches_its_bugs() {
     let bugs = [
         (Wrong::ReplayRevivesForgotten, "a restart changes nothing"),
+        (Wrong::ExpiredPastJoinsWrite, crate::forgetting::SAME_COPIES),
         (Wrong::FlushNeedsNoQuorum, SAME_REPLIES),
         (Wrong::FlushKeepsBusyKeys, SAME_REPLIES),
         (Wrong::AbandonedRequestRuns, SAME_REPLIES),

@@ -516,6 +516,10 @@ impl Run {
             self.audit(node).await;
         }
         self.audit_other_key().await;
+        if features.has_early_gc && features.has_short_ttls {
+            let seed = self.dice().0.bits();
+            crate::forgetting::rewrite_collected_keys(&self.cluster, seed).await;
+        }
     }
 }
 

@@ -197,7 +197,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     // Builds with the feature `simulation` only: whole clusters in one thread.
     (
         "sim",
-        &["types", "env", "config", "store", "node", "server"],
+        &[
+            "types", "env", "config", "version", "record", "store", "node", "server",
+        ],
     ),
     (
         "http",

@@ -17,6 +17,7 @@ use super::events::EXPIRED;
 use super::locked::Locked;
 use super::partition::Space;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::sim_hooks::copies;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::gc::outage::OutageId;
@@ -361,7 +362,7 @@ pub fn forget(
 
 /// Drops a partition's oldest tombstone, even if some owner lacks it, or pins it for an `outage`. Returns false if it
 /// finds none up to `until`.
-pub(super) fn forget_first(
+pub(crate) fn forget_first(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     id: PartitionId,
@@ -444,6 +445,7 @@ pub(super) fn forget_one(
         !gone.is(entry::COLLECTION),
         "GC has dropped a collection with elements"
     );
+    copies::collected(key_ref, &decoded);
     space.hashes.toggle(token, gone.record());
     write_batch.table_bytes -= gone.bytes() as isize;
     if write_batch.logged {

@@ -256,7 +256,9 @@ impl Locked<'_> {
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
         let before = super::write::dots(&ours);
-        let is_collectable = |dead: &Record| self.keyspace.floors.may_be_collected(dead, self.now);
+        let is_collectable = |dead: &Record| {
+            !dead.has_annotations() && self.keyspace.floors.is_stable(dead, self.now)
+        };
         if !ours.absorb_with(floor, theirs, self.now, is_collectable) {
             return Ok(Absorbed::Known);
         }
@@ -408,10 +410,7 @@ pub(super) fn translate(
 }
 
 /// Converts a received record to local actor indexes.
-pub(in crate::node) fn translated(
-    record: &Record,
-    actors: &[ActorIndex],
-) -> Result<Record, NotAbsorbed> {
+pub(crate) fn translated(record: &Record, actors: &[ActorIndex]) -> Result<Record, NotAbsorbed> {
     let mut history = History::default();
     for (actor, interval) in record.history().iter() {
         history.insert(translate(actor, actors)?, interval);

@@ -28,7 +28,7 @@ pub(crate) mod large_values;
 pub(super) mod lazy_free;
 pub(super) mod locked;
 pub(crate) mod long_scripts;
-pub(super) mod merge;
+pub(crate) mod merge;
 pub(crate) mod merge_policy;
 mod missing_watches;
 pub(super) mod partition;

@@ -1,5 +1,6 @@
 //! Hooks for the simulator. They do nothing in a server build.
 //!
+//! - `copies`: a node's copies of keys, and those that it has collected.
 //! - `flushes`: how often nodes flush to the tree.
 //! - `gathering`: seats that gather without a load.
 //! - `indexer`: the time that indexing takes.
@@ -8,6 +9,7 @@
 //! - `slow_disk`: fsync latency.
 //! - `threads`: threads that wait for a CPU.
 
+pub(crate) mod copies;
 #[cfg(feature = "simulation")]
 pub(crate) mod flushes;
 #[cfg(feature = "simulation")]

@@ -94,7 +94,7 @@ pub fn take() -> Vec<Happened> {
 }
 
 #[inline]
-fn is_observing() -> bool {
+pub(super) fn is_observing() -> bool {
     cfg!(feature = "simulation") && HAPPENED.with_borrow(Option::is_some)
 }
 

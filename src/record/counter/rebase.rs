@@ -21,6 +21,10 @@ impl Record {
         let mut values = cell.versions.clone();
         values.retain(|it| it.counts.run.is_none());
         cell.versions.retain(|it| it.counts.run.is_some());
+        // As after EXPIRE, the new value holds the TTL of these runs.
+        for run in &mut cell.versions {
+            run.take_run_expiry();
+        }
         let notes = overwrite_notes(kind, &values, &History::default(), dot, Floor::NONE);
         let mut base = Version {
             dot,

@@ -10,6 +10,7 @@
 mod cluster;
 mod collections;
 mod counters;
+mod forgetting;
 mod histories;
 
 use self::cluster::{Cluster, REPLICAS, Step};
@@ -68,14 +69,18 @@ fn ends(_read: &str, steps: &[Step]) -> Result<(), String> {
     }
 }
 
-/// The histories that break a law.
-fn counterexamples(law: Law, history: fn(u64) -> History) -> impl Iterator<Item = History> {
+/// The seeds of a run: `count`, unless the environment asks for others.
+fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let number =
         |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
-    let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", 200));
+    let (first, seeds): (u64, u64) = (number("GC_FROM", 0), number("GC_SEEDS", count));
     let step = number("GC_STEP", 1);
-    (0..seeds)
-        .map(move |index| first + index * step)
+    (0..seeds).map(move |index| first + index * step)
+}
+
+/// The histories that break a law.
+fn counterexamples(law: Law, history: fn(u64) -> History) -> impl Iterator<Item = History> {
+    seeds(200)
         .map(history)
         .filter(move |(read, steps)| law(read, steps).is_err())
 }

@@ -14,7 +14,7 @@ use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
 use crate::record::collection::{Arrival, Element, Fill, Filling, Puts};
-use crate::record::{self, Collection, Record};
+use crate::record::{self, Collection, Peek, Record};
 use crate::store::log::EntryKind;
 use crate::store::table::Entry;
 use crate::store::table::entry::{ABSENT, MINE};
@@ -37,7 +37,13 @@ impl Locked<'_> {
         {
             return Ok(Absorbed::Changed { hidden: false });
         }
-        self.take_delta(of, translated_delta(incoming.record, incoming.actors)?)
+        let mut delta = translated_delta(incoming.record, incoming.actors)?;
+        if let Some(stored) = self.record_bytes_at(incoming.place, incoming.key)
+            && record::peek(stored) == Ok(Peek::General)
+        {
+            delta.supersede_ttl_of(&record::decode(stored)?);
+        }
+        self.take_delta(of, delta)
     }
 
     /// Whether [`Self::absorb_delta`] would report the key as cold. Nothing is merged.
@@ -92,7 +98,7 @@ impl Locked<'_> {
             history,
             cells: others,
         };
-        (are_new && !Collection::is_needed_for(&ours)).then(|| {
+        (are_new && !Collection::is_needed_for(&ours) && !arrival.omits_ttl_of(&ours)).then(|| {
             self.merge_arrival(
                 (place, key),
                 arrival.into(),
@@ -270,12 +276,21 @@ impl Locked<'_> {
     pub(super) fn merge_full_record(
         &mut self,
         incoming: &Incoming<'_>,
-        theirs: Record,
+        mut theirs: Record,
     ) -> Result<Absorbed, NotAbsorbed> {
+        let Incoming { place, key, .. } = *incoming;
+        let ours = if let Some(header) = self.collection_header(place, key) {
+            header
+        } else {
+            let stored = self.record_bytes_at(place, key);
+            stored.map(record::decode).transpose()?.unwrap_or_default()
+        };
+        // The commit log gets the result, so a replay needs no clock.
+        let floor = &self.partition(place.partition).floor;
+        theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
-        let of = (incoming.place, incoming.key);
-        self.merge_arrival(of, theirs.into(), None, Shape::Record(&encoded))
+        self.merge_arrival((place, key), theirs.into(), None, Shape::Record(&encoded))
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.

@@ -55,16 +55,7 @@ impl Floors {
         is_stable
     }
 
-    /// Whether a merge must treat a dead record below the floor as collected. Notes on runs keep it in the merge, unless
-    /// it has expired and another owner can have dropped it. Its runs would add to that owner's next value.
-    pub(in crate::node) fn may_be_collected(&self, dead: &Record, now: WallMs) -> bool {
-        let are_notes_spent =
-            || !self.is_alone() && self.have_all_heard() && dead.last_deadline().is_some();
-        (!dead.has_annotations() || are_notes_spent()) && self.is_stable(dead, now)
-    }
-
-    /// Whether a record is only the TTL of a deleted collection, which another owner may have collected. That owner's
-    /// next write would not supersede the TTL, which would then end the new collection. So a merge drops it.
+    /// Whether a record is only the TTL of a deleted collection, and GC may drop it. A merge then does so first.
     pub(in crate::node) fn is_stale_ttl(
         &self,
         record: &Record,

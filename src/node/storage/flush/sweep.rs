@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use super::agenda::{Agenda, Event, Present};
 use crate::node::keyspace::partition::Partition;
+use crate::node::sim_hooks::copies;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
@@ -495,6 +496,7 @@ impl DiskEngine {
                 let new_batch = || self.keyspace.write_batch(true);
                 let location = KeyLocation::new(place.partition, place.database, place.token);
                 let write_batch = met.forgotten.get_or_insert_with(new_batch);
+                copies::collected(location.with_key(key), &decoded);
                 write_batch.forgotten(location.with_key(key), &decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
             }

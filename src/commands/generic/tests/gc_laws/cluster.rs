@@ -54,7 +54,7 @@ impl Bench {
     }
 
     /// Merges the record of `from`, and adopts its floor if `learns`, as anti-entropy does.
-    fn repair_from(&mut self, from: &mut Self, learns: bool) {
+    pub(super) fn repair_from(&mut self, from: &mut Self, learns: bool) {
         let (ours, theirs) = (
             Arc::clone(&self.node.keyspace),
             Arc::clone(&from.node.keyspace),
@@ -86,7 +86,7 @@ impl Bench {
         }
     }
 
-    fn learn(&self, floor: Floor) {
+    pub(super) fn learn(&self, floor: Floor) {
         let keyspace = &self.node.keyspace;
         keyspace.raise_floors(
             &[(keyspace.partition_of(b"k"), floor)].into(),
