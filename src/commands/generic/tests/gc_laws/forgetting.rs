@@ -139,7 +139,8 @@ impl Owners {
                 self.has_evicted |= forget_first(&node.keyspace, write_batch, id, now.hlc, None);
                 write_batch.log.clear();
             }
-            Event::Leap => self.ahead_ms += 60_000,
+            // This stays within the lease of the hybrid clocks, beyond which they would drift apart.
+            Event::Leap => self.ahead_ms += 5_000,
             Event::Repair if self.has_evicted => {}
             Event::Repair => {
                 let [a, b] = [1, 2].map(|it| (self.seat + it) % REPLICAS);
