@@ -372,7 +372,7 @@ impl Run {
             let mut client = Client::new(usize::from(node) + 10, database);
             let mut existing = 0;
             self.eventually(SERVES, async || {
-                let reads = self.workload.borrow_mut().audit();
+                let reads = self.workload.borrow_mut().audit(database);
                 let exchanges = client.exchange(self, node, reads, None).await;
                 let is_type = |it: &&Exchange| match &it.ending {
                     Ending::Reply(Value::Status(name)) => name != "none",

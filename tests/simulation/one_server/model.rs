@@ -56,7 +56,7 @@ impl fmt::Display for Slot {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Content {
     payload: Vec<u8>,
-    /// The fields of a hash with TTLs. They replace the payload, which would list them in another order.
+    /// The fields of a hash with TTLs. They replace the payload, and show when it changes.
     fields: Vec<Field>,
     pub(super) deadline: Option<u64>,
 }
@@ -394,7 +394,9 @@ impl Model {
             value: pair[1].bytes().to_vec(),
             deadline: deadline_in(deadline),
         };
-        pairs.zip(deadlines.items()).map(field).collect()
+        let mut fields: Vec<_> = pairs.zip(deadlines.items()).map(field).collect();
+        fields.sort();
+        fields
     }
 
     fn restore(&mut self, state: State) {

@@ -126,6 +126,7 @@ impl Workload {
         for (_, texts) in extras.into_iter().filter(|it| it.0) {
             templates.extend(matching(&generic, 0..key_count, texts));
         }
+        relax_field_order(&mut templates);
         let scripts = [
             Script::Declared,
             Script::Undeclared,
@@ -250,9 +251,12 @@ impl Workload {
     }
 
     /// The reads that show all that the keys of a database hold.
-    pub(super) fn audit(&mut self) -> Vec<Request> {
+    pub(super) fn audit(&mut self, database: usize) -> Vec<Request> {
         let mut reads = self.templates.clone();
-        reads.retain(|it| it.mark == Some('?'));
+        let moves_keys = !matching(&self.templates, 0..0, &["MOVE", "COPY", "SWAPDB"]).is_empty();
+        // TYPE shows that a database without writes is empty.
+        let is_used = database == 0 || self.features.has_two_databases || moves_keys;
+        reads.retain(|it| is_used && it.mark == Some('?'));
         let mut requests = Vec::new();
         for key in 0..self.key_count {
             requests.push(Call::exact(&format!("TYPE {}", self.features.key(key))).into());
@@ -360,7 +364,7 @@ fn subset(
 ) -> Vec<Template> {
     let mut others = section.to_vec();
     others.retain(|it| {
-        // With one partition, the policy covers all keys.
+        // With one partition, the policy covers all keys, and DBSIZE is compared.
         let is_needless = features.partitions == 1 && it.text.contains(OTHER_KEY);
         let has_many_picks = features.has_large_keys && it.comparison == Comparison::Random;
         matches!(it.mark, None | Some('-')) && !is_needless && !has_many_picks
@@ -377,6 +381,26 @@ fn subset(
         template.keys = keys.clone().collect();
     }
     chosen
+}
+
+/// A TTL can move a field on one server too, by the time of its last write. The model's states do not have that time.
+fn relax_field_order(templates: &mut [Template]) {
+    let sets_ttl = |it: &Template| {
+        it.text.contains("FIELDS")
+            && ["$ttl", "$s", "$ms", "$at"]
+                .iter()
+                .any(|word| it.text.contains(word))
+    };
+    if !templates.iter().any(sets_ttl) {
+        return;
+    }
+    for template in templates {
+        match template.text.as_str() {
+            "HGETALL @" => template.comparison = Comparison::Pairs,
+            "HKEYS @" | "HVALS @" => template.comparison = Comparison::Unordered,
+            _ => {}
+        }
+    }
 }
 
 /// The lines that contain one of these words.
