@@ -2,17 +2,15 @@
 
 use super::cluster::Cluster;
 use super::users::until;
-use super::{admin, release_binary, run};
+use super::{FIFTH_RELEASE, admin, release_binary, run};
 use crate::common::needs::require;
 use crate::common::server::{Launch, binary};
-
-const RELEASE: &str = "750ea82a";
 
 #[test]
 #[ignore = "second tier: earlier releases"]
 fn a_series_is_continued_and_recorded_beside_an_older_member() {
-    require!(Commit(RELEASE));
-    let (old, new) = (release_binary(RELEASE), binary());
+    require!(Commit(FIFTH_RELEASE));
+    let (old, new) = (release_binary(FIFTH_RELEASE), binary());
     let mut cluster = Cluster::start(&old, &["cluster.partitions=64"]);
     let (series, ports) = (
         cluster.directory.path().join("series"),

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, NODES};
 use super::users::until;
-use super::{RELEASE, admin, release_binary, run};
+use super::{FIFTH_RELEASE, admin, release_binary, run};
 use crate::common::needs::require;
 use crate::common::server::{Launch, binary};
 use crate::common::wire::{Reply, Wire};
@@ -28,10 +28,10 @@ fn assert_off(port: u16) {
 #[test]
 #[ignore = "second tier: earlier releases"]
 fn an_upgraded_cluster_has_no_json_until_the_setting_is_on() {
-    require!(Commit(RELEASE));
-    let mut cluster = Cluster::start(&release_binary(RELEASE), &[]);
+    require!(Commit(FIFTH_RELEASE));
+    let mut cluster = Cluster::start(&release_binary(FIFTH_RELEASE), &[]);
     let backup = cluster.directory.path().join("backup");
-    run(admin(&release_binary(RELEASE), cluster.port(0))
+    run(admin(&release_binary(FIFTH_RELEASE), cluster.port(0))
         .arg("backup")
         .arg(&backup));
     for node in 0..NODES {
@@ -54,7 +54,7 @@ fn an_upgraded_cluster_has_no_json_until_the_setting_is_on() {
 
     // An older member hides the commands again, and reads a document as a string.
     cluster.stop(2);
-    cluster.restart(2, &release_binary(RELEASE));
+    cluster.restart(2, &release_binary(FIFTH_RELEASE));
     cluster.wait_until_healthy();
     until(cluster.port(0), "JSON.GET", "unknown command");
     let stored = Wire::connect(cluster.port(2)).unwrap().ask("GET k");
@@ -64,11 +64,11 @@ fn an_upgraded_cluster_has_no_json_until_the_setting_is_on() {
 #[test]
 #[ignore = "second tier: earlier releases"]
 fn an_upgraded_node_and_those_that_join_it_have_no_json() {
-    require!(Commit(RELEASE));
+    require!(Commit(FIFTH_RELEASE));
     let directory = tempfile::tempdir().unwrap();
     let launch = |name: &str| Launch::fjall(&directory.path().join(name), "everysec");
     let mut first = launch("first").flag("--found");
-    first.program = release_binary(RELEASE);
+    first.program = release_binary(FIFTH_RELEASE);
     first.start().terminate();
     first.program = binary();
     let server = first.start();

@@ -9,13 +9,17 @@ mod cluster;
 mod data;
 mod documents;
 mod field_expiry;
+mod flushes;
+mod init;
 mod interface;
 mod one_partition;
 mod partitions;
 mod pubsub;
 mod restarts;
+mod search;
 mod streams;
 mod transactions;
+mod tree;
 mod upgrade;
 mod users;
 
@@ -27,7 +31,10 @@ use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "750ea82a";
+const RELEASE: &str = "e0440cff";
+
+/// The commit of 0.5.0, which has no documents and no `dynamo init`, and whose flushes are not transactions.
+const FIFTH_RELEASE: &str = "750ea82a";
 
 /// The commit of 0.4.0, which needs 64 partitions and does not number its published messages.
 const FOURTH_RELEASE: &str = "23805758";
@@ -42,11 +49,12 @@ const SECOND_RELEASE: &str = "cbf02725";
 const FIRST_RELEASE: &str = "308fefee";
 
 /// Oldest first.
-const RELEASES: [&str; 5] = [
+const RELEASES: [&str; 6] = [
     FIRST_RELEASE,
     SECOND_RELEASE,
     THIRD_RELEASE,
     FOURTH_RELEASE,
+    FIFTH_RELEASE,
     RELEASE,
 ];
 
@@ -66,6 +74,9 @@ fn every_release_is_recorded() {
         record(data::ARCHIVE, data::record);
         record(transactions::ARCHIVE, transactions::record);
         record(one_partition::ARCHIVE, one_partition::record);
+        record(flushes::ARCHIVE, flushes::record);
+        record(search::ARCHIVE, search::record);
+        record(init::ARCHIVE, init::record);
         record("interface.txt", interface::record);
         record(restarts::ARCHIVE, restarts::record);
     }
@@ -95,6 +106,13 @@ fn releases() -> Vec<PathBuf> {
 fn releases_after(commit: &str) -> Vec<PathBuf> {
     let position = RELEASES.iter().position(|it| *it == commit).unwrap();
     releases().split_off(position + 1)
+}
+
+/// The archive of this name from each release that followed `commit`.
+fn archives_after(commit: &str, name: &str) -> Vec<PathBuf> {
+    require!(Program("tar"), Program("xz"));
+    let releases = releases_after(commit);
+    releases.iter().map(|it| it.join(name)).collect()
 }
 
 fn release_binary(commit: &str) -> PathBuf {

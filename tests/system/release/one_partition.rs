@@ -4,20 +4,17 @@
 //! of one partition, more than 16 databases, values in pieces and removals with the volatile mark. As in `data.rs`,
 //! a key's prefix says whether it is in the LSM tree, in the commit log or in both.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dynamo::record::{self, Kind};
-use dynamo::store::key::{KeyName, parse_record_key};
 use serde_json::Value;
 
-use super::cluster::{Cluster, NODES, isolate};
+use super::cluster::{Cluster, NODES};
 use super::data::{ask, execute, info};
-use super::{FOURTH_RELEASE, admin, pack, releases_after, run, unpack, words};
-use crate::common::needs::require;
+use super::tree::StoredTree;
+use super::{FOURTH_RELEASE, admin, archives_after, pack, run, unpack, words};
 use crate::common::server::{Launch, binary};
 use crate::common::wire::Wire;
 
@@ -32,9 +29,6 @@ const SETTINGS: [&str; 3] = [
 /// A node splits values above 1/1024 of its `ulimit`.
 const ULIMIT_KIB: usize = 1 << 20;
 const LARGE_BYTES: usize = 1_500_000;
-
-/// How the LSM tree's entry of a value in pieces starts.
-const STUB: &[u8] = b"\xff\xff\xff\xffin-pieces-v1";
 
 /// `@` stands for the prefix. Only the removal of a key with a TTL gets the mark. The removals come last, so that no
 /// floor covers those in the log, and a node keeps them however old the fixture is.
@@ -60,9 +54,7 @@ fn large() -> Vec<u8> {
 }
 
 fn archives() -> Vec<PathBuf> {
-    require!(Program("tar"), Program("xz"));
-    let releases = releases_after(FOURTH_RELEASE);
-    releases.iter().map(|it| it.join(ARCHIVE)).collect()
+    archives_after(FOURTH_RELEASE, ARCHIVE)
 }
 
 #[test]
@@ -79,12 +71,7 @@ fn the_tree_holds_pieces_and_marks_and_the_log_adds_its_own_marks() {
         assert!(tree.has_mark("tree:marked") && !tree.has_mark("tree:unmarked"));
         assert!(!tree.records.keys().any(|key| key.starts_with("log:")));
 
-        // Without its peers, a node raises no floor. Its clean stop flushes what it has replayed.
-        let launch = Launch::fjall(&data, "everysec").set("node.name=n1");
-        isolate(&launch);
-        let (status, output) = launch.start().terminate();
-        assert!(status.success(), "{output}");
-        let tree = StoredTree::read(&data);
+        let tree = StoredTree::read_with_log(&data);
         assert!(tree.has_mark("log:marked") && !tree.has_mark("log:unmarked"));
     }
 }
@@ -166,52 +153,6 @@ fn expect_value(wire: &mut Wire, command: &str, expected: &[u8]) {
     assert!(!reply.is_error(), "{command}: {reply:?}");
     let is_equal = reply.bytes().is_some_and(|found| found == expected);
     assert!(is_equal, "{command}");
-}
-
-/// The entries of a stopped node's LSM tree. They are read with fjall, because the node's own reader hides pieces.
-#[derive(Default)]
-struct StoredTree {
-    records: BTreeMap<String, Vec<u8>>,
-    /// The keys whose value or element is in pieces, sorted.
-    keys_in_pieces: Vec<String>,
-}
-
-impl StoredTree {
-    fn read(data: &Path) -> Self {
-        // Opening a tree writes to it.
-        let copy = tempfile::tempdir().unwrap();
-        let mut cp = Command::new("cp");
-        run(cp.arg("-R").arg(data.join("tree")).arg(copy.path()));
-        let database = fjall::Database::builder(copy.path().join("tree"));
-        let database = database.open().unwrap();
-        let entries = database.keyspace("data", fjall::KeyspaceCreateOptions::default);
-        let mut tree = Self::default();
-        for entry in entries.unwrap().iter() {
-            let (name, value) = entry.into_inner().unwrap();
-            let Some(name) = parse_record_key(&name) else {
-                continue;
-            };
-            let KeyName::Inline(key) = name.name else {
-                continue;
-            };
-            let key = String::from_utf8_lossy(key).into_owned();
-            if value.starts_with(STUB) {
-                tree.keys_in_pieces.push(key.clone());
-            }
-            if name.rest.is_empty() {
-                tree.records.insert(key, value.to_vec());
-            }
-        }
-        tree.keys_in_pieces.sort();
-        tree
-    }
-
-    /// Whether the tombstone of a string has the volatile mark, which is a deadline with the stamp 0.
-    fn has_mark(&self, key: &str) -> bool {
-        let tombstone = record::decode(&self.records[key]).unwrap();
-        let deadline = tombstone.cell(Kind::Deadline, b"");
-        deadline.is_some_and(|cell| cell.versions.iter().any(|it| it.stamp.0 == 0))
-    }
 }
 
 /// Writes `one-partition.tar.xz` with the binary of a release.
