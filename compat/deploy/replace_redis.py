@@ -24,25 +24,24 @@ STAND_INS = {
     "sudo": 'exec "$@"',
     "ssh": 'host=$1; shift; exec nsenter --net=/hosts/$host.net chroot /hosts/$host env -i $BASE sh -c "$*"',
     "apt-get": """test "$*" = "install haproxy"
-        useradd --system haproxy; mkdir -p /etc/haproxy /var/lib/haproxy; echo stock >/etc/haproxy/haproxy.cfg""",
-    # It runs a unit's command with the unit's user and variables. Timers do not fire.
-    "systemctl": r"""
-        for unit; do
-            case $unit in enable | --now | start | restart) continue ;; esac
-            if [ $unit = haproxy ]; then "$TOOLS/haproxy" -D -f /etc/haproxy/haproxy.cfg; continue; fi
-            case $unit in *.timer) test -f /lib/systemd/system/$unit; continue ;; esac
-            value() { sed -n "s/^$1=-\?//p" /lib/systemd/system/$unit.service; }
-            install -d -o "$(value User)" "/var/lib/$(value StateDirectory)"
-            (
-                set -a -f
-                eval "$(value Environment)"
-                for file in $(value EnvironmentFile); do . "$file"; done
-                command="exec setpriv --reuid $(value User) --regid $(value User) --clear-groups $(value ExecStart)"
-                if [ "$(value Type)" = oneshot ]; then eval "$command"; fi
-                eval "$command >>/node.log 2>&1" &
-            )
-        done""",
+        id haproxy || useradd --system haproxy
+        mkdir -p /etc/haproxy /var/lib/haproxy; echo stock >/etc/haproxy/haproxy.cfg""",
 }
+
+
+def add_stand_ins(host: Host, tools: Path) -> None:
+    for name, script in STAND_INS.items():
+        host.write(f"/usr/local/bin/{name}", f"#!/bin/sh -e\n{script}\n").chmod(0o755)
+    host.write("/usr/local/bin/systemctl", Path(__file__).with_name("systemctl").read_text()).chmod(0o755)
+    base = " ".join(f"{name}={value}" for name, value in host.environment.items())
+    host.environment |= {"BASE": base, "TOOLS": str(tools)}
+
+
+def add_ssh_target(client: Host, name: str, node: Host) -> None:
+    node.log = node.path("/node.log")
+    run("mount", "--bind", f"/run/netns/{node.namespace}", client.write(f"/hosts/{name}.net", ""))
+    client.path(f"/hosts/{name}").mkdir()
+    run("mount", "--rbind", node.root, client.path(f"/hosts/{name}"))
 
 
 def commands() -> tuple[str, str]:
@@ -110,16 +109,11 @@ def set_up_machines(directory: Path, binary: Path, tools: Path, old: Host) -> tu
         host.write("/etc/hosts", f"127.0.0.1 localhost\n{old.address} old-redis\n{names}")
         run("mount", "--bind", package.build(directory, binary), host.write("/dynamo.deb", ""))
         host.run("dpkg", "--install", "/dynamo.deb")
-        for name, script in STAND_INS.items():
-            host.write(f"/usr/local/bin/{name}", f"#!/bin/sh -e\n{script}\n").chmod(0o755)
+        add_stand_ins(host, tools)
     for name, node in nodes.items():
-        node.log = node.path("/node.log")
-        run("mount", "--bind", f"/run/netns/{node.namespace}", application.write(f"/hosts/{name}.net", ""))
-        application.path(f"/hosts/{name}").mkdir()
-        run("mount", "--rbind", node.root, application.path(f"/hosts/{name}"))
+        add_ssh_target(application, name, node)
     application.share(tools.parent)
-    base = " ".join(f"{name}={value}" for name, value in application.environment.items())
-    application.environment |= {"BASE": base, "TOOLS": str(tools), "AWS_ENDPOINT_URL": f"http://{BRIDGE}:8333"}
+    application.environment["AWS_ENDPOINT_URL"] = f"http://{BRIDGE}:8333"
     return application, nodes
 
 
@@ -138,14 +132,15 @@ def check(directory: Path, binary: Path, tools: Path) -> None:
         assert node.run("stat", "--format=%U:%a", *private).split() == ["dynamo:600"] * 2
     old.stop()
 
-    # redis-cli 7.0 sends an empty user name as it is.
-    url = application.path("/root/cluster/url").read_text().strip().replace("//:", "//default:")
+    url = application.path("/root/cluster/url").read_text().strip()
     lines = "LRANGE queue 0 -1\nGET session:ann\nCONFIG GET notify-keyspace-events\nSELECT 19\nGET far\n"
     wanted = ["first", "second", "1", "notify-keyspace-events", "xE", "OK", "away"]
     assert ask(application, tools, url, lines) == wanted
     replies = ask(application, tools, "redis://shop:its-own@127.0.0.1:6380", "SET shop:1 v\nGET queue\n")
     assert replies[:2] == ["OK", "NOPERM"], replies
-    # Twice as much again must displace the imported cache, and nothing else.
+    # Under the limit for strings, twice as much again must displace the imported cache, and nothing else.
+    (limit,) = re.findall(r"--set storage.max_disk=(\w+) is enough", output)
+    application.run("/root/cluster/admin", "--all", "config", "set", "storage.max_disk", limit)
     writes = cache_entries("new", 2 * MAXMEMORY_MB).replace("\n", "\nSET session:bob 1 EX 3600\n")
     replies = ask(application, tools, url, writes)
     assert replies == ["OK"] * writes.count("\n"), set(replies)

@@ -14,14 +14,16 @@ import monitoring
 import package
 import replace_redis
 import sandbox
+import tasks
 
 DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
 
 
-def obstacle(tools: Path) -> str | None:
+def obstacle(tools: Path, only_tasks: bool) -> str | None:
     """Why the tests cannot run here."""
     programs = ["unshare", "nsenter", "ip", "openssl", "dpkg-deb", "objdump", "strip"]
-    programs += [str(tools / name) for name in ("helm", "prometheus", "docker-compose", "haproxy", "weed")]
+    others = [] if only_tasks else ["helm", "prometheus", "docker-compose", "weed"]
+    programs += [str(tools / name) for name in ("haproxy", *others)]
     if missing := [program for program in programs if shutil.which(program) is None]:
         return f"not installed: {' '.join(missing)}"
     if subprocess.run([*sandbox.UNSHARE, "true"], capture_output=True).returncode != 0:
@@ -29,10 +31,13 @@ def obstacle(tools: Path) -> str | None:
     return None
 
 
-def run_all(directory: Path, binary: Path, tools: Path) -> None:
+def run_all(directory: Path, binary: Path, tools: Path, scenario: str | None) -> None:
     os.umask(0o022)
     sandbox.prepare(directory)
     try:
+        if scenario is not None:
+            tasks.check(directory, binary, tools, scenario)
+            return
         package.check(directory, binary)
         package.check_recipe(directory, binary)
         print("ok      deploy/package", flush=True)
@@ -56,12 +61,13 @@ def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--binary", type=Path, required=True, help="the dynamo binary")
     arguments.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="where setup.py installed")
+    arguments.add_argument("--tasks", nargs="?", const="", metavar="SCENARIO", help="run tasks.py instead")
     arguments.add_argument("--sandbox", type=Path, help=argparse.SUPPRESS)
     given = arguments.parse_args()
     tools = given.dir.resolve() / "bin"
     if given.sandbox:
-        run_all(given.sandbox, given.binary.resolve(), tools)
-    elif reason := obstacle(tools):
+        run_all(given.sandbox, given.binary.resolve(), tools, given.tasks)
+    elif reason := obstacle(tools, given.tasks is not None):
         print(f"skipped deploy: {reason}")
     else:
         with tempfile.TemporaryDirectory() as directory:

@@ -3,6 +3,7 @@
 
 mod archive;
 mod backup;
+mod capacity;
 mod cleanup;
 mod command;
 mod copies;
@@ -13,6 +14,7 @@ mod functions;
 mod import;
 mod indexes;
 mod location;
+mod mirror;
 mod nodes;
 mod old_server;
 mod progress;
@@ -22,6 +24,7 @@ mod series;
 mod settings;
 mod stage;
 mod status;
+mod switch;
 mod top;
 mod url;
 mod users;
@@ -38,6 +41,7 @@ use self::command::Target;
 use self::url::Url;
 use self::verbs::Verb;
 use super::client::{Client, Connector, TlsArgs};
+use super::init::folder::FOLDER_VARIABLE;
 use super::show;
 use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::resp::{ErrorCode, Value};
@@ -79,6 +83,10 @@ pub struct AdminArgs {
     /// Run the command on every node, and name the nodes that do not answer.
     #[arg(long, global = true)]
     all: bool,
+    /// Read the last argument of a Redis command from standard input, as in redis-cli. That keeps a password out of the
+    /// list of processes.
+    #[arg(short = 'x')]
+    reads_last_argument: bool,
     /// The node's client address, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`. By default,
     /// 127.0.0.1:6379.
     #[arg(
@@ -323,7 +331,11 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
             Ok(degraded(is_degraded))
         }
         Verb::Doctor => {
-            let diagnosis = Diagnosis::ask(&mut access.connect_first(address)?, access)?;
+            let client = &mut access.connect_first(address)?;
+            let mut diagnosis = Diagnosis::ask(client, access)?;
+            if let Some(folder) = std::env::var_os(FOLDER_VARIABLE) {
+                diagnosis.add_folder(folder.as_ref(), client, access)?;
+            }
             if args.json {
                 return report(&diagnosis.answer(), diagnosis.is_degraded());
             }
@@ -373,11 +385,15 @@ fn run(args: &AdminArgs) -> anyhow::Result<ExitCode> {
         }
         Verb::Import(it) => {
             let done = import::import(access, address, it)?;
-            report(&done.summary, done.has_skipped)
+            report(&done.summary, done.is_incomplete)
         }
         Verb::Export(it) => {
             let (summary, is_degraded) = export::export(access, address, it)?;
             report(&summary, is_degraded)
+        }
+        Verb::Mirror(it) => {
+            let (summary, is_incomplete) = mirror::mirror(access, address, it)?;
+            report(&summary, is_incomplete)
         }
         Verb::Other(words) => node.pass_through(words),
     }

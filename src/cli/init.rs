@@ -1,15 +1,26 @@
-//! `dynamo init`: writes the files of a new cluster from the addresses of its machines.
+//! `dynamo init`: writes the files of a new cluster from the addresses of its machines, and changes them later. It
+//! contacts none of the machines.
 //!
 //! - `address`: checks the machines' addresses.
 //! - `plan`: decides the settings that all nodes share, and what the old server contributes.
-//! - `balancer`, `jobs`: derive the files of the balancer, of the backup job and of the operator.
-//! - `output`: writes all files or none, and replaces no file.
+//! - `folder`: the files in memory. `output` writes them.
+//! - `balancer`, `jobs`: derive and edit the files of the balancer, of the backup job and of the operator.
+//! - `members`, `tls`: the edits that span several files.
+//! - `update`: turns flags into `tasks`, which edit the folder and record a `procedure` for the machines.
+//! - `merge`: keeps the edits that were made on a machine.
 
 mod address;
 mod balancer;
+pub(super) mod folder;
 mod jobs;
+mod members;
+mod merge;
 mod output;
 mod plan;
+mod procedure;
+mod tasks;
+mod tls;
+mod update;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -18,9 +29,15 @@ use anyhow::{anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 
 use self::address::{Address, Machines};
+use self::folder::{
+    ADMIN, AUTHORITY, AUTHORITY_KEY, BACKUP, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY,
+    PASSWORDS, SETTINGS, URL,
+};
 use self::jobs::BackupJob;
 use self::output::Output;
 use self::plan::Plan;
+use self::tls::Certificates;
+use self::update::UpdateArgs;
 use super::admin::OldServer;
 use super::client::TlsArgs;
 use crate::config::Inherited;
@@ -42,22 +59,28 @@ Examples:
   dynamo init --purpose replace-redis --from /etc/redis/redis.conf db1 db2 db3
   dynamo init --purpose replace-redis --from redis://:PASSWORD@old:6379 --cache cache: db1 db2 db3
   dynamo init --purpose sharded --backup s3://my-bucket/shop db1 db2 db3 db4 db5
+  dynamo init --update --replace db3=db4
+  dynamo init --update --with-tls
+  dynamo init --purpose sharded --from cluster --out bigger db5 db6 db7 db8
 
-docs/recipes/replace-redis.md says how to install the files.";
+docs/recipes/replace-redis.md says how to install the files, and docs/operations.md how to change them.";
+
+const DEFAULT_LISTENER: &str = "127.0.0.1:6380";
 
 /// Flags of `dynamo init`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct InitArgs {
     /// The address at which the others reach each machine. The port is that for clients, by default 6379.
-    #[arg(value_name = "HOST[:PORT]", required = true)]
+    #[arg(value_name = "HOST[:PORT]", required_unless_present_any = ["update", "merge"])]
     machines: Vec<String>,
     /// What the cluster is for. This cannot change later. Without the flag, you are asked.
     #[arg(long, value_enum)]
     purpose: Option<Purpose>,
     /// Carry over the password, users, databases, notifications, memory limit and eviction of this server: its
     /// redis.conf, or `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
-    #[arg(long, value_name = "FILE|URL")]
+    /// Or the folder of a cluster that the new one takes over from.
+    #[arg(long, value_name = "FILE|URL|DIR")]
     from: Option<String>,
     /// Evict only the keys with this prefix, and keep all others strong. May be repeated.
     #[arg(long, value_name = "PREFIX")]
@@ -66,51 +89,104 @@ pub(super) struct InitArgs {
     /// machines.
     #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
-    /// The address of the balancer, which applications connect to.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6380")]
-    listen: String,
+    /// The address of the balancer, which applications connect to. By default, 127.0.0.1:6380.
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
     /// Give all nodes a further setting. May be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// The directory for the files. It must be new or empty.
+    /// The directory for the files. Without --update, it must be new or empty.
     #[arg(long, short, value_name = "DIR", default_value = "cluster")]
     out: PathBuf,
+    /// Use TLS everywhere. Certificates are generated, unless DIR has ca.crt, and HOST.crt and HOST.key for each
+    /// machine. On a cluster that has TLS, this renews them.
+    #[arg(long, value_name = "DIR", require_equals = true)]
+    #[expect(
+        clippy::option_option,
+        reason = "this is how clap declares an optional value"
+    )]
+    with_tls: Option<Option<PathBuf>>,
+    /// For the script of an update: prints standard input with the change between these two files.
+    #[arg(long, hide = true, num_args = 2, exclusive = true)]
+    merge: Vec<PathBuf>,
+    #[command(flatten, next_help_heading = "Changing a cluster")]
+    changes: UpdateArgs,
     #[command(flatten, next_help_heading = "TLS to the old server")]
     tls: TlsArgs,
 }
 
+impl InitArgs {
+    fn certificates(&self) -> Option<Certificates> {
+        Some(
+            self.with_tls
+                .clone()?
+                .map_or(Certificates::Generated, Certificates::Given),
+        )
+    }
+}
+
 pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
+    if let [before, after] = args.merge.as_slice() {
+        let [before, after] = [before, after].map(std::fs::read_to_string);
+        let merged = merge::merge(&before?, &after?, &io::read_to_string(io::stdin())?)?;
+        return Ok(io::stdout().write_all(merged.as_bytes())?);
+    }
+    if args.changes.update {
+        return update::update(args);
+    }
     let machines = Machines::parse(&args.machines)?;
-    let listen = Address::parse_listener(&args.listen)?;
-    let mut output = Output::new(&args.out)?;
+    let listen = Address::parse_listener(args.listen.as_deref().unwrap_or(DEFAULT_LISTENER))?;
+    let output = Output::new(&args.out)?;
     let backup = BackupJob::new(args.backup.as_deref())?;
     let purpose = args.purpose.map_or_else(ask_purpose, Ok)?;
     let old = args.from.as_deref();
+    if let Some(folder) = old.map(Path::new).filter(|it| it.is_dir()) {
+        return update::successor(args, folder, &machines, purpose);
+    }
     let old = old.map(|from| read_old_server(from, &args.tls, &machines));
     let mut plan = Plan::new(args, purpose, machines.all().len(), old.transpose()?)?;
     plan.notes.extend(machines.notes());
     plan.notes.extend(backup.notes());
 
+    let mut folder = Folder {
+        root: args.out.clone(),
+        files: Files::new(),
+    };
     for (index, address) in machines.all().iter().enumerate() {
-        let folder = Path::new(&machines.folder(address)).to_owned();
-        let config = plan.node_config(&machines, index)?;
-        output.add(folder.join("dynamo.toml"), commented_file(&config));
-        let variables = backup.variables(address, &plan.administrator);
-        output.add(folder.join("backup.env"), variables);
+        let (directory, config) = (
+            machines.folder(address),
+            plan.node_config(&machines, index)?,
+        );
+        folder.put(&format!("{directory}/{SETTINGS}"), commented_file(&config));
+        folder.put(
+            &format!("{directory}/{BACKUP}"),
+            backup.variables(address, &plan.administrator),
+        );
     }
-    let balancer = balancer::configuration(&listen, machines.all())?;
-    output.add("haproxy.cfg".into(), balancer);
-    let url = jobs::url(&listen, &plan.config.client.password);
-    output.add("url".into(), url);
-    let script = jobs::admin_script(machines.all(), &plan.administrator);
-    output.add_script("admin".into(), script);
-    output.write()?;
-    Ok(report(
-        &mut io::stdout().lock(),
-        &args.out,
-        &machines,
-        &plan,
-    )?)
+    folder.put(HAPROXY, balancer::configuration(&listen, machines.all())?);
+    folder.put(BALANCERS, jobs::BALANCERS_TEXT.to_owned());
+    folder.put(URL, jobs::url(&listen, &plan.config.client.password)?);
+    folder.put(
+        ADMIN,
+        jobs::admin_script(&folder.addresses()?, &plan.administrator)?,
+    );
+    if !plan.passwords.is_empty() {
+        folder.put(
+            PASSWORDS,
+            plan.passwords
+                .iter()
+                .map(|it| it.join(" ") + "\n")
+                .collect(),
+        );
+    }
+    if let Some(certificates) = args.certificates() {
+        certificates.secure_new_cluster(&mut folder)?;
+    } else if args.tls != TlsArgs::default() {
+        plan.notes
+            .push("Only --with-tls gives the cluster TLS.".to_owned());
+    }
+    output.write(&folder.files)?;
+    Ok(report(&mut io::stdout().lock(), &folder, &machines, &plan)?)
 }
 
 fn ask_purpose() -> anyhow::Result<Purpose> {
@@ -158,28 +234,32 @@ fn read_old_server(from: &str, tls: &TlsArgs, machines: &Machines) -> anyhow::Re
 /// Prints what was written and decided. It shows no secret.
 fn report(
     out: &mut impl io::Write,
-    directory: &Path,
+    folder: &Folder,
     machines: &Machines,
     plan: &Plan,
 ) -> io::Result<()> {
-    let shown = directory.display().to_string();
+    let shown = folder.root.display().to_string();
     writeln!(
         out,
         "Wrote {}, which only you can read:",
         ShellWord::new(&shown)
     )?;
     let folders = machines.all().iter().map(|it| machines.folder(it));
-    let folders = folders.map(|it| {
-        (
-            it + "/",
-            "dynamo.toml and backup.env, for /etc/dynamo there",
-        )
-    });
+    let folders = folders.map(|it| (it + "/", "for /etc/dynamo on that machine"));
     let others = [
-        ("haproxy.cfg", "for each machine of the application"),
-        ("url", "the application's new address, with the password"),
-        ("admin", "runs `dynamo admin` on this cluster"),
+        (HAPROXY, "for each machine of the application"),
+        (BALANCERS, "list those machines here"),
+        (URL, "the application's new address, with the password"),
+        (ADMIN, "runs `dynamo admin` on this cluster"),
+        (PASSWORDS, "of the users that had none"),
+        (AUTHORITY, "install it as /etc/haproxy/dynamo-ca.crt"),
+        (
+            BALANCER_IDENTITY,
+            "install it as /etc/haproxy/dynamo-balancer.pem",
+        ),
+        (AUTHORITY_KEY, "signs the certificates of later machines"),
     ];
+    let others = others.into_iter().filter(|(name, _)| folder.has(name));
     let files: Vec<(String, &str)> = folders
         .chain(others.map(|(name, purpose)| (name.to_owned(), purpose)))
         .collect();

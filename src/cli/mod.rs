@@ -59,7 +59,7 @@ enum Verb {
     /// Run a node. This is the default command.
     #[command(after_help = SERVER_EXAMPLES)]
     Server(ServerArgs),
-    /// Write the files of a new cluster: each node's configuration, the balancer's, and the backup job's.
+    /// Write or update the files of a cluster: each node's configuration, the balancer's, and the backup job's.
     Init(init::InitArgs),
     /// Validate a configuration, a stopped node's data, or a backup. Converts a redis.conf to TOML.
     #[command(after_help = CHECK_EXAMPLES)]

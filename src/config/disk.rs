@@ -9,7 +9,12 @@ impl StorageConfig {
         Some(self.max_disk).filter(|it| (1..=100).contains(it))
     }
 
-    /// The limit under which the disk holds as much as `storage.max_memory`, in whole megabytes. Keys take 40 % of it.
+    /// The most disk space that a byte of Redis's memory takes, which is that of a list of small integers. Redis packs
+    /// those into two bytes each, and here every element has its own version. `benches/disk_growth.py` measures it.
+    pub(crate) const GROWTH_MAX: u64 = 28;
+
+    /// The limit under which the disk holds as many strings as `storage.max_memory`, in whole megabytes. Keys take
+    /// 40 % of it.
     pub(crate) fn max_disk_mb_like_max_memory(&self) -> u64 {
         self.max_memory.div_ceil(1 << 20) * 5 / 2
     }

@@ -29,8 +29,9 @@ pub(crate) use memory::{
 };
 pub use policy::PolicyConfig;
 pub(crate) use policy::check_strong_count;
-pub(crate) use redis_conf::{FlagValues, Inherited};
+pub(crate) use redis_conf::{FlagValues, Inherited, password_hash};
 pub use rewrite::{RewriteError, rewrite};
+pub(crate) use rewrite::{read as parse_file, with_setting};
 pub use rules::{problems, quorum_problems, warnings};
 pub use tls::TlsConfig;
 pub(crate) use value::{bind_address, with_default_port};

@@ -15,6 +15,7 @@ mod unsupported;
 use std::path::{Path, PathBuf};
 
 pub(super) use self::access::allows_password;
+pub(crate) use self::access::hash as password_hash;
 pub(crate) use self::flags::FlagValues;
 pub(crate) use self::inherited::Inherited;
 use self::syntax::Directive;

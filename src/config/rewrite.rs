@@ -14,7 +14,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::settings::{SETTINGS, Setting};
+use super::settings::{SETTINGS, Setting, find, unknown};
 use super::value::list;
 use super::{Config, encoding, load, redis_conf};
 
@@ -101,7 +101,25 @@ fn live() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().filter(|setting| setting.mutable)
 }
 
-fn read(text: &str) -> Result<Config, String> {
+/// Returns the text of a file with one setting changed, and the rest as it was.
+pub(crate) fn with_setting(text: &str, name: &str, value: &str) -> Result<String, String> {
+    let setting = find(name).ok_or_else(|| unknown(name))?;
+    let mut wanted = read(text)?;
+    let before = setting.get(&wanted);
+    setting.set(&mut wanted, value)?;
+    let value = setting.get(&wanted);
+    if value == before {
+        return Ok(text.to_owned());
+    }
+    let new = with(text, setting, &literal(setting, &value));
+    if read(&new)? != wanted {
+        return Err(format!("cannot find where to write {name} in the file"));
+    }
+    Ok(new)
+}
+
+/// The settings in the text of a file. It reads none of the files that they name.
+pub(crate) fn read(text: &str) -> Result<Config, String> {
     let (mut config, mut problems) = (Config::default(), Vec::new());
     load::from_text(&mut config, "line", text, &mut problems);
     problems.into_iter().next().map_or(Ok(config), Err)

@@ -159,6 +159,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
                 .to_owned()
         });
     }
+    for line in config.client.users.lines().filter(|it| has_nopass(it)) {
+        let mut words = line.split_whitespace();
+        let name = words.nth(1).unwrap_or_default();
+        if name != "default" && words.any(|it| it == "on") && !config.serves_only_loopback() {
+            found.push(format!(
+                "client.bind is not limited to loopback, and the user {name} needs no password (nopass)"
+            ));
+        }
+    }
     let directory = &config.node.data_dir;
     if directory == "~" || directory.starts_with("~/") {
         found.push(format!(
@@ -176,7 +185,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
         // Only the disk engine gets here with a memory limit.
         let advice = match storage.max_disk_mb_like_max_memory() {
             0 => String::new(),
-            megabytes => format!("; {megabytes}mb would hold as much as maxmemory"),
+            megabytes => format!("; {megabytes}mb would hold as many strings as maxmemory"),
         };
         found.push(format!(
             "storage.eviction (maxmemory-policy) is {policy}, but no key is evicted until {limit} is set{advice}"

@@ -15,7 +15,7 @@ use crate::types::PartitionId;
 const TARGET_PERCENT: u64 = 40;
 
 /// Eviction begins at this percentage, early enough that writes can continue while it runs.
-const EVICT_PERCENT: u64 = 50;
+pub(crate) const EVICT_PERCENT: u64 = 50;
 
 /// Client writes wait from this percentage on, except strong ones. A full compaction then temporarily takes 116 % of
 /// the limit, and a flush adds about 6 %.

@@ -97,12 +97,14 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             continue;
         }
         let keys = durable.key_count();
+        state.is_reclaiming.store(true, Relaxed);
         let Cycle {
             usage,
             has_removed,
             has_progressed,
             has_withheld,
         } = reclaimer.cycle(limit).await;
+        state.is_reclaiming.store(false, Relaxed);
         state.excess_bytes.store(0, Relaxed);
         let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;

@@ -8,6 +8,7 @@ use tokio::task::yield_now;
 
 use crate::config::ClientConfig;
 use crate::env::clock::sleep;
+use crate::node::clients::isolation::is_of_admin_tool;
 use crate::session::{ClientHandle, ClientKind};
 use crate::types::WallMs;
 use crate::worker::Worker;
@@ -58,7 +59,7 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let needs_login =
         !(config.sentinel_without_password && handle.is_anonymous.load(Ordering::Relaxed));
     if (needs_login && is_auth_overdue(handle, now))
-        || (timeout_ms > 0 && !listens && silent > timeout_ms)
+        || (timeout_ms > 0 && !listens && silent > timeout_ms && !is_of_admin_tool(handle))
     {
         handle.kill();
     }

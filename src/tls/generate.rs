@@ -1,4 +1,4 @@
-//! Makes a throwaway CA and one certificate for loopback addresses, for the demo. The CA's key is never stored.
+//! Makes a CA and certificates: a cluster's for `dynamo init`, and throwaway ones for the demo.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
-};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
 
-/// The paths of the PEM files.
+/// The paths of the demo's PEM files. The CA's key is never stored.
 #[derive(Debug)]
 pub(crate) struct Generated {
     pub(crate) ca: PathBuf,
@@ -22,8 +22,10 @@ pub(crate) struct Generated {
 impl Generated {
     /// Writes `ca.crt`, `node.crt` and `node.key`. Fails if one of them exists.
     pub(crate) fn in_directory(directory: &Path) -> io::Result<Self> {
-        let [ca, cert, key] = generate().map_err(io::Error::other)?;
-        let write = |name: &str, label: &str, der: &[u8]| {
+        let ca = Issued::authority().map_err(io::Error::other)?;
+        let hosts = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        let node = Issued::by(&ca.key, &hosts).map_err(io::Error::other)?;
+        let write = |name: &str, text: &str| {
             let path = directory.join(name);
             let mut options = OpenOptions::new();
             let mut file = options
@@ -31,32 +33,63 @@ impl Generated {
                 .create_new(true)
                 .mode(0o600)
                 .open(&path)?;
-            file.write_all(pem(label, der).as_bytes()).map(|()| path)
+            file.write_all(text.as_bytes()).map(|()| path)
         };
         Ok(Self {
-            ca: write("ca.crt", "CERTIFICATE", &ca)?,
-            cert: write("node.crt", "CERTIFICATE", &cert)?,
-            key: write("node.key", "PRIVATE KEY", &key)?,
+            ca: write("ca.crt", &ca.certificate)?,
+            cert: write("node.crt", &node.certificate)?,
+            key: write("node.key", &node.key)?,
         })
     }
 }
 
-/// The CA's certificate, the node's certificate and the node's key, in DER.
-fn generate() -> Result<[Vec<u8>; 3], rcgen::Error> {
+/// A certificate and its private key, as PEM text. A generated one does not expire.
+pub(crate) struct Issued {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
+}
+
+/// Folders of `dynamo init` have CAs of this name, so it must not change.
+fn authority_parameters() -> CertificateParams {
     let mut ca = CertificateParams::default();
-    ca.distinguished_name
-        .push(DnType::CommonName, "dynamo demo CA");
+    ca.distinguished_name.push(DnType::CommonName, "dynamo CA");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
-    let mut node = CertificateParams::new(["localhost", "127.0.0.1", "::1"].map(str::to_owned))?;
-    node.distinguished_name
-        .push(DnType::CommonName, "dynamo demo");
-    // Python's default context rejects a certificate without it.
-    node.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
-    let node = node.signed_by(&key, &ca)?;
-    Ok([ca.der().to_vec(), node.der().to_vec(), key.serialize_der()])
+    ca
+}
+
+impl Issued {
+    fn new(
+        sign: impl FnOnce(&KeyPair) -> Result<rcgen::Certificate, rcgen::Error>,
+    ) -> Result<Self, String> {
+        let failed = |error| format!("cannot make a certificate: {error}");
+        let key = KeyPair::generate().map_err(failed)?;
+        Ok(Self {
+            certificate: pem("CERTIFICATE", sign(&key).map_err(failed)?.der()),
+            key: pem("PRIVATE KEY", &key.serialize_der()),
+        })
+    }
+
+    pub(crate) fn authority() -> Result<Self, String> {
+        Self::new(|key| authority_parameters().self_signed(key))
+    }
+
+    /// A certificate for these hosts, from the key of an [`Self::authority`].
+    pub(crate) fn by(authority_key: &str, hosts: &[String]) -> Result<Self, String> {
+        let signer = PrivateKeyDer::from_pem_slice(authority_key.as_bytes());
+        let signer = signer.map_err(|_| "the CA's key is damaged")?;
+        Self::new(|key| {
+            let mut node = CertificateParams::new(hosts)?;
+            node.distinguished_name
+                .push(DnType::CommonName, "dynamo node");
+            // Python's default context rejects a certificate without it.
+            node.use_authority_key_identifier_extension = true;
+            node.signed_by(
+                key,
+                &Issuer::new(authority_parameters(), KeyPair::try_from(&signer)?),
+            )
+        })
+    }
 }
 
 pub(super) fn pem(label: &str, der: &[u8]) -> String {

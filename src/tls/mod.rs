@@ -23,7 +23,7 @@ pub use credentials::{ClientAuth, PeerTls};
 pub(crate) use credentials::{Credentials, Expiry, Peers, Sources};
 pub(crate) use failure::Failure;
 pub(crate) use files::{Identity, read_roots, read_small_file};
-pub(crate) use generate::Generated;
+pub(crate) use generate::{Generated, Issued};
 pub(crate) use trust::Trust;
 pub(crate) use x509::date;
 

@@ -54,7 +54,7 @@ pub(in crate::cli) struct BackupArgs {
     #[arg(long, requires = "keep")]
     incremental: bool,
     /// This job runs on several machines at the same time. Wait for the others, and do nothing if one of them has taken
-    /// the backup.
+    /// a backup since this job began.
     #[arg(long, requires = "keep")]
     shared: bool,
     /// The doctor warns if the series gets no complete backup for this long, such as `3h` or `2d`. By default, that

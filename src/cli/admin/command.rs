@@ -39,7 +39,11 @@ impl Target<'_> {
                 "note: every word after a Redis command is sent to the node; put options before the command",
             );
         }
-        self.send(&[], words)
+        let last = self
+            .args
+            .reads_last_argument
+            .then(|| std::io::read_to_string(std::io::stdin()));
+        self.send(&[], words.iter().chain(&last.transpose()?))
     }
 
     pub(super) fn send<'w>(

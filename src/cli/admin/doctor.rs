@@ -1,6 +1,9 @@
 //! `dynamo admin doctor`: collects the findings of every reachable node, and reports each once, with advice.
 
+mod application;
+
 use std::fmt::Write as _;
+use std::path::Path;
 
 use super::{Access, nodes};
 use crate::cli::client::Client;
@@ -29,6 +32,22 @@ impl Diagnosis {
         }
         diagnosis.compare(&all);
         Ok(diagnosis)
+    }
+
+    /// Adds what this machine finds with the folder of `dynamo init`.
+    pub(super) fn add_folder(
+        &mut self,
+        folder: &Path,
+        client: &mut Client,
+        access: &Access,
+    ) -> anyhow::Result<()> {
+        let nodes = self.asked.clone();
+        self.add(
+            "this machine".to_owned(),
+            application::examine(folder, client, access)?,
+        );
+        self.asked = nodes;
+        Ok(())
     }
 
     fn take(&mut self, by: String, found: &Value) {

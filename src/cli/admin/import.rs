@@ -10,7 +10,7 @@
 
 mod aof;
 mod apply;
-mod batch;
+pub(super) mod batch;
 mod cluster;
 mod deadlines;
 mod follow;
@@ -32,6 +32,7 @@ use anyhow::{Context as _, bail, ensure};
 use self::aof::Aof;
 use self::cluster::{Cluster, Link};
 use self::deadlines::Postponed;
+pub(super) use self::deadlines::page;
 use self::load::Loader;
 use self::source::Source;
 pub(super) use self::source::info_number;
@@ -48,8 +49,8 @@ use crate::resp::Value;
 /// Load an RDB file or an AOF, or copy a running Redis, Valkey or Redis Cluster, into the cluster.
 ///
 /// All databases, TTLs and function libraries are copied, and the search indexes of a running server. A key replaces a
-/// key of the same name. Whatever is skipped is named on standard error, and makes the exit code 2. After an
-/// interruption, run the command again.
+/// key of the same name. Whatever is skipped or evicted is reported on standard error, and makes the exit code 2.
+/// After an interruption, run the command again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin import dump.rdb
@@ -120,7 +121,7 @@ impl Report {
 /// The outcome of an import.
 pub(super) struct Imported {
     pub(super) summary: Value,
-    pub(super) has_skipped: bool,
+    pub(super) is_incomplete: bool,
 }
 
 /// Imports into the cluster of the node at `address`.
@@ -146,7 +147,15 @@ pub(super) fn import(
              `dynamo admin import --finish`",
         );
     }
-    imported?;
+    imported.inspect_err(|error| {
+        cluster
+            .capacity
+            .explain_refusal(error, translator.report.keys)
+    })?;
+    let loss = cluster.capacity.loss(access, address);
+    if let Some(explanation) = &loss.explanation {
+        note(explanation);
+    }
     match (translator.json, cluster.abilities.has_json()) {
         (SourceJson::Absent, true) if !args.finish => warn_of_dapr("source"),
         (SourceJson::Used, false) => note(
@@ -163,12 +172,13 @@ pub(super) fn import(
         ("indexes", report.indexes),
         ("changes", report.changes),
         ("skipped", report.skipped),
+        ("evicted", loss.evicted),
         ("bytes", report.bytes),
         ("elapsed_ms", timer.elapsed_ms()),
     ]);
     Ok(Imported {
         summary,
-        has_skipped: report.skipped > 0,
+        is_incomplete: report.skipped > 0 || loss.explanation.is_some(),
     })
 }
 
@@ -251,6 +261,9 @@ fn import_rdb(
         !must_flush || length.is_some(),
         "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
     );
+    if let Some(bytes) = length {
+        cluster.warn_unless_it_holds(bytes);
+    }
     let mut loader = Loader::new(cluster, translator, must_flush);
     loader.snapshot(&mut file, length)?;
     loader.finish()?;

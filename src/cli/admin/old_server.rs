@@ -15,6 +15,11 @@ use crate::types::{EventClasses, Printable};
 /// Settings that a cluster does not inherit, and that an application can miss.
 const NOTABLE: [&str; 4] = ["tls-port", "unixsocket", "cluster-enabled", "replicaof"];
 
+/// Commands that operators disable or rename, and that every Redis since 2.8 has otherwise.
+const OFTEN_DISABLED: &str = "bgrewriteaof bgsave client config debug del dump eval evalsha flushall flushdb info keys \
+                              migrate monitor move pexpire psync rename restore save scan script select shutdown \
+                              slaveof slowlog sort spop srem sync";
+
 /// Redis's default, for a server that does not tell its own.
 const DATABASES: u64 = 16;
 
@@ -115,6 +120,7 @@ impl OldServer {
                 .push(format!("{names}: the server refuses CONFIG GET"));
         }
         self.query_notable(client)?;
+        self.query_disabled(client)?;
         self.query_users(client, field("redis_version").unwrap_or_default())
     }
 
@@ -136,12 +142,42 @@ impl OldServer {
                     Value::Array(fields) => fields.get(1),
                     map => map.field("name"),
                 };
-                self.add("loadmodule", &name.map(Value::plain).unwrap_or_default());
+                // Valkey lists its engine for scripts as a module.
+                if let Some(name) = name.map(Value::plain).filter(|it| it != "lua") {
+                    self.add("loadmodule", &name);
+                }
             }
         }
         // A managed server may hide its modules.
         if has_json(client)? {
             self.add("loadmodule", "ReJSON");
+        }
+        Ok(())
+    }
+
+    /// CONFIG GET does not show `rename-command`, but COMMAND no longer knows the name.
+    fn query_disabled(&mut self, client: &mut Client) -> anyhow::Result<()> {
+        // A dynamo node lacks some of these, and lists those that it has disabled.
+        let mut disabled = setting(client, "client.disabled_commands")?;
+        if client.call(&["RING"])?.code() == Some(ErrorCode::UnknownCommand) {
+            let names = OFTEN_DISABLED.split(' ');
+            let words: Vec<&str> = ["COMMAND", "INFO"]
+                .into_iter()
+                .chain(names.clone())
+                .collect();
+            disabled = client.call(&words)?.as_array().map(|known| {
+                let missing = names.zip(known).filter(|it| *it.1 == Value::Null);
+                missing.map(|it| it.0).collect::<Vec<_>>().join(" ")
+            });
+        }
+        let Some(disabled) = disabled else {
+            self.unread
+                .push("rename-command: the server does not list its disabled commands".to_owned());
+            return Ok(());
+        };
+        for name in disabled.split_whitespace() {
+            self.directives
+                .push(["rename-command", name, ""].map(str::to_owned).into());
         }
         Ok(())
     }
@@ -196,17 +232,14 @@ impl Profile {
         (*has_limit && policy != "noeviction").then_some(policy)
     }
 
-    /// Describes what this source has and the cluster lacks.
-    pub(super) fn missing_from(&self, cluster: &Self) -> Vec<String> {
+    /// Describes what this source has and the target lacks. `role` is the word for the target.
+    pub(super) fn missing_from(&self, cluster: &Self, role: &str) -> Vec<String> {
         let mut found = Vec::new();
         if let (Some(ours), Some(theirs)) = (&self.users, &cluster.users) {
             let missing = ours.iter().filter(|it| !theirs.contains(it));
             let missing: Vec<String> = missing.map(|it| Printable::new(it).to_string()).collect();
             if !missing.is_empty() {
-                found.push(format!(
-                    "the cluster lacks the users {}",
-                    missing.join(", ")
-                ));
+                found.push(format!("the {role} lacks the users {}", missing.join(", ")));
             }
         }
         if let (Some(ours), Some(theirs)) = (self.events, cluster.events)
@@ -214,7 +247,7 @@ impl Profile {
             && ours != EventClasses::default()
         {
             found.push(format!(
-                "notify-keyspace-events is \"{ours}\" on the source, and \"{theirs}\" on the cluster"
+                "notify-keyspace-events is \"{ours}\" on the source, and \"{theirs}\" on the {role}"
             ));
         }
         if let Some(policy) = self.evicting_policy()
@@ -222,7 +255,7 @@ impl Profile {
             && cluster.evicting_policy().is_none()
         {
             found.push(format!(
-                "the source evicts by {}, and the cluster evicts nothing; see docs/recipes/cache.md",
+                "the source evicts by {}, and the {role} evicts nothing; see docs/recipes/cache.md",
                 Printable::new(policy)
             ));
         }

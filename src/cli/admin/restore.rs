@@ -17,17 +17,19 @@ use self::outcome::Outcome;
 use self::sender::Sender;
 use super::Access;
 use super::archive::{Chain, Found};
+use super::capacity::Capacity;
 use super::copies::{self, Copies};
 use super::documents::{has_json, warn_of_dapr};
 use super::location::Location;
 use super::progress::{Progress, note, size};
 use super::series::{self, Series};
+use super::settings::database_count;
 use crate::cli::client::Client;
 use crate::glob;
 use crate::node::backup::{Position, SavedKey};
 use crate::resp::Value;
 use crate::store::log::SavedRef;
-use crate::types::{Database, MAX_BULK_BYTES, Printable, WallMs};
+use crate::types::{MAX_BULK_BYTES, Printable, WallMs};
 
 /// Restore a backup into a running cluster.
 ///
@@ -121,8 +123,9 @@ pub(super) fn restore(
     if args.mode() == Mode::Merge {
         check_strong_keys(client, &chain, args)?;
     }
+    let capacity = Capacity::read(client, access)?;
     if !args.no_space_check {
-        space::check(client, &chain, args)?;
+        space::check(client, &capacity, &chain, args)?;
     }
     let mut differences = if args.patterns.is_empty() {
         Differences::find(client, found, args)?
@@ -145,8 +148,14 @@ pub(super) fn restore(
     if args.exact {
         delete_later_keys(&chain, args, &mut sender)?;
     }
-    send_keys(&chain, args, &mut sender, &mut progress)?;
-    let mut outcome = sender.finish()?;
+    let sent = send_keys(&chain, args, &mut sender, &mut progress);
+    let taken = sender.outcome.taken;
+    let mut outcome = sent
+        .and_then(|()| sender.finish())
+        .inspect_err(|error| capacity.explain_refusal(error, taken))?;
+    if !args.dry_run {
+        outcome.loss = capacity.loss(access, address);
+    }
     if args.patterns.is_empty() && !args.exact {
         outcome.count_later_keys(count_keys(client)?);
     }
@@ -305,7 +314,7 @@ fn send_keys(
 fn check_bulk_limit(client: &mut Client, chain: &Chain) -> anyhow::Result<usize> {
     const BOUND: &str = "client.max_bulk_bytes";
     let bound = client
-        .ask(&["CONFIG", "GET", BOUND])?
+        .call(&["CONFIG", "GET", BOUND])?
         .field(BOUND)
         .map(Value::plain);
     let bound: usize = bound
@@ -347,13 +356,6 @@ fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> 
         );
         Ok(())
     })
-}
-
-fn database_count(client: &mut Client) -> anyhow::Result<u8> {
-    const COUNT: &str = "client.databases";
-    let count = client.ask(&["CONFIG", "GET", COUNT])?;
-    let count = count.field(COUNT).and_then(|it| it.plain().parse().ok());
-    Ok(count.unwrap_or(Database::CLASSIC_COUNT))
 }
 
 /// The number of keys in the cluster. It stops at a database that the cluster cannot count.

@@ -9,7 +9,8 @@ use crate::commands::redact::is_secret_setting;
 use crate::commands::ring::report::{Field as _, Replies, Settings};
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
-use crate::resp::Value;
+use crate::resp::{ErrorCode, Value};
+use crate::types::Database;
 
 /// Each setting's name and value.
 pub(super) type Values = BTreeMap<String, String>;
@@ -38,6 +39,29 @@ pub(super) fn read(client: &mut Client) -> anyhow::Result<Values> {
         values.insert(setting.name.to_owned(), value.clone());
     }
     Ok(values)
+}
+
+/// The number of databases. If the server refuses CONFIG, SELECT finds it, and the connection ends in database 0.
+pub(super) fn database_count(client: &mut Client) -> anyhow::Result<u8> {
+    let setting = client.call(&["CONFIG", "GET", "databases"])?;
+    if let Some(count) = setting
+        .field("databases")
+        .and_then(|it| it.plain().parse().ok())
+    {
+        return Ok(count);
+    }
+    let mut count = 1;
+    while count < u8::MAX {
+        match client.call(&["SELECT", &count.to_string()])?.code() {
+            None => count += 1,
+            Some(ErrorCode::Other) => break,
+            // The user may not select it, which says nothing of their number.
+            Some(_) if count < Database::CLASSIC_COUNT => count = Database::CLASSIC_COUNT,
+            Some(_) => break,
+        }
+    }
+    client.call(&["SELECT", "0"])?;
+    Ok(count)
 }
 
 /// Why a restore never applies a setting. These belong to the machines and the network, or can delete data.

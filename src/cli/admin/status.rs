@@ -46,7 +46,9 @@ pub(super) fn reword(status: &mut Value) {
     if let Value::Map(fields) = status {
         fields.retain(|(name, _)| name.plain() != "capabilities");
         // `last_backup` says the same in words.
-        fields.retain(|(name, _)| name.plain() != "last_backup_age_ms");
+        fields.retain(|(name, _)| {
+            name.plain() != "last_backup_age_ms" && name.plain() != "backup_job"
+        });
     }
     if let Some(writes) = field_mut(status, "writes").filter(|it| it.plain() == "taken") {
         *writes = text("accepted");

@@ -5,6 +5,7 @@ use clap::Subcommand;
 use super::backup::BackupArgs;
 use super::export::ExportArgs;
 use super::import::ImportArgs;
+use super::mirror::MirrorArgs;
 use super::restore::RestoreArgs;
 use super::series::BackupsArgs;
 use super::top::TopArgs;
@@ -126,6 +127,7 @@ pub(super) enum Verb {
     Restore(RestoreArgs),
     Import(ImportArgs),
     Export(ExportArgs),
+    Mirror(MirrorArgs),
     /// Any other Redis command.
     #[command(external_subcommand)]
     Other(Vec<String>),

@@ -15,7 +15,7 @@ const HTTP_OFFSET: u16 = 2_000;
 const PEER_OFFSET: u16 = 10_000;
 
 /// With fewer, the failure of one node stops the cluster.
-const MACHINES_MIN: usize = 3;
+pub(super) const MACHINES_MIN: usize = 3;
 
 /// The greatest `cluster.bootstrap_expect`.
 const MACHINES_MAX: usize = 256;
@@ -64,7 +64,7 @@ impl Address {
         Ok(Self { host, port })
     }
 
-    fn parse_machine(text: &str) -> anyhow::Result<Self> {
+    pub(super) fn parse_machine(text: &str) -> anyhow::Result<Self> {
         // A URL may hold a password, so the error does not quote it.
         ensure!(
             !text.contains("://") && !text.contains('@'),
@@ -100,7 +100,7 @@ impl Address {
         address.context("--listen must be HOST:PORT")
     }
 
-    fn ip(&self) -> Option<IpAddr> {
+    pub(super) fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 

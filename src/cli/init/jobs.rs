@@ -1,17 +1,15 @@
-//! The files through which programs log in to a new cluster: the variables of the shipped backup service, the
-//! operator's script, and the application's URL.
-
-use std::fmt::Write as _;
+//! The files through which programs log in to a cluster: the variables of the shipped backup service, the
+//! operator's script, and the application's URL. A change rewrites only its own words.
 
 use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::address::Address;
-use super::plan::Login;
+use super::folder::FOLDER_VARIABLE;
 use crate::cli::admin::check_location;
 
 /// The variables that a backup to S3 reads.
-const AWS_VARIABLES: [&str; 10] = [
+const AWS_VARIABLES: [&str; 18] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
@@ -22,7 +20,28 @@ const AWS_VARIABLES: [&str; 10] = [
     "AWS_S3_FORCE_PATH_STYLE",
     "AWS_CA_BUNDLE",
     "AWS_MAX_ATTEMPTS",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "HTTP_PROXY",
+    "http_proxy",
+    "ALL_PROXY",
+    "all_proxy",
+    "NO_PROXY",
+    "no_proxy",
 ];
+
+const PASSWORD: &str = "REDISCLI_AUTH";
+
+pub(super) const BALANCERS_TEXT: &str = "# The machines that run HAProxy, one on each line, as ssh names them. \
+                                         `localhost` is this one.\nlocalhost\n";
+
+/// The credentials of the backup job and the operator.
+#[derive(Debug)]
+pub(in crate::cli) struct Login {
+    /// `None`: the default user.
+    pub(in crate::cli) user: Option<String>,
+    pub(in crate::cli) password: String,
+}
 
 /// Quotes a value so that both a shell and systemd's `EnvironmentFile` read it back.
 fn quoted(value: &str) -> String {
@@ -40,6 +59,7 @@ fn quoted(value: &str) -> String {
 fn user_flag(login: &Login) -> String {
     login
         .user
+        .as_ref()
         .map_or_else(String::new, |user| format!(" --user {user}"))
 }
 
@@ -91,39 +111,190 @@ impl BackupJob {
 
     /// The `backup.env` of the node at `address`.
     pub(super) fn variables(&self, address: &Address, login: &Login) -> String {
-        let mut out =
-            String::from("# The variables of dynamo-backup.service. See docs/backup.md.\n");
-        let options = format!("--addr {address}{}", user_flag(login));
+        let text =
+            self.applied_to("# The variables of dynamo-backup.service. See docs/backup.md.\n");
+        let text = with_variable(
+            &text,
+            "OPTIONS",
+            &format!("--addr {address}{}", user_flag(login)),
+        );
+        with_variable(&text, PASSWORD, &login.password)
+    }
+
+    /// A `backup.env` with this location and its variables.
+    pub(super) fn applied_to(&self, text: &str) -> String {
         let location = self.location.iter().map(|it| ("LOCATION", it));
-        let aws = self.aws.iter().map(|(name, value)| (*name, value));
-        let login = [("OPTIONS", &options), ("REDISCLI_AUTH", &login.password)];
-        for (name, value) in location.chain(aws).chain(login) {
-            // Writing to a string does not fail.
-            let _ = writeln!(out, "{name}={}", quoted(value));
+        let all = location.chain(self.aws.iter().map(|(name, value)| (*name, value)));
+        all.fold(text.to_owned(), |text, (name, value)| {
+            with_variable(&text, name, value)
+        })
+    }
+}
+
+/// The text after the `=`, if a line sets this variable.
+fn assigned<'l>(line: &'l str, name: &str) -> Option<&'l str> {
+    line.trim_start()
+        .trim_start_matches("export ")
+        .strip_prefix(name)?
+        .strip_prefix('=')
+}
+
+/// The value of a variable in a `backup.env` or a script.
+pub(super) fn variable(text: &str, name: &str) -> Option<String> {
+    let literal = text
+        .lines()
+        .rev()
+        .find_map(|line| assigned(line, name))?
+        .trim();
+    let Some(inner) = literal.strip_prefix('"') else {
+        return Some(literal.trim_matches('\'').to_owned());
+    };
+    let (mut value, mut characters) = (String::new(), inner.chars());
+    loop {
+        value.push(match characters.next()? {
+            '"' => return Some(value),
+            '\\' => characters.next()?,
+            other => other,
+        });
+    }
+}
+
+fn with_variable(text: &str, name: &str, value: &str) -> String {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    match lines.iter_mut().rfind(|it| assigned(it, name).is_some()) {
+        Some(line) => {
+            *line = format!(
+                "{}={}",
+                line.split('=').next().unwrap_or(name),
+                quoted(value)
+            )
         }
-        out
+        None => lines.push(format!("{name}={}", quoted(value))),
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Sets one flag of `dynamo admin` in a `backup.env`.
+pub(super) fn with_option(text: &str, flag: &str, value: &str) -> anyhow::Result<String> {
+    let options = variable(text, "OPTIONS").context("no line sets OPTIONS")?;
+    let mut words: Vec<&str> = options.split_whitespace().collect();
+    match words.iter_mut().skip_while(|it| **it != flag).nth(1) {
+        Some(word) => *word = value,
+        None => words.extend([flag, value]),
+    }
+    Ok(with_variable(text, "OPTIONS", &words.join(" ")))
+}
+
+/// The user that a `backup.env` or the operator's script names, unless it is the default user.
+fn user_of(text: &str) -> Option<&str> {
+    let lines = text.lines().filter(|it| !it.trim_start().starts_with('#'));
+    let words = lines
+        .flat_map(|it| it.split([' ', '=', '"', '\'']))
+        .filter(|it| !it.is_empty());
+    words
+        .skip_while(|it| *it != "--user")
+        .nth(1)
+        .filter(|it| *it != "default")
+}
+
+pub(super) fn login_of(script: &str) -> anyhow::Result<Login> {
+    Ok(Login {
+        user: user_of(script).map(str::to_owned),
+        password: variable(script, PASSWORD).with_context(|| format!("no line sets {PASSWORD}"))?,
+    })
+}
+
+/// Gives a `backup.env` or the operator's script the default user's new password, if it logs in as that user.
+pub(super) fn with_password(text: &str, password: &str) -> String {
+    match user_of(text) {
+        Some(_) => text.to_owned(),
+        None => with_variable(text, PASSWORD, password),
     }
 }
 
 /// A script that runs `dynamo admin` on the first node that answers.
-pub(super) fn admin_script(machines: &[Address], login: &Login) -> String {
-    let addresses: Vec<String> = machines.iter().map(|it| format!("'{it}'")).collect();
-    let (addresses, user) = (addresses.join(" "), user_flag(login));
-    let password = quoted(&login.password);
-    format!(
+pub(super) fn admin_script(addresses: &[String], login: &Login) -> anyhow::Result<String> {
+    let (password, user) = (quoted(&login.password), user_flag(login));
+    let script = format!(
         "#!/bin/sh\n\
          # Runs `dynamo admin` on the first node that answers, as in `admin status`.\n\
-         export REDISCLI_AUTH={password}\n\
-         for node in {addresses}; do\n    \
+         export {PASSWORD}={password}\n\
+         for node in ; do\n    \
              dynamo admin --addr \"$node\"{user} ping >/dev/null 2>&1 && break\n\
          done\n\
          exec dynamo admin --addr \"$node\"{user} \"$@\"\n"
+    );
+    modernised_admin(&with_admin_nodes(&script, addresses)?)
+}
+
+/// The script before and after its list of nodes, and that list.
+fn split_admin(script: &str) -> anyhow::Result<[&str; 3]> {
+    let parts = script
+        .split_once("for node in ")
+        .and_then(|(before, rest)| {
+            let (nodes, after) = rest.split_once("; do\n")?;
+            Some([before, nodes, after])
+        });
+    parts.context("it lacks the line `for node in ...; do`")
+}
+
+/// Adds what the script of release 0.6.0 lacks: it tells the doctor its folder, and `ADMIN_NODE` chooses the node.
+pub(super) fn modernised_admin(script: &str) -> anyhow::Result<String> {
+    if script.contains(FOLDER_VARIABLE) {
+        return Ok(script.to_owned());
+    }
+    let [before, nodes, after] = split_admin(script)?;
+    Ok(format!(
+        "{before}export {FOLDER_VARIABLE}=\"$(dirname \"$(readlink -f \"$0\")\")\"\n\
+         for node in {nodes}; do\n    \
+             [ -z \"${{ADMIN_NODE:-}}\" ] || {{ node=$ADMIN_NODE; break; }}\n\
+         {after}"
+    ))
+}
+
+pub(super) fn with_admin_nodes(script: &str, addresses: &[String]) -> anyhow::Result<String> {
+    let [before, _, after] = split_admin(script)?;
+    Ok(format!(
+        "{before}for node in '{}'; do\n{after}",
+        addresses.join("' '")
+    ))
+}
+
+pub(super) fn with_admin_flag(script: &str, flag: &str) -> anyhow::Result<String> {
+    const ADDRESS: &str = "--addr \"$node\"";
+    ensure!(script.contains(ADDRESS), "it lacks {ADDRESS}");
+    Ok(script.replace(ADDRESS, &format!("{ADDRESS} {flag}")))
+}
+
+/// The URL of the balancer. It names the default user, because redis-cli sends an empty name as it is.
+pub(super) fn url(listen: &Address, password: &str) -> anyhow::Result<String> {
+    url_with_password(
+        &format!("redis://default:@{}\n", listen.for_local_client()),
+        password,
     )
 }
 
-/// The URL of the balancer, for the default user.
-pub(super) fn url(listen: &Address, password: &str) -> String {
+pub(super) fn url_with_password(url: &str, password: &str) -> anyhow::Result<String> {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    let password = utf8_percent_encode(password, RESERVED);
-    format!("redis://:{password}@{}\n", listen.for_local_client())
+    let (scheme, rest) = url
+        .split_once("://default:")
+        .context("it is not a URL of the default user")?;
+    let (_, address) = rest.rsplit_once('@').context("it has no host")?;
+    Ok(format!(
+        "{scheme}://default:{}@{address}",
+        utf8_percent_encode(password, RESERVED)
+    ))
+}
+
+pub(super) fn url_with_tls(url: &str, port: u16) -> anyhow::Result<String> {
+    let parts = url
+        .strip_prefix("redis://")
+        .and_then(|it| it.rsplit_once(':'));
+    let (start, end) = parts
+        .filter(|it| !it.1.contains('@'))
+        .context("it is not a redis:// URL with a port")?;
+    Ok(format!(
+        "rediss://{start}:{port}{}",
+        end.trim_start_matches(|it: char| it.is_ascii_digit())
+    ))
 }

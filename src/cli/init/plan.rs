@@ -3,38 +3,37 @@
 use anyhow::{Context as _, Error, bail, ensure};
 
 use super::address::Machines;
+use super::jobs::Login;
 use super::{InitArgs, Purpose};
 use crate::commands::acl::{check_disabled_commands, check_file};
 use crate::config::load::from_text;
 use crate::config::settings::{self, SETTINGS};
-use crate::config::{Config, Inherited, PolicyConfig, problems, quorum_problems};
+use crate::config::{Config, Inherited, PolicyConfig, StorageConfig, problems, quorum_problems};
 use crate::env::rng;
+use crate::node::storage::disk_limit::EVICT_PERCENT;
 use crate::types::hex;
 
 const REPLACE_REDIS: &str = include_str!("../../../deploy/helm/dynamo/files/replace-redis.toml");
 const SHARDED: &str = include_str!("../../../deploy/helm/dynamo/files/sharded.toml");
 
 /// The data directory of the systemd unit.
-const DATA_DIRECTORY: &str = "/var/lib/dynamo";
+pub(super) const DATA_DIRECTORY: &str = "/var/lib/dynamo";
 
 /// The user of the backup job and the operator, if the default user has rules of its own.
 const ADMINISTRATOR: &str = "dynamo-admin";
 
-const NO_EVICTION: &str = "noeviction";
+/// The commands that a client can run before it logs in.
+const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
-/// The credentials of the backup job and the operator.
-#[derive(Debug)]
-pub(super) struct Login {
-    /// `None`: the default user.
-    pub(super) user: Option<&'static str>,
-    pub(super) password: String,
-}
+const NO_EVICTION: &str = "noeviction";
 
 /// What all nodes have in common, and what the operator should know about it.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) config: Config,
     pub(super) administrator: Login,
+    /// The name and the new password of each user that had none.
+    pub(super) passwords: Vec<[String; 2]>,
     /// What comes from the old server.
     pub(super) carried: Vec<String>,
     /// What does not.
@@ -43,7 +42,7 @@ pub(super) struct Plan {
 }
 
 /// 256 random bits.
-fn fresh_secret() -> String {
+pub(super) fn fresh_secret() -> String {
     let halves = [rng::random_u128(), rng::random_u128()];
     hex(halves.map(u128::to_le_bytes).as_flattened())
 }
@@ -62,6 +61,7 @@ impl Plan {
                 user: None,
                 password: password.clone(),
             },
+            passwords: Vec::new(),
             carried: Vec::new(),
             left_out: Vec::new(),
             notes: Vec::new(),
@@ -90,13 +90,8 @@ impl Plan {
             );
         }
         plan.arrange_eviction(purpose, &args.cache)?;
-        let cluster = &mut plan.config.cluster;
-        let copies = usize::from(cluster.n) * usize::from(cluster.partitions);
-        ensure!(
-            machines <= copies,
-            "only {copies} of the {machines} machines would get data; give {copies} addresses, or use --purpose sharded"
-        );
-        cluster.bootstrap_expect = machines as u16;
+        check_size(&plan.config, machines)?;
+        plan.config.cluster.bootstrap_expect = machines as u16;
         plan.config.peer.secret = fresh_secret();
         Ok(plan)
     }
@@ -123,12 +118,26 @@ impl Plan {
                     .to_owned(),
             );
         }
+        self.passwords = old.require_user_passwords(fresh_secret);
+        for [name, _] in &self.passwords {
+            self.notes.push(format!(
+                "The user {name} had no password, but the nodes listen on the network. Its new one is in the file \
+                 `passwords`."
+            ));
+        }
+        let denied = old.deny_disabled_commands();
+        if !denied.is_empty() {
+            self.carried.push(format!(
+                "the disabled commands, as rules of every user: -{}",
+                denied.join(" -")
+            ));
+        }
         self.administrator
             .password
             .clone_from(&old.config.client.password);
         if old.has_default_user_rules() {
             self.administrator = Login {
-                user: Some(ADMINISTRATOR),
+                user: Some(ADMINISTRATOR.to_owned()),
                 password: fresh_secret(),
             };
             old.add_administrator(ADMINISTRATOR, &self.administrator.password);
@@ -163,7 +172,13 @@ impl Plan {
         config.client.users = kept.join("\n");
         config.client.disabled_commands.retain(|name| {
             alone.client.disabled_commands = vec![name.clone()];
-            let problem = check_disabled_commands(&alone).err();
+            let problem = if ALWAYS_ALLOWED.contains(&name.as_str()) {
+                Some(format!(
+                    "rename-command {name}: no rule can deny this command"
+                ))
+            } else {
+                check_disabled_commands(&alone).err()
+            };
             let is_known = problem.is_none();
             self.left_out.extend(problem);
             is_known
@@ -173,19 +188,7 @@ impl Plan {
 
     fn override_settings(&mut self, flags: &[String]) -> anyhow::Result<()> {
         for flag in flags {
-            // What follows a wrong separator may be a secret, so the error does not quote it.
-            let (name, value) = flag
-                .split_once('=')
-                .context("--set: write section.key=value")?;
-            let name = name.trim();
-            if let Some(setting) = settings::find(name) {
-                // The balancer and the jobs depend on these.
-                let is_of_network = setting.name.contains("tls") || setting.name == "http.enabled";
-                ensure!(
-                    (setting.shared || setting.is_uniform()) && !is_of_network,
-                    "--set {name}: addresses, paths, secrets and TLS are set in each node's file, after it is written"
-                );
-            }
+            let [name, value] = split_setting(flag)?;
             settings::set(&mut self.config, name, value)
                 .map_err(|reason| Error::msg(format!("--set {reason}")))?;
         }
@@ -222,11 +225,14 @@ impl Plan {
                 "eviction needs a limit, and there is no maxmemory to derive it from; add --set storage.max_disk=10gb, \
                  or another size"
             );
-            let megabytes = storage.max_disk_mb_like_max_memory();
+            let for_strings = storage.max_disk_mb_like_max_memory();
+            let largest = storage.max_memory.div_ceil(1 << 20) * StorageConfig::GROWTH_MAX;
+            let megabytes = largest * 100 / EVICT_PERCENT;
             storage.max_disk = megabytes << 20;
             self.notes.push(format!(
-                "The nodes evict at storage.max_disk = {megabytes}mb, which holds about as much as maxmemory. Leave \
-                 twice that free on each disk."
+                "The nodes evict at storage.max_disk = {megabytes}mb, which holds a full maxmemory of any type. Leave \
+                 twice that free on each disk. If the keys are strings, --set storage.max_disk={for_strings}mb is \
+                 enough."
             ));
         }
         let policies = &mut self.config.policies;
@@ -291,6 +297,33 @@ impl Plan {
     }
 }
 
+/// The name and the value of a `--set`.
+pub(super) fn split_setting(flag: &str) -> anyhow::Result<[&str; 2]> {
+    // What follows a wrong separator may be a secret, so the error does not quote it.
+    let (name, value) = flag
+        .split_once('=')
+        .context("--set: write section.key=value")?;
+    let name = name.trim();
+    if let Some(setting) = settings::find(name) {
+        // The balancer and the jobs depend on these.
+        let is_of_network = setting.name.contains("tls") || setting.name == "http.enabled";
+        ensure!(
+            (setting.shared || setting.is_uniform()) && !is_of_network,
+            "--set {name}: addresses, paths and secrets are set in each node's file, and TLS with --with-tls"
+        );
+    }
+    Ok([name, value])
+}
+
+pub(super) fn check_size(config: &Config, machines: usize) -> anyhow::Result<()> {
+    let copies = usize::from(config.cluster.n) * usize::from(config.cluster.partitions);
+    ensure!(
+        machines <= copies,
+        "only {copies} of the {machines} machines would get data; give {copies} addresses, or use --purpose sharded"
+    );
+    Ok(())
+}
+
 /// Describes the inherited settings, except the password.
 fn carried(old: &Config) -> Vec<String> {
     let defaults = Config::default();
@@ -298,7 +331,7 @@ fn carried(old: &Config) -> Vec<String> {
         .iter()
         .filter(|it| it.get(old) != it.get(&defaults));
     let described = changed.filter_map(|setting| match setting.name {
-        "client.password" | "cluster.documents" => None,
+        "client.password" | "cluster.documents" | "client.disabled_commands" => None,
         "client.users" => {
             let names = old
                 .client

@@ -103,6 +103,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         ),
         last_backup: IfAny(Some(backups.describe(now))),
         last_backup_age_ms: backups.age_ms(now),
+        backup_job: IfAny(Some(backups.describe_job().to_owned())),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)

@@ -422,6 +422,8 @@ fn dynamo(context: &mut Context<'_>, out: &mut String) {
         "disk_full" => i32::from(report.disk_full),
         "stored_bytes" => node.durable.as_ref().map_or(0, |it| it.stored_bytes()),
         "max_disk" => node.durable.as_ref().and_then(|it| it.max_disk()).map_or(0, |it| it.bytes),
+        "max_disk_reclaiming" =>
+            node.durable.as_ref().map_or(0, |it| u8::from(it.disk_limit.is_reclaiming.load(Relaxed))),
         "tree_bytes" => report.tree_bytes,
         "tree_entries" => report.tree_entries,
         "tree_unmerged" => report.tree_unmerged,

@@ -15,12 +15,9 @@ const CONSEQUENCES: &[(&[&str], &str)] = &[
     (&["loadmodule"], "dynamo lacks this module"),
     (
         &["rename-command"],
-        "the command keeps its name; an ACL rule can deny it",
+        "the command gets no new name, and only the operator may run it",
     ),
-    (
-        &["tls-port"],
-        "the nodes start without TLS; see docs/security.md",
-    ),
+    (&["tls-port"], "the cluster has TLS only with --with-tls"),
     (&["unixsocket"], "applications connect by TCP"),
     (
         &["cluster-enabled"],
@@ -101,6 +98,13 @@ impl Inherited {
                 || name == "rename-command"
                     && directive.arguments.last().is_some_and(String::is_empty);
             if !is_inherited {
+                if let ("rename-command", [command, _]) = (name, directive.arguments.as_slice()) {
+                    inherited
+                        .config
+                        .client
+                        .disabled_commands
+                        .push(command.to_ascii_lowercase());
+                }
                 if !inherited.explain(directive) && !unused.contains(&name) {
                     unused.push(name);
                 }
@@ -241,6 +245,65 @@ impl Inherited {
             .collect();
         self.config.client.users = lines.join("\n");
         fresh.clone_into(&mut self.config.client.password);
+    }
+
+    /// Gives each named user that needs no password a `fresh` one. Returns their names and passwords.
+    pub(crate) fn require_user_passwords(
+        &mut self,
+        fresh: impl Fn() -> String,
+    ) -> Vec<[String; 2]> {
+        let (mut lines, mut given) = (Vec::new(), Vec::new());
+        for line in self.config.client.users.lines() {
+            let mut words = line.split(' ');
+            let name = words.nth(1).unwrap_or_default();
+            let (open, rules): (Vec<_>, Vec<_>) =
+                words.partition(|it| it.eq_ignore_ascii_case("nopass"));
+            if open.is_empty() {
+                lines.push(line.to_owned());
+                continue;
+            }
+            let password = fresh();
+            lines.push(format!(
+                "user {name} {} #{}",
+                rules.join(" "),
+                hash(&password)
+            ));
+            given.push([name.to_owned(), password]);
+        }
+        self.config.client.users = lines.join("\n");
+        given
+    }
+
+    /// Turns the disabled commands into rules of all present users, so that they do not bind an administrator who is
+    /// added later. The users also lose the commands with which they could lift the rules. Returns what is denied.
+    pub(crate) fn deny_disabled_commands(&mut self) -> Vec<String> {
+        let mut denied = std::mem::take(&mut self.config.client.disabled_commands);
+        if denied.is_empty() {
+            return denied;
+        }
+        denied.extend(["acl|setuser", "acl|deluser", "acl|load", "ring"].map(str::to_owned));
+        let rules = format!("-{}", denied.join(" -"));
+        let plain = format!(
+            "user default on #{} ~* &* +@all",
+            hash(&self.config.client.password)
+        );
+        let missing = self.default_user().is_none().then_some(plain.as_str());
+        let restrict = |line: &str| {
+            let mut is_in_selector = false;
+            let words = line.split(' ').enumerate().map(|(index, word)| {
+                is_in_selector |= index > 1 && word.starts_with('(');
+                match word.strip_suffix(')') {
+                    Some(start) if std::mem::take(&mut is_in_selector) => {
+                        format!("{start} {rules})")
+                    }
+                    _ => word.to_owned(),
+                }
+            });
+            format!("{} {rules}", words.collect::<Vec<_>>().join(" "))
+        };
+        let lines = self.config.client.users.lines().chain(missing);
+        self.config.client.users = lines.map(restrict).collect::<Vec<_>>().join("\n");
+        denied
     }
 
     /// Adds a user who may do everything, in place of any user of that name.

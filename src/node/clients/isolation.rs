@@ -80,6 +80,11 @@ pub(crate) fn is_cut_off(routing: &RoutingTable) -> bool {
     down == up && down > 0 && routing.routes.iter().all(lacks_quorum)
 }
 
+/// Whether a connection is of `dynamo admin`, also under the name that an import gives it.
+pub(crate) fn is_of_admin_tool(client: &ClientHandle) -> bool {
+    client.names.lock().name.ends_with(OPERATOR_NAME.as_bytes())
+}
+
 fn is_operator(client: &ClientHandle) -> bool {
     client.names.lock().name == OPERATOR_NAME.as_bytes()
 }

@@ -16,6 +16,9 @@ const TIME: &[u8] = b"backup/time";
 /// A backup outside a series leaves this alone, so it does not hide that the series has stopped.
 const DUE: &[u8] = b"backup/due";
 
+/// The state of the backup job until its first complete backup.
+pub(crate) const NO_JOB: &str = "never succeeded";
+
 /// What this node has learned of both facts.
 #[derive(Debug, Default)]
 pub(crate) struct LastBackup(Mutex<BackupTimes>);
@@ -24,6 +27,8 @@ pub(crate) struct LastBackup(Mutex<BackupTimes>);
 pub(crate) struct BackupTimes {
     pub(crate) last: Option<WallMs>,
     due: Option<WallMs>,
+    /// A job has completed a backup, or the operator has said that none is expected.
+    is_job_known: bool,
 }
 
 impl LastBackup {
@@ -38,6 +43,7 @@ impl LastBackup {
         *self.0.lock() = BackupTimes {
             last: time(TIME),
             due: time(DUE),
+            is_job_known: facts.register(DUE).is_some(),
         };
     }
 
@@ -64,6 +70,14 @@ impl BackupTimes {
     /// When the next backup of the series was due, if that has passed.
     pub(crate) fn overdue_since(self, now: WallMs) -> Option<WallMs> {
         self.due.filter(|it| *it < now)
+    }
+
+    pub(crate) fn describe_job(self) -> &'static str {
+        match self.due {
+            Some(_) => "scheduled",
+            None if self.is_job_known => "unscheduled",
+            None => NO_JOB,
+        }
     }
 
     /// Such as `12 min ago`.

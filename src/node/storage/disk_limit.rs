@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::DiskEngine;
 use crate::env::clock::sleep;
+pub(crate) use crate::protocol::disk_limit::EVICT_PERCENT;
 use crate::protocol::disk_limit::{Admission, Limit};
 use crate::types::Database;
 
@@ -40,6 +41,8 @@ pub(crate) struct DiskLimit {
     pub(crate) has_admitted: AtomicBool,
     /// The disk space of the keys and tombstones that the running cycle removes.
     pub(crate) excess_bytes: AtomicU64,
+    /// A cycle is running. It can evict although the size has meanwhile fallen below the mark that started it.
+    pub(crate) is_reclaiming: AtomicBool,
     /// Eviction cannot make room.
     pub(crate) is_stuck: AtomicBool,
     /// The starting node is fetching the cluster's policies, and evicts nothing yet. Its saved policies may lack a

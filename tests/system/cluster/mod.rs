@@ -31,6 +31,7 @@ mod latency;
 mod long_scripts;
 mod losses;
 mod memory_limit;
+mod mirror;
 mod narrow;
 mod nodes;
 mod one_server;

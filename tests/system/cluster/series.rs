@@ -163,6 +163,8 @@ fn a_broken_chain_is_refused_and_replaced(tool: &Tool<'_>, target: &Tool<'_>) {
     *damaged.last_mut().unwrap() ^= 1;
     store.put(&base, &damaged);
     has(&target.restore(last, 1), "it is damaged in the frame");
+    store.put(&base, &whole[..whole.len() / 2]);
+    has(&target.restore(last, 1), "its base is damaged in");
     store.delete(&base);
     has(&target.restore(last, 1), "its base is no longer in");
     assert!(tool.kinds(2).starts_with("complete full, broken increment"));

@@ -311,6 +311,14 @@ fn deployment_files_work() {
     run_suites("deploy/run.py", "");
 }
 
+/// `docs/operations.md` as written, through the balancer in its master mode.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn applications_lose_no_write_in_the_tasks_of_an_operator() {
+    require!(Part("haproxy"), Part("debian"));
+    run_suites("deploy/run.py", "--tasks");
+}
+
 /// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
 #[test]
 #[ignore = "second tier: outside programs"]

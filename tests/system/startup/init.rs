@@ -13,10 +13,13 @@ use crate::common::server::{Launch, Server, binary};
 use crate::common::wire::Reply;
 use crate::common::writers::until;
 
-const REPLACE: &str = "--purpose replace-redis a b c";
+pub(super) const REPLACE: &str = "--purpose replace-redis a b c";
+
+/// The limit on the disk for a `maxmemory` of 100 MB.
+const DISK_MB: u64 = 5_600;
 
 /// Runs `dynamo init` in a directory. Returns its output, as an error if it fails.
-fn init(root: &Path, words: &str) -> Result<String, String> {
+pub(super) fn init(root: &Path, words: &str) -> Result<String, String> {
     let mut command = Command::new(binary());
     command.env_clear().current_dir(root).arg("init");
     let output = command.args(words.split(' ')).output().unwrap();
@@ -29,7 +32,7 @@ fn init(root: &Path, words: &str) -> Result<String, String> {
     }
 }
 
-fn config_in(root: &Path, folder: &str) -> Config {
+pub(super) fn config_in(root: &Path, folder: &str) -> Config {
     let file = root.join("cluster").join(folder).join("dynamo.toml");
     let loaded = load(Some(&file), std::iter::empty(), &[]).unwrap();
     let is_expected = |it: &String| it.starts_with("http.bind");
@@ -149,7 +152,7 @@ fn a_redis_conf_is_carried_over_and_the_rest_is_named() {
     );
     for line in [
         "events = \"xE\"",
-        "commands = [\"keys\"]",
+        "+@all -config -keys -acl|setuser",
         "users = \"user app on #",
     ] {
         assert!(file.contains(line), "{line}: {file}");
@@ -197,8 +200,14 @@ fn documents_are_on_only_if_the_old_server_had_json_or_search() {
 fn a_server_that_evicts_gives_a_cluster_that_evicts() {
     let evicting = "maxmemory 100mb\nmaxmemory-policy volatile-lfu\n";
     for (conf, flags, eviction, megabytes, prefixes) in [
-        (evicting, "", "volatile-lfu", 250, &[][..]),
-        (evicting, " --cache wp:", "allkeys-lfu", 250, &["", "wp:"]),
+        (evicting, "", "volatile-lfu", DISK_MB, &[][..]),
+        (
+            evicting,
+            " --cache wp:",
+            "allkeys-lfu",
+            DISK_MB,
+            &["", "wp:"],
+        ),
         (
             evicting,
             " --set storage.eviction=noeviction",
@@ -233,7 +242,10 @@ fn a_cluster_starts_from_the_files_with_the_users_of_an_acl_file() {
     let addresses = ports.map(|port| format!("127.0.0.1:{port}")).join(" ");
     init(
         root,
-        &format!("--purpose replace-redis --from redis.conf {addresses}"),
+        &format!(
+            "--purpose replace-redis --from redis.conf --listen 127.0.0.1:{} {addresses}",
+            ports[0]
+        ),
     )
     .unwrap();
     let nodes = ports.map(|port| {
@@ -250,6 +262,7 @@ fn a_cluster_starts_from_the_files_with_the_users_of_an_acl_file() {
         String::from_utf8(output.stdout).unwrap()
     };
     until("the doctor finds nothing on all nodes", || {
+        admin(&["ring", "lastbackup", "unscheduled"]);
         let report = admin(&["doctor"]);
         report.contains("no problems found")
             && report.lines().count() == 1
@@ -302,7 +315,7 @@ fn what_a_running_server_withholds_or_an_import_omits_is_named() {
     ] {
         assert!(report.contains(text), "{text}: {report}");
     }
-    assert_eq!(config_in(root, "a").storage.max_disk, 250 << 20);
+    assert_eq!(config_in(root, "a").storage.max_disk, DISK_MB << 20);
 
     let (port, url) = (new.port.to_string(), format!("redis://{address}"));
     let notes = dynamo(&["admin", "-p", &port, "import", &url]).stderr;

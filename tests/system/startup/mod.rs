@@ -4,6 +4,8 @@ mod admin;
 mod configuration;
 mod files;
 mod init;
+mod init_update;
+mod loads;
 mod logging;
 mod unix_socket;
 

@@ -1,4 +1,8 @@
 {{- $purpose := .Values.purpose | default "sharded" }}
+{{- $copies := get (.Values.settings | default dict) "cluster.n" | default 3 | int }}
+{{- if and .Release.IsInstall (eq $purpose "replace-redis") (gt (int .Values.replicas) $copies) }}
+{{- fail (printf "with purpose=replace-redis, only %d pods get data; lower replicas, or use purpose=sharded" $copies) }}
+{{- end }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace (include "dynamo.name" .)).data }}
 {{- $installed := .purpose | default "sharded" }}
 {{- if ne $installed $purpose }}

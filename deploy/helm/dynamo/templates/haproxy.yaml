@@ -59,7 +59,8 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
-            - {name: LISTEN, value: "$(POD_IP):6379"}
+            # `kubectl port-forward` connects to loopback.
+            - {name: LISTEN, value: "$(POD_IP):6379,127.0.0.1:6379"}
             - {name: FOLLOW_DNS, value: "yes"}
             - {name: RUN_AS, value: ""}
           ports:

@@ -94,8 +94,16 @@ impl Chain {
                         failures.concat()
                     );
                 }
+                // On S3, a missing backup is among the failures too.
+                let is_damage =
+                    |it: &String| it.contains("it is truncated") || it.contains("it is damaged");
+                let state = if failures.iter().any(is_damage) {
+                    "is damaged"
+                } else {
+                    "is no longer"
+                };
                 bail!(
-                    "{last} is incremental, and its base is no longer in {original}; put the base beside it, or \
+                    "{last} is incremental, and its base {state} in {original}; put an intact copy beside it, or \
                      restore with --base PATH{}",
                     failures.concat()
                 );

@@ -1,13 +1,17 @@
 //! `dynamo admin backup --keep`: adds a backup to a series, reads it back, and only then deletes old ones.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use anyhow::{Context as _, bail, ensure};
 
 use super::{Backup, BackupArgs, Copied, word};
-use crate::cli::admin::Access;
 use crate::cli::admin::archive::{self, Chain, UnreadableBase};
 use crate::cli::admin::location::{AlreadyExists, Location};
 use crate::cli::admin::progress::note;
 use crate::cli::admin::series::{Claim, Name, Retention, Series};
+use crate::cli::admin::{Access, present, status};
+use crate::commands::ring::report::Field as _;
 use crate::env::Clock;
 use crate::types::WallMs;
 
@@ -16,6 +20,9 @@ const ATTEMPTS: usize = 5;
 
 /// The cluster's record of a backup may be this much older than its name says, and still be of that backup.
 const SAME_BACKUP_MS: u64 = 10_000;
+
+/// A shared job waits this long before its snapshot, so that the backup also serves the jobs that start a moment later.
+const GATHER: Duration = Duration::from_secs(3);
 
 /// One run of the job.
 pub(super) struct Run<'a> {
@@ -37,10 +44,12 @@ impl<'a> Run<'a> {
         let _claim = (claim.transpose()).with_context(|| format!("cannot claim {location}"))?;
         for _ in 0..ATTEMPTS {
             let mut series = Series::read(location.clone())?;
-            if self.args.shared
-                && let Some(copied) = self.backup_of_another_job(&series, began)?
-            {
-                return Ok(copied);
+            if self.args.shared {
+                if let Some(copied) = self.backup_of_another_job(&series, began)? {
+                    return Ok(copied);
+                }
+                self.refuse_empty_successor(&series)?;
+                sleep(GATHER);
             }
             series.delete_leftovers()?;
             let (name, copied) = match self.store(&series) {
@@ -64,7 +73,7 @@ impl<'a> Run<'a> {
         Backup::connect(self.access, self.address, self.args)
     }
 
-    /// The result, if another job has taken the backup that this run began for.
+    /// The result, if another job has taken a backup with every write from before this run began.
     fn backup_of_another_job(
         &self,
         series: &Series,
@@ -76,7 +85,8 @@ impl<'a> Run<'a> {
         };
         let (mut backup, location) = (self.connect()?, series.location_of(name));
         let status = backup.client.ask(&["RING", "STATUS"])?;
-        if !archive::header_at(&location)?.is_of(&word(&status, "cluster")) {
+        let header = archive::header_at(&location)?;
+        if !header.is_of(&word(&status, "cluster")) || header.instant.is_none_or(|it| it < began) {
             return Ok(None);
         }
         // The other job's node may run a release that keeps no record.
@@ -90,6 +100,27 @@ impl<'a> Run<'a> {
             is_skipped: true,
             ..Copied::default()
         }))
+    }
+
+    /// After the loss of all nodes, the timer must not make the new, empty cluster the newest backup of the series.
+    fn refuse_empty_successor(&self, series: &Series) -> anyhow::Result<()> {
+        let mut points = series.catalog.points().iter();
+        let Some(newest) = points.rfind(|it| it.has_keys()) else {
+            return Ok(());
+        };
+        let status = status::ask(&mut self.connect()?.client)?;
+        let counts: Vec<_> = present(&status)?
+            .iter()
+            .filter_map(|it| u64::read(it.field("keys")?))
+            .collect();
+        let location = series.location_of(newest.name);
+        ensure!(
+            counts.iter().max() != Some(&0)
+                || archive::header_at(&location)?.is_of(&word(&status, "cluster")),
+            "nothing was saved: this cluster is empty, and {location} has the keys of another; restore that backup, \
+             or give this cluster its own series"
+        );
+        Ok(())
     }
 
     /// Writes an increment if possible, and otherwise a full backup.

@@ -15,7 +15,7 @@ const KEY_BYTES_SHOWN: usize = 200;
 
 /// Encoded commands. A batch selects its own databases, so it can be sent on any connection.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(in crate::cli::admin) struct Batch {
     bytes: Vec<u8>,
     /// Where each command starts.
     starts: Vec<usize>,
@@ -23,7 +23,7 @@ pub(super) struct Batch {
 }
 
 /// Formats a key for a message.
-pub(super) fn quoted(key: &[u8]) -> String {
+pub(in crate::cli::admin) fn quoted(key: &[u8]) -> String {
     format!("\"{}\"", Printable::new(key).at_most(KEY_BYTES_SHOWN))
 }
 
@@ -45,21 +45,21 @@ pub(super) fn describe<W: AsRef<[u8]>>(words: &[W]) -> String {
 
 impl Batch {
     /// A batch of one command.
-    pub(super) fn of(database: u64, words: &[&[u8]]) -> Self {
+    pub(in crate::cli::admin) fn of(database: u64, words: &[&[u8]]) -> Self {
         let mut batch = Self::default();
         batch.select(database).push(words);
         batch
     }
 
     /// Chooses the database of the following commands.
-    pub(super) fn select(&mut self, database: u64) -> &mut Self {
+    pub(in crate::cli::admin) fn select(&mut self, database: u64) -> &mut Self {
         if self.database.replace(database) != Some(database) {
             self.push(&[b"SELECT", database.to_string().as_bytes()]);
         }
         self
     }
 
-    pub(super) fn push(&mut self, words: &[&[u8]]) {
+    pub(in crate::cli::admin) fn push(&mut self, words: &[&[u8]]) {
         self.starts.push(self.bytes.len());
         append_request(&mut self.bytes, words.iter());
     }
@@ -84,11 +84,11 @@ impl Batch {
         self.database = other.database.or(self.database);
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(in crate::cli::admin) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::cli::admin) fn len(&self) -> usize {
         self.starts.len()
     }
 
@@ -96,7 +96,7 @@ impl Batch {
         self.starts.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::cli::admin) fn is_full(&self) -> bool {
         self.len() >= COMMANDS_MAX || self.bytes.len() >= BYTES_MAX
     }
 

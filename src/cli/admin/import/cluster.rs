@@ -11,11 +11,15 @@ use super::batch::{Batch, describe};
 use super::deadlines::page;
 use super::load::SCRATCH_KEYS;
 use super::translate::Abilities;
+use crate::cli::admin::capacity::Capacity;
 use crate::cli::admin::old_server::Profile;
 use crate::cli::admin::progress::note;
+use crate::cli::admin::settings::database_count;
 use crate::cli::admin::{Access, present};
 use crate::cli::client::Client;
+use crate::config::StorageConfig;
 use crate::env::{Clock, rng};
+use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::resp::{ErrorCode, Value};
 use crate::types::slot_of;
 
@@ -106,6 +110,7 @@ pub(super) struct Cluster<'a> {
     pub(super) id: Option<Value>,
     pub(super) abilities: Abilities,
     pub(super) profile: Profile,
+    pub(super) capacity: Capacity,
 }
 
 impl<'a> Cluster<'a> {
@@ -121,9 +126,8 @@ impl<'a> Cluster<'a> {
             commands.contains(b"ring".as_slice()),
             "{address} is not a dynamo node; use --addr to name the cluster to import into"
         );
-        let settings = client.call(&["CONFIG", "GET", "databases"])?;
-        let databases = settings.field("databases");
-        let databases = databases.and_then(|count| count.plain().parse().ok());
+        let databases = database_count(&mut client)?.into();
+        let capacity = Capacity::read(&mut client, access)?;
         let policies = match client.call(&["POLICY", "LIST"])? {
             Value::Map(pairs) => pairs.into_iter().map(|(_, policy)| policy).collect(),
             _ => Vec::new(),
@@ -153,15 +157,16 @@ impl<'a> Cluster<'a> {
             address,
             others: nodes.into_iter().skip(1).cloned().collect(),
             seats,
-            name: format!("import-{:016x}", rng::random_u64()),
+            name: format!("import-{:016x}@{OPERATOR_NAME}", rng::random_u64()),
             quorums: raised_quorums(&status, &policies),
             has_local_writes,
             why_full: (probed.code() == Some(ErrorCode::Oom)).then(|| probed.plain()),
             id: status.field("cluster").cloned(),
             profile,
+            capacity,
             abilities: Abilities {
                 commands,
-                databases: databases.unwrap_or(16),
+                databases,
                 has_scratch_keys,
                 guards_collections,
             },
@@ -175,6 +180,12 @@ impl<'a> Cluster<'a> {
             "nothing was imported: a policy has WRITES LOCAL, so the user needs +quorum"
         );
         Ok(())
+    }
+
+    /// Warns if keys that take this many bytes in Redis, or in one of its files, may not fit.
+    pub(super) fn warn_unless_it_holds(&self, bytes: u64) {
+        self.capacity
+            .warn_unless_it_holds(bytes, StorageConfig::GROWTH_MAX);
     }
 
     pub(super) fn node_count(&self) -> usize {

@@ -68,7 +68,7 @@ pub(super) fn restore(link: &mut Link<'_>, postponed: Postponed) -> anyhow::Resu
 }
 
 /// The cursor and the elements of a reply to SCAN or HSCAN.
-pub(super) fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+pub(in crate::cli::admin) fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
     if let Value::Array(both) = reply
         && let Ok([Value::Bulk(cursor), Value::Array(elements)]) = <[Value; 2]>::try_from(both)
     {

@@ -20,8 +20,8 @@ use super::replica::{Replica, Start};
 use super::source::Source;
 use super::translate::{SourceJson, Translator};
 use crate::cli::admin::progress::{Progress, note, size};
-use crate::cli::signals::Signals;
-use crate::env::{Clock, task};
+use crate::cli::admin::switch::watch_signals;
+use crate::env::Clock;
 use crate::rdb::file::FileError;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -93,7 +93,9 @@ pub(super) fn follow<'a>(
             journal,
         },
         contents,
-        is_finishing: watch_signals()?,
+        is_finishing: watch_signals(
+            "aborted: keys do not expire until this import is run again and finished, or run with --finish",
+        )?,
     };
     follower.run()?;
     follower.applier.journal.verify()?;
@@ -120,28 +122,6 @@ pub(super) fn finish_killed(cluster: &Cluster<'_>, report: &mut Report) -> anyho
     )?;
     report.skipped = entry.skipped;
     finish(&mut journal, entry.postponed)
-}
-
-/// The first SIGINT or SIGTERM sets the flag, and the second ends the process.
-fn watch_signals() -> io::Result<Arc<AtomicBool>> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_all().build()?;
-    let mut signals = runtime.block_on(async { Signals::new() })?;
-    let is_finishing = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&is_finishing);
-    task::thread("signals", move || {
-        runtime.block_on(signals.next());
-        note(
-            "finishing once the source takes no more writes and the lag is zero; press Ctrl-C again to abort",
-        );
-        flag.store(true, Ordering::Relaxed);
-        runtime.block_on(signals.next());
-        note(
-            "aborted: keys do not expire until this import is run again and finished, or run with --finish",
-        );
-        std::process::exit(1);
-    })?;
-    Ok(is_finishing)
 }
 
 /// Whether an error during a snapshot comes from the connection, rather than from the data or the cluster.

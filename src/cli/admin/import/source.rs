@@ -65,7 +65,7 @@ impl Source {
         if url.database.is_some_and(|database| database != 0) {
             note("the database in the URL is ignored: all databases are copied");
         }
-        for difference in Profile::read(&mut client)?.missing_from(&target.profile) {
+        for difference in Profile::read(&mut client)?.missing_from(&target.profile, "cluster") {
             note(&format!(
                 "an import copies no users or settings: {difference}"
             ));
@@ -81,6 +81,9 @@ impl Source {
             !(source.is_dynamo && args.scan),
             "a dynamo cluster is copied without --scan"
         );
+        if !target.capacity.limits.is_empty() {
+            source.warn_unless_it_fits(target);
+        }
         let is_sharded = says("mode", "cluster")
             || source
                 .info("cluster", "cluster_enabled")
@@ -101,6 +104,17 @@ impl Source {
             }
         }
         Ok(source)
+    }
+
+    /// A managed server may not tell its size.
+    fn warn_unless_it_fits(&mut self, target: &Cluster<'_>) {
+        if self.is_dynamo {
+            if let Ok(bytes) = self.info("dynamo", "stored_bytes") {
+                target.capacity.warn_unless_it_holds(bytes, 1);
+            }
+        } else if let Ok(bytes) = self.info("memory", "used_memory_dataset") {
+            target.warn_unless_it_holds(bytes);
+        }
     }
 
     pub(super) fn report_missing_shards(&self, report: &mut Report) {

@@ -2,6 +2,7 @@
 
 use super::Mode;
 use super::difference::{Action, Difference, Kind, State};
+use crate::cli::admin::capacity::Loss;
 use crate::node::status::doctor::words::{all, counted};
 use crate::resp::Value;
 use crate::types::WallMs;
@@ -47,6 +48,7 @@ pub(in crate::cli::admin) struct Outcome {
     pub(super) unmerged: Vec<Vec<u8>>,
     /// `--match` has selected no key.
     pub(super) has_no_match: bool,
+    pub(super) loss: Loss,
 }
 
 impl Outcome {
@@ -55,6 +57,7 @@ impl Outcome {
         self.forgotten + self.incomplete > 0
             || !self.too_long.is_empty()
             || !self.unmerged.is_empty()
+            || self.loss.explanation.is_some()
             || self.has_no_match
             || (self.differences.iter()).any(|it| matches!(it.state, State::Failed(_)))
     }
@@ -143,6 +146,11 @@ impl Outcome {
                 sentences.push(format!("{verb} {} {what}.", counted(count, noun)));
             }
         }
+        if let Some(explanation) = &self.loss.explanation {
+            sentences.push(format!(
+                "{explanation} Add --if-missing then, because an eviction counts as a delete."
+            ));
+        }
         if self.has_no_match {
             sentences.push("No key of the backup matches.".to_owned());
         }
@@ -175,6 +183,7 @@ impl Outcome {
             ("deleted", self.deleted),
             ("unmatched", self.unmatched),
             ("incomplete", self.incomplete),
+            ("evicted", self.loss.evicted),
             ("users", users as u64),
             ("bytes", self.bytes),
             ("elapsed_ms", self.elapsed_ms),

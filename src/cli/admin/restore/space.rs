@@ -1,4 +1,5 @@
-//! Refuses a restore that cannot fit the limit of a node that does not evict, before it changes anything.
+//! Refuses a restore that cannot fit the limit of a node that does not evict, before it changes anything. For a
+//! node that evicts, it warns.
 //!
 //! The estimate of the keys is low, so that the backup of a nearly full cluster passes.
 
@@ -8,10 +9,11 @@ use anyhow::ensure;
 
 use super::{Mode, RestoreArgs, saved};
 use crate::cli::admin::archive::Chain;
+use crate::cli::admin::capacity::Capacity;
 use crate::cli::admin::copies;
-use crate::cli::admin::progress::size;
+use crate::cli::admin::progress::{note, size};
 use crate::cli::client::{Client, request};
-use crate::commands::ring::report::{Field as _, Replies, Status, Usage, info_field};
+use crate::commands::ring::report::info_field;
 use crate::env::Clock;
 use crate::node::backup::{Position, SLOT_BYTES, SavedValue};
 use crate::rdb;
@@ -102,38 +104,6 @@ impl Estimate {
     }
 }
 
-/// The limit at which a node refuses writes.
-struct Limit {
-    setting: &'static str,
-    bytes: u64,
-    used: u64,
-    counted: fn(Footprint) -> u64,
-}
-
-impl Limit {
-    fn of(info: &str) -> Option<Self> {
-        let number = |name| info_field(info, name).parse::<u64>().unwrap_or(0);
-        let limit = if number("aof_enabled") == 0 {
-            Self {
-                setting: "storage.max_memory",
-                bytes: number("maxmemory"),
-                used: number("table_bytes"),
-                counted: |it| it.memory,
-            }
-        } else {
-            let usage = Usage::of(info);
-            Self {
-                setting: "storage.max_disk",
-                bytes: number("max_disk"),
-                // The files of flushed keys are reclaimed near the limit.
-                used: if usage.keys == 0 { 0 } else { usage.disk_bytes },
-                counted: |it| it.disk,
-            }
-        };
-        (limit.bytes > 0 && info_field(info, "maxmemory_policy") == "noeviction").then_some(limit)
-    }
-}
-
 /// Whether the cluster has an eviction policy. Also true if the user may not read INFO.
 pub(super) fn may_evict(client: &mut Client) -> anyhow::Result<bool> {
     let info = client.call(&["INFO", "memory"])?;
@@ -142,32 +112,24 @@ pub(super) fn may_evict(client: &mut Client) -> anyhow::Result<bool> {
 }
 
 /// Checks the nodes that report a limit. A user who may not read the reports relies on the nodes' own refusals.
-pub(super) fn check(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<()> {
-    let Some(status) = Status::read(&client.call(&["RING", "STATUS"])?) else {
-        return Ok(());
-    };
-    let own = client.call(&["INFO", "memory", "persistence", "keyspace", "dynamo"])?;
-    let others = client.call(&[
-        "RING",
-        "OTHERS",
-        "INFO",
-        "memory",
-        "persistence",
-        "keyspace",
-        "dynamo",
-    ])?;
-    let infos = Replies::<String>::read((status.node.as_str(), &own), &others).answered;
-    let limits = status.nodes.iter().filter_map(|node| {
-        let (_, info) = infos.iter().find(|it| it.0 == node.name)?;
-        Some((node, Limit::of(info)?))
-    });
-    let limits: Vec<_> = limits.collect();
-    if limits.is_empty() {
+pub(super) fn check(
+    client: &mut Client,
+    capacity: &Capacity,
+    chain: &Chain,
+    args: &RestoreArgs,
+) -> anyhow::Result<()> {
+    if capacity.limits.is_empty() {
         return Ok(());
     }
     let Estimate { all, missing } = Estimate::of(client, chain, args)?;
-    for (node, limit) in limits {
-        let share = |keys: Footprint| (limit.counted)(keys) * node.owned / status.partitions.max(1);
+    for limit in &capacity.limits {
+        let share = |keys: Footprint| {
+            limit.share_of(if limit.is_on_disk {
+                keys.disk
+            } else {
+                keys.memory
+            })
+        };
         let replaced = if args.mode() == Mode::Replace {
             share(all)
         } else {
@@ -178,11 +140,18 @@ pub(super) fn check(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> a
         } else {
             replaced.max(limit.used + share(missing))
         };
+        if limit.evicts && needed > limit.room() {
+            note(&format!(
+                "warning: the keys need {} or more, and {}",
+                size(needed),
+                limit.describe()
+            ));
+        }
         ensure!(
-            needed <= limit.bytes.max(limit.used),
+            limit.evicts || needed <= limit.bytes.max(limit.used),
             "nothing was restored: {} would hold {} or more, and its {} is {}; raise the limit, select fewer keys \
              with --match, or add --no-space-check",
-            node.name,
+            limit.node,
             size(needed),
             limit.setting,
             size(limit.bytes)

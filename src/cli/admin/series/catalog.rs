@@ -87,6 +87,10 @@ pub(in crate::cli::admin) struct Point {
 }
 
 impl Point {
+    pub(in crate::cli::admin) fn has_keys(&self) -> bool {
+        self.receipt.is_some_and(|it| it.keys > 0)
+    }
+
     pub(super) fn new(name: Name, bytes: u64) -> Self {
         Self {
             name,

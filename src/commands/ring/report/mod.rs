@@ -48,6 +48,7 @@ reports! {
         connections: IfAny,
         last_backup: IfAny,
         last_backup_age_ms: Option<u64>,
+        backup_job: IfAny,
     }
 
     /// A node in RING STATUS.

@@ -51,7 +51,14 @@ catalog! {
         then builds it again.";
     INDEX_INCOMPLETE: Critical "index-incomplete", "Check the server log, the disk and the free memory of {}. The \
         node retries every second. In a cluster, `dynamo admin drain {}` moves its queries to other nodes.";
+    URL_ELSEWHERE: Critical "url-elsewhere", "Install the haproxy.cfg from beside {}, and restart HAProxy. The \
+        application's writes go to the other server until then.";
 
+    URL_FAILS: Warning "url-fails", "Check that HAProxy runs, and that {} has its address and the current password. \
+        A loopback address works only on the application's machines.";
+    NO_PASSWORD: Warning "no-password", "Give the user {} a password with ACL SETUSER, or turn it off.";
+    BACKUPS_NEVER_RAN: Warning "backups-never-ran", "Run `systemctl start dynamo-backup` on a node's machine, and \
+        check `journalctl -u dynamo-backup`. If you want no backups, send RING LASTBACKUP UNSCHEDULED.";
     CERTIFICATE_EXPIRING: Warning "certificate-expiring", "Replace the file on {} and send SIGHUP. No connection \
         is dropped.";
     PASSWORD_OVERRIDDEN: Warning "password-overridden", "Run `dynamo admin --all config set requirepass PASSWORD` with \

@@ -16,7 +16,10 @@ pub(crate) mod words;
 
 use crate::types::ShellWord;
 pub use catalog::{AILMENTS, Ailment};
-pub(crate) use catalog::{NEEDS_STRONG, POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER};
+pub(crate) use catalog::{
+    BACKUPS_NEVER_RAN, NEEDS_STRONG, NO_PASSWORD, POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER,
+    URL_ELSEWHERE, URL_FAILS,
+};
 pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
 
 /// How bad it is.

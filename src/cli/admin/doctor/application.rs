@@ -1,0 +1,121 @@
+//! The findings that no node can make, because they need the folder of `dynamo init`: it says how the application
+//! connects, and that the cluster should have passwords and a backup job.
+
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+
+use super::word;
+use crate::cli::admin::Access;
+use crate::cli::admin::url::Url;
+use crate::cli::client::{Client, TlsArgs};
+use crate::cli::init::folder::{AUTHORITY, URL};
+use crate::commands::ring::report::Finding;
+use crate::node::control::last_backup::NO_JOB;
+use crate::node::status::doctor::{
+    Ailment, BACKUPS_NEVER_RAN, NO_PASSWORD, URL_ELSEWHERE, URL_FAILS,
+};
+use crate::resp::{ErrorCode, Value};
+use crate::types::ShellWord;
+
+fn finding(kind: Ailment, about: &str, what: String) -> Finding {
+    Finding {
+        severity: kind.severity.name().to_owned(),
+        finding: kind.name.to_owned(),
+        about: about.to_owned(),
+        what,
+        r#do: kind
+            .advice
+            .replace("{}", &ShellWord::new(about).to_string()),
+    }
+}
+
+pub(super) fn examine(
+    folder: &Path,
+    client: &mut Client,
+    access: &Access,
+) -> anyhow::Result<Vec<Finding>> {
+    let (mut found, mut is_default_on) = (Vec::new(), false);
+    let users = client.call(&["ACL", "LIST"])?;
+    for line in users
+        .as_array()
+        .unwrap_or_default()
+        .iter()
+        .map(Value::plain)
+    {
+        let name = line.split(' ').nth(1).unwrap_or_default();
+        let has = |rule: &str| line.split(' ').skip(2).any(|it| it == rule);
+        is_default_on |= name == "default" && has("on");
+        if has("on") && has("nopass") {
+            let what = format!("Anyone who reaches a node can log in as {name}.");
+            found.push(finding(NO_PASSWORD, name, what));
+        }
+    }
+    let status = client.ask(&["RING", "STATUS"])?;
+    if word(&status, "backup_job") == NO_JOB {
+        let what = "No backup job has ever completed a backup of this cluster.".to_owned();
+        found.push(finding(BACKUPS_NEVER_RAN, "the cluster", what));
+    }
+    let file = folder.join(URL).display().to_string();
+    match cluster_behind_url(folder, access, is_default_on) {
+        Ok(id) if id == word(&status, "cluster") => {}
+        Ok(id) => {
+            let other = if id.is_empty() {
+                "another server".to_owned()
+            } else {
+                format!("the cluster {id}")
+            };
+            found.push(finding(
+                URL_ELSEWHERE,
+                &file,
+                format!("The application's URL leads to {other}."),
+            ));
+        }
+        Err(error) => {
+            let what = format!("The application's URL fails on this machine: {error:#}");
+            found.push(finding(URL_FAILS, &file, what));
+        }
+    }
+    Ok(found)
+}
+
+/// The ID of the cluster that answers. It is empty if the server does not tell it to the operator either.
+fn cluster_behind_url(
+    folder: &Path,
+    operator: &Access,
+    is_default_on: bool,
+) -> anyhow::Result<String> {
+    let text = std::fs::read_to_string(folder.join(URL)).context("cannot read the file")?;
+    let url = Url::parse(text.trim())?;
+    let tls = TlsArgs {
+        tls: url.is_tls,
+        cacert: Some(folder.join(AUTHORITY)).filter(|it| url.is_tls && it.exists()),
+        ..TlsArgs::default()
+    };
+    // If the default user is off, the application has a login that the folder does not know.
+    let has_login = is_default_on || url.user.as_ref().is_some_and(|it| it != "default");
+    let access = Access {
+        user: if has_login {
+            url.user
+        } else {
+            operator.user.clone()
+        },
+        password: if has_login {
+            url.password
+        } else {
+            operator.password.clone()
+        },
+        tls: tls.connector()?,
+    };
+    let client = &mut access.connect(&url.address)?;
+    let mut status = client.call(&["RING", "STATUS"])?;
+    match status.code() {
+        Some(ErrorCode::NoAuth) => bail!("{}", status.plain()),
+        Some(ErrorCode::NoPerm) => {
+            operator.authenticate(client)?;
+            status = client.call(&["RING", "STATUS"])?;
+        }
+        _ => {}
+    }
+    Ok(word(&status, "cluster"))
+}

@@ -1,0 +1,84 @@
+//! Decides when a mirror compares all keys, and when both sides agree. It does no I/O.
+
+/// The sides agree only after this long without a write. A node reads each peer's feed at least once a second.
+const QUIET_MS: u64 = 2_000;
+
+/// What the mirror has seen. Times are milliseconds since its start.
+#[derive(Debug, Default)]
+pub(super) struct Agreement {
+    /// The feed has had a gap since the last pass began.
+    has_gap: bool,
+    /// When the running pass began, and the last complete one.
+    running_ms: Option<u64>,
+    complete_ms: Option<u64>,
+    pub(super) passes: u64,
+    /// When a key last differed.
+    write_ms: u64,
+    /// When the operator said that the writers had stopped.
+    stop_ms: Option<u64>,
+}
+
+impl Agreement {
+    pub(super) fn note_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    pub(super) fn note_write(&mut self, now_ms: u64) {
+        self.write_ms = now_ms;
+    }
+
+    pub(super) fn note_stop(&mut self, now_ms: u64) {
+        self.stop_ms.get_or_insert(now_ms);
+    }
+
+    /// Returns whether a pass begins. A gap does not restart the running one, or frequent gaps would let none end.
+    pub(super) fn begin_pass(&mut self, now_ms: u64) -> bool {
+        let is_due = self.has_gap && self.running_ms.is_none();
+        if is_due {
+            (self.has_gap, self.running_ms) = (false, Some(now_ms));
+        }
+        is_due
+    }
+
+    pub(super) fn end_pass(&mut self) {
+        self.complete_ms = self.running_ms.take();
+        self.passes += 1;
+    }
+
+    /// Whether the feed has reported every change since a complete pass began.
+    pub(super) fn is_following(&self) -> bool {
+        self.passes > 0 && !self.has_gap && self.running_ms.is_none()
+    }
+
+    /// While a member is down, the feed has a gap every second. Agreement then takes a whole pass after the stop in
+    /// which no key has differed.
+    pub(super) fn is_reached(&self, now_ms: u64) -> bool {
+        let quiet_ms = self.write_ms.max(self.stop_ms.unwrap_or(0));
+        let is_verified =
+            self.stop_ms.is_some() && self.complete_ms.is_some_and(|it| it > quiet_ms);
+        now_ms >= quiet_ms + QUIET_MS && (self.is_following() || is_verified)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_constant_gaps_only_a_clean_pass_after_the_stop_gives_agreement() {
+        let mut agreement = Agreement::default();
+        agreement.note_gap();
+        let mut agrees_after_pass = |began_ms, during: fn(&mut Agreement)| {
+            assert!(agreement.begin_pass(began_ms));
+            agreement.note_gap();
+            assert!(!agreement.begin_pass(began_ms));
+            during(&mut agreement);
+            agreement.end_pass();
+            agreement.is_reached(began_ms + 9_000)
+        };
+        assert!(!agrees_after_pass(10_000, |_| ()));
+        assert!(!agrees_after_pass(20_000, |it| it.note_stop(21_000)));
+        assert!(!agrees_after_pass(30_000, |it| it.note_write(31_000)));
+        assert!(agrees_after_pass(40_000, |_| ()));
+    }
+}

@@ -1,0 +1,62 @@
+//! The names of the source's changed keys, from CLIENT TRACKING in its broadcast mode. A node sends every change of the
+//! cluster, or else a null invalidation (`docs/internals/tracking.md`).
+
+use std::collections::BTreeSet;
+
+use anyhow::bail;
+
+use super::endpoint::accepted;
+use crate::cli::client::{Client, request};
+use crate::resp::Value;
+
+/// More names than this count as a gap, which bounds the mirror's memory.
+const KEYS_MAX: usize = 1 << 20;
+
+pub(super) struct Changes {
+    /// Each has changed in some database.
+    pub(super) keys: Vec<Vec<u8>>,
+    /// Any other key may have changed too.
+    pub(super) has_gap: bool,
+}
+
+pub(super) struct Feed(Client);
+
+impl Feed {
+    pub(super) fn open(client: Client) -> anyhow::Result<Self> {
+        let mut feed = Self(client);
+        feed.until_reply(&["CLIENT", "TRACKING", "ON", "BCAST"])?;
+        Ok(feed)
+    }
+
+    /// The changes since the last call. If `is_final`, a member that does not answer counts as a gap at once, and not
+    /// only when the node's read of its feed times out.
+    pub(super) fn take(&mut self, is_final: bool) -> anyhow::Result<Changes> {
+        self.until_reply(if is_final {
+            &["RING", "OTHERS", "INFO", "server"]
+        } else {
+            &["PING"]
+        })
+    }
+
+    fn until_reply(&mut self, command: &[&str]) -> anyhow::Result<Changes> {
+        self.0.send(&request(command))?;
+        let (mut keys, mut has_gap) = (BTreeSet::new(), false);
+        let reply = loop {
+            match accepted(self.0.receive()?)? {
+                Value::Array(push) => match push.as_slice() {
+                    [_, Value::Array(names)] if keys.len() < KEYS_MAX => {
+                        keys.extend(names.iter().filter_map(Value::as_bulk).map(<[u8]>::to_vec));
+                    }
+                    [_, _] => has_gap = true,
+                    _ => bail!("unexpected message from the source"),
+                },
+                reply => break reply,
+            }
+        };
+        if let Value::Map(members) = reply {
+            has_gap |= members.iter().any(|(_, answer)| answer.code().is_some());
+        }
+        let keys = keys.into_iter().collect();
+        Ok(Changes { keys, has_gap })
+    }
+}

@@ -1,0 +1,220 @@
+//! The files of a cluster, in memory. They are the only record of the answers to `dynamo init`, so an edit by hand
+//! counts as an answer, and the folder of an earlier release needs no conversion.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Error, bail, ensure};
+
+use super::address::Address;
+use super::jobs::{self, Login};
+use crate::config::{Config, parse_file, with_setting};
+use crate::tls::host_of;
+use crate::types::ColdSort as _;
+
+/// The `admin` script sets this variable to its folder.
+pub(in crate::cli) const FOLDER_VARIABLE: &str = "CLUSTER_FOLDER";
+
+pub(in crate::cli) const URL: &str = "url";
+pub(in crate::cli) const AUTHORITY: &str = "ca.crt";
+pub(super) const AUTHORITY_KEY: &str = "ca.key";
+pub(super) const ADMIN: &str = "admin";
+pub(super) const APPLY: &str = "apply";
+pub(super) const HAPROXY: &str = "haproxy.cfg";
+pub(super) const BALANCERS: &str = "balancers";
+pub(super) const BALANCER_IDENTITY: &str = "balancer.pem";
+pub(super) const PASSWORDS: &str = "passwords";
+
+/// In each node's directory.
+pub(super) const SETTINGS: &str = "dynamo.toml";
+pub(super) const BACKUP: &str = "backup.env";
+
+/// The text of each file, by its path within the folder.
+pub(super) type Files = BTreeMap<String, String>;
+
+/// What a node's file says.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) directory: String,
+    pub(super) address: Address,
+    pub(super) config: Config,
+}
+
+impl Node {
+    pub(super) fn name(&self) -> &str {
+        &self.config.node.name
+    }
+
+    pub(super) fn file(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory)
+    }
+}
+
+pub(in crate::cli) struct Folder {
+    pub(super) root: PathBuf,
+    pub(super) files: Files,
+}
+
+fn names_in(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let entries =
+        fs::read_dir(directory).with_context(|| format!("cannot read {}", directory.display()))?;
+    entries
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
+
+impl Folder {
+    /// Reads the files that `init` knows, and all in the nodes' directories except those of editors.
+    pub(in crate::cli) fn read(root: &Path) -> anyhow::Result<Self> {
+        ensure!(
+            root.join(ADMIN).is_file(),
+            "{} is not a folder of `dynamo init`",
+            root.display()
+        );
+        let known = [
+            URL,
+            AUTHORITY,
+            AUTHORITY_KEY,
+            ADMIN,
+            HAPROXY,
+            BALANCERS,
+            BALANCER_IDENTITY,
+            PASSWORDS,
+        ];
+        let mut paths: Vec<String> = known.map(str::to_owned).into();
+        for directory in names_in(root)? {
+            if root.join(&directory).join(SETTINGS).is_file() {
+                let names = names_in(&root.join(&directory))?.into_iter();
+                let names = names.filter(|it| !it.starts_with('.') && !it.ends_with('~'));
+                paths.extend(names.map(|name| format!("{directory}/{name}")));
+            }
+        }
+        let mut files = Files::new();
+        for path in paths.into_iter().filter(|it| root.join(it).is_file()) {
+            let full = root.join(&path);
+            let text = fs::read_to_string(&full)
+                .with_context(|| format!("cannot read {}", full.display()))?;
+            files.insert(path, text);
+        }
+        let root = root.to_owned();
+        Ok(Self { root, files })
+    }
+
+    pub(in crate::cli) fn has(&self, path: &str) -> bool {
+        self.files.contains_key(path)
+    }
+
+    fn shown(&self, path: &str) -> String {
+        self.root.join(path).display().to_string()
+    }
+
+    pub(super) fn text(&self, path: &str) -> anyhow::Result<&str> {
+        let text = self.files.get(path).map(String::as_str);
+        text.with_context(|| format!("{} is missing", self.shown(path)))
+    }
+
+    pub(super) fn put(&mut self, path: &str, text: String) {
+        self.files.insert(path.to_owned(), text);
+    }
+
+    pub(super) fn edit(
+        &mut self,
+        path: &str,
+        change: impl FnOnce(&str) -> anyhow::Result<String>,
+    ) -> anyhow::Result<()> {
+        let text = change(self.text(path)?).with_context(|| self.shown(path))?;
+        self.put(path, text);
+        Ok(())
+    }
+
+    /// Changes one setting in a node's file.
+    pub(super) fn set(&mut self, node: &Node, name: &str, value: &str) -> anyhow::Result<()> {
+        self.edit(&node.file(SETTINGS), |text| {
+            with_setting(text, name, value).map_err(Error::msg)
+        })
+    }
+
+    pub(super) fn set_on_all(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
+        self.nodes()?
+            .iter()
+            .try_for_each(|node| self.set(node, name, value))
+    }
+
+    /// The nodes, in the order of their numbers. There is at least one.
+    pub(super) fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        let mut nodes: Vec<Node> = Vec::new();
+        for (path, text) in &self.files {
+            let Some((directory, SETTINGS)) = path.split_once('/') else {
+                continue;
+            };
+            let config = parse_file(text)
+                .map_err(Error::msg)
+                .with_context(|| self.shown(path))?;
+            let host = Address::parse_machine(host_of(&config.peer_address()));
+            let address = host
+                .with_context(|| self.shown(path))?
+                .with_port(config.client_port());
+            if let Some(other) = nodes.iter().find(|it| it.address == address) {
+                bail!(
+                    "{} and {} describe one node; move one away",
+                    self.shown(&other.directory),
+                    self.shown(directory)
+                );
+            }
+            let directory = directory.to_owned();
+            nodes.push(Node {
+                directory,
+                address,
+                config,
+            });
+        }
+        ensure!(
+            !nodes.is_empty(),
+            "{} has no node's files",
+            self.root.display()
+        );
+        nodes.cold_sort_by_key(|it| (it.name().len(), it.name().to_owned()));
+        Ok(nodes)
+    }
+
+    pub(super) fn first_node(&self) -> anyhow::Result<Node> {
+        self.nodes()?.into_iter().next().context("no node")
+    }
+
+    /// The node with this host or address, or else with this name.
+    pub(super) fn find(&self, word: &str) -> anyhow::Result<Node> {
+        let (nodes, address) = (self.nodes()?, Address::parse_machine(word)?);
+        let is_at = |it: &&Node| it.address == address || it.directory.eq_ignore_ascii_case(word);
+        let found = nodes
+            .iter()
+            .find(is_at)
+            .or_else(|| nodes.iter().find(|it| it.name() == word));
+        let known = self.addresses()?.join(", ");
+        found
+            .cloned()
+            .with_context(|| format!("{word} is not one of the machines {known}"))
+    }
+
+    pub(in crate::cli) fn addresses(&self) -> anyhow::Result<Vec<String>> {
+        Ok(self
+            .nodes()?
+            .iter()
+            .map(|it| it.address.to_string())
+            .collect())
+    }
+
+    /// The operator's login.
+    pub(in crate::cli) fn login(&self) -> anyhow::Result<Login> {
+        jobs::login_of(self.text(ADMIN)?).with_context(|| self.shown(ADMIN))
+    }
+
+    /// The machines that run the balancer.
+    pub(super) fn balancers(&self) -> anyhow::Result<Vec<&str>> {
+        let lines = self
+            .text(BALANCERS)?
+            .lines()
+            .filter(|it| !it.starts_with('#'));
+        Ok(lines.flat_map(str::split_whitespace).collect())
+    }
+}

@@ -1,0 +1,206 @@
+//! The commands that take the machines from one state of a folder to another. They are functions of `apply.sh`.
+//!
+//! A safe order needs files between the two states, so a command names a *stage*: a copy of the folder at that point.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::folder::{APPLY, AUTHORITY, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY, Node};
+use crate::types::ShellWord;
+
+const FUNCTIONS: &str = include_str!("apply.sh");
+
+/// The directory of the stages. It exists until the script has finished.
+pub(super) const PENDING: &str = "update";
+
+enum Line {
+    Title(String),
+    Command(String),
+}
+
+pub(super) struct Procedure {
+    /// The first is the folder as it was.
+    stages: Vec<Files>,
+    /// The stage of the files that each node has, by its directory. A new machine has none.
+    installed: BTreeMap<String, usize>,
+    balancer_stage: usize,
+    lines: Vec<Line>,
+    /// A secret for a command, which the script must not show.
+    pub(super) password: Option<String>,
+}
+
+fn quoted(words: &[&str]) -> String {
+    let words: Vec<String> = words
+        .iter()
+        .map(|it| ShellWord::new(it).to_string())
+        .collect();
+    words.join(" ")
+}
+
+impl Procedure {
+    pub(super) fn new(folder: &Folder) -> anyhow::Result<Self> {
+        Ok(Self {
+            stages: vec![folder.files.clone()],
+            installed: folder
+                .nodes()?
+                .into_iter()
+                .map(|it| (it.directory, 0))
+                .collect(),
+            balancer_stage: 0,
+            lines: Vec::new(),
+            password: None,
+        })
+    }
+
+    pub(super) fn title(&mut self, text: &str) {
+        self.lines.push(Line::Title(text.to_owned()));
+    }
+
+    pub(super) fn run(&mut self, words: &[&str]) {
+        self.lines.push(Line::Command(quoted(words)));
+    }
+
+    pub(super) fn systemctl(&mut self, node: &Node, words: &str) {
+        let start = ["on", &node.address.host, "systemctl"].into_iter();
+        self.run(&start.chain(words.split(' ')).collect::<Vec<_>>());
+    }
+
+    /// Puts the checks before all other commands: that the machines are reachable, and that the new ones are empty.
+    pub(super) fn check_first(&mut self, nodes: &[Node], new_hosts: &[String]) {
+        let later = std::mem::take(&mut self.lines);
+        self.title("Check the machines.");
+        let hosts: Vec<&str> = nodes.iter().map(|it| it.address.host.as_str()).collect();
+        let is_shared = |node: &Node| {
+            node.address.is_loopback()
+                || hosts.iter().filter(|it| **it == node.address.host).count() > 1
+        };
+        if nodes.iter().any(is_shared) {
+            self.run(&["check_by_hand"]);
+        }
+        self.run(&[&["check_machines"], hosts.as_slice()].concat());
+        new_hosts
+            .iter()
+            .for_each(|host| self.run(&["check_empty", host]));
+        self.lines.extend(later);
+    }
+
+    /// The path of a stage with the folder's present files.
+    pub(super) fn stage(&mut self, folder: &Folder) -> String {
+        if self.stages.last() != Some(&folder.files) {
+            self.stages.push(folder.files.clone());
+        }
+        format!("{PENDING}/{}", self.stages.len() - 1)
+    }
+
+    /// Whether any of these files differs from that of a stage.
+    fn differs(&self, stage: usize, folder: &Folder, selects: impl Fn(&str) -> bool) -> bool {
+        let mut files = folder.files.iter().filter(|it| selects(it.0));
+        files.any(|(path, text)| self.stages.get(stage).and_then(|it| it.get(path)) != Some(text))
+    }
+
+    /// Makes the next installation replace the machine's files, instead of merging into them.
+    pub(super) fn treat_as_new(&mut self, node: &Node) {
+        self.installed.remove(&node.directory);
+    }
+
+    pub(super) fn install_node(&mut self, folder: &Folder, node: &Node) {
+        let directory = &node.directory;
+        let before = match self.installed.get(directory) {
+            Some(stage) if !self.differs(*stage, folder, |it| it.starts_with(&node.file(""))) => {
+                return;
+            }
+            Some(stage) => format!("{PENDING}/{stage}/{directory}"),
+            None => format!("{PENDING}/none"),
+        };
+        let after = format!("{}/{directory}", self.stage(folder));
+        self.installed
+            .insert(directory.clone(), self.stages.len() - 1);
+        self.run(&["install_node", &node.address.host, &before, &after]);
+    }
+
+    /// `verb` is `reload`, or `restart` if no connection may stay with the former file.
+    pub(super) fn install_balancers(&mut self, folder: &Folder, verb: &str) {
+        if self.differs(self.balancer_stage, folder, |it| {
+            [HAPROXY, AUTHORITY, BALANCER_IDENTITY].contains(&it)
+        }) {
+            let (before, after) = (
+                format!("{PENDING}/{}", self.balancer_stage),
+                self.stage(folder),
+            );
+            self.balancer_stage = self.stages.len() - 1;
+            self.run(&["install_balancers", &before, &after, verb]);
+        }
+    }
+
+    /// Installs whatever the machines still lack of the folder.
+    pub(super) fn install_rest(&mut self, folder: &Folder, title: &str) -> anyhow::Result<()> {
+        self.title(title);
+        folder
+            .nodes()?
+            .iter()
+            .for_each(|node| self.install_node(folder, node));
+        self.install_balancers(folder, "reload");
+        self.lines.pop_if(|it| matches!(it, Line::Title(_)));
+        Ok(())
+    }
+
+    /// Waits until these nodes are ready, and see the folder's nodes as the members.
+    pub(super) fn wait_for(&mut self, folder: &Folder, addresses: &[String]) -> anyhow::Result<()> {
+        let (stage, members) = (self.stage(folder), folder.nodes()?.len().to_string());
+        let start = ["wait_for", &stage, &members].into_iter();
+        self.run(
+            &start
+                .chain(addresses.iter().map(String::as_str))
+                .collect::<Vec<_>>(),
+        );
+        Ok(())
+    }
+
+    /// The script and its stages. `changed` has the files that cancelling restores.
+    pub(super) fn files(&self, changed: &[&str]) -> Files {
+        let mut files = Files::new();
+        for (number, stage) in self.stages.iter().enumerate() {
+            files.extend(
+                stage
+                    .iter()
+                    .map(|(path, text)| (format!("{PENDING}/{number}/{path}"), text.clone())),
+            );
+        }
+        files.extend(
+            self.password
+                .clone()
+                .map(|it| (format!("{PENDING}/password"), it)),
+        );
+        let steps = self.lines.iter().map(|line| match line {
+            Line::Title(text) => format!("\n# {text}"),
+            Line::Command(command) => format!("step {command}"),
+        });
+        let (steps, changed) = (steps.collect::<Vec<_>>().join("\n"), quoted(changed));
+        files.insert(
+            APPLY.to_owned(),
+            format!("{FUNCTIONS}[ $# = 0 ] || cancel {changed}\n{steps}\n\nfinish Finished.\n"),
+        );
+        files
+    }
+
+    pub(super) fn print(&self, out: &mut impl io::Write, folder: &Folder) -> anyhow::Result<()> {
+        let [script, list] =
+            [APPLY, BALANCERS].map(|it| folder.root.join(it).display().to_string());
+        writeln!(
+            out,
+            "\nNo machine has changed yet. {script} runs these commands, with ssh and sudo:"
+        )?;
+        for line in &self.lines {
+            match line {
+                Line::Title(text) => writeln!(out, "  # {text}")?,
+                Line::Command(command) => writeln!(out, "  {command}")?,
+            }
+        }
+        let balancers = folder.balancers()?.join(", ");
+        writeln!(
+            out,
+            "\nIt expects HAProxy on {balancers}. Add any other machine with HAProxy to {list}, and run:"
+        )?;
+        Ok(writeln!(out, "  {}", ShellWord::new(&script))?)
+    }
+}

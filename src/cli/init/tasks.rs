@@ -1,0 +1,343 @@
+//! The changes of a running cluster. Each edits the folder, and records the commands that keep the cluster serving.
+
+use anyhow::{Context as _, ensure};
+
+use super::address::{Address, MACHINES_MIN};
+use super::folder::{ADMIN, AUTHORITY, BACKUP, BALANCERS, Folder, HAPROXY, Node, URL};
+use super::procedure::Procedure;
+use super::tls::{self, Certificates};
+use super::{balancer, jobs, members};
+use crate::config::password_hash;
+
+const BOOTSTRAP: &str = "cluster.bootstrap_expect";
+
+pub(super) struct Tasks {
+    pub(super) folder: Folder,
+    pub(super) procedure: Procedure,
+    pub(super) certificates: Certificates,
+    /// The machines that must have no data yet.
+    new_hosts: Vec<String>,
+}
+
+impl Tasks {
+    /// Begins with the changes that every update makes.
+    pub(super) fn new(mut folder: Folder, certificates: Certificates) -> anyhow::Result<Self> {
+        let procedure = Procedure::new(&folder)?;
+        let addresses: Vec<Address> = folder.nodes()?.into_iter().map(|it| it.address).collect();
+        folder.edit(HAPROXY, |text| {
+            balancer::check(text, &addresses).map(|()| balancer::modernised(text))
+        })?;
+        folder.edit(ADMIN, jobs::modernised_admin)?;
+        folder.edit(URL, |text| Ok(text.replacen("://:", "://default:", 1)))?;
+        if !folder.has(BALANCERS) {
+            folder.put(BALANCERS, jobs::BALANCERS_TEXT.to_owned());
+        }
+        // The cluster exists, so nodes that have all lost their data must not form an empty one.
+        folder.set_on_all(BOOTSTRAP, "0")?;
+        Ok(Self {
+            folder,
+            procedure,
+            certificates,
+            new_hosts: Vec::new(),
+        })
+    }
+
+    pub(super) fn finish(&mut self) -> anyhow::Result<()> {
+        self.procedure.install_rest(
+            &self.folder,
+            "Install the other files. No node needs a restart for them.",
+        )?;
+        self.procedure
+            .check_first(&self.folder.nodes()?, &self.new_hosts);
+        Ok(())
+    }
+
+    /// Runs a function of the script, whose first argument is the present stage.
+    pub(super) fn call(&mut self, function: &str, arguments: &[&str]) {
+        let stage = self.procedure.stage(&self.folder);
+        self.procedure
+            .run(&[&[function, &stage], arguments].concat());
+    }
+
+    fn admin(&mut self, words: &[&str]) {
+        let script = format!("{}/{ADMIN}", self.procedure.stage(&self.folder));
+        self.procedure.run(&[&[script.as_str()], words].concat());
+    }
+
+    fn wait_for_all(&mut self) -> anyhow::Result<()> {
+        self.procedure
+            .wait_for(&self.folder, &self.folder.addresses()?)
+    }
+
+    fn restart(&mut self, node: &Node) -> anyhow::Result<()> {
+        self.procedure.install_node(&self.folder, node);
+        self.procedure.systemctl(node, "restart dynamo");
+        self.procedure
+            .wait_for(&self.folder, &[node.address.to_string()])
+    }
+
+    /// Adds a node to the files alone.
+    pub(super) fn add_files(&mut self, template: &Node, address: &Address) -> anyhow::Result<Node> {
+        self.new_hosts.push(address.host.clone());
+        members::add(&mut self.folder, template, address, &self.certificates)
+    }
+
+    /// The balancer learns of a node before it starts, because it may become the seat.
+    fn start(&mut self, node: &Node) {
+        self.procedure
+            .title(&format!("Start {} on {}.", node.name(), node.address.host));
+        self.procedure.treat_as_new(node);
+        self.procedure.install_node(&self.folder, node);
+        self.procedure.install_balancers(&self.folder, "reload");
+        self.procedure
+            .systemctl(node, "enable --now dynamo dynamo-backup.timer");
+    }
+
+    pub(super) fn add(&mut self, address: &Address) -> anyhow::Result<()> {
+        let template = self.folder.first_node()?;
+        let copies = usize::from(template.config.cluster.n)
+            * usize::from(template.config.cluster.partitions);
+        ensure!(
+            self.folder.nodes()?.len() < copies,
+            "only {copies} machines of this cluster can get data; docs/operations.md says how to outgrow it"
+        );
+        self.wait_for_all()?;
+        let node = self.add_files(&template, address)?;
+        self.start(&node);
+        self.wait_for_all()
+    }
+
+    pub(super) fn remove(&mut self, node: &Node) -> anyhow::Result<()> {
+        let least = MACHINES_MIN.max(node.config.cluster.n.into());
+        ensure!(
+            self.folder.nodes()?.len() > least,
+            "the cluster needs {least} machines; use --replace OLD=NEW"
+        );
+        members::remove(&mut self.folder, node)?;
+        self.procedure
+            .title(&format!("Give the data of {} to the others.", node.name()));
+        self.call("take_out", &[&node.address.to_string(), node.name()]);
+        self.retire(node)
+    }
+
+    fn retire(&mut self, node: &Node) -> anyhow::Result<()> {
+        self.wait_for_all()?;
+        self.procedure.run(&["retire", &node.address.host]);
+        Ok(())
+    }
+
+    pub(super) fn replace(&mut self, old: &Node, address: &Address) -> anyhow::Result<()> {
+        if old.address == *address {
+            // A node with the name and the address of a member takes its place.
+            self.new_hosts.push(address.host.clone());
+            self.start(old);
+            return self.wait_for_all();
+        }
+        ensure!(
+            address.is_loopback() || old.address.host != address.host,
+            "the new machine needs another host, or the same host and port"
+        );
+        let new = self.add_files(old, address)?;
+        self.start(&new);
+        members::remove(&mut self.folder, old)?;
+        self.procedure
+            .title(&format!("Give {} the place of {}.", new.name(), old.name()));
+        let count = self.folder.nodes()?.len().to_string();
+        self.call(
+            "hand_over",
+            &[&count, &old.address.to_string(), old.name(), new.name()],
+        );
+        self.retire(old)
+    }
+
+    fn pause_for_url(&mut self) {
+        let url = self.folder.root.join(URL);
+        let text = format!(
+            "Give every application the URL in {}. The old one still works.",
+            url.display()
+        );
+        self.procedure.run(&["pause", &text]);
+    }
+
+    /// Replaces all passwords of the default user.
+    pub(super) fn change_password(&mut self, password: &str) -> anyhow::Result<()> {
+        let (nodes, rule) = (
+            self.folder.nodes()?,
+            format!("#{}", password_hash(password)),
+        );
+        ensure!(
+            nodes
+                .iter()
+                .all(|it| it.config.client.password_file.is_empty()),
+            "the nodes have client.password_file; see docs/reference/secrets.md"
+        );
+        self.procedure.title("Accept both passwords.");
+        self.wait_for_all()?;
+        self.admin(&["acl", "setuser", "default", &rule]);
+        for node in &nodes {
+            self.folder.set(node, "client.password", password)?;
+            self.folder.set(
+                node,
+                "client.users",
+                &with_default_password(&node.config.client.users, &rule),
+            )?;
+            self.folder.edit(&node.file(BACKUP), |text| {
+                Ok(jobs::with_password(text, password))
+            })?;
+        }
+        self.folder
+            .edit(ADMIN, |text| Ok(jobs::with_password(text, password)))?;
+        self.folder
+            .edit(URL, |text| jobs::url_with_password(text, password))?;
+        self.procedure.install_rest(
+            &self.folder,
+            "Give the new one to the nodes and their backup jobs.",
+        )?;
+        self.pause_for_url();
+        self.procedure.title("Withdraw the old one.");
+        self.wait_for_all()?;
+        // Release 0.6.0 disabled the old server's commands for the operator too.
+        if nodes
+            .iter()
+            .flat_map(|it| &it.config.client.disabled_commands)
+            .any(|it| it == "config")
+        {
+            self.admin(&["acl", "setuser", "default", "resetpass", &rule]);
+            return nodes.iter().try_for_each(|node| self.restart(node));
+        }
+        self.procedure.password = Some(password.to_owned());
+        self.call("require_password", &[]);
+        Ok(())
+    }
+
+    pub(super) fn renew_certificates(&mut self) -> anyhow::Result<()> {
+        ensure!(
+            self.folder.has(AUTHORITY),
+            "TLS was turned on by hand; renew as in docs/security.md"
+        );
+        self.procedure.title("Load the new certificates.");
+        for node in self.folder.nodes()? {
+            self.certificates.give_to_node(&mut self.folder, &node)?;
+            self.procedure.install_node(&self.folder, &node);
+            self.procedure.systemctl(&node, "reload dynamo");
+        }
+        self.certificates
+            .give_to_balancer(&mut self.folder)
+            .map(drop)
+    }
+
+    pub(super) fn turn_tls_on(&mut self) -> anyhow::Result<()> {
+        let nodes = self.folder.nodes()?;
+        self.procedure
+            .title("Let each node accept TLS from its peers.");
+        self.wait_for_all()?;
+        for node in &nodes {
+            self.certificates.give_to_node(&mut self.folder, node)?;
+            self.folder.set(node, "peer.tls", "optional")?;
+        }
+        nodes.iter().try_for_each(|node| self.restart(node))?;
+        tls::secure_admin(&mut self.folder)?;
+        for node in &nodes {
+            self.procedure.title(&format!(
+                "Require TLS on {}. HAProxy switches while that node is down.",
+                node.name()
+            ));
+            tls::secure_node(&mut self.folder, node)?;
+            self.procedure.install_node(&self.folder, node);
+            self.procedure.systemctl(node, "stop dynamo");
+            self.procedure.install_balancers(&self.folder, "reload");
+            self.restart(node)?;
+        }
+        let Some(plain) = self.certificates.give_to_balancer(&mut self.folder)? else {
+            return Ok(());
+        };
+        let listen = plain.with_port(
+            plain
+                .port()
+                .checked_add(1)
+                .context("HAProxy has the last port")?,
+        );
+        self.procedure
+            .title(&format!("Move the applications to TLS at {listen}."));
+        self.install_interim_balancer("reload", |text| {
+            balancer::with_second_listener(text, &listen)
+        })?;
+        self.pause_for_url();
+        tls::secure_listener(&mut self.folder, &listen)
+    }
+
+    /// Gives the balancers a change that the folder does not keep.
+    fn install_interim_balancer(
+        &mut self,
+        verb: &str,
+        change: impl FnOnce(&str) -> anyhow::Result<String>,
+    ) -> anyhow::Result<()> {
+        let lasting = self.folder.text(HAPROXY)?.to_owned();
+        self.folder.edit(HAPROXY, change)?;
+        self.procedure.install_balancers(&self.folder, verb);
+        self.folder.put(HAPROXY, lasting);
+        Ok(())
+    }
+
+    /// Creates the cluster again, after the loss of all its data.
+    pub(super) fn recover(&mut self) -> anyhow::Result<()> {
+        self.procedure.title("Keep the applications away.");
+        self.install_interim_balancer("restart", balancer::closed)?;
+        let variables = self.folder.text(&self.folder.first_node()?.file(BACKUP))?;
+        let location =
+            jobs::variable(variables, "LOCATION").unwrap_or_else(|| "LOCATION".to_owned());
+        let admin = self.folder.root.join(ADMIN);
+        self.create(&format!(
+            "Run `{} restore {location} --at newest --apply-config`.",
+            admin.display()
+        ))
+    }
+
+    /// Starts an empty cluster, and opens it to the applications and the backup jobs once the operator has loaded it.
+    pub(super) fn create(&mut self, how_to_load: &str) -> anyhow::Result<()> {
+        let nodes = self.folder.nodes()?;
+        self.procedure
+            .title("Start an empty cluster, without its backup jobs.");
+        self.folder
+            .set_on_all(BOOTSTRAP, &nodes.len().to_string())?;
+        for node in &nodes {
+            self.procedure
+                .systemctl(node, "disable --now dynamo dynamo-backup.timer");
+            self.procedure.treat_as_new(node);
+            self.procedure.install_node(&self.folder, node);
+        }
+        nodes
+            .iter()
+            .for_each(|node| self.procedure.systemctl(node, "enable --now dynamo"));
+        self.wait_for_all()?;
+        self.folder.set_on_all(BOOTSTRAP, "0")?;
+        nodes
+            .iter()
+            .for_each(|node| self.procedure.install_node(&self.folder, node));
+        self.procedure.run(&["pause", how_to_load]);
+        self.procedure
+            .title("Admit the applications, and start the backups.");
+        self.call("check_loaded", &[]);
+        self.procedure.install_balancers(&self.folder, "restart");
+        nodes.iter().for_each(|node| {
+            self.procedure
+                .systemctl(node, "enable --now dynamo-backup.timer")
+        });
+        self.procedure
+            .systemctl(&self.folder.first_node()?, "start --no-block dynamo-backup");
+        Ok(())
+    }
+}
+
+/// The lines of `client.users`, with this rule as the default user's only password.
+fn with_default_password(users: &str, rule: &str) -> String {
+    let lines = users.lines().map(|line| {
+        let words = line.split_whitespace();
+        if words.clone().nth(1) != Some("default") {
+            return line.to_owned();
+        }
+        let kept = words.filter(|it| !it.starts_with(['#', '>', '!', '<']) && *it != "nopass");
+        kept.chain([rule]).collect::<Vec<_>>().join(" ")
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}

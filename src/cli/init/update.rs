@@ -1,0 +1,278 @@
+//! The runs of `dynamo init` that start from a folder: `--update`, and `--from DIR` for a cluster's successor.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+
+use super::address::{Address, Machines};
+use super::folder::{ADMIN, APPLY, BACKUP, Files, Folder, SETTINGS};
+use super::jobs::{self, BackupJob};
+use super::output::Output;
+use super::plan::{self, fresh_secret};
+use super::procedure::PENDING;
+use super::tasks::Tasks;
+use super::tls::Certificates;
+use super::{InitArgs, Purpose, members};
+use crate::cli::client::TlsArgs;
+use crate::config::{Config, parse_file, problems, settings};
+
+/// The flags that change a running cluster.
+#[derive(Clone, Debug, Args)]
+#[group(requires = "update", conflicts_with_all = ["machines", "purpose", "from", "cache", "backup", "listen", "set"])]
+pub(super) struct UpdateArgs {
+    /// Change the files of the running cluster in --out, and write the script that installs them. Alone, it stops the
+    /// nodes from forming a new cluster, and corrects the files of an earlier release.
+    #[arg(long)]
+    pub(super) update: bool,
+    /// Replace a machine, dead or running. Without NEW, the new one has the same address.
+    #[arg(long, value_name = "OLD[=NEW]")]
+    replace: Vec<String>,
+    /// Add a machine. May be repeated.
+    #[arg(long, value_name = "HOST[:PORT]")]
+    add: Vec<String>,
+    /// Remove a machine, dead or running.
+    #[arg(long, value_name = "HOST[:PORT]")]
+    remove: Option<String>,
+    /// Give the default user a random password, or the one in this file.
+    #[arg(long, value_name = "FILE", require_equals = true)]
+    #[expect(
+        clippy::option_option,
+        reason = "this is how clap declares an optional value"
+    )]
+    new_password: Option<Option<PathBuf>>,
+    /// Create the cluster again, after all nodes have lost their data. With it, --replace may be repeated.
+    #[arg(long, conflicts_with_all = ["add", "remove", "new_password"])]
+    recover: bool,
+}
+
+fn open(root: &Path) -> anyhow::Result<Folder> {
+    let (pending, script) = (root.join(PENDING), root.join(APPLY));
+    ensure!(
+        !pending.exists(),
+        "the last update is not finished: run {}, or undo it with --cancel there. If you have done its steps \
+         yourself, delete {}",
+        script.display(),
+        pending.display()
+    );
+    Folder::read(root)
+}
+
+fn read_password(file: &Path) -> anyhow::Result<String> {
+    // The path may be the password itself, so the error does not quote it.
+    let text =
+        std::fs::read_to_string(file).context("--new-password takes a file, and cannot read it")?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    ensure!(
+        !password.is_empty() && !password.contains(char::is_control),
+        "--new-password: the file must have one line"
+    );
+    Ok(password.to_owned())
+}
+
+pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
+    ensure!(
+        args.tls == TlsArgs::default(),
+        "the TLS flags are for the old server; use --with-tls for the cluster"
+    );
+    let folder = open(&args.out)?;
+    let before = folder.files.clone();
+    let mut tasks = Tasks::new(
+        folder,
+        args.certificates().unwrap_or(Certificates::Generated),
+    )?;
+    plan_changes(&mut tasks, &args.changes, args.with_tls.is_some())
+        .context("nothing was changed")?;
+    let (after, out) = (&tasks.folder.files, &mut io::stdout().lock());
+    let paths: BTreeSet<&str> = before
+        .keys()
+        .chain(after.keys())
+        .map(String::as_str)
+        .collect();
+    let changed: Vec<&str> = paths
+        .into_iter()
+        .filter(|it| before.get(*it) != after.get(*it))
+        .collect();
+    if changed.is_empty() && !args.changes.recover && args.changes.replace.is_empty() {
+        return Ok(writeln!(out, "The files are up to date.")?);
+    }
+    Output::update(&args.out, &tasks.procedure.files(&changed), &changed, after)?;
+    writeln!(
+        out,
+        "Changed in {}:{}",
+        args.out.display(),
+        if changed.is_empty() { " nothing" } else { "" }
+    )?;
+    for path in changed {
+        writeln!(out, "  {path}{}", describe(path, &before, after))?;
+    }
+    tasks.procedure.print(out, &tasks.folder)
+}
+
+fn plan_changes(tasks: &mut Tasks, changes: &UpdateArgs, wants_tls: bool) -> anyhow::Result<()> {
+    let has_tls = tasks.folder.nodes()?.iter().any(|it| it.config.uses_tls());
+    // Each of these waits until all other members are up.
+    let moves =
+        changes.replace.len() + usize::from(changes.remove.is_some()) + changes.add.len().min(1);
+    ensure!(
+        changes.recover || moves <= 1,
+        "replace or remove one machine in each update"
+    );
+    tasks.call(
+        if changes.recover {
+            "check_lost"
+        } else {
+            "check_running"
+        },
+        &[],
+    );
+    for words in &changes.replace {
+        let (old, new) = words
+            .split_once('=')
+            .map_or((words.as_str(), None), |(old, new)| (old, Some(new)));
+        let old = tasks.folder.find(old)?;
+        let new = new.map_or_else(|| Ok(old.address.clone()), Address::parse_machine)?;
+        if !changes.recover {
+            tasks.replace(&old, &new)?;
+        } else if new != old.address {
+            tasks.add_files(&old, &new)?;
+            members::remove(&mut tasks.folder, &old)?;
+        }
+    }
+    for word in &changes.add {
+        tasks.add(&Address::parse_machine(word)?)?;
+    }
+    if let Some(word) = &changes.remove {
+        tasks.remove(&tasks.folder.find(word)?)?;
+    }
+    ensure!(
+        !wants_tls || has_tls || !changes.recover && changes.new_password.is_none(),
+        "turn TLS on in an update of its own"
+    );
+    if changes.recover {
+        tasks.recover()?;
+    }
+    if let Some(file) = &changes.new_password {
+        tasks.change_password(
+            &file
+                .as_deref()
+                .map_or_else(|| Ok(fresh_secret()), read_password)?,
+        )?;
+    }
+    match (wants_tls, has_tls) {
+        (true, false) => tasks.turn_tls_on()?,
+        // With a new machine, the flag only says where its certificate is.
+        (true, true) if moves == 0 => tasks.renew_certificates()?,
+        _ => {}
+    }
+    tasks.finish()
+}
+
+/// Says how a file has changed, without any value.
+fn describe(path: &str, before: &Files, after: &Files) -> String {
+    let texts = match (before.get(path), after.get(path)) {
+        (None, _) => return ": new".to_owned(),
+        (_, None) => return ": removed".to_owned(),
+        (Some(old), Some(new)) => [old, new],
+    };
+    match texts.map(|it| parse_file(it)) {
+        [Ok(old), Ok(new)] if path.ends_with(SETTINGS) => {
+            let changed = settings::SETTINGS
+                .iter()
+                .filter(|it| it.get(&old) != it.get(&new));
+            format!(
+                ": {}",
+                changed.map(|it| it.name).collect::<Vec<_>>().join(", ")
+            )
+        }
+        _ => String::new(),
+    }
+}
+
+/// Writes the folder of a new cluster that takes over from the one in `from`. It has the same settings, policies,
+/// passwords, CA and balancer, so the applications keep their URL.
+pub(super) fn successor(
+    args: &InitArgs,
+    from: &Path,
+    machines: &Machines,
+    purpose: Purpose,
+) -> anyhow::Result<()> {
+    let (output, mut folder) = (Output::new(&args.out)?, open(from)?);
+    ensure!(
+        args.cache.is_empty() && args.listen.is_none(),
+        "the new cluster keeps the policies and the balancer of the old one, so it takes neither --cache nor --listen"
+    );
+    let (old, template) = (folder.nodes()?, folder.first_node()?);
+    ensure!(
+        args.with_tls.is_none() || template.config.uses_tls(),
+        "turn TLS on before or after the move, with --update"
+    );
+    let location = jobs::variable(folder.text(&template.file(BACKUP))?, "LOCATION");
+    if let Some(location) = location.as_deref().map(|it| it.trim_end_matches('/')) {
+        let is_other = args
+            .backup
+            .as_deref()
+            .is_some_and(|it| it.trim_end_matches('/') != location);
+        ensure!(
+            is_other,
+            "the new cluster needs its own series of backups: add --backup, with another place than {location}"
+        );
+    }
+    let backup = BackupJob::new(args.backup.as_deref())?;
+    folder.root.clone_from(&args.out);
+    let mut tasks = Tasks::new(
+        folder,
+        args.certificates().unwrap_or(Certificates::Generated),
+    )?;
+    for address in machines.all() {
+        let is_free = address.is_loopback() || old.iter().all(|it| it.address.host != address.host);
+        ensure!(is_free, "{} has a node of the old cluster", address.host);
+        let node = tasks.add_files(&template, address)?;
+        tasks
+            .folder
+            .edit(&node.file(BACKUP), |text| Ok(backup.applied_to(text)))?;
+    }
+    let folder = &mut tasks.folder;
+    old.iter()
+        .try_for_each(|node| members::remove(folder, node))?;
+    let partitions = match purpose {
+        Purpose::ReplaceRedis => 1,
+        Purpose::Sharded => Config::default().cluster.partitions,
+    };
+    folder.set_on_all("cluster.partitions", &partitions.to_string())?;
+    if template.config.peer.secret_file.is_empty() {
+        folder.set_on_all("peer.secret", &fresh_secret())?;
+    }
+    for flag in &args.set {
+        let [name, value] = plan::split_setting(flag)?;
+        folder
+            .set_on_all(name, value)
+            .with_context(|| format!("--set {name}"))?;
+    }
+    let config = folder.first_node()?.config;
+    plan::check_size(&config, machines.all().len())?;
+    if let Some(problem) = problems(&config)
+        .first()
+        .filter(|_| problems(&template.config).is_empty())
+    {
+        bail!("{problem}");
+    }
+    let (admin, shown) = (from.join(ADMIN), args.out.display());
+    tasks.create(&format!(
+        "Run `{} mirror {shown}`. Once it follows, stop the applications, and end it with Ctrl-C.",
+        admin.display()
+    ))?;
+    tasks.finish()?;
+    let mut files = tasks.procedure.files(&[]);
+    files.extend(tasks.folder.files.clone());
+    output.write(&files)?;
+    let out = &mut io::stdout().lock();
+    writeln!(
+        out,
+        "Wrote {shown}, with the settings, policies and passwords of {}.",
+        from.display()
+    )?;
+    tasks.procedure.print(out, &tasks.folder)
+}

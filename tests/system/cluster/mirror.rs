@@ -1,0 +1,269 @@
+//! `dynamo admin mirror`: what it carries, what it names, and what it survives.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+
+use super::backups::{has, repeat, run};
+use super::nodes::Cluster;
+use crate::common::needs::require;
+use crate::common::server::{Launch, binary, free_port};
+use crate::common::wire::Wire;
+use crate::common::writers::{Writers, until, verify};
+
+const CREATE: &str = "SET string v PXAT 4102444800001; INCR counter; HSET hash b 1 a 2; SADD set c a b 1; \
+    ZADD zset 0.1 a -inf b; RPUSH list a b; PFADD sketch a b; XADD stream 1-1 f v; XADD stream 2-1 f v; \
+    XGROUP CREATE stream group 0; XREADGROUP GROUP group ann STREAMS stream >; SET doomed v; SET moved v";
+
+const CHANGE: &str = "PEXPIREAT string 4102444800002; INCR counter; HDEL hash b; SREM set a; ZINCRBY zset 1 a; \
+    LPOP list; PFADD sketch c; XACK stream group 1-1; DEL doomed; MOVE moved 9";
+
+const READ: &str = "PEXPIRETIME string; MGET string counter doomed moved; HGETALL hash; SORT set ALPHA; \
+    ZRANGEBYSCORE zset 1.1 1.1; LRANGE list 0 -1; PFCOUNT sketch; XRANGE stream - +; XPENDING stream group; \
+    FCALL one 0; SELECT 9; GET moved; SELECT 0";
+
+const LIBRARY: &[u8] =
+    b"#!lua name=numbers\nredis.register_function('one', function() return 1 end)";
+
+/// A process with its standard error. It is killed when dropped.
+struct Job {
+    child: Child,
+    log: NamedTempFile,
+}
+
+impl Job {
+    fn spawn(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        let child = command
+            .stdout(Stdio::null())
+            .stderr(log.reopen().unwrap())
+            .spawn()
+            .unwrap();
+        Self { child, log }
+    }
+
+    fn mirror(source: u16, target: u16, flags: &[&str]) -> Self {
+        let words = format!("admin -p {source} mirror redis://127.0.0.1:{target}");
+        Self::spawn(Command::new(binary()).args(words.split(' ')).args(flags))
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+
+    fn expect(&mut self, text: &str) {
+        until(text, || {
+            self.child.try_wait().unwrap().is_some() || self.log().contains(text)
+        });
+        has(&self.log(), text);
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    fn ends_with(mut self, code: i32) -> String {
+        until("the mirror ends", || {
+            self.child.try_wait().unwrap().is_some()
+        });
+        assert_eq!(
+            self.child.wait().unwrap().code(),
+            Some(code),
+            "{}",
+            self.log()
+        );
+        self.log()
+    }
+
+    fn finish(self, code: i32) -> String {
+        self.signal(Signal::INT);
+        self.ends_with(code)
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Copies every type and a change of each. A second mirror must then find nothing to write.
+fn mirror_every_type(source: u16, target: u16, code: i32) -> String {
+    let [from, to] = &mut [source, target].map(|port| Wire::connect(port).unwrap());
+    run(from, CREATE);
+    let mut mirror = Job::mirror(source, target, &[]);
+    mirror.expect("both sides agree");
+    for change in CHANGE.split("; ") {
+        // The first key of a database starts a pass, which would hide a change that the feed has missed.
+        if change.starts_with("MOVE") {
+            assert!(
+                !from
+                    .call(&[b"FUNCTION", b"LOAD", LIBRARY])
+                    .unwrap()
+                    .is_error()
+            );
+            until("the library arrives", || {
+                !to.ask("FCALL one 0").unwrap().is_error()
+            });
+            until("the changes arrive", || run(to, READ) == run(from, READ));
+        }
+        run(from, change);
+    }
+    let log = mirror.finish(code);
+    assert_eq!(run(to, READ), run(from, READ));
+
+    has(
+        &Job::mirror(source, target, &[]).ends_with(1),
+        "--overwrite",
+    );
+    // On Redis, PFCOUNT has written its result into the sketch, so that key does differ.
+    run(
+        to,
+        "SELECT 3; SET stray v; SELECT 0; WATCH string counter hash set zset list stream",
+    );
+    let mut again = Job::mirror(source, target, &["--overwrite"]);
+    again.expect("all keys");
+    again.finish(code);
+    assert_eq!(
+        run(to, "MULTI; ECHO unchanged; EXEC; SELECT 3; DBSIZE"),
+        "unchanged 0"
+    );
+    log
+}
+
+#[test]
+#[ignore = "CI: mirrors that wait"]
+fn another_cluster_gets_every_type_and_definition_and_siblings_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, target] = ["source", "target"]
+        .map(|it| Launch::fjall(&directory.path().join(it), "everysec").start());
+    let (from, to) = (&mut source.connect(), &mut target.connect());
+    run(
+        from,
+        "POLICY SET cart SIBLINGS; PUTCTX cart  milk; PUTCTX cart  eggs; ACL SETUSER shop reset on >its-own ~* +get",
+    );
+    run(
+        from,
+        "FT.CREATE index ON JSON SCHEMA $.n AS n NUMERIC; JSON.SET document $ {\"n\":1}",
+    );
+    run(
+        from,
+        "HSET fields a 1 b 2; HPEXPIREAT fields 4102444800003 FIELDS 1 a",
+    );
+    has(
+        &Job::mirror(source.port, source.port, &["--overwrite"]).ends_with(1),
+        "the cluster itself",
+    );
+    let log = mirror_every_type(source.port, target.port, 2);
+    has(
+        log.split_once("following").unwrap().0,
+        "skipped the siblings of the key \"cart\"",
+    );
+    let read = "POLICY LIST; ACL LIST; FT._LIST DEFINITIONS; JSON.GET document; HPEXPIRETIME fields FIELDS 2 a b";
+    assert_eq!(run(to, read), run(from, read));
+
+    let mut mirror = Job::mirror(source.port, target.port, &["--overwrite"]);
+    mirror.expect("following");
+    run(from, "DEL cart; SWAPDB 0 9");
+    until("the swap arrives", || {
+        run(to, "MGET moved string") == "v nil"
+    });
+    run(from, "FLUSHALL; SET last v; ACL DELUSER shop");
+    mirror.finish(0);
+    assert_eq!(
+        run(to, "KEYS *; ACL USERS; FT._LIST; SELECT 9; DBSIZE"),
+        "last default 0"
+    );
+}
+
+#[test]
+#[ignore = "second tier: outside programs"]
+fn redis_gets_every_type_and_what_it_lacks_is_named() {
+    require!(Part("debian"));
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
+    let mut redis = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/target/compat/bin/redis-server"
+    ));
+    let _redis = Job::spawn(
+        redis
+            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
+            .current_dir(&directory),
+    );
+    until("Redis listens", || Wire::connect(port).is_ok());
+    let source = Launch::memory(&directory.path().join("source")).start();
+    run(
+        &mut source.connect(),
+        "JSON.SET document $ 1; FT.CREATE index SCHEMA n TAG; ACL SETUSER shop; XADD events IDMP ann 1 * f v",
+    );
+    let log = mirror_every_type(source.port, port, 2);
+    for part in [
+        "the key \"document\"",
+        "the index \"index\"",
+        "the users shop",
+        "producers of the key \"events\"",
+    ] {
+        has(log.split_once("following").unwrap().0, part);
+    }
+}
+
+#[test]
+#[ignore = "CI: mirrors that wait"]
+fn a_mirror_finds_the_writes_and_deletes_of_a_failover_while_the_node_stays_down() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["cluster.partitions=1"]);
+    let target = Launch::fjall(&directory.path().join("target"), "everysec").start();
+    until("all keys are strong", || {
+        !cluster
+            .wire(0)
+            .ask("POLICY SET  STRONG")
+            .unwrap()
+            .is_error()
+    });
+    let seat = cluster.owners(&["key".to_owned()])["key"][0];
+    let wire = &mut cluster.wire((seat + 1) % 3);
+    run(wire, "QUORUM TIMEOUT 20000");
+    repeat(wire, 50, "SET old:# v");
+    let mut mirror = Job::mirror(cluster.address(seat).1, target.port, &[]);
+    mirror.expect("following");
+    // No feed reports what happens meanwhile.
+    mirror.signal(Signal::STOP);
+    cluster.kill(seat);
+    until("the failover", || {
+        !wire.ask("DEL old:1").unwrap().is_error()
+    });
+    run(wire, "SET old:2 changed");
+    let writers = Writers::start(vec![cluster.wire((seat + 2) % 3)]);
+    mirror.signal(Signal::CONT);
+    mirror.expect("reconnecting");
+    writers.progress(20);
+    let keys = writers.finish();
+    mirror.finish(0);
+    verify(&mut target.connect(), &keys);
+    assert_eq!(
+        run(&mut target.connect(), "MGET old:1 old:2 old:3"),
+        "nil changed v"
+    );
+}
+
+#[test]
+fn a_source_that_returns_as_an_empty_cluster_is_not_copied() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut launch = Launch::memory(&directory.path().join("source"));
+    let (source, target) = (
+        launch.start(),
+        Launch::memory(&directory.path().join("target")).start(),
+    );
+    run(&mut source.connect(), "SET key v");
+    let mut mirror = Job::mirror(source.port, target.port, &[]);
+    mirror.expect("following");
+    source.kill();
+    launch.data = directory.path().join("empty");
+    let _empty = launch.start();
+    mirror.expect("another cluster answers");
+    assert_eq!(run(&mut target.connect(), "GET key"), "v");
+}

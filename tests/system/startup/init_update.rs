@@ -1,0 +1,218 @@
+//! What `dynamo init --update` does to a folder. `compat/deploy/tasks.py` runs its scripts on machines.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::directory;
+use super::init::{REPLACE, config_in, init};
+use crate::common::server::{Launch, binary, free_port};
+use crate::common::writers::until;
+
+fn read(root: &Path, name: &str) -> String {
+    fs::read_to_string(root.join("cluster").join(name)).unwrap()
+}
+
+fn edit(root: &Path, name: &str, old: &str, new: &str) {
+    assert!(read(root, name).contains(old), "{name}: {old}");
+    fs::write(
+        root.join("cluster").join(name),
+        read(root, name).replacen(old, new, 1),
+    )
+    .unwrap();
+}
+
+/// Updates the folder as an operator who runs the steps with other tools.
+fn update(root: &Path, flags: &str) -> String {
+    let report = init(root, &format!("--update{flags}")).unwrap();
+    assert!(init(root, "--update").unwrap_err().contains("not finished"));
+    fs::remove_dir_all(root.join("cluster/update")).unwrap();
+    report
+}
+
+#[test]
+fn updates_keep_the_secrets_and_the_edits_in_every_file() {
+    let root = directory();
+    let root = root.path();
+    init(root, "--purpose sharded a b c").unwrap();
+    let edits = [
+        (
+            "dynamo.toml",
+            "[client]\n",
+            "# Mine.\n[slowlog]\nmax_len = 7\n[client]\n",
+        ),
+        (
+            "backup.env",
+            "OPTIONS=\"",
+            "KEEP=3\nOPTIONS=\"--warn-after 2h ",
+        ),
+        (
+            "../haproxy.cfg",
+            "defaults\n",
+            "backend web\n    server n3 web:80\ndefaults\n",
+        ),
+        ("../admin", "export", "PATH=/opt:$PATH\nexport"),
+    ];
+    edits
+        .iter()
+        .for_each(|it| edit(root, &format!("c/{}", it.0), it.1, it.2));
+    let before = config_in(root, "a");
+    let report = update(root, " --replace c=d:7000");
+    assert!(
+        report.contains("a/dynamo.toml: peer.seeds, cluster.bootstrap_expect"),
+        "{report}"
+    );
+    update(root, " --add e --add fd00::6");
+    update(root, " --remove b");
+    let new = config_in(root, "d");
+    assert_eq!(
+        new.peer.seeds,
+        ["a:16379", "d:17000", "e:16379", "[fd00::6]:16379"]
+    );
+    assert_eq!(new.node.name, "n4");
+    assert!(read(root, "d/dynamo.toml").contains("bootstrap_expect = 0"));
+    assert_eq!(
+        (&new.peer.secret, &new.client.password),
+        (&before.peer.secret, &before.client.password)
+    );
+    assert!(!root.join("cluster/b").exists() && !read(root, "haproxy.cfg").contains("NODE2"));
+    assert!(read(root, "d/backup.env").contains("--addr d:7000"));
+
+    fs::write(root.join("password"), "hunter2 $\"@\n").unwrap();
+    update(root, " --new-password=password");
+    assert_eq!(config_in(root, "e").client.password, "hunter2 $\"@");
+    assert_eq!(
+        read(root, "url"),
+        "redis://default:hunter2%20%24%22%40@127.0.0.1:6380\n"
+    );
+    for name in ["admin", "a/backup.env"] {
+        assert!(
+            read(root, name).contains(r#"REDISCLI_AUTH="hunter2 \$\"@""#),
+            "{name}"
+        );
+    }
+    update(root, " --with-tls");
+    for (name, _, text) in edits {
+        assert!(read(root, &format!("d/{name}")).contains(text), "{name}");
+    }
+    assert!(init(root, "--update").unwrap().contains("up to date"));
+}
+
+#[test]
+fn a_bad_update_is_explained_and_changes_nothing() {
+    let root = directory();
+    let root = root.path();
+    assert!(init(root, "--update").unwrap_err().contains("not a folder"));
+    init(root, &format!("{REPLACE} --backup /mnt/shop")).unwrap();
+    init(root, "--purpose sharded --with-tls --out other x y z").unwrap();
+    let before = read(root, "a/dynamo.toml");
+    for (flags, reason) in [
+        ("--add d", "--update"),
+        ("--update a b d", "cannot be used"),
+        ("--update --tls", "--with-tls"),
+        ("--update --add d", "outgrow"),
+        ("--update --remove a", "needs 3 machines"),
+        ("--update --replace x=d", "not one of the machines"),
+        ("--update --replace a=b", "already"),
+        ("--update --replace a=d;e", "bad address"),
+        ("--update --replace a=d --replace b=e", "one machine"),
+        ("--update --new-password=hunter2", "takes a file"),
+        ("--update --with-tls=missing", "missing/ca.crt"),
+        ("--update --with-tls=other/x", "would reject it"),
+        (
+            "--purpose sharded --from cluster --out new d e f",
+            "its own series",
+        ),
+        (
+            "--purpose sharded --from cluster --out new --backup /new a e f",
+            "old cluster",
+        ),
+    ] {
+        let error = init(root, flags).unwrap_err();
+        assert!(error.contains(reason), "{flags}: {error}");
+        assert!(
+            !root.join("cluster/update").exists() && !root.join("new").exists(),
+            "{flags}"
+        );
+        assert_eq!(read(root, "a/dynamo.toml"), before);
+    }
+    edit(root, "haproxy.cfg", "NODE3 c:", "NODE3 d:");
+    assert!(init(root, "--update").unwrap_err().contains("c:6379"));
+}
+
+#[test]
+fn a_new_cluster_has_tls_and_the_old_restrictions_and_the_doctor_checks_its_folder() {
+    let root = directory();
+    let root = root.path();
+    let conf =
+        "requirepass old\nrename-command CONFIG ''\nuser app on nopass ~app:* +get (~* +@all)";
+    fs::write(root.join("redis.conf"), conf).unwrap();
+    let (ports, other) = (
+        [(); 3].map(|()| free_port()),
+        Launch::memory(&root.join("other")),
+    );
+    let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
+    let flags = format!(
+        "--from redis.conf --with-tls --listen 127.0.0.1:{}",
+        other.port
+    );
+    init(
+        root,
+        &format!("--purpose replace-redis {flags} {}", addresses.join(" ")),
+    )
+    .unwrap();
+    let _nodes = ports.map(|port| {
+        let mut launch = Launch::fjall(&root.join(port.to_string()), "everysec");
+        launch.port = 0;
+        launch
+            .flag(root.join(format!("cluster/127.0.0.1-{port}/dynamo.toml")))
+            .spawn()
+    });
+    let shell = |line: &str| {
+        let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
+        let mut sh = Command::new("sh");
+        let output = sh
+            .args(["-c", line])
+            .env("PATH", path)
+            .current_dir(root)
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let expect =
+        |line: &str, part: &str| until(&format!("{line}: {part}"), || shell(line).contains(part));
+    expect("cluster/admin set key v", "OK");
+    expect("cluster/admin config get peer.tls", "yes");
+    let client = format!("dynamo admin -u {} --cacert cluster/ca.crt", addresses[0]);
+    expect(&format!("{client} --user app -a any ping"), "WRONGPASS");
+    for login in ["-a old", "--user app -a $(cut -d' ' -f2 cluster/passwords)"] {
+        expect(&format!("{client} {login} strlen key"), "1\n");
+        for command in ["config get port", "acl setuser app +config"] {
+            expect(&format!("{client} {login} {command}"), "NOPERM");
+        }
+    }
+
+    expect(
+        "cluster/admin acl setuser guest on nopass; cluster/admin backup by-hand",
+        "Saved",
+    );
+    for finding in ["url-fails", "no-password (guest", "backups-never-ran"] {
+        expect("cluster/admin doctor", finding);
+    }
+    let _other = other.start();
+    expect("cluster/admin doctor", "url-elsewhere");
+    fs::write(
+        root.join("cluster/url"),
+        format!("rediss://default:old@{}", addresses[1]),
+    )
+    .unwrap();
+    let job = format!(
+        "set -a; . cluster/127.0.0.1-{}/backup.env; dynamo admin backup series --keep 1 $OPTIONS",
+        ports[0]
+    );
+    expect(&format!("({job}) && echo complete"), "\ncomplete");
+    expect(
+        "cluster/admin acl deluser guest; cluster/admin doctor",
+        "no problems found",
+    );
+}
