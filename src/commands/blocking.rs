@@ -54,6 +54,10 @@ pub struct Awaited {
 }
 
 impl Awaited {
+    pub(crate) fn is_stream(&self) -> bool {
+        self.kind == Kind::Stream
+    }
+
     /// Checks the arguments of a blocking command. A stream read without BLOCK is an error too: it waits for nothing.
     pub fn of(command: &Command, argv: Argv<'_>, now: WallMs) -> Result<Self, CommandError> {
         if command.spec.group == Group::Stream {

@@ -151,11 +151,7 @@ impl Node {
             changing: parking_lot::Mutex::default(),
             clock,
             started,
-            run_id: format!(
-                "{:032x}{:08x}",
-                rng::random_u128(),
-                rng::random_u64() as u32
-            ),
+            run_id: new_run_id(),
             clients: Clients::default(),
             pubsub: PubSub::default(),
             messages: super::clients::message_bus::MessageBus::new(identity.node),
@@ -206,6 +202,15 @@ impl Node {
         }
         Ok(node)
     }
+}
+
+/// Forty random hexadecimal digits, as in Redis.
+fn new_run_id() -> String {
+    format!(
+        "{:032x}{:08x}",
+        rng::random_u128(),
+        rng::random_u64() as u32
+    )
 }
 
 impl DurableConfig {

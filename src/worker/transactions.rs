@@ -60,7 +60,7 @@ pub(crate) enum Finish {
 pub(crate) struct Lister {
     /// The job locks the whole partition.
     pub(crate) locks: bool,
-    pub(crate) questions: mpsc::UnboundedSender<Question>,
+    pub(crate) questions: mpsc::Sender<Question>,
 }
 
 /// A listing that the connection runs while its job stays in the executor.

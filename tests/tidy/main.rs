@@ -64,6 +64,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "metrics",
             "config",
             "json",
+            "glob",
             "datatypes",
             "resp",
             "search",

@@ -150,7 +150,7 @@ pub(super) fn import(
     imported.inspect_err(|error| {
         cluster
             .capacity
-            .explain_refusal(error, translator.report.keys)
+            .explain_refusal(error, translator.report.keys);
     })?;
     let loss = cluster.capacity.loss(access, address);
     if let Some(explanation) = &loss.explanation {

@@ -167,7 +167,7 @@ fn with_variable(text: &str, name: &str, value: &str) -> String {
                 "{}={}",
                 line.split('=').next().unwrap_or(name),
                 quoted(value)
-            )
+            );
         }
         None => lines.push(format!("{name}={}", quoted(value))),
     }

@@ -321,7 +321,7 @@ impl Tasks {
         self.procedure.install_balancers(&self.folder, "restart");
         nodes.iter().for_each(|node| {
             self.procedure
-                .systemctl(node, "enable --now dynamo-backup.timer")
+                .systemctl(node, "enable --now dynamo-backup.timer");
         });
         self.procedure
             .systemctl(&self.folder.first_node()?, "start --no-block dynamo-backup");

@@ -51,7 +51,7 @@ impl Certificates {
                 directory.join(AUTHORITY).display()
             ),
             (Self::Given(directory), false) => {
-                folder.put(AUTHORITY, read(&directory.join(AUTHORITY))?)
+                folder.put(AUTHORITY, read(&directory.join(AUTHORITY))?);
             }
         }
         Ok(())

@@ -177,7 +177,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::Coverage,
         divergence: Some(
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
-             too few are reachable.",
+             too few are reachable. With one partition and strong keys, it reads at the seat instead.",
         ),
         plan: Plan::Scan(Scan::Keys),
         run: walks::keys,
@@ -200,7 +200,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::Coverage,
         divergence: Some(
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
-             too few are reachable. COUNT defaults to 50 there.",
+             too few are reachable. COUNT defaults to 50 there. With one partition and strong keys, it reads at the \
+             seat instead.",
         ),
         plan: Plan::Scan(Scan::Page),
         run: walks::scan,

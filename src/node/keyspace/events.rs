@@ -122,7 +122,7 @@ impl Locked<'_> {
         let events = &self.keyspace.events;
         match &mut self.stage.captured {
             Some(captured) if events.is_on() => {
-                captured.events.push(Event::new(kind, self.database, key))
+                captured.events.push(Event::new(kind, self.database, key));
             }
             _ => events.note(kind, self.database, key),
         }

@@ -149,9 +149,8 @@ impl<'a> Seat<'a> {
                 verdict: Verdict::Abort,
             } => return Ok(self.abort(one, &mut keys, router)),
             Step::Forget => {
-                let fields = Ledger::new(&mut keys, partition)
-                    .view()
-                    .decisions_of(&[self.id()]);
+                let ledger = Ledger::new(&mut keys, partition).view();
+                let fields = ledger.decisions_of(&[self.id()]);
                 Ledger::new(&mut keys, partition)
                     .remove(&fields)
                     .map(|()| Answer::DONE)

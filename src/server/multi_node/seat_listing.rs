@@ -46,7 +46,7 @@ pub(super) async fn run(
     job: Job,
     quorum: Quorum,
 ) -> Option<(Job, Finish)> {
-    let (worker, (questions, mut asked)) = (Rc::clone(&sub.worker), mpsc::unbounded_channel());
+    let (worker, (questions, mut asked)) = (Rc::clone(&sub.worker), mpsc::channel(1));
     let locks = !matches!(&*job.commands, [only] if scan_of(only) == Some(Scan::Page));
     let finished = execute(&worker, job, quorum, Some(Lister { locks, questions }));
     let mut answers = Gathered::default();

@@ -300,7 +300,7 @@ impl Attempt {
             Ok(Trial::Asks(index, query)) if !is_first => {
                 match (self.surveyed, jobs.first_mut()) {
                     (Some(seat), Some(only)) if lists(&query) => {
-                        self.list(only, seat, query).await?
+                        self.list(only, seat, query).await?;
                     }
                     _ => jobs.remove(index).finish(Finish::Asks(query)),
                 }
@@ -403,8 +403,8 @@ impl Attempt {
     ) -> Result<(), Outcome> {
         let (reply, mut replied) = oneshot::channel();
         let lister = queued.lister.as_ref().expect("the job has surveyed");
-        // If the connection has gone, this drops `reply`.
-        let _ = lister.questions.send(Question {
+        // If the connection has gone, or has not taken an earlier attempt's question, this drops `reply`.
+        let _ = lister.questions.try_send(Question {
             query: query.clone(),
             seat,
             reply,

@@ -29,6 +29,9 @@ fn error_codes_are_short_and_plain_in_info_and_metrics() {
         .set(&format!("http.port={http}"))
         .start();
     let mut wire = server.connect();
+    // The list of capabilities grows with each release. It may be longer than other lines if the client leaves it alone.
+    let before = text(&mut wire, "INFO everything");
+    let capabilities = before.lines().find(|it| it.starts_with("capabilities:"));
     eval(&mut wire, r"error({err = 'C\nrole:slave\n x'})");
     eval(&mut wire, r"error({err = 'a:b,c=\27\255 x'})");
     eval(&mut wire, "error({err = ('x'):rep(3e6)})");
@@ -37,7 +40,7 @@ fn error_codes_are_short_and_plain_in_info_and_metrics() {
     }
     wire.ask("EVALSHA 0 0").unwrap();
     let info = text(&mut wire, "INFO everything");
-    assert_plain(&info, 500);
+    assert_plain(&info.replacen(capabilities.unwrap(), "", 1), 500);
     assert!(!info.contains("role:slave"));
     for line in [
         "errorstat_C:count=1",

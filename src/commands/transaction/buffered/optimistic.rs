@@ -32,7 +32,8 @@ pub(crate) enum Abandoned {
 
 /// Whether a command has no effect, and uses only the keys that it names.
 fn only_reads(command: &Command) -> bool {
-    !(command.write || command.publishes || command.tells || command.waits)
+    let has_effect = command.write || command.publishes || command.tells || command.waits;
+    !has_effect
         && command.spec.group != Group::Dynamo
         && !command.is(Trait::ShowsTime)
         && !queries::is_query(command)

@@ -98,8 +98,8 @@ catalog! {
         paused. The node takes its seats back by itself.";
     RELAYED: Warning "link-relayed", "Check routes and firewalls between this node and the peer port of {}. The \
         direct link is used again once it works.";
-    SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on both nodes. No data is lost meanwhile, but keys \
-        expire early or late.";
+    SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on both nodes. Until then, keys expire early or \
+        late, and a key that has expired early does not come back.";
     CHANGE_WAITS: Warning "change-waits", "Start {}. If it will never return, run `dynamo admin lost {}`; a new node \
         can then replace it. The old layout keeps serving.";
     LAYOUTS_DIFFER: Warning "layouts-differ", "Gossip is not reaching {}. Check that the peer port is reachable \

@@ -8,7 +8,6 @@ use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
 use crate::commands::{Command, Job, report_calls};
 use crate::membership::Capability;
 use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient};
-use crate::record::Kind;
 use crate::resp::Argv;
 use crate::server::multi_node::{Subrequests, is_local, transaction};
 use crate::session::Quorum;
@@ -74,7 +73,7 @@ impl Offer {
     ) -> Self {
         let node = &sub.worker.node;
         let call = (!node.routing().alone).then(|| {
-            let is_stream = awaited.kind == Kind::Stream;
+            let is_stream = awaited.is_stream();
             let client = BlockedClient {
                 handle: Arc::clone(&sub.session.handle),
                 database: sub.session.database,
