@@ -107,6 +107,11 @@ impl Forwarded {
         for ask in asks.extract_if(.., |ask| ask.inner && self.lane(ask) == Lane::Urgent) {
             self.spawn_rpc(ask);
         }
+        // A transaction lists keys while it holds the partition, for which the other commands may be waiting.
+        self.run_batch(
+            asks.extract_if(.., |ask| rpc::lists_keys(ask)).collect(),
+            asked,
+        );
         // A batch is answered as a whole, and an ordinary command may wait for another zone. So commands on local keys
         // run apart, as do the requests that they depend on. Scripts are loaded first.
         if self.worker.node.routing().zone.is_some() {

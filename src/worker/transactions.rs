@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::result_order::{Position, ResultOrder};
 use crate::commands::{Executed, Footprint, Job};
 use crate::node::clients::blocked_calls::Claim;
 use crate::node::transaction::{Query, Writers};
@@ -91,7 +92,17 @@ pub(crate) struct Queued {
     pub(crate) lister: Option<Lister>,
     /// The blocked clients that share the verdict of the job's commit. It is empty unless that commit may take effect.
     pub(crate) claims: Vec<Claim>,
-    pub(crate) done: oneshot::Sender<(Job, Finish)>,
+    pub(crate) results: ResultOrder,
+    pub(crate) done: oneshot::Sender<Finished>,
+}
+
+/// What the connection of a job gets back.
+#[derive(Debug)]
+pub(crate) struct Finished {
+    pub(crate) job: Job,
+    pub(crate) finish: Finish,
+    /// `None`: the job's batch has no messages.
+    pub(crate) position: Option<Position>,
 }
 
 impl Queued {
@@ -106,8 +117,13 @@ impl Queued {
             Finish::Failed(error) => Some(error.clone()),
             Finish::Committed(_) | Finish::Asks(_) => None,
         };
+        let has_messages = matches!(&finish, Finish::Committed(Some(all)) if all.iter().any(|it| it.pin.is_some()));
         // The connection is gone only if the node is stopping.
-        let _ = self.done.send((self.job, finish));
+        let _ = self.done.send(Finished {
+            job: self.job,
+            finish,
+            position: has_messages.then(|| self.results.append()),
+        });
         // They wake after the job's connection, which publishes their messages.
         for claim in self.claims {
             match &doubt {
@@ -122,6 +138,7 @@ impl Queued {
 #[derive(Debug, Default)]
 pub(crate) struct TransactionQueue {
     pub(crate) batches: RefCell<Batches<Queued, Class>>,
+    pub(crate) results: ResultOrder,
     /// A task has been scheduled to start the batches that are ready.
     pub(crate) is_scheduled: Cell<bool>,
     /// Notified when a batch is about to write to the seats.

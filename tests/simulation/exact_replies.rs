@@ -22,7 +22,7 @@ fn recipe(body: impl AsyncFnOnce(&Cluster) + 'static) {
 
 async fn ask(cluster: &Cluster, node: u8, pipeline: &str) -> Vec<String> {
     cluster
-        .ask_all(node, &Vec::from_iter(pipeline.split("; ")))
+        .ask_all(node, &pipeline.split("; ").collect::<Vec<_>>())
         .await
 }
 
@@ -73,15 +73,20 @@ fn scores_and_the_order_of_fields_survive_failovers() {
             writes.push(format!(
                 "HDEL @h {moved}; HSET @h {moved} 1; HINCRBY @h {counted} 1"
             ));
-            let numbers =
-                |all: &[String]| Vec::from_iter(all.iter().map(|it| it.parse::<f64>().unwrap()));
+            let numbers = |all: &[String]| {
+                all.iter()
+                    .map(|it| it.parse::<f64>().unwrap())
+                    .collect::<Vec<_>>()
+            };
             for prefix in ["", "cache:"] {
                 let got = ask(cluster, node, &writes.join("; ").replace('@', prefix)).await;
                 assert_eq!(numbers(&got[..14]), replies, "{prefix} in turn {turn}");
             }
             restart_seat(cluster).await;
             for (node, prefix) in (0..3).flat_map(|it| [(it, ""), (it, "cache:")]) {
-                let reads = Vec::from_iter((0..7).map(|it| format!("ZSCORE {prefix}z {it}")));
+                let reads = (0..7)
+                    .map(|it| format!("ZSCORE {prefix}z {it}"))
+                    .collect::<Vec<_>>();
                 assert_eq!(
                     numbers(&ask(cluster, node, &reads.join("; ")).await),
                     scores
@@ -235,7 +240,10 @@ fn an_id_that_is_reused_after_xsetid_stays_pending() {
 fn a_context_from_a_transaction_covers_what_it_has_shown() {
     recipe(async |cluster| {
         let node = seat(cluster).await;
-        let members = Vec::from_iter((0..2_000).map(|it| it.to_string())).join(" ");
+        let members = (0..2_000)
+            .map(|it| it.to_string())
+            .collect::<Vec<_>>()
+            .join(" ");
         for pipeline in [
             "EVAL redis.call('SET','k','a');return(redis.call('GETVERSIONS','k')) 0",
             "EVAL redis.call('SADD','k','a');return(redis.call('MGETVERSIONS','k','l')) 0",
@@ -264,8 +272,9 @@ fn a_context_from_a_transaction_covers_what_it_has_shown() {
 fn dbsize_omits_keys_that_have_just_expired() {
     recipe(async |cluster| {
         let node = seat(cluster).await;
-        let writes =
-            Vec::from_iter((0..100).map(|it| format!("SET {it} v PX {}", 1 + it % 2 * 9_000)));
+        let writes = (0..100)
+            .map(|it| format!("SET {it} v PX {}", 1 + it % 2 * 9_000))
+            .collect::<Vec<_>>();
         for _ in 0..3 {
             ask(cluster, node, &writes.join("; ")).await;
             assert_eq!(

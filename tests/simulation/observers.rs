@@ -301,3 +301,45 @@ fn a_script_does_not_revive_a_field_that_has_expired_before_its_lock() {
         assert_eq!(outcomes.len(), 2);
     });
 }
+
+#[test]
+fn a_listing_does_not_wait_behind_the_requests_that_wait_for_it() {
+    under_recipe(|cluster, seat| async move {
+        let node = (seat + 1) % 3;
+        cluster.slow(node, seat, 5);
+        for listing in ["KEYS *", "DBSIZE", "RANDOMKEY"] {
+            let (began_ms, mut all) = (simulated_ms(), vec![begin(&cluster, node, listing)]);
+            for _ in 0..30 {
+                all.push(begin(&cluster, node, "GET k"));
+                cluster.wait_ms(1).await;
+            }
+            for request in all {
+                assert!(!request.await.unwrap().starts_with('-'), "{listing}");
+            }
+            assert!(simulated_ms() - began_ms < 500, "{listing}");
+        }
+    });
+}
+
+#[test]
+fn a_client_that_arrives_during_a_push_takes_what_earlier_clients_leave() {
+    at_each_position(|cluster, node| async move {
+        for delay_ms in 0..10 {
+            let first = begin(&cluster, node, "BLPOP l 1");
+            cluster.wait_ms(100).await;
+            let push = begin(&cluster, node, "RPUSH l a b");
+            cluster.wait_ms(delay_ms).await;
+            let second = begin(&cluster, node, "BLPOP l 1");
+            assert_eq!(first.await.unwrap(), "[l, a]");
+            let later = cluster.ask_all(node, &["CLIENT LIST", "LLEN l"]).await;
+            assert!(
+                !later[0].contains("flags=b") || later[1] == "0",
+                "{later:?}"
+            );
+            assert_eq!(
+                [push.await.unwrap(), second.await.unwrap()],
+                ["2", "[l, b]"]
+            );
+        }
+    });
+}

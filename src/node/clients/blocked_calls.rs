@@ -287,6 +287,25 @@ impl BlockedCalls {
         self.next(database, name, 0).is_some()
     }
 
+    /// Whether a new call has to run its command before it may count as blocked. That is needless behind clients that
+    /// are still blocked, because a commit that adds an element would have claimed them.
+    pub(crate) fn needs_attempt(&self, call: &BlockedCall) -> bool {
+        let client = &call.client;
+        let is_blocked = |other: &Arc<BlockedCall>| {
+            other.client.kind == client.kind
+                && other.client.handle.blocked.load(SeqCst)
+                && matches!(other.state.lock().stage, Stage::Waiting)
+        };
+        let queues = self.queues.lock();
+        let is_behind = |key: &Text| {
+            let earlier = (client.database, 0)..(client.database, call.number);
+            queues
+                .get(key)
+                .is_some_and(|it| it.range(earlier).any(|(_, other)| is_blocked(other)))
+        };
+        !client.keys.iter().all(is_behind) && call.state.lock().is_offered
+    }
+
     /// The first call that waits for a key and has arrived after the call with this number.
     pub(crate) fn next(
         &self,

@@ -10,7 +10,7 @@ use super::backpressure::Serving;
 use super::batch::Ran;
 use super::session::protocol_of;
 use crate::commands::dispatch::Ended;
-use crate::commands::{Trait, resolve};
+use crate::commands::{Trait, is_listing, resolve};
 use crate::env::task;
 use crate::node::backup::SnapshotSteps;
 use crate::node::clients::message_bus::Bus;
@@ -30,6 +30,16 @@ fn words(ask: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
 /// Each published message is a request, so it skips the search of the catalog and the copy of its words.
 fn is_push(ask: &ForwardedRequest) -> bool {
     ask.words.argv().get(0) == rpc::PushMessage::NAME.first().copied()
+}
+
+/// Whether a request lists or counts the keys of this node.
+pub(super) fn lists_keys(ask: &ForwardedRequest) -> bool {
+    let name = || ask.words.argv().get(0);
+    if ask.inner {
+        name() == rpc::Count::NAME.first().copied()
+    } else {
+        ask.local && name().is_some_and(is_listing)
+    }
 }
 
 impl Forwarded {

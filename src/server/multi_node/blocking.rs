@@ -166,7 +166,12 @@ async fn wait_in_queues(
     let mut was_empty = false;
     loop {
         // A push after this call wakes the client. An earlier push shows in `found`.
-        let found = enter(sub, awaited, offer, None).await;
+        let found = match enter(sub, awaited, offer, None).await {
+            Found::Queued | Found::Promised if is_first && offer.needs_attempt(sub) => {
+                Found::Nothing
+            }
+            found => found,
+        };
         let has_element = found == Found::Something;
         is_first &= found != Found::Queued;
         if found == Found::Promised || !is_first && (!has_element || refused) {

@@ -47,7 +47,8 @@ pub(super) async fn run(
     quorum: Quorum,
 ) -> Option<(Job, Finish)> {
     let (worker, (questions, mut asked)) = (Rc::clone(&sub.worker), mpsc::channel(1));
-    let locks = !matches!(&*job.commands, [only] if scan_of(only) == Some(Scan::Page));
+    let locks = !applies_alone(sub)
+        || !matches!(&*job.commands, [only] if scan_of(only) == Some(Scan::Page));
     let finished = execute(&worker, job, quorum, Some(Lister { locks, questions }));
     let mut answers = Gathered::default();
     // The channel closes when the job leaves the executor.

@@ -241,6 +241,7 @@ impl Attempt {
         let writers = worker.transactions.writers.borrow().clone();
         let replica = Replica::of(node).map(|it| it.with_writers(writers));
         let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        workspace.clock.is_strong = self.terms.is_strong;
         workspace.serves_blocked =
             self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
         if let [only] = jobs.as_mut_slice() {

@@ -19,6 +19,9 @@ const READINGS_MAX: u32 = 4;
 /// What an attempt knows about its clock reading.
 #[derive(Debug, Default)]
 pub(crate) struct ClockReading {
+    /// The transaction has strong keys, so it renews its reading whenever that has aged. Any other keeps it once it
+    /// holds locks: a purge may delete keys that expire meanwhile, but would have to restart if it found them expired.
+    pub(crate) is_strong: bool,
     /// The readings since the declared keys were locked.
     readings: u32,
     /// A run has used a key that was not locked at the reading.
@@ -50,6 +53,7 @@ impl ClockReading {
         if is_planted(Wrong::ClockPrecedesLocks) {
             return true;
         }
+        let is_old = is_old && (self.is_strong || self.readings == 0);
         let could_show = self.expiring.len() > self.expiring_locked
             || (self.is_shown || is_old) && self.readings < READINGS_MAX;
         !(self.has_late_keys && could_show)
@@ -57,10 +61,7 @@ impl ClockReading {
 
     /// Whether a run that is repeated for another reason should get a new reading.
     pub(crate) fn is_worth_renewing(&self) -> bool {
-        if is_planted(Wrong::ClockPrecedesLocks) {
-            return false;
-        }
-        self.has_late_keys && self.readings < FREE_READINGS_MAX
+        !self.stands(true) && self.readings < FREE_READINGS_MAX
     }
 }
 

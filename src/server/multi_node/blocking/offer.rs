@@ -102,6 +102,16 @@ impl Offer {
         }
     }
 
+    /// Whether the first attempt is due although the seat has earlier clients in its queue. A running commit may have
+    /// served them, and left an element. The attempt serves any others first.
+    pub(super) fn needs_attempt(&self, sub: &Subrequests<'_>) -> bool {
+        let call = self
+            .call
+            .as_ref()
+            .filter(|_| self.sharing == Sharing::Always);
+        call.is_some_and(|it| sub.worker.node.blocked.needs_attempt(it))
+    }
+
     /// Whether [`Self::end`] has the reply.
     pub(super) fn is_served(&self) -> bool {
         self.call.as_ref().is_some_and(|it| it.is_served())
