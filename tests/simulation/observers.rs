@@ -343,3 +343,17 @@ fn a_client_that_arrives_during_a_push_takes_what_earlier_clients_leave() {
         }
     });
 }
+
+#[test]
+fn a_client_that_blocks_after_a_restart_of_its_node_misses_no_write() {
+    under_recipe(|cluster, seat| async move {
+        let node = (seat + 1) % 3;
+        cluster.kill(node);
+        cluster.start(node);
+        cluster.wait_ms(3_000).await;
+        let blocked = begin(&cluster, node, "BLPOP l 1");
+        cluster.wait_ms(100).await;
+        assert_eq!(replies(&cluster, node, "LPUSH l a; DEL l").await, "1 0");
+        assert_eq!(blocked.await.unwrap(), "[l, a]");
+    });
+}

@@ -30,6 +30,8 @@ pub(crate) struct BlockedClient {
     pub(crate) kind: Kind,
     /// The consumer group of an XREADGROUP.
     pub(crate) group: Option<Text>,
+    /// When the command began, on the monotonic clock. `None`: the client had left during a stall of this node.
+    pub(crate) present_ms: Option<u64>,
 }
 
 impl BlockedClient {

@@ -13,7 +13,7 @@ use crate::commands::blocking::{is_null, last_entry_request, last_id_in, last_id
 use crate::commands::{acl, resolve};
 use crate::node::Node;
 use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient, Offer, Served, Service};
-use crate::node::clients::isolation::{Fault, closing_fault};
+use crate::node::clients::isolation::{Fault, closing_fault, has_failed_since};
 use crate::node::clients::lease::ClientLease;
 use crate::node::transaction::{Copies, Key, ReadyKeys, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply, Value};
@@ -158,6 +158,9 @@ fn may_have_left(node: &Node, client: &BlockedClient) -> bool {
     handle.killed.load(Acquire)
         || !ClientLease(node).covers(handle)
         || closing_fault(node, handle) == Some(Fault::Own)
+            && client
+                .present_ms
+                .is_none_or(|it| has_failed_since(node, it))
 }
 
 /// Runs a client's blocked command, if its user may still do so. `None`: the run has lacked data.

@@ -9,7 +9,7 @@ use crate::commands::{Command, Job, report_calls};
 use crate::membership::Capability;
 use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient};
 use crate::resp::Argv;
-use crate::server::multi_node::{Subrequests, is_local, transaction};
+use crate::server::multi_node::{Subrequests, is_local, publish, transaction};
 use crate::session::Quorum;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -81,6 +81,7 @@ impl Offer {
                 keys: awaited.keys.clone(),
                 kind: awaited.kind,
                 group: consumer_group(argv).filter(|_| is_stream).map(Box::from),
+                present_ms: (!publish::has_moved(sub)).then(|| node.mono_ms()),
             };
             let is_unresolved =
                 client.only_reads() && last_id_positions(argv, &client.keys).next().is_some();
