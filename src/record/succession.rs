@@ -4,10 +4,10 @@
 //! cannot name its versions. An owner that still holds them would merge the two: old runs would add to the new value,
 //! and the old TTL would end a new counter.
 //!
-//! So a merge follows one rule: **a write that starts a key anew supersedes what had expired before it, whether or not
-//! it names it.** That is what the write would have done if its node had held the expired copy. The rule needs no floor
-//! or horizon, so it does not matter how far each owner's GC has come. `docs/internals/tombstone-gc.md` has the
-//! argument.
+//! So a merge follows one rule: **a write that recreates a key supersedes the versions that had expired before it, even
+//! if its history omits them.** That is what the write would have done if its node had held the expired copy. The rule
+//! needs no floor or horizon, so it does not matter how far each owner's GC has come. `docs/internals/tombstone-gc.md`
+//! has the argument.
 
 use bytes::Bytes;
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::routing_table::RoutingTable;
 use crate::node::{Node, Policies};
 
-/// For each W that has been the lowest, the last time at which it was.
+/// Maps each W to the last time at which it was the lowest in effect.
 #[derive(Debug, Default)]
 pub(crate) struct WriteQuorums(Mutex<BTreeMap<u8, Instant>>);
 

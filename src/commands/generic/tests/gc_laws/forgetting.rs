@@ -335,7 +335,7 @@ fn a_counter_that_passes_through_zero_does_not_start_anew() {
     assert_eq!(play("TYPE k", &events), Ok(()));
 }
 
-/// A concurrent DEL leaves only the TTL. It used to reach the next collection on owners whose GC was behind.
+/// A concurrent DEL leaves only the TTL. It must not reach the next collection on owners whose GC is behind.
 #[test]
 fn the_ttl_of_a_deleted_collection_does_not_reach_the_next() {
     let run = |at, line: &str| Step::Run(at, line.to_owned());
