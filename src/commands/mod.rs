@@ -71,7 +71,7 @@ pub use spec::{
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{
     Abandoned, Complete, Executed, Footprint, Job, OptimisticRun, RunResult, Serving, Trial,
-    Workspace, is_listing,
+    Workspace, counts_subscribers, is_listing,
 };
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};
 pub(crate) use transaction::resolve;

@@ -156,6 +156,7 @@ impl Node {
             pubsub: PubSub::default(),
             messages: super::clients::message_bus::MessageBus::new(identity.node),
             channel_pins: super::clients::channel_pins::ChannelPins::default(),
+            message_order: super::clients::message_order::MessageOrder::default(),
             blocked: super::clients::blocked_calls::BlockedCalls::default(),
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),

@@ -146,6 +146,7 @@ pub struct Node {
     /// Published messages on their way between nodes.
     pub(crate) messages: clients::message_bus::MessageBus,
     pub(crate) channel_pins: clients::channel_pins::ChannelPins,
+    pub(crate) message_order: clients::message_order::MessageOrder,
     pub(crate) blocked: clients::blocked_calls::BlockedCalls,
     /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,

@@ -25,6 +25,7 @@ use super::route::Router;
 use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::unread::NO_OWNER;
 use crate::commands::{Command, ReplayRoom};
+use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Ledger, Ticket, select};
@@ -42,7 +43,7 @@ use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
 use crate::resp::{Argv, Protocol, Reply};
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, MonoMs, PartitionId};
 
 /// The answer of a node that is not, or not yet, the partition's seat.
 pub(crate) const SEAT_MOVING: &str =
@@ -281,7 +282,18 @@ impl Participant {
         write_batch: &mut WriteBatch,
         terms: &Terms,
     ) -> Option<Result<Answer, Wait>> {
+        if self.step == Step::Retain {
+            let until = MonoMs(node.mono_ms().saturating_add(terms.lease_ms));
+            node.transactions
+                .locks
+                .retain(self.partition, terms.owner, until);
+            let backlog = (terms.hops > 0).then(|| Bus(node).page(None));
+            return Some(Ok(Answer::Retained { backlog }));
+        }
         if self.step == Step::Release {
+            node.transactions
+                .locks
+                .end_retention(terms.branch(self.partition));
             self.releases = true;
             return Some(Ok(Answer::DONE));
         }
@@ -301,6 +313,7 @@ impl Participant {
             | Step::LockPartition
             | Step::Survey { .. }
             | Step::Validate { .. }
+            | Step::Retain
             | Step::Release
             | Step::Inquire { .. } => None,
             Step::Record { proposal }

@@ -104,14 +104,18 @@ impl Forwarded {
     /// Starts the commands in order. Their answers may be sent in any order.
     pub(crate) fn run(self: &Rc<Self>, mut asks: Vec<ForwardedRequest>) {
         let asked = self.worker.node.clock.now();
-        for ask in asks.extract_if(.., |ask| ask.inner && self.lane(ask) == Lane::Urgent) {
-            self.spawn_rpc(ask);
+        let is_urgent = |ask: &ForwardedRequest| {
+            rpc::is_sent_under_locks(ask) || ask.inner && self.lane(ask) == Lane::Urgent
+        };
+        let mut first = Vec::new();
+        for ask in asks.extract_if(.., |ask| is_urgent(ask)) {
+            if rpc::is_sent_under_locks(&ask) {
+                first.push(ask);
+            } else {
+                self.spawn_rpc(ask);
+            }
         }
-        // A transaction lists keys while it holds the partition, for which the other commands may be waiting.
-        self.run_batch(
-            asks.extract_if(.., |ask| rpc::lists_keys(ask)).collect(),
-            asked,
-        );
+        self.run_batch(first, asked);
         // A batch is answered as a whole, and an ordinary command may wait for another zone. So commands on local keys
         // run apart, as do the requests that they depend on. Scripts are loaded first.
         if self.worker.node.routing().zone.is_some() {

@@ -14,7 +14,7 @@ use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
 use crate::node::clients::one_address::follow_seat;
 use crate::node::keyspace::eviction::Room;
-use crate::node::keyspace::expiry::{count_dead, forget, reap_due};
+use crate::node::keyspace::expiry::{count_dead, forget, reap_due_except};
 use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::history::record_traffic;
@@ -22,11 +22,12 @@ use crate::node::status::memory_watch::follow_limit;
 use crate::node::status::obstacles::measure_unevictable;
 use crate::node::status::policy_advice::PolicyAdvisor;
 use crate::node::transaction::LedgerScan;
-use crate::node::{Moment, Node};
+use crate::node::{Locked, Moment, Node};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::{PERIODS, period_ms};
+use crate::replication::transaction::ColdKeys;
 use crate::resp::OwnedArgv;
-use crate::types::{Hlc, NodeId, PartitionId, WallMs};
+use crate::types::{Hlc, MonoMs, NodeId, PartitionId, WallMs};
 use crate::worker::Worker;
 
 /// The interval between steps.
@@ -353,20 +354,53 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
     looked > 0
 }
 
+/// Loads some cold keys whose expiry is due and observed.
+async fn load_expired(worker: &Worker, now: WallMs) {
+    /// A slow disk must not hold up the expiry of other keys.
+    const WAIT: Duration = Duration::from_millis(50);
+
+    let (node, keyspace) = (&worker.node, &worker.node.keyspace);
+    // This also limits the load of a large collection to what decides whether it exists.
+    let is_cold = |key: &Key| {
+        let write_batch = &mut *worker.write_batch.borrow_mut();
+        let mut keys = Locked::new(keyspace, key.database, now, write_batch);
+        keys.try_lock_one(&key.name, None).is_ok()
+            && keys.lacks_cells(&key.name, std::iter::empty())
+    };
+    let due = std::iter::from_fn(|| keyspace.cold_deadlines.pop_due(now)).take(BUDGET);
+    let cold: ColdKeys = due
+        .filter(is_cold)
+        .map(|it| (it.database, it.name))
+        .collect();
+    if !cold.is_empty() {
+        let _ = tokio::time::timeout(WAIT, node.load_each(&cold)).await;
+    }
+}
+
 /// Removes one chunk of expired keys, and returns how many items it handled.
 async fn reap(worker: &Worker, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
     let mut overdue = Vec::new();
+    load_expired(worker, now).await;
     if keyspace.tracking.is_on() {
         // The routing table decides which replica reports an expiry.
         drop(worker.refreshed());
     }
-    let reaped = reap_due(
+    // `expired` must follow the events of the write that has set the TTL.
+    let unpublished = |at| {
+        worker
+            .node
+            .transactions
+            .locks
+            .retained_keys(at, MonoMs(worker.node.mono_ms()))
+    };
+    let reaped = reap_due_except(
         keyspace,
         &mut worker.write_batch.borrow_mut(),
         now,
         BUDGET,
         &mut overdue,
+        &unpublished,
     );
     let mut ended = 0;
     if !overdue.is_empty() {

@@ -192,6 +192,8 @@ wrong! {
     NetEffectHidesWrites "a commit whose writes of a key cancel each other leaves the key untouched"
     BlockedClientsMissRequests "a blocked client runs only after the whole commit that has written its key"
     SubscribersChangeInCommit "a client subscribes or unsubscribes between a script's PUBLISH and its message"
+    MessagesOvertakeCommit "a message overtakes those of a strong transaction that has run before it"
+    EventsFollowRelease "a transaction publishes its keyspace events after its locks have ended"
     ListingIsUnlocked "a transaction lists the keys of the only partition without its lock"
     ClockPrecedesLocks "a transaction keeps a clock reading from before its locks"
     OverwriteHidesExpiry "a transaction overwrites an expired key without publishing the expiry"

@@ -20,7 +20,6 @@ pub(crate) mod net;
 pub(crate) mod peer_wait;
 pub(crate) mod pool;
 mod replicate;
-pub(crate) mod result_order;
 pub(crate) mod rpc;
 mod slow_disk;
 pub(crate) mod transactions;

@@ -4,13 +4,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::result_order::{Position, ResultOrder};
 use crate::commands::{Executed, Footprint, Job};
 use crate::node::clients::blocked_calls::Claim;
+use crate::node::clients::channel_pins::ChannelPin;
+use crate::node::clients::message_order::MessageOrder;
 use crate::node::transaction::{Query, Writers};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::batches::Batches;
@@ -92,17 +94,9 @@ pub(crate) struct Queued {
     pub(crate) lister: Option<Lister>,
     /// The blocked clients that share the verdict of the job's commit. It is empty unless that commit may take effect.
     pub(crate) claims: Vec<Claim>,
-    pub(crate) results: ResultOrder,
-    pub(crate) done: oneshot::Sender<Finished>,
-}
-
-/// What the connection of a job gets back.
-#[derive(Debug)]
-pub(crate) struct Finished {
-    pub(crate) job: Job,
-    pub(crate) finish: Finish,
-    /// `None`: the job's batch has no messages.
-    pub(crate) position: Option<Position>,
+    /// Set during the commit of a job with messages.
+    pub(crate) pin: Option<Arc<ChannelPin>>,
+    pub(crate) done: oneshot::Sender<(Job, Finish)>,
 }
 
 impl Queued {
@@ -112,19 +106,19 @@ impl Queued {
         self.deadline = self.deadline.max(renewed.min(self.limit));
     }
 
+    /// Finishes a job that has committed. The jobs of a commit publish in the order of these calls.
+    pub(crate) fn commit(mut self, order: &MessageOrder, result: Option<Vec<Executed>>) {
+        self.job.turn = self.pin.take().map(|pin| order.turn(pin));
+        self.finish(Finish::Committed(result));
+    }
+
     pub(crate) fn finish(self, finish: Finish) {
         let doubt = match &finish {
             Finish::Failed(error) => Some(error.clone()),
             Finish::Committed(_) | Finish::Asks(_) => None,
         };
-        let has_messages = matches!(&finish, Finish::Committed(Some(all)) if all.iter().any(|it| it.pin.is_some()));
         // The connection is gone only if the node is stopping.
-        let _ = self.done.send(Finished {
-            job: self.job,
-            finish,
-            position: has_messages.then(|| self.results.append()),
-        });
-        // They wake after the job's connection, which publishes their messages.
+        let _ = self.done.send((self.job, finish));
         for claim in self.claims {
             match &doubt {
                 Some(error) => claim.doubt(error),
@@ -138,7 +132,6 @@ impl Queued {
 #[derive(Debug, Default)]
 pub(crate) struct TransactionQueue {
     pub(crate) batches: RefCell<Batches<Queued, Class>>,
-    pub(crate) results: ResultOrder,
     /// A task has been scheduled to start the batches that are ready.
     pub(crate) is_scheduled: Cell<bool>,
     /// Notified when a batch is about to write to the seats.

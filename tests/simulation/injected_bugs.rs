@@ -213,6 +213,8 @@ fn the_comparison_with_one_server_catches_its_bugs() {
         (Wrong::NetEffectHidesWrites, SAME_REPLIES),
         (Wrong::BlockedClientsMissRequests, SAME_REPLIES),
         (Wrong::SubscribersChangeInCommit, SAME_REPLIES),
+        (Wrong::MessagesOvertakeCommit, SAME_REPLIES),
+        (Wrong::EventsFollowRelease, SAME_REPLIES),
         (Wrong::ListingIsUnlocked, SAME_REPLIES),
         (Wrong::ClockPrecedesLocks, SAME_REPLIES),
         (Wrong::OverwriteHidesExpiry, SAME_REPLIES),

@@ -174,6 +174,54 @@ fn a_script_counts_exactly_the_subscribers_that_get_its_message() {
 }
 
 #[test]
+fn messages_follow_the_clocks_of_their_requests() {
+    at_each_position(|cluster, node| async move {
+        (0..3).for_each(|it| cluster.set_fsync(it, 10));
+        let subscription = Subscription::to(node, "c").await.unwrap();
+        let publish = "local t = redis.call('TIME') redis.call('PUBLISH','c',string.format('%s%06d',t[1],t[2]))";
+        let write = eval(&format!("redis.call('INCR',KEYS[1]) {publish}"), "1 k");
+        for delay_ms in 0..20 {
+            let writer = begin(&cluster, node, &write);
+            cluster.wait_ms(delay_ms).await;
+            cluster.ask(node, &eval(publish, "0")).await;
+            writer.await.unwrap();
+        }
+        cluster.wait_ms(10).await;
+        let times = subscription.messages();
+        assert!(times.len() == 40 && times.is_sorted(), "{times:?}");
+    });
+}
+
+#[test]
+fn the_events_of_a_key_follow_its_writes_through_all_nodes() {
+    script(3, |cluster| async move {
+        cluster.ask(0, "CONFIG SET notify-keyspace-events Kl").await;
+        cluster.wait_ms(NOTICED_MS).await;
+        let subscription = Subscription::to(0, "__keyspace@0__:k").await.unwrap();
+        for round in 0..45 {
+            cluster.ask(0, "DEL k").await;
+            let transaction = begin(
+                &cluster,
+                round % 3,
+                &eval("return redis.call('RPUSH','k','v')", "0"),
+            );
+            cluster.wait_ms(u64::from(round / 3)).await;
+            cluster.ask((round + 1) % 3, "LPUSH k v").await;
+            let is_first = transaction.await.unwrap() == "1";
+            cluster.wait_ms(10).await;
+            assert_eq!(
+                subscription.messages().join(" "),
+                if is_first {
+                    "rpush lpush"
+                } else {
+                    "lpush rpush"
+                }
+            );
+        }
+    });
+}
+
+#[test]
 fn an_expiry_is_published_once_before_the_write_that_follows_it() {
     wherever_commits_are_shared(|cluster, node| async move {
         for it in 0..3 {

@@ -505,6 +505,10 @@ impl Run {
                 3_000
             })
             .await;
+        if features.has_notifications && features.has_short_ttls && features.keeps_seats_and_keys()
+        {
+            subscriber::await_expiries(self).await;
+        }
         self.is_over.set(true);
         for listener in self.listeners.take() {
             listener.await.unwrap();
@@ -711,6 +715,11 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
         history: &history,
         strong_ms,
         outages_ms: &outages_ms,
+        is_undisturbed: features.keeps_seats_and_keys()
+            && !subscriptions.iter().any(|it| it.is_broken)
+            && history
+                .iter()
+                .all(|it| matches!(it.ending, Ending::Reply(_) | Ending::Refused(_))),
     };
     match bounds::check(&rules, &subscriptions) {
         Err(text) => outcome.violations.push(Violation {

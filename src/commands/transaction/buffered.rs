@@ -15,6 +15,7 @@ mod footprint;
 mod optimistic;
 mod queries;
 mod run;
+mod subscribers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,6 +31,7 @@ pub(crate) use self::footprint::Footprint;
 pub(crate) use self::optimistic::{Abandoned, OptimisticRun};
 pub(crate) use self::queries::is_listing;
 use self::run::{EarlyEnd, Run};
+pub(crate) use self::subscribers::counts_subscribers;
 use super::exec::{in_databases, resolve};
 use crate::commands::blocking::is_blocking_pop;
 use crate::commands::dispatch::named;
@@ -37,10 +39,10 @@ use crate::commands::scratch::Again;
 use crate::commands::{Command, Group};
 use crate::membership::Capability;
 use crate::node::clients::blocked_calls::BlockedCall;
-use crate::node::clients::channel_pins::ChannelPin;
+use crate::node::clients::message_order::PublishTurn;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Call, Channel, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, ReadyKeys, Replica,
+    Audience, Call, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, ReadyKeys, Replica,
     Snapshot, Sources, Text, Want,
 };
 use crate::node::{Keyspace, Locked, Node, WriteBatch, is_as_it_was};
@@ -74,6 +76,10 @@ pub(crate) struct Job {
     pub(crate) stopped: BTreeMap<usize, Executed>,
     /// Set if the job is an attempt of a blocked client, whom another transaction may serve first.
     pub(crate) blocked: Option<Arc<BlockedCall>>,
+    /// The channels of the PUBLISH commands that the connection runs with the job's own messages.
+    pub(crate) channels: BTreeSet<Text>,
+    /// The executor sets it when a job with messages has committed.
+    pub(crate) turn: Option<PublishTurn>,
 }
 
 impl Job {
@@ -152,8 +158,6 @@ pub(crate) struct Executed {
     pub(crate) published: Vec<OwnedArgv>,
     /// For the last command of a request, the messages of the blocked clients that the request has served.
     pub(crate) published_after: Vec<OwnedArgv>,
-    /// Keeps the subscribers of those messages unchanged.
-    pub(crate) pin: Option<Arc<ChannelPin>>,
     /// The command itself, and those of its script.
     pub(crate) calls: Vec<Call>,
 }
@@ -174,7 +178,7 @@ pub(crate) struct Complete {
     pub(crate) effects: Vec<Effect>,
     pub(crate) denyoom: bool,
     /// The subscribers that it has counted on this node.
-    pub(crate) subscribers: BTreeMap<Channel, usize>,
+    pub(crate) subscribers: BTreeMap<Audience, usize>,
     /// What it has done for blocked clients, and their count of arrivals when it began.
     pub(crate) servings: Vec<Serving>,
     pub(crate) arrivals: u64,

@@ -6,17 +6,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
 
+use crate::env::clock::sleep;
 use crate::glob;
+use crate::node::Node;
 use crate::node::transaction::Text;
 
 /// A pin ends after this long, which exceeds the time limit of a commit. Its client may have stopped reading.
-const PIN_MAX_MS: u64 = 10_000;
+pub(crate) const PIN_MAX_MS: u64 = 10_000;
 
 /// A waiting client asks again every few milliseconds. After this long without a request, it has left.
 const WAITER_LEASE_MS: u64 = 50;
+
+/// A publisher gives way to waiting subscribers for at most this long. They may wait for a commit that needs its locks.
+const YIELD_MAX_MS: u64 = 1_000;
+
+const YIELD_POLL: Duration = Duration::from_millis(1);
+
+/// Waits until no client wants to change its subscription to these channels. Returns whether it had to wait.
+pub(crate) async fn yield_to_subscribers(node: &Node, channels: &BTreeSet<Text>) -> bool {
+    let (limit_ms, mut has_waited) = (node.mono_ms() + YIELD_MAX_MS, false);
+    while node.channel_pins.has_waiter(channels, node.mono_ms()) && node.mono_ms() < limit_ms {
+        has_waited = true;
+        sleep(YIELD_POLL).await;
+    }
+    has_waited
+}
 
 /// Channels or patterns, and the time until which they count.
 #[derive(Debug)]
@@ -50,6 +69,31 @@ pub(crate) struct ChannelPins(Arc<Mutex<State>>);
 pub(crate) struct ChannelPin {
     state: Arc<Mutex<State>>,
     number: u64,
+    /// It sends nothing, and closes with the pin.
+    end: Mutex<Option<oneshot::Sender<()>>>,
+}
+
+impl ChannelPin {
+    /// A later pin has a higher number.
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) fn covers(&self, channels: &BTreeSet<Text>) -> bool {
+        let state = self.state.lock();
+        state
+            .pins
+            .get(&self.number)
+            .is_some_and(|it| channels.is_subset(&it.names))
+    }
+
+    /// Waits until the other holders have dropped the pin. Only one holder may call it.
+    pub(crate) async fn await_end(self: Arc<Self>) {
+        let (end, ended) = oneshot::channel();
+        *self.end.lock() = Some(end);
+        drop(self);
+        let _ = ended.await;
+    }
 }
 
 impl Drop for ChannelPin {
@@ -65,7 +109,7 @@ pub(crate) struct SubscriptionChange<'a> {
 
 impl ChannelPins {
     /// Whether a client waits to change its subscription to one of these channels.
-    pub(crate) fn has_waiter(&self, channels: &BTreeSet<Text>, now_ms: u64) -> bool {
+    fn has_waiter(&self, channels: &BTreeSet<Text>, now_ms: u64) -> bool {
         let state = self.0.lock();
         let mut waiters = state.waiters.values();
         waiters.any(|it| now_ms < it.until_ms && hears(&it.names, channels))
@@ -80,6 +124,7 @@ impl ChannelPins {
         ChannelPin {
             state: Arc::clone(&self.0),
             number,
+            end: Mutex::default(),
         }
     }
 

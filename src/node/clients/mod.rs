@@ -3,7 +3,7 @@
 //! - `auth_limiter`: the rate limit on failed AUTH.
 //! - `users`, `denial_log`: ACL users, and ACL LOG.
 //! - `monitor`: MONITOR.
-//! - `message_bus`: pub/sub between nodes.
+//! - `message_bus`, `message_order`: pub/sub between nodes, and the order of this node's messages.
 //! - `channel_pins`, `blocked_calls`: the subscribers and blocked clients that a commit depends on.
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
@@ -24,6 +24,7 @@ pub(crate) mod functions;
 pub(crate) mod isolation;
 pub(crate) mod lease;
 pub(crate) mod message_bus;
+pub(crate) mod message_order;
 pub(super) mod monitor;
 pub(crate) mod one_address;
 pub mod script_cache;

@@ -4,11 +4,13 @@
 //! replicated. A reaped version loses its value but keeps its dot and expiry time, so replicas still compare equal.
 //! Collections expire differently: see `collections`. `gc_rule` decides which tombstones may go.
 
+pub(in crate::node) mod cold;
 mod collections;
 pub(in crate::node) mod fields;
 mod gc_rule;
 pub(super) mod index;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use self::gc_rule::GcPass;
@@ -40,6 +42,20 @@ pub fn reap_due(
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
+    reap_due_except(keyspace, write_batch, now, budget, overdue, &|_| {
+        BTreeSet::new()
+    })
+}
+
+/// Like [`reap_due`], but while notifications are on, it leaves the `postponed` keys of each partition to a later call.
+pub(crate) fn reap_due_except(
+    keyspace: &Keyspace,
+    write_batch: &mut WriteBatch,
+    now: WallMs,
+    budget: usize,
+    overdue: &mut Vec<Overdue>,
+    postponed: &dyn Fn(PartitionId) -> BTreeSet<LockId>,
+) -> usize {
     let partitions = from_random_start(keyspace, write_batch);
     let mut pass = ExpiryPass {
         keyspace,
@@ -54,7 +70,12 @@ pub fn reap_due(
             continue;
         };
         // A prepared transaction may extend the TTL of its keys.
-        let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
+        let mut prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
+        if let Scope::Keys(keys) = &mut prepared
+            && keyspace.events.is_on()
+        {
+            keys.append(&mut postponed(id));
+        }
         for (database, space) in partition.spaces_mut() {
             pass.expire_keys(id, database, space, &prepared);
             pass.expire_fields(id, database, space, &prepared);

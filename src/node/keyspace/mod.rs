@@ -170,6 +170,7 @@ pub struct Keyspace {
     pub(crate) long_scripts: LongScripts,
     /// Keyspace notifications.
     pub(crate) events: Events,
+    pub(crate) cold_deadlines: expiry::cold::ColdDeadlines,
     /// Client-side caching.
     pub(crate) tracking: Arc<Tracking>,
 }
@@ -210,6 +211,7 @@ impl Keyspace {
             opened_intents: AtomicU64::new(0),
             long_scripts: LongScripts::default(),
             events: Events::default(),
+            cold_deadlines: expiry::cold::ColdDeadlines::default(),
             tracking: Arc::default(),
         })
     }

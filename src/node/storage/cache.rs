@@ -14,12 +14,13 @@ use crate::env::clock::sleep;
 use crate::env::rng::Sampler;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::cold_filter::Budget;
+use crate::node::keyspace::expiry::cold::next_deadline;
 use crate::node::keyspace::lazy_free::free_collection;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::status::headroom::memory_limit;
 use crate::node::status::memory_watch::is_short;
-use crate::node::transaction::LedgerView;
+use crate::node::transaction::{Key, LedgerView};
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Entry, Slot, entry};
@@ -214,6 +215,7 @@ impl DiskEngine {
         // The next holder of the lock must look for a missing key in the tree.
         self.keyspace.may_be_cold.store(true, Ordering::Release);
         let (keys, budget) = (partition.keys(), self.filter_budget());
+        let is_observed = self.keyspace.events.is_on() || self.keyspace.tracking.is_on();
         let mut gone = 0;
         for victim in victims {
             let (database, token) = (victim.database, victim.token);
@@ -223,6 +225,13 @@ impl DiskEngine {
                 partition.cold.add((database, token), keys, budget);
             }
             let space = partition.space_mut(database);
+            if is_observed && let Some(deadline) = next_deadline(space, token, &victim.key) {
+                self.keyspace.cold_deadlines.add(
+                    Key::new(database, &victim.key),
+                    deadline,
+                    self.now(),
+                );
+            }
             gone += usize::from(self.evict_key(space, token, &victim.key));
             debug_assert!(
                 !is_stored || !(partition.complete || partition.cold.excludes(database, token)),

@@ -19,6 +19,7 @@ use crate::record::Kind;
 use crate::record::collection::Value;
 use crate::record::stream::Writer;
 use crate::resp::OwnedArgv;
+use crate::session::PubSub;
 use crate::types::{Actor, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor};
 
@@ -45,11 +46,29 @@ pub(crate) struct Call {
 /// A command about the whole keyspace or all nodes, which the connection runs for its transaction.
 pub(crate) type Query = (Database, Vec<Text>);
 
-/// A channel of PUBLISH or SPUBLISH.
+/// Subscribers that a command counts.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Channel {
-    pub(crate) name: Text,
-    pub(crate) is_sharded: bool,
+pub(crate) enum Audience {
+    /// Those of a channel, and of the patterns that match it.
+    Receivers(Text),
+    Channel(Text),
+    ShardChannel(Text),
+}
+
+impl Audience {
+    pub(crate) fn channel(&self) -> &Text {
+        let (Self::Receivers(name) | Self::Channel(name) | Self::ShardChannel(name)) = self;
+        name
+    }
+
+    /// Their number on this node.
+    pub(crate) fn count(&self, pubsub: &PubSub) -> usize {
+        match self {
+            Self::Receivers(name) => pubsub.audience(name),
+            Self::Channel(name) => pubsub.listeners(name),
+            Self::ShardChannel(name) => pubsub.shard_listeners(name),
+        }
+    }
 }
 
 /// The keys whose blocked clients may have a reply, in the order of their first writes.
@@ -154,7 +173,7 @@ pub(crate) struct Draft {
     /// The channels missing from `audiences`. The run has assumed that they have no such subscribers.
     pub(crate) guessed: BTreeSet<Text>,
     /// The subscribers on this node, as the run has counted them.
-    pub(crate) subscribers: BTreeMap<Channel, usize>,
+    pub(crate) subscribers: BTreeMap<Audience, usize>,
     /// `None`: the run serves no other blocked client.
     pub(crate) ready: Option<ReadyKeys>,
     /// A job of the run has the reply to a query.

@@ -153,7 +153,22 @@ impl Locks {
         self.with(partition, |state| state.table.is_active(id, now))
     }
 
-    /// Drops a transaction's locks, and wakes the requests that wait.
+    /// See [`LockTable::retain`].
+    pub(crate) fn retain(&self, partition: PartitionId, owner: Owner, until: MonoMs) {
+        self.with(partition, |state| state.table.retain(owner, until));
+    }
+
+    pub(crate) fn end_retention(&self, branch: Branch) {
+        self.with(branch.partition, |state| {
+            state.table.end_retention(branch.id)
+        });
+    }
+
+    pub(crate) fn retained_keys(&self, partition: PartitionId, now: MonoMs) -> BTreeSet<LockId> {
+        self.with(partition, |state| state.table.retained_keys(now))
+    }
+
+    /// Drops a transaction's locks unless they are retained, and wakes the requests that wait.
     pub(crate) fn release(&self, Branch { partition, id }: Branch) {
         self.with(partition, |state| {
             state.table.release(id).for_each(|signal| signal.raise());

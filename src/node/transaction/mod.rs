@@ -44,7 +44,7 @@ use tokio::sync::Notify;
 pub(crate) use self::apply::{Applier, Direct, renew};
 pub(crate) use self::bases::{BaseUpkeep, require_holders};
 pub(in crate::node) use self::bases::{holds_base, load_ledgers};
-pub(crate) use self::draft::{Call, Channel, Copies, Draft, KnownKey, Query, ReadyKeys};
+pub(crate) use self::draft::{Audience, Call, Copies, Draft, KnownKey, Query, ReadyKeys};
 pub(crate) use self::dry_run::DryRun;
 pub(in crate::node) use self::dry_run::{Captured, record_of};
 pub(in crate::node) use self::ledger::LedgerKeys;

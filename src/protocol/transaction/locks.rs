@@ -56,6 +56,16 @@ struct Holder {
     until: MonoMs,
     /// The transaction has prepared or is committing, so an older request cannot take its locks.
     is_pinned: bool,
+    retention: Retention,
+}
+
+/// Whether a transaction's locks outlast its commit, so that its keyspace events precede those of the next writer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retention {
+    Off,
+    Requested,
+    /// The commit has ended, and only the events are outstanding.
+    Publishing,
 }
 
 #[derive(Debug)]
@@ -162,6 +172,7 @@ impl<W: Clone> LockTable<W> {
                 keys: new,
                 until,
                 is_pinned: false,
+                retention: Retention::Off,
             }),
         }
         true
@@ -177,22 +188,57 @@ impl<W: Clone> LockTable<W> {
         let Some(holder) = self.holder(id) else {
             return false;
         };
-        let holds = keys.all(|key| holder.keys.contains(&key));
+        let holds =
+            holder.retention != Retention::Publishing && keys.all(|key| holder.keys.contains(&key));
         if holds {
             (holder.is_pinned, holder.until) = (true, until);
         }
         holds
     }
 
-    /// Does this transaction hold locks under a lease that still runs?
-    pub(crate) fn is_active(&self, id: TransactionId, now: MonoMs) -> bool {
-        let mut holders = self.holders.iter();
-        holders.any(|holder| holder.owner.id == id && now < holder.until)
+    /// Makes a transaction's present and future locks stay until [`Self::end_retention`], or the end of their lease.
+    pub(crate) fn retain(&mut self, owner: Owner, until: MonoMs) {
+        match self.holder(owner.id) {
+            Some(holder) => holder.retention = Retention::Requested,
+            None => self.holders.push(Holder {
+                owner,
+                keys: BTreeSet::new(),
+                until,
+                is_pinned: true,
+                retention: Retention::Requested,
+            }),
+        }
     }
 
-    /// Drops a transaction's locks. Returns the waiters that should ask again.
+    /// Lets the next [`Self::release`] drop the transaction's locks.
+    pub(crate) fn end_retention(&mut self, id: TransactionId) {
+        if let Some(holder) = self.holder(id) {
+            holder.retention = Retention::Off;
+        }
+    }
+
+    /// The keys whose writes may have unpublished events.
+    pub(crate) fn retained_keys(&self, now: MonoMs) -> BTreeSet<LockId> {
+        let holders = self
+            .holders
+            .iter()
+            .filter(|it| it.retention != Retention::Off && now < it.until);
+        holders.flat_map(|it| &it.keys).copied().collect()
+    }
+
+    /// Does this transaction hold locks for its commit, under a lease that still runs?
+    pub(crate) fn is_active(&self, id: TransactionId, now: MonoMs) -> bool {
+        let mut holders = self.holders.iter();
+        holders
+            .any(|it| it.owner.id == id && now < it.until && it.retention != Retention::Publishing)
+    }
+
+    /// Drops a transaction's locks, unless they are retained. Returns the waiters that should ask again.
     pub(crate) fn release(&mut self, id: TransactionId) -> impl Iterator<Item = &W> {
-        self.evict(|holder| holder.owner.id == id);
+        match self.holder(id).filter(|it| it.retention != Retention::Off) {
+            Some(holder) => holder.retention = Retention::Publishing,
+            None => self.evict(|holder| holder.owner.id == id),
+        }
         self.waiters.iter().map(|waiter| &waiter.wake)
     }
 

@@ -8,6 +8,7 @@ use super::flush::Flush;
 use super::ledger::{Decision, Participants};
 use super::one_round::Proposal;
 use super::{Branch, Key, Owner, TransactionId, Verdict};
+use crate::protocol::pubsub::Page;
 use crate::protocol::seat::Epoch;
 use crate::record::stream::Writer;
 use crate::types::{NodeId, PartitionId, WallMs};
@@ -310,6 +311,9 @@ pub(crate) enum Step {
     /// the copy also stays as it is, which a later step validates as [`Key::whole_partition`]. Needs the capability
     /// `exact-commits`.
     Survey { locks: bool },
+    /// Keeps the transaction's locks until its `Release`, even if a later step commits it. Needs the capability
+    /// `exact-commits`.
+    Retain,
 }
 
 wire_enum!(Step {
@@ -331,6 +335,7 @@ wire_enum!(Step {
     40 => LockPartition {},
     41 => PrepareFlush { flush, participants },
     50 => Survey { locks },
+    51 => Retain {},
 });
 
 /// The replies of replayed commands, by their numbers.
@@ -376,6 +381,10 @@ pub(crate) enum Answer {
     Surveyed {
         seat: NodeId,
     },
+    /// A page without entries counts the messages that the seat has published. Its own executors need none.
+    Retained {
+        backlog: Option<Page>,
+    },
 }
 
 wire_enum!(Answer {
@@ -390,6 +399,7 @@ wire_enum!(Answer {
     20 => Presumed { verdict },
     30 => OtherEpoch { epoch },
     50 => Surveyed { seat },
+    51 => Retained { backlog },
 });
 
 /// The client's error when a transaction or a command could not get its locks in time.
@@ -423,6 +433,7 @@ impl Answer {
                 | Self::Presumed { .. }
                 | Done { .. }
                 | Self::Surveyed { .. }
+                | Self::Retained { .. }
         )
     }
 

@@ -82,6 +82,23 @@ fn an_older_transaction_wounds_a_younger_one_unless_that_has_prepared() {
 }
 
 #[test]
+fn retained_locks_outlast_the_commit_but_not_their_lease() {
+    let table = &mut LockTable::default();
+    for age in [1, 2] {
+        table.retain(owner(age), MonoMs(400));
+        assert!(acquire(table, age, &[age], 0));
+        table.release(owner(age).id).for_each(drop);
+        assert!(!table.is_active(owner(age).id, MonoMs(0)) && !pin(table, age, &[age]));
+    }
+    assert_eq!(table.retained_keys(MonoMs(0)), locks(&[1, 2]));
+    assert!(!acquire(table, 3, &[1], 0));
+    table.end_retention(owner(1).id);
+    assert_eq!(table.release(owner(1).id).count(), 1);
+    assert!(acquire(table, 3, &[1], 0));
+    assert!(!acquire(table, 4, &[2], 399) && acquire(table, 4, &[2], 400));
+}
+
+#[test]
 fn locks_that_were_lost_do_not_come_back_with_new_ones() {
     let table = &mut LockTable::default();
     assert!(acquire(table, 5, &[1], 0) && acquire(table, 4, &[1], 0));
@@ -335,6 +352,18 @@ fn the_encoding_of_strong_transactions_is_frozen() {
     assert_eq!(encode(&value), bytes);
     assert_eq!(decode(&bytes), Ok(value));
     assert_eq!(decode::<Participants>(&[1, 2, 0, 3]), Err(Malformed));
+}
+
+#[test]
+fn the_encoding_of_exact_commits_is_frozen() {
+    let steps = vec![Step::Survey { locks: true }, Step::Retain];
+    let value = (
+        steps,
+        (Operation::Touch, Answer::Retained { backlog: None }),
+    );
+    let bytes = [1, 2, 50, 1, 51, 9, 51, 0];
+    assert_eq!(encode(&value), bytes);
+    assert_eq!(decode(&bytes), Ok(value));
 }
 
 fn begin_pop(written: &[PartitionId], may_revoke: bool) -> (Commit, Next) {

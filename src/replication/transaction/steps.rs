@@ -155,7 +155,7 @@ impl<'a> Seat<'a> {
                     .remove(&fields)
                     .map(|()| Answer::DONE)
             }
-            Step::Release => Ok(Answer::DONE),
+            Step::Retain | Step::Release => unreachable!("`admit` has answered the step"),
             Step::Conclude { decision } => self.conclude(&mut keys, partition, decision),
             Step::Seal => self.seal(&mut keys, partition),
         };

@@ -32,11 +32,17 @@ fn is_push(ask: &ForwardedRequest) -> bool {
     ask.words.argv().get(0) == rpc::PushMessage::NAME.first().copied()
 }
 
-/// Whether a request lists or counts the keys of this node.
-pub(super) fn lists_keys(ask: &ForwardedRequest) -> bool {
+/// Whether a transaction can send this request while it holds locks, for which the other commands may be waiting. It
+/// does so to list keys, to count subscribers and to publish.
+pub(super) fn is_sent_under_locks(ask: &ForwardedRequest) -> bool {
     let name = || ask.words.argv().get(0);
     if ask.inner {
-        name() == rpc::Count::NAME.first().copied()
+        let names = [
+            rpc::PushMessage::NAME,
+            rpc::Audience::NAME,
+            rpc::Count::NAME,
+        ];
+        names.iter().any(|it| name() == it.first().copied())
     } else {
         ask.local && name().is_some_and(is_listing)
     }

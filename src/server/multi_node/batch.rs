@@ -4,7 +4,7 @@
 //!
 //! Redis too may run a pipeline without another client's command in between.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::statement::{self, Role, Statement};
@@ -19,6 +19,7 @@ use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::clients::message_bus::Bus;
+use crate::node::clients::message_order::PublishTurn;
 use crate::protocol::transaction::message::UNANSWERED;
 use crate::replication::Split;
 use crate::replication::transaction::are_concurrent;
@@ -75,6 +76,8 @@ struct Request {
     state: State,
     /// Its share of the time of its commit and its messages.
     nanos: u64,
+    /// The first request of a commit has the turn for all of its messages.
+    turn: Option<PublishTurn>,
 }
 
 impl Request {
@@ -91,6 +94,7 @@ impl Request {
                 State::Keyless
             },
             nanos: 0,
+            turn: None,
         }
     }
 
@@ -221,6 +225,11 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: 
 /// Answers the requests before the first open one. False: the connection ends, so no further request may run.
 async fn reply_to_finished(sub: &mut Subrequests<'_>, requests: &mut VecDeque<Request>) -> bool {
     loop {
+        let turn = requests.iter_mut().find_map(|it| it.turn.take());
+        let finished = requests
+            .iter()
+            .take_while(|it| matches!(it.state, State::Committed | State::Keyless));
+        let turn = statement::await_turn(sub, finished.flat_map(|it| &it.statements), turn).await;
         let may_begin =
             ClientLease(&sub.worker.node).covers(&sub.session.handle) && !publish::has_moved(sub);
         let is_ready = |it: &&Request| match it.state {
@@ -230,7 +239,8 @@ async fn reply_to_finished(sub: &mut Subrequests<'_>, requests: &mut VecDeque<Re
         };
         let (count, began) = (requests.iter().take_while(is_ready).count(), sub.now());
         let ready = requests.iter_mut().take(count);
-        statement::publish_messages(sub, ready.flat_map(|it| &mut it.statements).collect()).await;
+        statement::publish_messages(sub, ready.flat_map(|it| &mut it.statements).collect(), turn)
+            .await;
         let nanos = (sub.now() - began).as_nanos() as u64 / count.max(1) as u64;
         for mut request in requests.drain(..count) {
             request.nanos += nanos;
@@ -284,7 +294,7 @@ async fn abandon(sub: &mut Subrequests<'_>, mut requests: VecDeque<Request>) {
     }
     requests.retain(is_committed);
     let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
-    statement::publish_messages(sub, statements.collect()).await;
+    statement::publish_messages(sub, statements.collect(), None).await;
     // This only reports them.
     let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
     for statement in statements.filter(|it| !it.is_for_connection()) {
@@ -323,7 +333,9 @@ fn separate(
         positions.entry(only).or_default().push(position);
         calls.push((command, argv, only));
     }
+    // Each commit would keep its locks until the last one lets the connection publish.
     let may_part = positions.len() > 1
+        && !node.keyspace.events.is_on()
         && node.routing().supports(Capability::OneRound)
         && are_concurrent(node, calls.into_iter());
     may_part.then_some(positions)
@@ -335,9 +347,6 @@ async fn run_apart(
     requests: &mut VecDeque<Request>,
     partitions: BTreeMap<PartitionId, Vec<usize>>,
 ) -> bool {
-    if sub.worker.node.keyspace.events.is_on() {
-        publish::prepare(sub).await;
-    }
     let (worker, began, mut has_failed) = (Rc::clone(&sub.worker), sub.now(), false);
     let start = |positions: Vec<usize>| {
         let job = divisible_job(sub, positions.iter().filter_map(|it| requests.get(*it)));
@@ -371,9 +380,11 @@ async fn run_together(
     patience: Patience,
     is_hopeless: bool,
 ) -> bool {
-    let is_message = |it: &Statement| it.role == Role::Message;
-    let has_messages = |it: &Request| it.statements.iter().any(is_message);
-    if requests.iter().any(has_messages) {
+    let channels: BTreeSet<_> = requests
+        .iter()
+        .flat_map(|it| statement::channels(&it.statements))
+        .collect();
+    if !channels.is_empty() {
         publish::prepare(sub).await;
     }
     let open = requests.iter_mut().filter(|it| it.is_open());
@@ -382,11 +393,17 @@ async fn run_together(
     let result = if is_hopeless {
         Err(UNANSWERED.to_owned())
     } else {
-        run_job(sub, job, patience).await
+        run_job(sub, Job { channels, ..job }, patience).await
     };
     let has_failed = result.is_err();
     let result = match result {
-        Ok(executed) => Ok(executed.unwrap_or_default()),
+        Ok(committed) => {
+            let committed = committed.unwrap_or_default();
+            if let Some(first) = open.first_mut() {
+                first.turn = committed.turn;
+            }
+            Ok(committed.executed)
+        }
         // Nothing was written, and the cause may concern only one of the requests.
         Err(error) if open.len() > 1 && !is_in_doubt(&error) => Ok(Vec::new()),
         Err(error) => Err(error),

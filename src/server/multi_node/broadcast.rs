@@ -52,6 +52,23 @@ pub(super) async fn run(
     merged.unwrap_or_else(unexpected)
 }
 
+/// Runs PUBSUB NUMSUB or SHARDNUMSUB on the other nodes, for a transaction that counts this node's subscribers itself.
+pub(super) async fn count_subscribers_elsewhere(
+    sub: &mut Subrequests<'_>,
+    argv: Argv<'_>,
+) -> Value {
+    let mut nodes = sub.worker.plane.borrow().publish_targets();
+    nodes.retain(|to| *to != NodeIndex::ME && !sub.session.handle.is_cluster_client);
+    let replies = sub
+        .ask_each(&nodes, argv.iter())
+        .await
+        .into_iter()
+        .flatten();
+    replies
+        .reduce(merge_pair)
+        .unwrap_or(Value::Array(Vec::new()))
+}
+
 /// RING OTHERS: a map from each other member's name to its report, or to an error if it gave none.
 async fn reports_of_others(sub: &mut Subrequests<'_>, report: Argv<'_>) -> Value {
     if let Err(refusal) = check_report(&sub.worker.node, sub.session, report) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::Subrequests;
 use crate::commands::{Abandoned, Executed, Job, OptimisticRun};
+use crate::node::clients::message_order::has_total_order;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Checksum, ReadSet};
 use crate::node::{Locked, Node};
@@ -24,6 +25,7 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) async fn try_run(sub: &Subrequests<'_>, job: &Job) -> Option<Vec<Executed>> {
     let (worker, node) = (&*sub.worker, &*sub.worker.node);
     let is_suitable = !sub.session.is_tracking
+        && (job.channels.is_empty() || !has_total_order(node))
         && job.reads_many(node)
         && Confirmations::may_serve(&worker.plane.borrow(), sub.session.quorum);
     if !is_suitable {

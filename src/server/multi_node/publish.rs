@@ -2,15 +2,21 @@
 //!
 //! The reply waits for the reachable peers. So it counts their subscribers, and a client cannot outrun them.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+use smallvec::SmallVec;
 
 use super::Subrequests;
 use crate::commands::{Command, Trait, resolve};
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
+use crate::node::Node;
+use crate::node::clients::channel_pins::{PIN_MAX_MS, yield_to_subscribers};
 use crate::node::clients::isolation::{Fault, closing_fault};
 use crate::node::clients::message_bus::Bus;
+use crate::node::clients::message_order::PublishTurn;
 use crate::replication::PendingReplies;
 use crate::replication::rpc::decode_reply;
 use crate::resp::{Argv, OwnedArgv};
@@ -30,6 +36,7 @@ pub(super) async fn committed(
     sub: &mut Subrequests<'_>,
     messages: &[OwnedArgv],
     has_local_keys: bool,
+    turn: Option<PublishTurn>,
 ) {
     if !messages.is_empty() {
         let writes = if has_local_keys {
@@ -37,7 +44,9 @@ pub(super) async fn committed(
         } else {
             Writes::Global
         };
-        send(sub, messages.iter().map(OwnedArgv::argv), writes).await;
+        let messages = messages.iter().map(OwnedArgv::argv);
+        let turn = await_turn(&sub.worker.node, turn, messages.clone()).await;
+        send(sub, messages, writes, turn).await;
     }
 }
 
@@ -47,13 +56,17 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv
         .handle
         .last_command
         .store(command.number, Relaxed);
+    await_room(sub).await;
+    let turn = await_turn(&sub.worker.node, None, [argv]).await;
     // The message of an EXEC belongs to writes that have committed.
     if !sub.session.in_exec && has_moved(sub) {
         sub.socket.is_gone = true;
         return 0;
     }
-    await_room(sub).await;
-    send(sub, [argv], Writes::Global).await.into_iter().sum()
+    send(sub, [argv], Writes::Global, turn)
+        .await
+        .into_iter()
+        .sum()
 }
 
 /// Whether the client has left during a stall of this node. It may have published later messages through another.
@@ -70,17 +83,50 @@ pub(super) async fn await_room(sub: &Subrequests<'_>) {
     }
 }
 
-/// Publishes messages in one round, and returns the number of receivers of each.
+/// Waits until the earlier messages of this node have left. `turn` is that of the messages' commit. Without one, they
+/// join the end of the queue, unless it is empty.
+pub(super) async fn await_turn<'a>(
+    node: &Node,
+    turn: Option<PublishTurn>,
+    messages: impl IntoIterator<Item = Argv<'a>>,
+) -> Option<PublishTurn> {
+    let mut messages = messages.into_iter().peekable();
+    messages.peek()?;
+    let turn = match turn {
+        Some(turn) => turn,
+        None if node.message_order.is_empty() => return None,
+        None => {
+            let channels = messages.filter_map(|it| it.get(1)).map(Box::from).collect();
+            yield_to_subscribers(node, &channels).await;
+            node.message_order
+                .turn(Arc::new(node.channel_pins.pin(channels, node.mono_ms())))
+        }
+    };
+    // An EXEC can run a slow command between its messages.
+    let _ = tokio::time::timeout(Duration::from_millis(PIN_MAX_MS), turn.wait()).await;
+    Some(turn)
+}
+
+/// Publishes messages in one round, and returns the number of receivers of each. Call [`await_turn`] first.
 pub(super) async fn send<'a>(
     sub: &mut Subrequests<'_>,
     commands: impl IntoIterator<Item = Argv<'a>>,
     writes: Writes,
+    turn: Option<PublishTurn>,
 ) -> Vec<i64> {
+    let all: SmallVec<[_; 2]> = {
+        let _together = sub.worker.node.message_order.lock();
+        let publish = |argv| {
+            let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
+            Bus(&sub.worker.node).publish(argv, is_sharded)
+        };
+        commands.into_iter().map(publish).collect()
+    };
+    let _pin = turn.map(PublishTurn::end);
     // For each message, its receivers on this node and the number of peers that will answer.
     let (mut pending, mut sent) = (PendingReplies::default(), Vec::new());
-    for argv in commands {
-        let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
-        let Some(published) = Bus(&sub.worker.node).publish(argv, is_sharded) else {
+    for published in all {
+        let Some(published) = published else {
             // The node is about to exit, and must not acknowledge the message.
             sub.socket.is_gone = true;
             break;

@@ -8,11 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Subrequests, With, publish};
 use crate::commands::{
-    Command, Executed, KeySpec, Plan, Semantics, Trait, is_script, report_calls, resolve, show,
+    Command, Executed, KeySpec, Plan, Semantics, Trait, counts_subscribers, is_script,
+    report_calls, resolve, show,
 };
 use crate::node::Node;
 use crate::node::clients::message_bus::Bus;
-use crate::resp::{OwnedArgv, request_of};
+use crate::node::clients::message_order::PublishTurn;
+use crate::node::transaction::Text;
+use crate::resp::{Argv, OwnedArgv, request_of};
 use crate::types::Writes;
 
 /// What runs a statement.
@@ -36,7 +39,7 @@ impl Role {
             _ if command.spec.semantics == Semantics::Coverage || is_script(command) => {
                 Self::Executor
             }
-            _ if command.is(Trait::ShowsTime) => Self::Executor,
+            _ if command.is(Trait::ShowsTime) || counts_subscribers(command) => Self::Executor,
             _ if command.publishes => Self::Message,
             KeySpec::None if command.is(Trait::SelectsDatabase) => Self::Both,
             KeySpec::None | KeySpec::All => Self::Connection,
@@ -80,7 +83,23 @@ impl Statement {
         matches!(self.role, Role::Executor | Role::Both)
     }
 
-    /// Whether the connection runs it as a request, which may depend on the messages before it or affect later ones.
+    /// Whether it may depend on the messages before it, or affect later ones.
+    pub(super) fn divides_messages(&self) -> bool {
+        matches!(self.role, Role::Connection | Role::Flush) && !self.command.is(Trait::Stateless)
+    }
+
+    pub(super) fn has_messages(&self) -> bool {
+        self.all_messages().next().is_some()
+    }
+
+    fn all_messages(&self) -> impl Iterator<Item = Argv<'_>> {
+        self.messages()
+            .iter()
+            .chain(&self.published_after)
+            .map(OwnedArgv::argv)
+    }
+
+    /// Whether the connection runs it as a request.
     pub(super) fn is_for_connection(&self) -> bool {
         !matches!(self.role, Role::Executor | Role::Message)
     }
@@ -139,23 +158,43 @@ pub(super) fn record_commit(
     }
 }
 
-/// Publishes the messages of committed statements in one round, even if the client has gone.
+/// The channels of the PUBLISH commands.
+pub(super) fn channels(statements: &[Statement]) -> impl Iterator<Item = Text> {
+    let messages = statements.iter().filter(|it| it.role == Role::Message);
+    messages
+        .filter_map(|it| it.words.argv().get(1))
+        .map(Text::from)
+}
+
+/// Waits until the messages of committed statements may leave. `turn` is that of their commit.
+pub(super) async fn await_turn<'s>(
+    sub: &Subrequests<'_>,
+    statements: impl Iterator<Item = &'s Statement> + Clone,
+    turn: Option<PublishTurn>,
+) -> Option<PublishTurn> {
+    if statements.clone().any(|it| it.role == Role::Message) {
+        publish::await_room(sub).await;
+    }
+    publish::await_turn(
+        &sub.worker.node,
+        turn,
+        statements.flat_map(Statement::all_messages),
+    )
+    .await
+}
+
+/// Publishes those messages in one round, even if the client has gone.
 pub(super) async fn publish_messages(
     sub: &mut Subrequests<'_>,
     mut statements: Vec<&mut Statement>,
+    turn: Option<PublishTurn>,
 ) {
-    statements.retain(|it| !it.messages().is_empty() || !it.published_after.is_empty());
+    statements.retain(|it| it.has_messages());
     if statements.is_empty() {
         return;
     }
-    if statements.iter().any(|it| it.role == Role::Message) {
-        publish::await_room(sub).await;
-    }
-    let messages = statements
-        .iter()
-        .flat_map(|it| it.messages().iter().chain(&it.published_after));
-    let messages: Vec<_> = messages.map(OwnedArgv::argv).collect();
-    let mut receivers = publish::send(sub, messages, Writes::Global)
+    let messages = statements.iter().flat_map(|it| it.all_messages());
+    let mut receivers = publish::send(sub, messages, Writes::Global, turn)
         .await
         .into_iter();
     for statement in statements {

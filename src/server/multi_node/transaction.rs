@@ -1,25 +1,27 @@
 //! A client's command, script or EXEC that runs as a transaction across partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::statement::{self, Role, Statement};
-use super::{Subrequests, With, optimistic_read, publish, seat_listing};
+use super::{Subrequests, With, broadcast, optimistic_read, publish, seat_listing};
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
-    Executed, Job, is_listing, is_script, preload_script, report_calls, resolve,
+    Executed, Job, counts_subscribers, is_listing, is_script, preload_script, report_calls, resolve,
 };
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
+use crate::node::clients::message_order::PublishTurn;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
 use crate::server::transaction::execute;
+use crate::types::Database;
 use crate::worker::transactions::Finish;
 
 /// The client's error if the executor drops its job because the node is stopping.
@@ -43,6 +45,14 @@ pub(super) enum Patience {
     Spent,
 }
 
+/// The result of a job.
+#[derive(Default)]
+pub(super) struct Committed {
+    pub(super) executed: Vec<Executed>,
+    /// Other connections may wait until it is dropped.
+    pub(super) turn: Option<PublishTurn>,
+}
+
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
     let job = job(sub, vec![argv.into()]);
@@ -52,10 +62,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
 /// Runs a job of one command, and returns its reply.
 pub(super) async fn run_command(sub: &mut Subrequests<'_>, job: Job) -> Vec<u8> {
     match run_job(sub, job, Patience::Full).await {
-        Ok(executed) => match executed.and_then(|mut all| all.pop()) {
-            Some(executed) => conclude(sub, executed).await,
-            None => Vec::new(),
-        },
+        Ok(committed) => conclude(sub, committed.unwrap_or_default()).await,
         Err(error) => refusal(sub, &error),
     }
 }
@@ -78,6 +85,7 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
             .for_each(|it| preload_script(&sub.worker.node, it.words.argv()));
         let job = Job {
             watched: std::mem::take(&mut watched),
+            channels: statement::channels(part).collect(),
             ..job(sub, statement::for_executor(part).collect())
         };
         let result = run_job(sub, job, Patience::Full).await;
@@ -85,7 +93,7 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
             statement::drop_messages(&sub.worker.node, part);
         }
         match result {
-            Ok(Some(executed)) => conclude_all(sub, part, executed, &mut out).await,
+            Ok(Some(committed)) => conclude_all(sub, part, committed, &mut out).await,
             Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
             Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
             Err(error) => return exec_refusal(sub, &error),
@@ -115,12 +123,18 @@ pub(super) fn is_in_doubt(error: &str) -> bool {
 async fn conclude_all(
     sub: &mut Subrequests<'_>,
     statements: &mut [Statement],
-    executed: Vec<Executed>,
+    committed: Committed,
     out: &mut Vec<u8>,
 ) {
+    let Committed { executed, mut turn } = committed;
     statement::record_commit(statements, &mut executed.into_iter());
-    for group in statements.split_inclusive_mut(Statement::is_for_connection) {
-        statement::publish_messages(sub, group.iter_mut().collect()).await;
+    let publishers = |all: &[Statement]| all.iter().filter(|it| it.has_messages()).count();
+    let mut left = publishers(statements);
+    turn = statement::await_turn(sub, statements.iter(), turn).await;
+    for group in statements.split_inclusive_mut(Statement::divides_messages) {
+        left -= publishers(group);
+        let turn = if left > 0 { turn.clone() } else { turn.take() };
+        statement::publish_messages(sub, group.iter_mut().collect(), turn).await;
         for statement in group {
             append_reply(out, &statement.conclude(sub).await);
         }
@@ -141,6 +155,8 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         answers: Arc::new(BTreeMap::new()),
         stopped: BTreeMap::new(),
         blocked: None,
+        channels: BTreeSet::new(),
+        turn: None,
     }
 }
 
@@ -150,14 +166,17 @@ pub(super) async fn run_job(
     sub: &mut Subrequests<'_>,
     mut job: Job,
     patience: Patience,
-) -> Result<Option<Vec<Executed>>, String> {
+) -> Result<Option<Committed>, String> {
     if job.commands.is_empty() && job.watched.is_empty() {
-        return Ok(Some(Vec::new()));
+        return Ok(Some(Committed::default()));
     }
     let worker = Rc::clone(&sub.worker);
     sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
     if let Some(executed) = optimistic_read::try_run(sub, &job).await {
-        return Ok(Some(executed));
+        return Ok(Some(Committed {
+            executed,
+            turn: None,
+        }));
     }
     if worker.node.isolation.closes() && may_publish(&worker.node, &job) {
         publish::prepare(sub).await;
@@ -183,7 +202,8 @@ pub(super) async fn run_job(
                 let all = executed.as_deref().unwrap_or_default();
                 count_wide(&worker.node, &job, all);
                 job.note_reading_scripts(&worker.node, all);
-                return Ok(executed);
+                let turn = job.turn;
+                return Ok(executed.map(|executed| Committed { executed, turn }));
             }
             Finish::Failed(error) if !ClientLease(&worker.node).covers(&job.handle) => {
                 return Err(error);
@@ -220,16 +240,25 @@ pub(super) async fn run_job(
             lists = true;
             continue;
         }
-        let resp2 = With::Protocol(Protocol::Resp2);
-        let mut scope = sub.with([
-            With::Database(database),
-            resp2,
-            With::Reported(true),
-            With::NoBlock(true),
-        ]);
-        let reply = answers.keep(scope.run(request_of(words.iter())).await);
+        let reply = answers.keep(run_query(sub, database, &words).await);
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
+}
+
+/// Returns the reply to a job's query, in RESP2.
+async fn run_query(sub: &mut Subrequests<'_>, database: Database, words: &[Box<[u8]>]) -> Vec<u8> {
+    let mut scope = sub.with([
+        With::Database(database),
+        With::Protocol(Protocol::Resp2),
+        With::Reported(true),
+        With::NoBlock(true),
+    ]);
+    let command = OwnedArgv::from_words(words.iter().map(|it| &**it));
+    if resolve(command.argv()).is_some_and(counts_subscribers) {
+        let counts = broadcast::count_subscribers_elsewhere(&mut scope, command.argv()).await;
+        return scope.reply(|reply| counts.write(reply));
+    }
+    scope.run(request_of(words.iter())).await
 }
 
 /// Whether a job can have notifications, or the messages of a script.
@@ -273,11 +302,14 @@ fn is_transient_refusal(error: &str) -> bool {
 }
 
 /// Reports a command that has committed, and publishes its messages. Returns its reply.
-async fn conclude(sub: &mut Subrequests<'_>, mut executed: Executed) -> Vec<u8> {
+async fn conclude(sub: &mut Subrequests<'_>, mut committed: Committed) -> Vec<u8> {
+    let Some(mut executed) = committed.executed.pop() else {
+        return Vec::new();
+    };
     let worker = Rc::clone(&sub.worker);
     report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
     executed.published.append(&mut executed.published_after);
-    publish::committed(sub, &executed.published, false).await;
+    publish::committed(sub, &executed.published, false, committed.turn).await;
     executed.reply
 }
 

@@ -4,6 +4,7 @@ mod flush;
 mod guesses;
 mod observers;
 mod one_round;
+mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,7 +14,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 pub(super) use self::guesses::Approach;
-use self::observers::{Observers, count_remote_subscribers};
+use self::observers::{Observers, count_remote_subscribers, needs_place};
+use self::retention::Retention;
 use super::transport::{BRIEF_WAIT_MS, send};
 use crate::commands::{Complete, Executed, RunResult, Trial, Workspace, is_listing};
 use crate::env::clock::sleep;
@@ -147,7 +149,7 @@ impl Attempt {
         (self.approach, self.allows_one_round) = (*approach, self.needs_one_round(jobs));
         let began = self.worker.node.clock.now();
         let outcome = self.draft_and_commit(jobs).await;
-        self.observers = Observers::default();
+        self.observers.unpin(jobs);
         if outcome != Outcome::InDoubt {
             jobs.iter_mut().for_each(|it| it.claims.clear());
         }
@@ -162,20 +164,44 @@ impl Attempt {
     }
 
     async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
-        let (
-            workspace,
-            Drafted {
-                mut complete,
-                unlocked,
-                commit,
-            },
-        ) = match self.draft(jobs).await {
+        let (workspace, drafted) = match self.draft(jobs).await {
             Ok(drafted) => drafted,
             Err(outcome) => {
                 self.release();
                 return outcome;
             }
         };
+        let (worker, terms) = (Rc::clone(&self.worker), self.terms);
+        let has_messages = jobs.iter().any(|it| it.pin.is_some());
+        let Some(retention) =
+            Retention::of(&worker.node, &drafted.complete.effects).filter(|_| has_messages)
+        else {
+            return self.commit_draft(jobs, workspace, drafted).await;
+        };
+        let commit = Box::pin(async {
+            let outcome = self.commit_draft(jobs, workspace, drafted).await;
+            if let Some(pin) = self.observers.unpin(jobs) {
+                let lease = Duration::from_millis(self.terms.lease_ms);
+                let _ = tokio::time::timeout(lease, pin.await_end()).await;
+            }
+            outcome
+        });
+        let ((), outcome) = tokio::join!(biased; Box::pin(retention.begin(&worker, terms)), commit);
+        self.clean_up(retention.steps(&Step::Release));
+        outcome
+    }
+
+    async fn commit_draft(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+        workspace: Workspace,
+        drafted: Drafted,
+    ) -> Outcome {
+        let Drafted {
+            mut complete,
+            unlocked,
+            commit,
+        } = drafted;
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
@@ -212,7 +238,7 @@ impl Attempt {
                 for executed in result.iter_mut().flatten() {
                     executed.take_replayed(replies);
                 }
-                queued.finish(Finish::Committed(result));
+                queued.commit(&self.worker.node.message_order, result);
             }
         } else if outcome == Outcome::InDoubt {
             for (queued, result) in jobs.iter_mut().zip(&results) {
@@ -313,6 +339,12 @@ impl Attempt {
         // A listed key may have expired since. The run after its lock leaves it out.
         let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
         let commit = match &result {
+            // A place among the messages needs the locks. This node's seat takes them at once.
+            Some(RunResult::Complete(complete))
+                if !self.is_local(PartitionId(0)) && needs_place(node, jobs, complete) =>
+            {
+                None
+            }
             Some(RunResult::Complete(complete))
                 if guessed.is_empty() && self.is_current(workspace) =>
             {
@@ -345,7 +377,10 @@ impl Attempt {
                 }
             }
         };
-        let is_held = self.observers.hold(node, jobs, &mut drafted.complete).await;
+        let is_held = self
+            .observers
+            .hold(node, jobs, workspace, &mut drafted.complete)
+            .await;
         Ok(is_held.then_some(drafted))
     }
 
@@ -434,6 +469,10 @@ impl Attempt {
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
     async fn lock(&mut self, wanted: Vec<Want>) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
         let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
+        if !wanted.is_empty() {
+            // Their holder may wait for this attempt's place among the messages.
+            self.observers.unpin(&mut []);
+        }
         self.lease.keys += wanted.len();
         self.lease.running_ms = self.running.as_millis() as u64;
         self.terms.lease_ms = self.lease.length_ms();

@@ -23,7 +23,7 @@ use crate::server::retry::{RETRY, pause_before_retry};
 use crate::session::{Quorum, Reads};
 use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
-use crate::worker::transactions::{Class, Finish, Finished, Lister, Queued, Quorums};
+use crate::worker::transactions::{Class, Finish, Lister, Queued, Quorums};
 
 /// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request
 /// timeout. A restart asks for twice the time that the last attempt took.
@@ -96,7 +96,7 @@ pub(in crate::server) fn execute(
         limit: deadline + overtime,
         lister,
         claims: Vec::new(),
-        results: worker.transactions.results.clone(),
+        pin: None,
         done,
     };
     worker
@@ -108,15 +108,11 @@ pub(in crate::server) fn execute(
     count_result(node, finished)
 }
 
-async fn count_result(node: &Node, finished: oneshot::Receiver<Finished>) -> Option<(Job, Finish)> {
-    let Finished {
-        job,
-        finish,
-        position,
-    } = finished.await.ok()?;
-    if let Some(position) = position {
-        position.await_turn().await;
-    }
+async fn count_result(
+    node: &Node,
+    finished: oneshot::Receiver<(Job, Finish)>,
+) -> Option<(Job, Finish)> {
+    let (job, finish) = finished.await.ok()?;
     let stats = &node.transactions.stats;
     match finish {
         Finish::Committed(Some(ref executed)) => {

@@ -31,11 +31,10 @@ pub(super) enum Exception {
     NodesPublishApart,
     MessagesComeLate,
     FailoverMissesExpiry,
-    ColdKeysExpireLate,
 }
 
 /// The page and the sentence of each exception.
-const MANUAL: [(Exception, &str, &str); 13] = [
+const MANUAL: [(Exception, &str, &str); 12] = [
     (
         Exception::AtomicPerKey,
         "consistency.md",
@@ -96,11 +95,6 @@ const MANUAL: [(Exception, &str, &str); 13] = [
         "clients.md",
         "Around a failover, `expired`, `evicted` and `siblings` can be missed or repeated",
     ),
-    (
-        Exception::ColdKeysExpireLate,
-        "internals/pubsub.md",
-        "A key that is only on disk waits for the GC scan",
-    ),
 ];
 
 /// The exceptions that `SIM_ALLOW` names apply to every run. That shows which of them a violation needs.
@@ -131,6 +125,8 @@ pub(super) struct Rules<'a> {
     /// The keys are ordinary before this time.
     pub(super) strong_ms: u64,
     pub(super) outages_ms: &'a [Range<u64>],
+    /// No seat has failed, no key was evicted, and no client has lost a connection or an outcome.
+    pub(super) is_undisturbed: bool,
 }
 
 impl Rules<'_> {
@@ -152,8 +148,7 @@ impl Rules<'_> {
             Exception::ScansCanBeStale => !has_one_order && features.has_faults,
             Exception::KeysAreEvicted => features.eviction.is_some() && !features.is_strong,
             Exception::BlockedClientsTakeTurns | Exception::NodesPublishApart => is_spread,
-            Exception::MessagesComeLate | Exception::FailoverMissesExpiry => !features.is_healthy(),
-            Exception::ColdKeysExpireLate => features.has_cold_keys(),
+            Exception::MessagesComeLate | Exception::FailoverMissesExpiry => !self.is_undisturbed,
             Exception::FlushDividesExec
             | Exception::ScriptsCannotFlush
             | Exception::SwapDbIsRefused => true,
@@ -189,7 +184,7 @@ impl Rules<'_> {
             |it: &Range<u64>| it.start <= exchange.to_ms && exchange.from_ms < it.end + FAILOVER_MS;
         self.features.has_restless_seats
             || self.features.has_membership_changes
-            || self.outages_ms.iter().any(meets)
+            || !self.is_undisturbed && self.outages_ms.iter().any(meets)
     }
 
     pub(super) fn evictable(&self) -> Evictable {
@@ -230,10 +225,6 @@ impl Rules<'_> {
 
     pub(super) fn announces_expiry(&self) -> bool {
         !self.allows(Exception::FailoverMissesExpiry)
-    }
-
-    pub(super) fn finds_expiry_promptly(&self) -> bool {
-        !self.allows(Exception::ColdKeysExpireLate)
     }
 }
 

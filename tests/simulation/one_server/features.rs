@@ -53,6 +53,8 @@ pub(super) struct Features {
     pub(super) has_tracking: bool,
     /// Only strong keys are compared through faults.
     pub(super) has_faults: bool,
+    /// All faults strike one replica of the only partition, and the clients stay at the seat.
+    pub(super) spares_seat: bool,
     pub(super) has_membership_changes: bool,
     pub(super) has_restless_seats: bool,
     pub(super) has_uneven_links: bool,
@@ -106,6 +108,7 @@ impl Features {
             has_subscribers: false,
             has_tracking: false,
             has_faults,
+            spares_seat: false,
             has_membership_changes: has_faults && dice.one_in(3),
             has_restless_seats: has_faults && dice.one_in(5),
             has_uneven_links: dice.one_in(3),
@@ -142,7 +145,7 @@ impl Features {
                 _ => Entry::Seat,
             };
         }
-        // The order of messages and of blocked clients shows only while nothing fails.
+        // The order of messages and of blocked clients shows only while the seat stays.
         if self.entry != Entry::AnyNode && dice.one_in(3) {
             self.has_faults = false;
             self.has_membership_changes = false;
@@ -153,6 +156,11 @@ impl Features {
         self.has_subscribers = dice.one_in(3);
         self.has_tracking = dice.one_in(3);
         self.has_notifications |= dice.one_in(4);
+        if self.has_faults && self.entry == Entry::Seat && self.nodes == 3 && dice.one_in(4) {
+            self.spares_seat = true;
+            self.has_membership_changes = false;
+            self.has_restless_seats = false;
+        }
         self
     }
 
@@ -166,9 +174,9 @@ impl Features {
         self.has_short_ttls || !self.has_skewed_clocks && !self.has_faults
     }
 
-    /// Whether a key can be only on disk, with a small cache or after a restart.
-    pub(super) fn has_cold_keys(&self) -> bool {
-        self.engine == Engine::Fjall && (self.cache_bytes < 1 << 30 || !self.is_healthy())
+    /// Whether the seats stay where they are, and keep all keys of the model.
+    pub(super) fn keeps_seats_and_keys(&self) -> bool {
+        (!self.has_faults || self.spares_seat) && (self.eviction.is_none() || self.is_strong)
     }
 
     /// Applies the features that are fixed when a node starts.

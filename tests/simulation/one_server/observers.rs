@@ -313,28 +313,15 @@ impl<'a> Observers<'a> {
         required: &Subset,
         unexplained: &mut Subset,
     ) -> Result<(), Objection> {
-        let (subject, is_prompt) = (
-            Subject::Event(expiry.slot),
-            self.rules.finds_expiry_promptly(),
-        );
-        if is_prompt {
-            self.invalidate(expiry.slot, expiry.deadline_ms, required)?;
-        }
-        let from_ms = expiry.deadline_ms;
+        let (subject, from_ms) = (Subject::Event(expiry.slot), expiry.deadline_ms);
+        self.invalidate(expiry.slot, from_ms, required)?;
         if !self.with_expiring_fields.has(expiry.slot.key) {
-            let is_found = is_prompt
-                || unexplained
-                    .iter()
-                    .any(|it| self.deliveries[it].message.subject == subject);
-            if is_found {
-                self.explain(
-                    &Message::new(subject, b"expired"),
-                    from_ms,
-                    required,
-                    unexplained,
-                )?;
-            }
-            return Ok(());
+            return self.explain(
+                &Message::new(subject, b"expired"),
+                from_ms,
+                required,
+                unexplained,
+            );
         }
         // Only the end of the whole key can take the place of `hexpired`.
         let may_announce = |text: &str| {
@@ -351,7 +338,7 @@ impl<'a> Observers<'a> {
                         && may_announce(&it.message.text)
                 })
         };
-        if is_prompt && self.hears_expiry() && self.listeners.iter().any(misses) {
+        if self.hears_expiry() && self.listeners.iter().any(misses) {
             return Err(Objection::Unheard(Message::new(subject, b"hexpired")));
         }
         Ok(())

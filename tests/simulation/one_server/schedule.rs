@@ -14,6 +14,9 @@ const COMMIT_MS: u64 = 30;
 /// The seats have usually moved this long after a fault.
 const FAILOVER_MS: u64 = 1_200;
 
+/// Any node but the founder, which has the seat of the only partition.
+const REPLICA: u8 = 1;
+
 pub(super) struct Outage {
     pub(super) fault: Fault,
     pub(super) begins_ms: u64,
@@ -80,6 +83,14 @@ impl Schedule {
 /// The faults of one outage. A run has few kinds of outage, so each kind meets each subset of commands often.
 fn faults(features: &Features, kind: u64, dice: &mut Dice, losses: &mut u32) -> Vec<Fault> {
     let (nodes, node) = (0..features.nodes, dice.below(features.nodes.into()) as u8);
+    if features.spares_seat {
+        return vec![match kind % 4 {
+            0 => Fault::Kill(REPLICA),
+            1 => Fault::PowerLoss(REPLICA, dice.0.bits()),
+            2 => Fault::Stop(REPLICA),
+            _ => Fault::Split(vec![REPLICA]),
+        }];
+    }
     match kind % 14 {
         0 => nodes.map(Fault::Kill).collect(),
         1 => nodes

@@ -1,5 +1,6 @@
 //! Clients that subscribe, and record what they hear.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,9 +9,10 @@ use tokio::time::timeout;
 
 use super::client::Connection;
 use super::history::{Ending, Exchange};
-use super::message::{Heard, Message, Subscription, Topic};
+use super::message::{Heard, Message, Subject, Subscription, Topic};
+use super::model::{DATABASES, Slot};
 use super::reply::Value;
-use super::request::Call;
+use super::request::{Call, key_number, words};
 use super::{BURST_MS, Run, SAME_REPLIES};
 
 /// In the history, a subscription is the client with this number plus its own.
@@ -143,6 +145,45 @@ pub(super) async fn follow(run: Rc<Run>, topic: Topic) {
             subscriber.stay().await;
         }
         run.cluster.wait_ms(POLL_MS).await;
+    }
+}
+
+/// Waits while the last event of a missing key does not announce its end. One server too sets no bound on the delay of
+/// `expired`. A new cluster can take 70 s for a collection (docs/internals/pubsub.md).
+pub(super) async fn await_expiries(run: &Run) {
+    const ENDS: [&str; 4] = ["expired", "del", "rename_from", "move_from"];
+
+    if run
+        .history
+        .borrow()
+        .iter()
+        .any(|it| it.request.calls.iter().any(Call::is_flush))
+    {
+        return;
+    }
+    for _ in 0..15 {
+        let mut last = BTreeMap::new();
+        for heard in run.subscriptions.borrow().iter().flat_map(|it| &it.heard) {
+            if let Subject::Event(slot) = heard.message.subject {
+                last.insert(slot, Rc::clone(&heard.message.text));
+            }
+        }
+        for database in 0..DATABASES {
+            let listed = run
+                .ask(&[words(&format!("SELECT {database}")), words("KEYS k*")])
+                .await;
+            for key in listed
+                .iter()
+                .flat_map(Value::items)
+                .filter_map(|it| key_number(it.bytes()))
+            {
+                last.remove(&Slot { database, key });
+            }
+        }
+        if last.values().all(|it| ENDS.contains(&&**it)) {
+            return;
+        }
+        run.cluster.wait_ms(5_000).await;
     }
 }
 

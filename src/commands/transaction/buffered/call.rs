@@ -3,13 +3,13 @@
 //! The copy of a large collection is an *excerpt*, which has only some elements. The copy of a key that is not locked
 //! yet is a *guess*. The *draft* records what the current run has done and what it still needs.
 
-use super::{optimistic, queries};
+use super::{optimistic, queries, subscribers};
 use crate::commands::dispatch::{self, Ended, named, next_cold};
 use crate::commands::redact::redacted;
 use crate::commands::transaction::contexts;
 use crate::commands::{Command, Context, Flag, Group, Trait, is_script, ring, sort};
 use crate::membership::Capability;
-use crate::node::transaction::{Call, Channel, Copies, Key, Text};
+use crate::node::transaction::{Call, Copies, Key, Text};
 use crate::resp::{Argv, OwnedArgv, Protocol, split_line};
 use crate::types::Database;
 
@@ -79,7 +79,9 @@ pub(in crate::commands) fn call(
     }
     let (from, began) = (context.reply.len(), node.clock.now());
     let ended = if command.publishes {
-        publish(context, argv, command.is(Trait::Sharded))
+        subscribers::publish(context, argv, command.is(Trait::Sharded))
+    } else if subscribers::counts_subscribers(command) {
+        subscribers::count(context, command, argv).ok_or_else(|| no_key(database))?
     } else if queries::is_query(command) {
         queries::answer(context, (command, argv), is_from_script).ok_or_else(|| no_key(database))?
     } else {
@@ -217,23 +219,4 @@ fn replayed_key(
         return None;
     }
     key().filter(|key| contexts::is_provisional(&mut context.keys, key))
-}
-
-/// Defers a message until after the commit. Replies with the number of subscribers on all nodes, or on this node for
-/// SPUBLISH. Until the other nodes have been asked, the local number serves as a guess.
-fn publish(context: &mut Context<'_>, argv: Argv<'_>, is_sharded: bool) -> Ended {
-    let (channel, write_batch) = (argv.get(1).unwrap_or_default(), &mut context.keys.stage);
-    let draft = write_batch.draft();
-    let name = channel.into();
-    let here = draft.subscribers.entry(Channel { name, is_sharded });
-    let mut count =
-        *here.or_insert_with(|| context.node.pubsub.receivers(channel, is_sharded)) as i64;
-    match draft.audiences.get(channel) {
-        _ if is_sharded => {}
-        Some(elsewhere) => count += elsewhere,
-        None => drop(draft.guessed.insert(channel.into())),
-    }
-    write_batch.published.push(OwnedArgv::from(argv));
-    context.reply.integer(count);
-    Ended::Replied
 }

@@ -59,6 +59,11 @@ impl ClockReading {
         !(self.has_late_keys && could_show)
     }
 
+    /// Whether the last run has called TIME.
+    pub(crate) fn is_shown(&self) -> bool {
+        self.is_shown
+    }
+
     /// Whether a run that is repeated for another reason should get a new reading.
     pub(crate) fn is_worth_renewing(&self) -> bool {
         !self.stands(true) && self.readings < FREE_READINGS_MAX

@@ -40,7 +40,7 @@ pub(crate) fn is_listing(name: &[u8]) -> bool {
 }
 
 /// The reply to a query. `None`: the connection has yet to run it.
-fn look_up<'a>(
+pub(super) fn look_up<'a>(
     context: &mut Context<'_>,
     answers: &'a Answers,
     words: Vec<Text>,

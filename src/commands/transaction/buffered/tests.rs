@@ -30,6 +30,8 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         answers: Arc::default(),
         stopped: BTreeMap::new(),
         blocked: None,
+        channels: BTreeSet::new(),
+        turn: None,
     }
 }
 

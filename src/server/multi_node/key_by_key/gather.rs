@@ -236,7 +236,7 @@ async fn on_copies(
     }
     // Messages follow the writes, so that subscribers can read them.
     let has_local_keys = command.keys(argv).any(|key| is_local(sub, key));
-    publish::committed(sub, &published, has_local_keys).await;
+    publish::committed(sub, &published, has_local_keys, None).await;
     Ok(reply)
 }
 

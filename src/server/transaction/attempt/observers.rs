@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::{Complete, Serving};
-use crate::env::clock::sleep;
+use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
-use crate::node::clients::channel_pins::ChannelPin;
+use crate::node::clients::channel_pins::{ChannelPin, yield_to_subscribers};
+use crate::node::clients::message_order::{Place, has_total_order};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Text;
 use crate::replication::rpc;
@@ -19,17 +19,45 @@ use crate::worker::transactions::Queued;
 /// A node that takes longer to count its subscribers counts as having none.
 const SUBSCRIBER_COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A commit gives way to waiting subscribers for at most this long. They may wait for a commit that needs its locks.
-const YIELD_MAX_MS: u64 = 1_000;
-const YIELD_POLL: Duration = Duration::from_millis(1);
-
 /// The state of one attempt.
 #[derive(Debug, Default)]
 pub(super) struct Observers {
     /// It stays for the next run, so that a slow script does not lose every race with the subscribers.
     pin: Option<Arc<ChannelPin>>,
+    /// The pin's place among the node's messages, if it [needs one](needs_place).
+    place: Option<Place>,
+    /// A run has been repeated with a clock reading from the moment of its place.
+    has_renewed_clock: bool,
     /// A run has been repeated for a client that blocked meanwhile. Later ones count as arriving after the commit.
     has_admitted_arrivals: bool,
+}
+
+/// The channels on which a job publishes, if it has this result.
+fn channels_of<'a>(job: &'a Job, result: Option<&'a [Executed]>) -> impl Iterator<Item = &'a [u8]> {
+    result.into_iter().flat_map(|executed| {
+        let messages = executed
+            .iter()
+            .flat_map(|it| it.published.iter().chain(&it.published_after));
+        messages
+            .filter_map(|it| it.argv().get(1))
+            .chain(job.channels.iter().map(|it| &**it))
+    })
+}
+
+/// The channels on which a run publishes, or whose subscribers it has counted.
+fn all_channels<'a>(jobs: &'a [Queued], complete: &'a Complete) -> impl Iterator<Item = &'a [u8]> {
+    let results = jobs.iter().zip(&complete.results);
+    let published =
+        results.flat_map(|(queued, result)| channels_of(&queued.job, result.as_deref()));
+    published.chain(complete.subscribers.keys().map(|it| &**it.channel()))
+}
+
+/// Whether the node's later messages must wait for this commit, because a client of this node could tell otherwise.
+pub(super) fn needs_place(node: &Node, jobs: &[Queued], complete: &Complete) -> bool {
+    let is_heard =
+        |channel| node.pubsub.audience(channel) + node.pubsub.shard_listeners(channel) > 0;
+    has_total_order(node)
+        && (!complete.subscribers.is_empty() || all_channels(jobs, complete).any(is_heard))
 }
 
 impl Observers {
@@ -38,39 +66,54 @@ impl Observers {
         &mut self,
         node: &Node,
         jobs: &mut [Queued],
+        workspace: &mut Workspace,
         complete: &mut Complete,
     ) -> bool {
-        self.hold_subscribers(node, complete).await && self.hold_blocked(node, jobs, complete).await
+        let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
+        if self.place.is_some()
+            && workspace.clock.is_shown()
+            && !std::mem::replace(&mut self.has_renewed_clock, true)
+        {
+            workspace.read_clock(node);
+            return false;
+        }
+        if !(are_unchanged && self.hold_blocked(node, jobs, complete).await) {
+            return false;
+        }
+        for (queued, result) in jobs.iter_mut().zip(&complete.results) {
+            if channels_of(&queued.job, result.as_deref()).next().is_some() {
+                queued.pin.clone_from(&self.pin);
+            }
+        }
+        true
     }
 
-    async fn hold_subscribers(&mut self, node: &Node, complete: &mut Complete) -> bool {
-        if is_planted(Wrong::SubscribersChangeInCommit) {
+    /// Takes the pin from the attempt and its remaining jobs. Those that have committed keep it until they have published.
+    pub(super) fn unpin(&mut self, jobs: &mut [Queued]) -> Option<Arc<ChannelPin>> {
+        jobs.iter_mut().for_each(|it| it.pin = None);
+        self.place = None;
+        self.pin.take()
+    }
+
+    async fn hold_subscribers(
+        &mut self,
+        node: &Node,
+        jobs: &[Queued],
+        complete: &Complete,
+    ) -> bool {
+        let channels: BTreeSet<Text> = all_channels(jobs, complete).map(Text::from).collect();
+        if channels.is_empty() || is_planted(Wrong::SubscribersChangeInCommit) {
             return true;
         }
-        let executed = complete.results.iter().flatten().flatten();
-        let messages = executed.flat_map(|it| it.published.iter().chain(&it.published_after));
-        let channels: BTreeSet<Text> = messages
-            .filter_map(|it| it.argv().get(1).map(Text::from))
-            .collect();
-        if channels.is_empty() {
-            return true;
-        }
-        let (pins, limit_ms) = (&node.channel_pins, node.mono_ms() + YIELD_MAX_MS);
-        let mut has_yielded = false;
-        while self.pin.is_none()
-            && pins.has_waiter(&channels, node.mono_ms())
-            && node.mono_ms() < limit_ms
-        {
-            has_yielded = true;
-            sleep(YIELD_POLL).await;
-        }
-        self.pin = Some(Arc::new(pins.pin(channels, node.mono_ms())));
-        for executed in complete.results.iter_mut().flatten().flatten() {
-            executed.pin.clone_from(&self.pin);
+        let has_yielded = self.pin.is_none() && yield_to_subscribers(node, &channels).await;
+        if !self.pin.as_ref().is_some_and(|it| it.covers(&channels)) {
+            let pin = node.channel_pins.pin(channels, node.mono_ms());
+            self.place =
+                needs_place(node, jobs, complete).then(|| node.message_order.reserve(&pin));
+            self.pin = Some(Arc::new(pin));
         }
         let mut counted = complete.subscribers.iter();
-        !has_yielded
-            && counted.all(|(it, count)| node.pubsub.receivers(&it.name, it.is_sharded) == *count)
+        !has_yielded && counted.all(|(audience, count)| audience.count(&node.pubsub) == *count)
     }
 
     async fn hold_blocked(

@@ -1,0 +1,145 @@
+//! The order in which this node's connections publish.
+//!
+//! A transaction takes effect when it runs under its locks, but its connection publishes only after the commit. So the
+//! commit keeps a *place* in this queue, and later messages wait for it. While the queue is empty, a message needs none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::channel_pins::ChannelPin;
+use crate::node::Node;
+use crate::types::planted::{Wrong, is_planted};
+
+/// Whether messages wait for the commits that have run before them. In any other cluster, one unreachable partition
+/// would then delay all messages, so a job gets its place only when it has committed.
+pub(crate) fn has_total_order(node: &Node) -> bool {
+    node.keyspace.partition_count() == 1
+        && node.keyspace.policies.load().has_strong()
+        && !is_planted(Wrong::MessagesOvertakeCommit)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    /// The number of a pin.
+    commit: u64,
+    /// Orders the jobs of that commit.
+    job: u64,
+}
+
+/// The places, each with the task that waits for the earlier ones.
+type Queue = Arc<Mutex<BTreeMap<Position, Option<Waker>>>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct MessageOrder {
+    queue: Queue,
+    jobs: AtomicU64,
+    publishing: Mutex<()>,
+}
+
+impl MessageOrder {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.lock().is_empty()
+    }
+
+    /// Makes the messages of later pins wait, until the jobs of this commit have their turns.
+    pub(crate) fn reserve(&self, pin: &ChannelPin) -> Place {
+        self.insert(pin, u64::MAX)
+    }
+
+    /// The turn of a commit's next job.
+    pub(crate) fn turn(&self, pin: Arc<ChannelPin>) -> PublishTurn {
+        let place = Arc::new(self.insert(&pin, self.jobs.fetch_add(1, Relaxed)));
+        PublishTurn { place, pin }
+    }
+
+    fn insert(&self, pin: &ChannelPin, job: u64) -> Place {
+        let commit = pin.number();
+        let position = Position { commit, job };
+        self.queue.lock().insert(position, None);
+        let queue = Arc::clone(&self.queue);
+        Place { queue, position }
+    }
+
+    /// Keeps the connections of other workers from publishing between the messages of one request.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
+        self.publishing.lock()
+    }
+}
+
+/// A place in the queue. It ends when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Place {
+    queue: Queue,
+    position: Position,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut queue = self.queue.lock();
+        queue.remove(&self.position);
+        if let Some(waker) = queue.values_mut().next().and_then(Option::take) {
+            waker.wake();
+        }
+    }
+}
+
+/// A connection's right to publish, once the earlier places have ended. It lasts as long as any of its clones.
+#[derive(Clone, Debug)]
+pub(crate) struct PublishTurn {
+    place: Arc<Place>,
+    pin: Arc<ChannelPin>,
+}
+
+impl PublishTurn {
+    pub(crate) async fn wait(&self) {
+        let Place { queue, position } = &*self.place;
+        std::future::poll_fn(|context| {
+            let mut queue = queue.lock();
+            if queue.keys().next() == Some(position) {
+                return Poll::Ready(());
+            }
+            queue.insert(*position, Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Lets later messages go. The caller keeps the pin until the peers have answered.
+    pub(crate) fn end(self) -> Arc<ChannelPin> {
+        self.pin
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Context;
+
+    use super::*;
+    use crate::node::clients::channel_pins::ChannelPins;
+
+    fn is_due(turn: &PublishTurn) -> bool {
+        let context = &mut Context::from_waker(Waker::noop());
+        std::pin::pin!(turn.wait()).poll(context).is_ready()
+    }
+
+    #[test]
+    fn a_later_message_waits_for_a_commit_and_then_for_its_jobs() {
+        let (pins, order) = (ChannelPins::default(), MessageOrder::default());
+        let [commit, message] = [(); 2].map(|()| Arc::new(pins.pin([].into(), 0)));
+        let (reserved, later) = (order.reserve(&commit), order.turn(message));
+        assert!(!is_due(&later));
+        let [first, second] = [(); 2].map(|()| order.turn(Arc::clone(&commit)));
+        drop(reserved);
+        assert_eq!([&first, &second, &later].map(is_due), [true, false, false]);
+        first.end();
+        assert_eq!([&second, &later].map(is_due), [true, false]);
+        second.end();
+        assert!(is_due(&later));
+        drop(later);
+        assert!(order.is_empty());
+    }
+}
