@@ -148,8 +148,10 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             );
         }
         crate::node::status::headroom::guard_process()?;
-        let node = Node::open_as(&entered.identity, config, Clock::System, entered.part)?;
-        hint_at_dump(&node); if allow_faults {
+        let storage = entered.part.storage(&config);
+        let node = entered.open(config, Clock::System, storage)?;
+        hint_at_dump(&node);
+        if allow_faults {
             node.faults.allow();
         }
         task::local("reload", signals::reload_on(hangups, Arc::clone(&node)));

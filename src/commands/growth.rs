@@ -1,18 +1,38 @@
-//! Keeps requests within the memory when they create more data than they carry.
+//! Keeps requests within the memory and the disk when they create more data than they carry.
 //!
 //! A request is admitted by its length. But a short one can copy a key, or run many commands. So a command checks for
 //! room before it copies its sources, and a value that it builds is admitted like a request of that length. A script or
 //! an EXEC also adds up what its commands have written.
 
 use super::{Command, CommandError, Context};
-use crate::node::Node;
-use crate::node::status::headroom::{Meter, TRANSACTION_COPIES, check_copy};
+use crate::node::status::headroom::{Headroom, Meter, TRANSACTION_COPIES, check_copy};
+use crate::node::storage::room::DiskRoom;
 use crate::resp::Argv;
 
 /// What an element of a collection costs in a list of them, besides its bytes.
 const ELEMENT_BYTES: usize = 32;
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// The checks for the values that this command writes.
+    #[inline]
+    pub(super) fn room(&self) -> Room<'a> {
+        Room {
+            memory: self.node.headroom(),
+            // The seat checks its own disk for what a command writes on copies.
+            disk: if self.is_on_copies() {
+                DiskRoom::default()
+            } else {
+                self.node.disk_room(self.keys.stage)
+            },
+        }
+    }
+
+    /// Checks that a key may get a new TTL. That writes a string again.
+    #[inline]
+    pub(super) fn check_new_ttl(&mut self, key: &[u8]) -> Result<(), CommandError> {
+        Ok(self.room().check_rewrite(self.keys.record_len(key))?)
+    }
+
     /// Checks for room for one copy of what is in memory of these keys.
     pub(super) fn check_sources<'k>(
         &mut self,
@@ -23,14 +43,38 @@ impl Context<'_> {
     }
 }
 
-/// Checks that a collection may be stored, given the length of each element.
-pub(super) fn check_elements(
-    node: &Node,
-    lengths: impl Iterator<Item = usize>,
-) -> Result<(), CommandError> {
-    Ok(node
-        .headroom()
-        .check_value(lengths.map(|length| length + ELEMENT_BYTES).sum())?)
+/// Checks a command's values against the free memory and disk space. Each error is the reply.
+#[derive(Clone, Copy)]
+pub(super) struct Room<'n> {
+    memory: Headroom<'n>,
+    disk: DiskRoom<'n>,
+}
+
+impl Room<'_> {
+    /// For a value that the command has built.
+    #[inline]
+    pub(super) fn check_value(self, bytes: usize) -> Result<(), String> {
+        self.memory.check_value(bytes)?;
+        self.disk.check(bytes)
+    }
+
+    /// For a change up to the offset `end` in a string of `before` bytes.
+    #[inline]
+    pub(super) fn check_growth(self, before: usize, end: usize) -> Result<(), String> {
+        self.memory.check_growth(before, end)?;
+        self.disk.check(before.max(end))
+    }
+
+    /// For stored values that get a new version.
+    #[inline]
+    pub(super) fn check_rewrite(self, bytes: usize) -> Result<(), String> {
+        self.disk.check(bytes)
+    }
+
+    /// For a collection, given the length of each element.
+    pub(super) fn check_elements(self, lengths: impl Iterator<Item = usize>) -> Result<(), String> {
+        self.check_value(lengths.map(|length| length + ELEMENT_BYTES).sum())
+    }
 }
 
 /// A command that adds no data counts only if it writes this much beyond its own words, as HEXPIRE of a long value and
@@ -88,6 +132,11 @@ impl Growth {
         if (adds || self.has_rewritten) && !self.meter.has_room(copies) {
             return Err(CommandError::text(
                 "OOM the earlier commands of this request have filled the memory",
+            ));
+        }
+        if (command.denyoom || self.has_rewritten) && !context.room().disk.holds_batch() {
+            return Err(CommandError::text(
+                "MISCONF the earlier commands of this request have filled the disk",
             ));
         }
         if command.publishes {

@@ -73,6 +73,7 @@ pub(crate) use transaction::buffered::{
     Abandoned, Complete, Executed, Footprint, Job, OptimisticRun, RunResult, Serving, Trial,
     Workspace, counts_subscribers, is_listing,
 };
+pub(crate) use transaction::compound::is_compound_write;
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};
 pub(crate) use transaction::resolve;
 pub use transaction::{answer_at_once, queued};

@@ -5,8 +5,9 @@ use std::ops::Deref;
 
 use siphasher::sip::SipHasher13;
 
+use super::growth::Room;
 use super::stream;
-use crate::node::{Change, Deadline, Locked, Node, Refusal};
+use crate::node::{Change, Deadline, Locked, Refusal};
 use crate::rdb::{self, PayloadError, Restored, Texts};
 use crate::record::collection::Value as ElementValue;
 use crate::record::{CodecError, Kind};
@@ -27,16 +28,16 @@ impl Value {
         rdb::Value::of_payload(payload).map(Self::of)
     }
 
-    /// Reads a client's payload, and stops as soon as the node has no memory to store it. The error is the reply.
-    pub(super) fn read_if_it_fits(payload: &[u8], node: &Node) -> Result<Self, String> {
-        let mut room = Ok(());
+    /// Reads a client's payload, and stops as soon as the node has no room to store it. The error is the reply.
+    pub(super) fn read_if_it_fits(payload: &[u8], room: Room<'_>) -> Result<Self, String> {
+        let mut fits = Ok(());
         let value = rdb::Value::of_payload_within(payload, &mut |before, after| {
-            room = node.headroom().check_growth(before, after);
-            room.is_ok()
+            fits = room.check_growth(before, after);
+            fits.is_ok()
         });
-        room?;
+        fits?;
         let value = Self::of(value.map_err(|error| error.to_string())?);
-        node.headroom().check_value(value.elements_bytes())?;
+        room.check_value(value.elements_bytes())?;
         Ok(value)
     }
 

@@ -47,9 +47,10 @@ impl Bench {
         Self::of(config)
     }
 
-    /// A node with this configuration and 16 partitions.
+    /// A node with this configuration, 16 partitions, and a time limit of one second for scripts.
     pub(super) fn of(mut config: Config) -> Self {
         config.cluster.partitions = 16;
+        config.client.script_timeout_ms = 1_000;
         let time = Arc::new(AtomicU64::new(1_700_000_000_000));
         let node = Node::open(config, Clock::Manual(Arc::clone(&time))).expect("it opens");
         super::enable_merge_functions(&node);

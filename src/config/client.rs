@@ -51,6 +51,8 @@ pub struct ClientConfig {
     pub max_clients: u32,
     /// A command that needs what a script holds gets BUSY once the script has run for this long.
     pub busy_reply_threshold_ms: u64,
+    /// The server stops a script after this long.
+    pub(crate) script_timeout_ms: u64,
     /// Every command of a pipeline waits for the earlier ones.
     pub has_strict_pipelines: bool,
     /// A write of unknown outcome closes its connection, and gets no error.
@@ -81,7 +83,7 @@ pub struct ClientConfig {
     pub(crate) acl_all_channels: bool,
 }
 
-/// The connections whose writes at another seat commit in two phases.
+/// The connections whose writes run as transactions. All but `None` also cover the compound writes of any connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SafeWrites {
     None,
@@ -133,6 +135,7 @@ impl Default for ClientConfig {
             databases: 16,
             max_clients: 10_000,
             busy_reply_threshold_ms: 1_000,
+            script_timeout_ms: 5_000,
             has_strict_pipelines: false,
             closes_on_unknown_outcome: false,
             closes_when_cut_off: false,

@@ -61,7 +61,8 @@ pub(crate) async fn bootstrap(
         node: me.id,
         actor: Actor(0),
         cluster: None,
-        hlc: Hlc::from_wall(clock.wall()),
+        // This node's clock is unchecked, and must not move that of a running member.
+        hlc: Hlc(0),
         versions: Versions::offered(config, false),
         secrets: Secrets::of(config),
     };

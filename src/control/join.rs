@@ -80,7 +80,7 @@ pub(crate) async fn enter(
         config,
         clock,
         began: clock.now(),
-        hlc,
+        hlc: Hlc(0),
         id,
         founds: false,
         founded: None,
@@ -225,6 +225,7 @@ struct JoinDriver<'a> {
     config: &'a Config,
     clock: &'a Clock,
     began: Instant,
+    /// The latest time of a seed. This node's own clock is unchecked, and must not move theirs.
     hlc: Hlc,
     id: NodeId,
     outcome: Option<Outcome>,
@@ -252,7 +253,7 @@ impl JoinDriver<'_> {
             node: self.id,
             actor: Actor(0),
             cluster: None,
-            hlc: self.hlc.max(Hlc::from_wall(self.clock.wall())),
+            hlc: self.hlc,
             versions: Versions::offered(self.config, false),
             secrets: Secrets::of(self.config),
         }

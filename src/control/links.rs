@@ -4,10 +4,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
+use super::frame_clocks::{self, FrameClocks};
 use super::{Event, probes, relay};
 use crate::env::net::Stream;
 use crate::env::{rng, task};
@@ -15,10 +17,12 @@ use crate::membership::MemberEntry;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::status::peers::TOO_FAR_AHEAD;
 use crate::peer::{
-    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HEADER_BYTES, Header,
-    Unparsed, encode_extended, parse,
+    Backoff, Class, DialError, Established, FRAME_BYTES_MAX, FrameKind, HANDSHAKE_TIMEOUT,
+    HEADER_BYTES, Header, Parsed, Unparsed, encode_extended, parse,
 };
+use crate::protocol::cluster_time::TOLERANCE_US;
 use crate::types::{MonoMs, NodeId};
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 pub(crate) use crate::worker::net::path::local_of;
@@ -32,30 +36,22 @@ const QUEUE: usize = 256;
 /// should treat the node as down.
 pub(super) const BLOCKED_MAX_US: u64 = 2_000_000;
 
-/// Frame extension: the sender's wall clock, in milliseconds (8 bytes).
-const CLOCK: u64 = 2;
-
-/// Frame extension, for the client lease: the sender's monotonic clock, in microseconds (8 bytes).
-const UPTIME: u64 = 3;
-
 /// Encodes a control frame.
 pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
+    let clocks = frame_clocks::extensions(node);
     let header = Header {
         kind,
         cluster: node.cluster,
         layout: node.routing().written,
         hlc: node.keyspace.clock.last(),
     };
-    let clock = node.clock.wall().0.to_le_bytes();
     let mut out = Vec::with_capacity(2 * HEADER_BYTES + body.len());
     let body = |out: &mut Vec<u8>| out.extend_from_slice(body);
-    let uptime = node.mono_us().to_le_bytes();
-    let extensions: &[(u64, &[u8])] = if ClientLease(node).is_on() {
-        &[(CLOCK, &clock), (UPTIME, &uptime)]
-    } else {
-        &[(CLOCK, &clock)]
-    };
-    if let Err(error) = encode_extended(&header, extensions, body, &mut out) {
+    let extensions: Vec<(u64, &[u8])> = clocks
+        .iter()
+        .map(|(tag, it)| (*tag, it.as_slice()))
+        .collect();
+    if let Err(error) = encode_extended(&header, &extensions, body, &mut out) {
         tracing::error!(%error, kind = kind.0, "failed to send a control frame");
     }
     out
@@ -76,9 +72,11 @@ impl Drop for Outgoing {
 }
 
 impl Outgoing {
+    /// `began` is the origin of the times in probes.
     pub(super) fn start(
         node: &Arc<Node>,
         member: &MemberEntry,
+        began: Instant,
         events: mpsc::Sender<Event>,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
@@ -93,6 +91,7 @@ impl Outgoing {
             Arc::clone(node),
             member.id,
             member.peer_address.clone(),
+            began,
             Arc::clone(&is_connected),
             receiver,
             events,
@@ -125,11 +124,11 @@ async fn maintain_connection(
     node: Arc<Node>,
     to: NodeId,
     address: String,
+    began: Instant,
     is_connected: Arc<AtomicBool>,
     mut frames: mpsc::Receiver<Vec<u8>>,
     events: mpsc::Sender<Event>,
 ) {
-    let began = node.clock.now();
     let elapsed = || MonoMs((node.clock.now() - began).as_millis() as u64);
     let mut backoff = Backoff::default();
     let mut successor = None;
@@ -140,9 +139,16 @@ async fn maintain_connection(
             None => path::connect(&node, (to, &address), (Class::Control, 0)).await,
         };
         match dialled {
-            Ok(dialled) if !node.observe(dialled.established.peer_hlc) => {
-                let reason = "its clock is, or was, more than a day ahead of ours";
-                node.others.dialled(to, Some(reason.to_owned()));
+            Ok(mut dialled) if !node.observe(dialled.established.peer_hlc) => {
+                node.others.dialled(to, Some(TOO_FAR_AHEAD.to_owned()));
+                // This node's own time may be the wrong one. The answer shows the peer's clocks, and ends the exchange.
+                let probe = framed(&node, FrameKind::PROBE, &elapsed().0.to_le_bytes());
+                if dialled.stream.write_all(&probe).await.is_ok() {
+                    let (_open, mut nothing) = mpsc::channel(1);
+                    let peer = dialled.established.peer;
+                    let answer = exchange(&node, peer, dialled.stream, &mut nothing, &events);
+                    let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, answer).await;
+                }
             }
             Ok(Dialled {
                 stream,
@@ -299,19 +305,14 @@ async fn heard(
         // A non-member may only ask to join.
         let ours = belongs && frame.header.cluster == node.cluster;
         if ours || kind == FrameKind::JOIN {
-            let clock = frame.extensions.get(CLOCK);
-            let clock = clock.and_then(|bytes| bytes.try_into().ok());
-            let ours = node.clock.wall().0 as i64;
-            let ahead_ms = clock.map(|bytes| u64::from_le_bytes(bytes) as i64 - ours);
-            let now = MonoMs(node.mono_ms());
-            node.others.heard(peer, frame.header.layout, ahead_ms, now);
-            let uptime = frame.extensions.get(UPTIME);
-            let uptime = uptime.and_then(|bytes| bytes.try_into().ok());
-            let answers_probe = kind == FrameKind::PROBE_ANSWER;
-            ClientLease(node).heard(peer, uptime.map(u64::from_le_bytes), answers_probe);
+            let clocks = FrameClocks::of(&frame);
+            if let Some(event) = note_clocks(node, peer, &frame, clocks) {
+                let _ = events.send(event).await;
+            }
             if !node.observe(frame.header.hlc) {
                 return false;
             }
+            node.observe_epoch(clocks.epoch.unwrap_or_default());
             if kind == FrameKind::PROBE && is_responsive(node) {
                 // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
                 let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();
@@ -331,6 +332,30 @@ async fn heard(
     }
     bytes.drain(..from);
     true
+}
+
+/// Records the clocks in a frame. Returns the event for the control task, if they can change this node's time.
+fn note_clocks(
+    node: &Node,
+    from: NodeId,
+    frame: &Parsed<'_>,
+    clocks: FrameClocks,
+) -> Option<Event> {
+    let ours = node.clock.wall().0 as i64;
+    let ahead_ms = clocks
+        .shown
+        .map(|it| (it.machine.0 as i64).saturating_sub(ours));
+    node.others
+        .heard(from, frame.header.layout, ahead_ms, MonoMs(node.mono_ms()));
+    let answers_probe = frame.header.kind == FrameKind::PROBE_ANSWER;
+    ClientLease(node).heard(from, clocks.uptime_us, answers_probe);
+    let asked = probes::time_in(frame.body).filter(|_| answers_probe);
+    let shown = clocks.shown?;
+    (asked.is_some() || ahead_ms? > TOLERANCE_US / 1_000).then_some(Event::Clocks {
+        from,
+        shown,
+        asked,
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //!
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
+//! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
 //! - `probes`, `relay`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`, `gathering`, `incumbent`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
@@ -17,8 +18,10 @@
 mod admin;
 mod bootstrap;
 mod catch_up;
+mod cluster_time;
 mod data_loss;
 mod effects;
+mod frame_clocks;
 mod gathering;
 mod health;
 mod inbound;
@@ -71,6 +74,7 @@ use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
+use crate::protocol::cluster_time::ClusterTime;
 use crate::protocol::pubsub::Incarnation;
 use crate::protocol::rebalance::Input;
 use crate::types::{Actor, Hlc, MonoMs, NodeId};
@@ -99,6 +103,7 @@ pub(crate) struct Control {
     catch_up: Option<(CatchUp, oneshot::Sender<()>)>,
     lifecycle: Lifecycle,
     detector: Detector,
+    time: ClusterTime,
     round_trips: BTreeMap<NodeId, RoundTrips>,
     /// For each peer whose direct link is broken, the member that relays to it.
     relays: BTreeMap<NodeId, NodeId>,
@@ -115,6 +120,7 @@ pub(crate) struct Control {
     look: bool,
     /// When this incarnation last refused writes.
     refused_at: Option<MonoMs>,
+    memory_full_since: Option<MonoMs>,
     /// When this node will leave, after handing over all its data.
     leaves_at: Option<MonoMs>,
     indexes: Indexes,
@@ -207,6 +213,7 @@ impl Control {
             catch_up: None,
             lifecycle,
             detector: Detector::default(),
+            time: cluster_time::start(&node),
             round_trips: BTreeMap::new(),
             relays: BTreeMap::new(),
             health: Health::default(),
@@ -217,6 +224,7 @@ impl Control {
             layouts: Layouts::new(node.id),
             look: true,
             refused_at: None,
+            memory_full_since: None,
             warms: None,
             leaves_at: None,
             indexes: Indexes::new(node.id),
@@ -247,6 +255,7 @@ impl Control {
         control.refresh_layouts();
         control.layouts_changed();
         control.start_zone_seats();
+        control.check_time();
         Started {
             control,
             events: receiver,
@@ -334,6 +343,7 @@ impl Control {
             self.refresh_layouts();
             self.live(LifecycleInput::Ticked);
         }
+        self.check_time();
         self.measure_links();
         self.follow_silent_clocks();
         self.facts_ticked();
@@ -372,6 +382,7 @@ impl Control {
                 body,
                 back,
             } => self.frame(from, kind, &body, &back, gossip),
+            Event::Clocks { from, shown, asked } => self.clocks_shown(from, shown, asked),
             Event::Connected(peer) => {
                 self.unlinked.remove(&peer);
                 self.refresh_entry(peer);

@@ -13,6 +13,11 @@ use crate::types::{MonoMs, NodeId};
 /// The length of the time in a probe.
 pub(super) const TIME_BYTES: usize = 8;
 
+/// The time in the body of a probe, or of its answer.
+pub(super) fn time_in(body: &[u8]) -> Option<MonoMs> {
+    body.first_chunk().map(|it| MonoMs(u64::from_le_bytes(*it)))
+}
+
 impl Control {
     pub(super) fn probe(&mut self, to: NodeId) {
         let now = self.now();
@@ -67,7 +72,7 @@ impl Control {
 
     pub(super) fn probe_answered(&mut self, from: NodeId, body: &[u8]) {
         let now = self.now();
-        let sent = body.first_chunk().map(|it| MonoMs(u64::from_le_bytes(*it)));
+        let sent = time_in(body);
         if let Some(sent) = sent {
             // Both times are rounded down.
             let age_ms = now.0.saturating_sub(sent.0) + 1;

@@ -50,6 +50,7 @@ impl Control {
         self.unlinked.retain(|id| ids.contains(id));
         self.round_trips.retain(|id, _| ids.contains(id));
         self.relays.retain(|id, _| ids.contains(id));
+        self.time.retain_members(&ids);
         for entry in &others {
             let index = self.indexes.of(entry.id);
             self.node
@@ -60,7 +61,7 @@ impl Control {
                 .get(&entry.id)
                 .is_some_and(|link| link.address == entry.peer_address);
             if !same {
-                let link = Outgoing::start(&self.node, entry, self.events.clone());
+                let link = Outgoing::start(&self.node, entry, self.began, self.events.clone());
                 self.links.insert(entry.id, link);
             }
         }

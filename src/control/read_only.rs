@@ -2,6 +2,7 @@
 //!
 //! A seat with a full disk or a failed log would refuse all writes of its partitions, although W other nodes could
 //! accept them. So the node gossips its state, as a drained node does, and reclaims its seats when it can write again.
+//! The same holds for a node whose memory stays full, or whose disk has no room for a value that its peers hold.
 
 use std::time::Duration;
 
@@ -14,12 +15,21 @@ use crate::types::{MonoMs, NodeId};
 /// minute.
 const WRITABLE_BEFORE_RECLAIM: Duration = Duration::from_secs(10);
 
+/// How long the memory must be full. Nodes with equal limits fill up together, and a brief shortage moves no seat.
+const MEMORY_FULL_MS: u64 = 5_000;
+
 impl Control {
     /// Gossips whether this node refuses writes, if the cluster's record differs. That record may come from an earlier
     /// incarnation that could not save it.
     pub(super) fn check_read_only(&mut self) {
         let (me, now) = (self.node.id, self.now());
-        let cannot = self.node.refuses_writes();
+        let is_full = self.node.is_memory_full() && !self.links.is_empty();
+        self.memory_full_since = is_full.then(|| self.memory_full_since.unwrap_or(now));
+        let cannot = self.node.take_refused_copy()
+            || self.node.refuses_writes()
+            || self
+                .memory_full_since
+                .is_some_and(|since| now.0 >= since.0 + MEMORY_FULL_MS);
         if cannot {
             self.refused_at = Some(now);
         }

@@ -24,7 +24,7 @@ use crate::types::{Actor, Hlc, NodeId, Writes};
 
 impl Control {
     fn hlc(&self) -> Hlc {
-        self.node.keyspace.tick(self.node.clock.wall())
+        self.node.next_epoch_time()
     }
 
     /// The seat machine of the cluster, or that of the zone if it has started.
@@ -130,6 +130,8 @@ impl Control {
         let (inputs, ticket) = self.node.seats.take();
         let (mut acts, mut zone_acts) = (Vec::new(), Vec::new());
         for input in inputs {
+            // Data frames do not carry the clock of epochs.
+            self.node.observe_epoch(input.latest_epoch().hlc);
             zone_acts.extend(self.step_zone_seats(&input));
             let (now, hlc) = (self.now(), self.hlc());
             self.seating.step(now, hlc, input, &mut acts);
@@ -165,6 +167,7 @@ impl Control {
                 .heartbeats()
                 .record_incarnation(index, actor, Hlc(0));
         }
+        self.ask_for_time(peer);
         self.send_last_incarnation(peer, actor);
         self.detect(DetectorInput::Contacted(peer));
         let before = self.incarnations.insert(peer, actor);

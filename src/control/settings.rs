@@ -19,6 +19,9 @@ impl Control {
     /// gossips the node's configuration as the first facts.
     pub(super) fn load_facts(&mut self, begins: bool) {
         self.node.facts.listen();
+        // Facts are saved outside the commit log, from which hybrid time has resumed.
+        let stamps = self.gossip.state().facts().iter().map(|(_, it)| it.stamp.0);
+        let _ = self.node.observe(stamps.max().unwrap_or_default());
         if self
             .gossip
             .state()

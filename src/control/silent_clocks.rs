@@ -4,12 +4,12 @@
 //! the next seat, and the retries must rank higher when the old writes surface. Wall clocks ensure that, except in two
 //! cases:
 //!
-//! - The peer's wall clock is ahead. This node then follows that clock for a minute.
-//! - Hybrid time is ahead of all wall clocks, as it is after a restart, and advances only by counting writes. This node
-//!   then skips more timestamps than the peer can have used.
+//! - The peer's time is ahead. This node then follows that clock for a minute.
+//! - Hybrid time is ahead of all wall clocks, as after they were set back, and advances only by counting writes. This
+//!   node then skips more timestamps than the peer can have used.
 
 use super::Control;
-use crate::types::{Hlc, MonoMs, WallMs};
+use crate::types::{Hlc, MonoMs, NodeId, WallMs};
 
 /// A clock that is ahead by less needs no correction: this much time passes between a write and its error reply.
 const LEAD_MS: u64 = 20;
@@ -42,9 +42,9 @@ impl Control {
     pub(super) fn follow_silent_clocks(&self) {
         let now_ms = self.node.mono_ms();
         let silent = self.links.keys().filter(|peer| !self.up.contains(peer));
-        let recent = silent.map(|peer| self.node.others.of(*peer));
-        let recent = recent.filter(|peer| now_ms.saturating_sub(peer.heard.0) < FOLLOW_MS);
-        let leads = recent.filter_map(|peer| u64::try_from(peer.ahead_ms()?).ok());
+        let heard_ms = |peer: NodeId| self.node.others.of(peer).heard.0;
+        let recent = silent.filter(|peer| now_ms.saturating_sub(heard_ms(**peer)) < FOLLOW_MS);
+        let leads = recent.filter_map(|peer| u64::try_from(self.time.lead_us(*peer)? / 1_000).ok());
         if let Some(lead_ms) = leads
             .filter(|lead| (LEAD_MS..LEAD_MAX_MS).contains(lead))
             .max()

@@ -1,5 +1,6 @@
 //! Clocks: wall time for data, monotonic time for durations and deadlines.
 
+mod steering;
 #[cfg(feature = "simulation")]
 pub(crate) mod stopped;
 
@@ -24,33 +25,45 @@ pub enum Clock {
 }
 
 impl Clock {
-    /// Wall-clock milliseconds since the epoch.
+    /// The node's wall time, in milliseconds since the epoch. In a cluster, it can differ from the machine's.
     pub fn wall(&self) -> WallMs {
         match self {
-            Self::System => WallMs(
-                SystemTime::now()
-                    .duration_since(UNIX_EPOCH)
-                    .map_or(0, |d| d.as_millis() as u64),
-            ),
             Self::Manual(ms) => WallMs(ms.load(Ordering::Relaxed)),
-            #[cfg(feature = "simulation")]
-            Self::Simulated(ahead_ms) => WallMs(
-                ahead_ms
-                    .load(Ordering::Relaxed)
-                    .wrapping_add(simulated_ms()),
-            ),
+            _ => WallMs(self.wall_micros() / 1_000),
         }
     }
 
-    /// Wall-clock microseconds since the epoch, for TIME and MONITOR.
+    /// The same in microseconds, for TIME and MONITOR.
+    #[inline]
     pub fn wall_micros(&self) -> u64 {
+        let steered = match self {
+            Self::System => steering::system_us(),
+            Self::Manual(_) => None,
+            #[cfg(feature = "simulation")]
+            Self::Simulated(machine) => stopped::steered_us(machine),
+        };
+        steered.unwrap_or_else(|| self.machine_us())
+    }
+
+    /// What the machine's wall clock shows.
+    pub(crate) fn machine_wall(&self) -> WallMs {
+        WallMs(self.machine_us() / 1_000)
+    }
+
+    #[inline]
+    fn machine_us(&self) -> u64 {
         match self {
             Self::System => SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |d| d.as_micros() as u64),
             Self::Manual(ms) => ms.load(Ordering::Relaxed) * 1_000,
             #[cfg(feature = "simulation")]
-            Self::Simulated(_) => self.wall().0 * 1_000,
+            Self::Simulated(ahead_ms) => {
+                ahead_ms
+                    .load(Ordering::Relaxed)
+                    .wrapping_add(simulated_ms())
+                    * 1_000
+            }
         }
     }
 

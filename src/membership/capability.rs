@@ -102,6 +102,8 @@ pub(crate) enum Capability {
     Documents = 59,
     /// Effects that only touch a key, surveys of a partition, and wait queues that report earlier clients of other nodes.
     ExactCommits = 60,
+    /// Epochs whose time is ahead of hybrid time.
+    EpochClock = 42,
 }
 
 impl Capability {
@@ -148,6 +150,7 @@ impl Capability {
         Self::Documents,
         Self::ExactCommits,
         Self::ExactReplies,
+        Self::EpochClock,
     ];
 
     /// The name that operators see.
@@ -194,6 +197,7 @@ impl Capability {
             Self::ExactReplies => "exact-replies",
             Self::Documents => "documents",
             Self::ExactCommits => "exact-commits",
+            Self::EpochClock => "epoch-clock",
         }
     }
 

@@ -22,7 +22,9 @@ use super::replication::write_quorums::WriteQuorums;
 use super::replication::zone_lag::ZoneLag;
 use super::status::headroom::memory_limit;
 use super::storage::{self, DiskEngine, DurableConfig, OpenError, Storage};
-use super::{Conflict, Guesses, Monitors, Node, Policies, Policy, RebuildState, SlowLog, Stats};
+use super::{
+    ClockAtStart, Conflict, Guesses, Monitors, Node, Policies, Policy, RebuildState, SlowLog, Stats,
+};
 use crate::config::{Config, Engine};
 use crate::env::{Clock, rng};
 use crate::session::{Clients, PubSub};
@@ -41,6 +43,17 @@ pub struct Part {
     pub alone: bool,
     /// Others have copies of all that it owns.
     pub has_copies: bool,
+}
+
+impl Part {
+    /// Opens the files of the disk engine.
+    pub(crate) fn storage(
+        self,
+        config: &Config,
+    ) -> impl FnOnce(&Path) -> Result<Storage, OpenError> + use<> {
+        let block_cache = storage::block_cache_bytes(&config.storage, memory_limit());
+        move |directory: &Path| Storage::of_node(directory, block_cache, self.has_copies)
+    }
 }
 
 /// Why a node does not start. Nothing was changed.
@@ -87,9 +100,7 @@ impl Node {
         clock: Clock,
         part: Part,
     ) -> Result<Arc<Self>, BootError> {
-        let has_copies = part.has_copies;
-        let block_cache = storage::block_cache_bytes(&config.storage, memory_limit());
-        let storage = |directory: &Path| Storage::of_node(directory, block_cache, has_copies);
+        let storage = part.storage(&config);
         Self::open_on(identity, config, clock, part, storage)
     }
 
@@ -98,6 +109,25 @@ impl Node {
         identity: &Identity,
         config: Config,
         clock: Clock,
+        part: Part,
+        storage: impl FnOnce(&Path) -> Result<Storage, OpenError>,
+    ) -> Result<Arc<Self>, BootError> {
+        Self::open_with(
+            identity,
+            config,
+            clock,
+            ClockAtStart::Trusted,
+            part,
+            storage,
+        )
+    }
+
+    /// Like [`Self::open_on`], for a node that may doubt its clock.
+    pub(crate) fn open_with(
+        identity: &Identity,
+        config: Config,
+        clock: Clock,
+        at_start: ClockAtStart,
         part: Part,
         storage: impl FnOnce(&Path) -> Result<Storage, OpenError>,
     ) -> Result<Arc<Self>, BootError> {
@@ -111,14 +141,14 @@ impl Node {
         }
         let directory = Path::new(&config.node.data_dir);
         let (keyspace, durable) = match config.storage.engine {
-            Engine::Memory => (in_memory(identity, &clock), None),
+            Engine::Memory => (in_memory(identity, &clock, at_start), None),
             Engine::Fjall => {
                 let durable_config = DurableConfig::of(&config, identity, alone);
                 let storage = storage(directory)?;
                 let (keyspace, durable) = if part.has_copies {
-                    open_or_salvage(durable_config, &clock, storage)?
+                    open_or_salvage(durable_config, &clock, at_start, storage)?
                 } else {
-                    storage::open(durable_config, clock.clone(), storage)?
+                    storage::open_with(durable_config, clock.clone(), at_start, storage)?
                 };
                 (keyspace, Some(durable))
             }
@@ -240,11 +270,12 @@ impl DurableConfig {
 fn open_or_salvage(
     config: DurableConfig,
     clock: &Clock,
+    at_start: ClockAtStart,
     storage: Storage,
 ) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
     let mut storage = storage::read_through(&config.directory, storage)?;
     let config = as_marked(config);
-    let open = || storage::open(config.clone(), clock.clone(), storage.clone());
+    let open = || storage::open_with(config.clone(), clock.clone(), at_start, storage.clone());
     match storage::open_patiently(open) {
         Err(error) if error.is_damage() => {
             tracing::error!(%error, "this node's data is damaged; keeping the intact part");
@@ -259,7 +290,7 @@ fn open_or_salvage(
                     .for_each(|line| tracing::warn!("{line}"));
             }
             tracing::warn!("the rest will be rebuilt from the other owners; see RING AAE");
-            storage::open(as_marked(config), clock.clone(), storage)
+            storage::open_with(as_marked(config), clock.clone(), at_start, storage)
         }
         opened => opened,
     }
@@ -297,19 +328,27 @@ pub(super) fn policies_of(config: &Config) -> Policies {
     policies
 }
 
-fn in_memory(identity: &Identity, clock: &Clock) -> Arc<Keyspace> {
+fn in_memory(identity: &Identity, clock: &Clock, at_start: ClockAtStart) -> Arc<Keyspace> {
     let mut actors = ActorTable::default();
     let (actor, _) = actors.intern(Actor(rng::random_u64()));
-    Keyspace::new(Founding {
+    let clock_from = match at_start {
+        ClockAtStart::Trusted => Hlc::from_wall(clock.wall()),
+        ClockAtStart::Doubted => Hlc(0),
+    };
+    let keyspace = Keyspace::new(Founding {
         partitions: identity.partitions,
         token_key: identity.token_key,
         context_key: identity.context_key,
         actor,
         actors,
-        clock_from: Hlc::from_wall(clock.wall()),
-        ceiling: lease_above(Hlc::from_wall(clock.wall())),
+        clock_from,
+        ceiling: lease_above(clock_from),
         leased: Hlc(0),
         floor: Floor::default(),
         complete: true,
-    })
+    });
+    if at_start == ClockAtStart::Doubted {
+        keyspace.clock.begin_doubt(None);
+    }
+    keyspace
 }

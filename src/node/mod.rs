@@ -41,6 +41,7 @@ pub use keyspace::collection::views::{
     HashView, LexBound, ListView, Scan, ScoreBound, SetView, SortedSetView, scan_reach,
 };
 pub use keyspace::collection::write::Change;
+pub(crate) use keyspace::hlc::doubt::ClockAtStart;
 pub(crate) use keyspace::inspect::has_only_expired;
 pub use keyspace::inspect::is_as_it_was;
 pub use keyspace::large_values::AHEAD_BYTES;

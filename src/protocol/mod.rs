@@ -3,6 +3,7 @@
 //! - `activation`: the start of a strong policy.
 //! - `anti_entropy`: Merkle tree comparison.
 //! - `client_lease`: when a load balancer may have given up the client connections.
+//! - `cluster_time`: the time on which the members' clocks agree.
 //! - `codec`: the encoding of their messages.
 //! - `collection_sync`: element-level repair of a large collection.
 //! - `gc`: the watermark of tombstone garbage collection.
@@ -19,6 +20,7 @@
 pub(crate) mod activation;
 pub mod anti_entropy;
 pub(crate) mod client_lease;
+pub(crate) mod cluster_time;
 pub(crate) mod codec;
 pub mod collection_sync;
 pub(crate) mod copies;

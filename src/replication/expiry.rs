@@ -37,7 +37,7 @@ impl DataPlane {
     pub fn end(&mut self, write_batch: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(write_batch);
         let node = Arc::clone(&self.node);
-        let now = node.clock.wall();
+        let now = node.certain_time();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
         let (grace_for_split_ms, keeps_fields) = if self.ignores_splits() {

@@ -1,5 +1,5 @@
 //! The quorum of FLUSHDB and FLUSHALL. A flush writes every key, so it needs the strictest quorum of any key, in every
-//! partition.
+//! partition. A majority of the members needs only one owner in place of R, unless the client has chosen its R.
 
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable, UNKNOWN_MEMBERS};
 use crate::node::{Policies, Policy};
@@ -16,6 +16,8 @@ pub(crate) struct FlushQuorum {
     pub(crate) dw: u8,
     /// It also needs a majority of the owners.
     pub(crate) is_strong: bool,
+    /// The client has chosen R.
+    is_r_chosen: bool,
 }
 
 impl FlushQuorum {
@@ -36,6 +38,7 @@ impl FlushQuorum {
                     .min(routing.widest),
                 dw: session.dw.or(policy.dw).unwrap_or(routing.dw),
                 is_strong: policy.strong,
+                is_r_chosen: session.r.is_some(),
             }
         };
         let quorums = policies.iter().map(|(_, policy)| for_policy(*policy));
@@ -44,6 +47,7 @@ impl FlushQuorum {
             w: one.w.max(other.w),
             dw: one.dw.max(other.dw),
             is_strong: one.is_strong || other.is_strong,
+            ..one
         })
     }
 
@@ -57,6 +61,8 @@ impl FlushQuorum {
                 "CLUSTERDOWN {name}={needed} cannot be met (reachable {reached}); nothing was written"
             )
         };
+        let needs_r = self.is_r_chosen || !routing.are_most_members(|it| nodes.contains(it));
+        let r = if needs_r { self.r } else { self.r.min(1) };
         for (id, route) in (0..).map(PartitionId).zip(routing.routes.iter()) {
             if self.is_strong && !routing.is_majority(id, nodes.iter().copied()) {
                 return Err(NO_MAJORITY.to_owned());
@@ -69,8 +75,8 @@ impl FlushQuorum {
                 return Err(unmet("W", self.w, copies));
             }
             let owners = route.owners.iter().filter(|it| nodes.contains(it)).count();
-            if owners < self.r.into() {
-                return Err(unmet("R", self.r, owners));
+            if owners < r.into() {
+                return Err(unmet("R", r, owners));
             }
         }
         Ok(())

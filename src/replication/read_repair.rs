@@ -7,15 +7,17 @@ pub(crate) mod collections;
 
 use super::codec::epochs::{DIGESTS, LOCKED, PROMISES, UNHEARD, take_number_list, take_promises};
 use super::codec::operations::record_entry;
-use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, take_floors};
+use super::codec::watermarks::{FLOOR_CHANGES, FLOORS, MARKERS, take_floors};
 use super::codec::{self, DigestReply, Malformed};
 use super::data_plane::DataPlane;
 use super::link::{Compared, ReplicaAnswer};
 use super::quorum::witness;
+use crate::node::keyspace::flushdb::Marker;
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Absorbed, Incoming, Locked, WriteBatch, translated_clock};
 use crate::peer::Parsed;
+use crate::protocol::seat::Epoch;
 use crate::resp::gathered_bytes_max;
 use crate::types::{ActorIndex, Database};
 use crate::version::Floor;
@@ -81,6 +83,9 @@ impl DataPlane {
         write_batch: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         let field = |tag| frame.extensions.get(tag);
+        if let Some(markers) = field(MARKERS) {
+            self.learn_flushes(markers, write_batch)?;
+        }
         let promises = field(PROMISES).map_or(Ok(Vec::new()), take_promises)?;
         let mut promises = promises.into_iter();
         let unheard = field(UNHEARD).map_or(Ok(Vec::new()), take_number_list)?;
@@ -116,6 +121,12 @@ impl DataPlane {
                 DigestReply::Equal => {}
                 DigestReply::Nothing | DigestReply::Differs => {
                     let entry = codec::take_bytes(&mut reader)?;
+                    if !self.node.fits_copy(entry.len(), write_batch) {
+                        // This node cannot learn the value, so the answer must not confirm its own copy.
+                        (told.heard, told.promised) = (false, Some(Epoch::NONE));
+                        self.link(from).compared(number, told);
+                        continue;
+                    }
                     let (floor, link) = (floor_of(number), self.link_of(from));
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
                     let compared = self.differs(from, entry, actors, floor, write_batch)?;
@@ -151,6 +162,19 @@ impl DataPlane {
             let took_us = now_us.saturating_sub(left_us);
             link.latency.took(took_us);
             link.timer.latencies.reads.record(took_us * 1_000, 1);
+        }
+        Ok(())
+    }
+
+    /// Applies the flushes that this node has missed.
+    #[cold]
+    fn learn_flushes(&self, field: &[u8], write_batch: &mut WriteBatch) -> Result<(), Malformed> {
+        let markers: Vec<(Database, Marker)> =
+            crate::protocol::codec::decode(field).map_err(|_| Malformed)?;
+        let node = &self.node;
+        let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
+        if let Err(error) = node.take_markers(&mut locked, &markers) {
+            tracing::error!(error, "failed to log the flush markers of a peer");
         }
         Ok(())
     }
@@ -191,6 +215,10 @@ impl DataPlane {
             return Ok(None);
         }
         let ours_before = locked.digest_at(place, named.key, &self.actors);
+        if record.is_empty() && ours_before == Some(0) && !node.keyspace.flushed.load().is_empty() {
+            // The copy that produced the reply has gone since, perhaps in a flush that preceded the read.
+            return Ok(Some(Compared::Grown));
+        }
         let incoming = Incoming {
             place,
             key: named.key,

@@ -46,6 +46,8 @@ pub struct Served {
     /// How many of this node's actors have been sent to the peer.
     announced: usize,
     floors: super::codec::watermarks::SentFloors,
+    /// The flush markers that the peer has been sent.
+    markers: Arc<Vec<crate::version::Floor>>,
     /// The number of the last operation received, committed or not.
     taken: u64,
     acknowledged: u64,

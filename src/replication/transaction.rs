@@ -8,6 +8,7 @@
 //! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
 
 mod confirmation;
+mod room;
 mod steps;
 mod strong;
 pub(crate) mod term;
@@ -250,6 +251,11 @@ impl Participant {
                 && terms.r != R_NONE
             {
                 return Ok(Answer::refused(NO_OWNER));
+            }
+            if !self.written.may_commit()
+                && let Err(error) = room::check(&node, &mut keys, &self.step)
+            {
+                return Ok(Answer::Refused { error });
             }
             let seat = steps::Seat {
                 node: &node,

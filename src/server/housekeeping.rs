@@ -192,7 +192,7 @@ impl Age {
             return Hlc(u64::MAX);
         }
         let length = period_ms(&node.config.load());
-        let (last, wall) = (node.keyspace.clock.last(), node.clock.wall().0);
+        let (last, wall) = (node.keyspace.clock.last(), node.certain_time().0);
         let period = wall / length;
         if self.period != period {
             self.period = period;
@@ -214,7 +214,7 @@ fn ended(node: &Node) -> u64 {
         return u64::MAX;
     }
     let length = period_ms(&node.config.load());
-    let period = node.clock.wall().0 / length;
+    let period = node.certain_time().0 / length;
     period.saturating_sub(PERIODS - 1) * length
 }
 
@@ -303,7 +303,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         let before = floors.until.swap(until.0, Ordering::Relaxed);
         // Always collect at the end of a period, so that all owners do it at the same moment.
         let looks = looks || before != until.0;
-        forgets = tidy(&worker, now, forgets || looks).await;
+        forgets = tidy(&worker, node.certain_time(), forgets || looks).await;
         super::transaction::expire_strong_keys(&worker);
     }
 }

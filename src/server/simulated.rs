@@ -21,10 +21,10 @@ use crate::env::net::simulated::{NOWHERE, listen};
 use crate::env::net::{Listener, Stream};
 use crate::env::{Clock, task};
 use crate::membership::Refusal;
+use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::sim_hooks::threads;
 use crate::node::storage::{OpenError, Storage};
-use crate::node::{Node, Part};
 use crate::repair::Repair;
 use crate::session::ClientHandle;
 use crate::worker::Worker;
@@ -62,18 +62,16 @@ where
         storage,
     } = starting;
     let peer_address = config.peer.advertise.clone();
-    let entered = match enter(&config, &clock, found).await {
+    let mut entered = match enter(&config, &clock, found).await {
         Ok(entered) => entered,
         // The node had left the cluster, and was killed before it exited.
         Err(error) if error.to_string() == Refusal::Removed.text() => return Ok(()),
         Err(error) => return Err(error.to_string()),
     };
     // Simulated disks suffer only power loss. A failure to open one is a bug, and a rebuild must not hide it.
-    let without_copies = Part {
-        has_copies: false,
-        ..entered.part
-    };
-    let node = Node::open_on(&entered.identity, config, clock, without_copies, storage)
+    entered.part.has_copies = false;
+    let node = entered
+        .open(config, clock, storage)
         .map_err(|error| error.to_string())?;
     let (arrivals, mut arriving) = mpsc::channel(ARRIVALS);
     let others = (1..node.config.load().node.workers).map(|_| mpsc::channel(ARRIVALS));

@@ -18,9 +18,10 @@ use crate::env::net::{self, Stream};
 use crate::env::{Clock, service, task};
 use crate::node::status::obstacles::watch_obstacles;
 use crate::node::status::second_cluster::{Sighting, report_second_cluster};
-use crate::node::{Identity, Node, Part};
+use crate::node::storage::{OpenError, Storage};
+use crate::node::{BootError, ClockAtStart, Identity, Node, Part};
 use crate::peer::dial::RELAY;
-use crate::peer::{Class, Door};
+use crate::peer::{Class, Door, Established};
 use crate::worker::inbox::WorkerMessage;
 use crate::worker::pool::Workers;
 
@@ -46,6 +47,22 @@ impl Entered {
     pub fn has_others(&self) -> bool {
         let members = self.joined.memory.state().members();
         members.present().any(|one| one.id != self.identity.node)
+    }
+
+    /// Opens the node's data. A node with peers doubts its clock until [`take_part`] has compared it with theirs.
+    pub(crate) fn open(
+        &self,
+        config: Config,
+        clock: Clock,
+        storage: impl FnOnce(&Path) -> Result<Storage, OpenError>,
+    ) -> Result<Arc<Node>, BootError> {
+        let has_layout = self.joined.memory.state().layouts().newest().is_some();
+        let at_start = if has_layout && !self.has_others() {
+            ClockAtStart::Trusted
+        } else {
+            ClockAtStart::Doubted
+        };
+        Node::open_with(&self.identity, config, clock, at_start, self.part, storage)
     }
 }
 
@@ -187,7 +204,7 @@ fn hear(
 /// Dispatches authenticated peer connections to the control task, a relay or a worker.
 async fn dispatch_peers(
     node: Arc<Node>,
-    mut peers: mpsc::Receiver<(Stream, crate::peer::Established)>,
+    mut peers: mpsc::Receiver<(Stream, Established)>,
     workers: Workers,
     events: mpsc::Sender<Event>,
 ) {
@@ -206,19 +223,29 @@ async fn dispatch_peers(
                 task::local("control peer", run);
             }
             _ if !established.peer_belongs => {}
-            class @ (Class::Stream | Class::Bulk) => {
-                let Ok(stream) = net::hand_over(stream) else {
-                    continue;
-                };
-                if let Some(worker) = workers.of_peer(class, established.worker) {
-                    // A full queue: the peer dials again.
-                    let _ = worker.try_send(WorkerMessage::Peer(
-                        stream,
-                        established.peer,
-                        established.actor,
-                    ));
-                }
+            Class::Stream | Class::Bulk if node.has_heard_time() => {
+                pass_to_worker(&workers, stream, established)
+            }
+            Class::Stream | Class::Bulk => {
+                let (node, workers) = (Arc::clone(&node), workers.clone());
+                task::local("early peer", async move {
+                    node.until_time_is_heard().await;
+                    pass_to_worker(&workers, stream, established);
+                });
             }
         }
+    }
+}
+
+fn pass_to_worker(workers: &Workers, stream: Stream, established: Established) {
+    if let Ok(stream) = net::hand_over(stream)
+        && let Some(worker) = workers.of_peer(established.class, established.worker)
+    {
+        // A full queue: the peer dials again.
+        let _ = worker.try_send(WorkerMessage::Peer(
+            stream,
+            established.peer,
+            established.actor,
+        ));
     }
 }

@@ -21,6 +21,7 @@ thread_local! {
     static HAS_ONE_PARTITION: Cell<bool> = const { Cell::new(false) };
     static HAS_RESTLESS_SEATS: Cell<bool> = const { Cell::new(false) };
     static HAS_SAFE_WRITES: Cell<bool> = const { Cell::new(false) };
+    static KEEPS_CLUSTER_TIME: Cell<bool> = const { Cell::new(false) };
     /// The number of zones of the running deployment. `None`: the run is no deployment.
     static ZONES: Cell<Option<u8>> = const { Cell::new(None) };
     static RELAYS: Cell<bool> = const { Cell::new(false) };
@@ -85,18 +86,25 @@ pub(super) fn begin(seed: u64) {
     threads::set_stall_max_ms(0);
     HAS_TWO_WORKERS.set(false);
     HAS_SAFE_WRITES.set(false);
+    KEEPS_CLUSTER_TIME.set(false);
     RELAYS.set(ZONES.get().is_some() || seed.is_multiple_of(3));
 }
 
 /// Gives the nodes of every seventh random run two workers, makes all writes safe in two runs of eleven, and lets the
-/// seats gather without a load in six of seventeen. No other choice by seed has those periods.
+/// seats gather without a load in six of seventeen. In nine of nineteen, the nodes agree on a time despite their skewed
+/// clocks. No other choice by seed has those periods.
 pub(super) fn vary_settings(seed: u64) {
+    KEEPS_CLUSTER_TIME.set(seed % 19 % 2 == 1);
     HAS_SAFE_WRITES.set(matches!(seed % 11, 4 | 10));
     gathering::set_restless(seed % 17 < 6);
     if seed % 7 == 5 {
         HAS_TWO_WORKERS.set(true);
         threads::set_stall_max_ms(STALL_MAX_MS);
     }
+}
+
+pub(super) fn keeps_cluster_time() -> bool {
+    KEEPS_CLUSTER_TIME.get()
 }
 
 /// Changes the settings of every node that starts on this thread from now on.

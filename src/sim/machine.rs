@@ -201,10 +201,11 @@ impl Machine {
             config.peer.seeds = vec![peer_address(0)];
         }
         super::conditions::configure(self.host, &mut config);
+        self.clock().steer(None);
         let disks = self.disks.clone();
         let starting = Starting {
             config,
-            clock: Clock::Simulated(Arc::clone(&self.ahead_ms)),
+            clock: self.clock(),
             found: self.host == 0,
             client_address: client_address(self.host),
             storage: move |_: &Path| -> Result<Storage, OpenError> {
@@ -336,15 +337,27 @@ impl Machine {
         self.disks.log.set_capacity(Some(bytes));
     }
 
-    /// Moves the wall clock.
+    fn clock(&self) -> Clock {
+        Clock::Simulated(Arc::clone(&self.ahead_ms))
+    }
+
+    /// Moves the wall clock. In most runs the nodes then stop agreeing on a time, so that skew reaches the protocols.
     pub(super) fn set_clock(&self, ahead_ms: i64) {
+        if !super::conditions::keeps_cluster_time() {
+            stopped::end_steering();
+        }
+        self.set_machine_clock(ahead_ms);
+    }
+
+    /// Moves only the machine's wall clock.
+    pub(super) fn set_machine_clock(&self, ahead_ms: i64) {
         let at = EPOCH_MS.saturating_add_signed(ahead_ms);
         self.ahead_ms.store(at, Ordering::Relaxed);
     }
 
-    /// The wall clock's offset from simulated time.
+    /// The offset of the node's wall time from simulated time.
     pub(super) fn ahead_ms(&self) -> u64 {
-        self.ahead_ms.load(Ordering::Relaxed)
+        self.clock().wall().0 - simulated_ms()
     }
 
     /// Pauses the machine and stops its clocks, as a hypervisor does.

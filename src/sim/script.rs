@@ -258,7 +258,12 @@ impl Cluster {
         self.at(node, Machine::break_log);
     }
 
-    /// Offsets a node's wall clock from the true time.
+    /// Offsets the wall clock of a node's machine from the true time. The nodes keep agreeing on a time.
+    pub fn set_machine_clock(&self, node: Host, ahead_ms: i64) {
+        self.at(node, |machine| machine.set_machine_clock(ahead_ms));
+    }
+
+    /// Offsets a node's wall time from the true time. From now on each node runs by its own clock, as in release 0.6.0.
     pub fn set_clock(&self, node: Host, ahead_ms: i64) {
         self.at(node, |machine| machine.set_clock(ahead_ms));
     }

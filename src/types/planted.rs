@@ -198,6 +198,13 @@ wrong! {
     ClockPrecedesLocks "a transaction keeps a clock reading from before its locks"
     OverwriteHidesExpiry "a transaction overwrites an expired key without publishing the expiry"
     ExpiredPastJoinsWrite "an owner merges an expired string with the write of an owner that has collected it"
+    NodeTrustsItsClock "a member runs by its machine's wall clock, whatever the others show"
+    UnconfirmedClockExpires "a member removes expired data before its peers have confirmed its time"
+    StartResumesFromLease "a member's hybrid time resumes from the ceiling of its lease"
+    CompoundWriteRunsInPlace "a script or an EXEC on several keys of one partition changes them before it is decided"
+    LedgerFollowsLowW "an intent and a decision count with the client's W, although the next seat can miss them"
+    ReadIgnoresFlushes "the answer to a read carries no flush marker"
+    RebuildingZoneSeatTrustsItself "a zone's seat that has lost its data asks no other zone"
 }
 
 #[cfg(any(test, feature = "simulation"))]

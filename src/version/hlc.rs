@@ -3,7 +3,7 @@
 //! atomic.
 //!
 //! To survive restarts, the node leases timestamps up to a *ceiling*. It persists the ceiling before issuing any
-//! timestamp from that lease, and resumes from the stored ceiling after a restart.
+//! timestamp from that lease, so the stored ceiling is above all that it has issued before a restart.
 
 use thiserror::Error;
 

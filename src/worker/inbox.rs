@@ -6,11 +6,12 @@ use super::backlog::Ahead;
 use super::large_records::Long;
 use crate::env::net::Handed;
 use crate::peer::FrameKind;
+use crate::protocol::cluster_time::PeerTime;
 use crate::protocol::partition_sync::Purpose;
 use crate::protocol::seat::Partitions;
 use crate::resp::{Request, RequestReader};
 use crate::session::Session;
-use crate::types::{Actor, NodeId, PartitionId, Writes};
+use crate::types::{Actor, MonoMs, NodeId, PartitionId, WallMs, Writes};
 
 /// A message in the inbox of a worker.
 #[derive(Debug)]
@@ -61,6 +62,16 @@ impl From<Session> for MigratingConnection {
     }
 }
 
+/// The wall clocks that a peer's control frame shows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShownClocks {
+    pub(crate) machine: WallMs,
+    pub(crate) time: ShownTime,
+}
+
+/// The time by which that peer runs.
+pub(crate) type ShownTime = PeerTime<WallMs>;
+
 /// A message for the control task, from a worker or a control connection.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -72,6 +83,13 @@ pub(crate) enum Event {
         body: Vec<u8>,
         /// Sends frames back on the same connection.
         back: mpsc::Sender<Vec<u8>>,
+    },
+    /// A frame has shown a peer's clocks.
+    Clocks {
+        from: NodeId,
+        shown: ShownClocks,
+        /// When the probe left, if the frame answers one.
+        asked: Option<MonoMs>,
     },
     /// An outgoing control connection was established.
     Connected(NodeId),

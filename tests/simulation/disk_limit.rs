@@ -5,7 +5,7 @@ use dynamo::sim::{Cluster, Variant, Wrong, deployment, script, simulate_disk_lim
 use dynamo::types::planted::plant;
 
 use super::eviction::{each, existing, fill};
-use super::scenarios::NOTICED_MS;
+use super::scenarios::{NOTICED_MS, key_of};
 
 const LIMIT: u64 = 2 << 20;
 
@@ -280,5 +280,23 @@ fn deletes_work_however_many_disks_are_full() {
             cluster.ask_all(0, &["FLUSHALL", "DBSIZE"]).await,
             ["OK", "0"]
         );
+    });
+}
+
+/// Regression: keys with one reachable owner could be written but not evicted, so they filled the disk.
+#[test]
+#[ignore = "second tier: a long flood"]
+fn three_of_five_nodes_keep_evicting() {
+    script(5, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT; 5]).await;
+        let tag = key_of(&cluster, |owners| {
+            owners.contains(&3) && owners.contains(&4)
+        });
+        (3..5).for_each(|node| cluster.kill(node));
+        cluster.wait_ms(NOTICED_MS).await;
+        for round in 0..100 {
+            fill(&cluster, round % 3, &format!("{{{tag}}}{round}."), 25).await;
+            cluster.wait_ms(600).await;
+        }
     });
 }

@@ -3,7 +3,7 @@
 use dynamo::sim::{Cluster, Wrong, script_in_memory};
 use dynamo::types::planted::plant;
 
-use super::scenarios::NOTICED_MS;
+use super::scenarios::{NOTICED_MS, key_of};
 
 const LIMIT: u64 = 600_000;
 
@@ -248,5 +248,32 @@ fn pinned_tombstones_of_small_keys_leave_room_and_go_after_the_outage() {
             "{counts:?}"
         );
         assert!(used(&cluster, 1).await <= SMALL);
+    });
+}
+
+/// The only reachable owner is no seat, so it drops its own copies, which begins an eighth above the limit.
+#[test]
+#[ignore = "second tier: slow"]
+fn three_of_five_nodes_keep_evicting() {
+    script_in_memory(5, |cluster| async move {
+        configure(&cluster, "allkeys-lru", &[LIMIT / 2; 5]).await;
+        let tag = key_of(&cluster, |owners| {
+            owners.contains(&3) && owners.contains(&4)
+        });
+        (3..5).for_each(|node| cluster.kill(node));
+        cluster.wait_ms(NOTICED_MS).await;
+        fill(&cluster, 0, &format!("{{{tag}}}"), 1_000).await;
+        assert!(used(&cluster, cluster.owners(&tag)[0]).await <= LIMIT / 2 * 9 / 8);
+    });
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_node_with_a_lower_limit_gives_up_its_seats() {
+    script_in_memory(3, |cluster| async move {
+        fill(&cluster, 1, "k", 200).await;
+        configure(&cluster, "noeviction", &[150_000, LIMIT, LIMIT]).await;
+        cluster.wait_ms(NOTICED_MS).await;
+        fill(&cluster, 1, "more", 30).await;
     });
 }

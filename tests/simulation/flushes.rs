@@ -275,3 +275,63 @@ fn a_flush_without_one_member_removes_exactly_the_earlier_writes() {
         });
     }
 }
+
+/// Flushes while node 0 is paused, and then sends it requests. Returns those that have seen an old value.
+fn seen_after_a_pause(bug: Option<Wrong>) -> Vec<String> {
+    script(3, move |cluster| async move {
+        let (cluster, mut clients, mut seen) = (Rc::new(cluster), Vec::new(), Vec::new());
+        cluster.wait_ms(HANDOVER_MS).await;
+        each(&cluster, 1, 45, "SET k# 1000").await;
+        plant(bug);
+        for number in 0..45 {
+            let [request, old] = [
+                ["GET @", "1000"],
+                ["EXPIRE @ 900", "1"],
+                ["APPEND @ 1", "5"],
+            ][number % 3];
+            let request = request.replace('@', &format!("k{number}"));
+            let (cluster, mut connection) = (Rc::clone(&cluster), cluster.connect(0));
+            connection.ask_all(&["PING"]).await;
+            clients.push(spawn_local(async move {
+                cluster.wait_ms(NOTICED_MS + 1_000).await;
+                let replies = connection.ask_all(&[&request]).await;
+                (replies == [old]).then_some(request)
+            }));
+        }
+        let paused = Rc::clone(&cluster);
+        spawn_local(async move { paused.stand_still(0, NOTICED_MS + 1_100).await });
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(1, "FLUSHALL").await, "OK");
+        for client in clients {
+            seen.extend(client.await.unwrap());
+        }
+        plant(None);
+        seen
+    })
+}
+
+#[test]
+fn a_node_that_has_slept_through_a_flush_serves_no_old_key() {
+    assert_eq!(seen_after_a_pause(None), [""; 0]);
+    assert_ne!(seen_after_a_pause(Some(Wrong::ReadIgnoresFlushes)), [""; 0]);
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn three_of_five_nodes_can_flush_and_two_cannot() {
+    script(5, |cluster| async move {
+        each(&cluster, 0, 60, "SET k# old").await;
+        cluster.part(&[0, 1]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert!(cluster.ask(0, "FLUSHALL").await.starts_with("-CLUSTERDOWN"));
+        assert!(
+            ask(&cluster, 2, "QUORUM R 2;FLUSHALL")
+                .await
+                .contains("-CLUSTERDOWN R=2")
+        );
+        assert_eq!(cluster.ask(2, "FLUSHALL").await, "OK");
+        cluster.heal();
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(each(&cluster, 0, 60, "EXISTS k#").await, ["0"; 60]);
+    });
+}

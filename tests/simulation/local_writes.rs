@@ -724,3 +724,36 @@ fn a_notification_reaches_every_reachable_zone_once() {
         assert_eq!(received(5_000).await, ["append", "set", "append", "set"]);
     });
 }
+
+/// Counts the replies that call a key missing, while one node of a pair gets its data back.
+fn missing_during_a_rebuild(bug: Option<Wrong>) -> usize {
+    sites(PAIR, async move |cluster| {
+        crate::eviction::each(cluster, 0, 10, "SET l:# old").await;
+        cluster.wait_ms(1_000).await;
+        plant(bug);
+        cluster.kill(1);
+        cluster.wipe(1);
+        cluster.start(1);
+        let (ends_ms, mut missing) = (simulated_ms() + 8_000, 0);
+        while simulated_ms() < ends_ms {
+            let replies = cluster
+                .ask_all(1, &["GET l:1", "GET l:2", "SET l:3 new NX GET"])
+                .await;
+            missing += replies.iter().filter(|it| *it == "(nil)").count();
+            cluster.wait_ms(20).await;
+        }
+        plant(None);
+        converges(cluster, 1, "GET l:1", "old", simulated_ms()).await;
+        missing
+    })
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_site_that_has_lost_its_data_asks_the_other() {
+    assert_eq!(missing_during_a_rebuild(None), 0);
+    assert_ne!(
+        missing_during_a_rebuild(Some(Wrong::RebuildingZoneSeatTrustsItself)),
+        0
+    );
+}

@@ -12,7 +12,9 @@
 mod abandoned_requests;
 mod activation;
 mod batches;
+mod clocks;
 mod commit_shortcuts;
+mod compound_writes;
 #[cfg(feature = "jemalloc")]
 mod costs;
 mod cut_off;

@@ -23,10 +23,14 @@ async fn check(cluster: &Cluster, node: u8, cases: &[(&str, &str)]) {
 
 /// The seat, the other owners and a node without data each run the requests.
 #[test]
-fn requests_on_several_keys_need_no_transaction() {
+fn without_safe_writes_requests_on_several_keys_need_no_transaction() {
     let sorts =
         "EVAL redis.call('sadd',KEYS[1],1,2)return(redis.call('sort',KEYS[1],'by','w*')[1]) 1 ids";
     let body = async move |cluster: Cluster| {
+        assert_eq!(
+            cluster.ask(0, "CONFIG SET client.safe_writes none").await,
+            "OK"
+        );
         cluster.wait_ms(NOTICED_MS).await;
         for node in 0..4 {
             let cases = [
@@ -50,6 +54,10 @@ fn requests_on_several_keys_need_no_transaction() {
 #[test]
 fn a_script_on_an_ordinary_key_can_use_an_undeclared_strong_one() {
     let body = async |cluster: Cluster| {
+        assert_eq!(
+            cluster.ask(0, "CONFIG SET client.safe_writes none").await,
+            "OK"
+        );
         cluster.wait_ms(NOTICED_MS).await;
         let cases = [
             ("POLICY SET strong: STRONG", "OK"),

@@ -12,7 +12,9 @@ use dynamo::sim::{
 use parking_lot::Mutex;
 
 use crate::regression_seeds::RegressionSeeds;
-use crate::{each, named, number, one_server, report, rolling_restart, safe_writes, show_logs};
+use crate::{
+    clocks, each, named, number, one_server, report, rolling_restart, safe_writes, show_logs,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -25,6 +27,8 @@ pub(crate) enum Kind {
     DiskLimit,
     RollingRestart,
     SafeWrites,
+    CompoundWrites,
+    Clocks,
     PubSub,
     Queries,
 }
@@ -45,6 +49,8 @@ impl Kind {
             Self::Queries => one_server::queries::simulate(seed, variant),
             Self::PubSub => simulate_pubsub(seed, variant),
             Self::SafeWrites => safe_writes::simulate(seed, variant),
+            Self::CompoundWrites => safe_writes::simulate_compound(seed, variant),
+            Self::Clocks => clocks::simulate(seed, variant),
             Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
         }
     }
@@ -62,6 +68,8 @@ impl Kind {
             Self::Queries => "queries_on_fresh_seeds",
             Self::PubSub => "pubsub_on_fresh_seeds",
             Self::SafeWrites => "safe_writes_on_fresh_seeds",
+            Self::CompoundWrites => "compound_writes_on_fresh_seeds",
+            Self::Clocks => "clocks_on_fresh_seeds",
             Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
         }
     }
@@ -81,9 +89,11 @@ impl Kind {
                     .filter(|it| it.faults.contains_key(one_server::UNDECIDED));
                 undecided.count() * 10 <= outcomes.len() && all.all(|it| it.acknowledged >= 50)
             }
-            Self::Application | Self::DiskLimit | Self::OnePartition => {
-                all.all(|it| it.acknowledged >= 30)
-            }
+            Self::Application
+            | Self::DiskLimit
+            | Self::OnePartition
+            | Self::CompoundWrites
+            | Self::Clocks => all.all(|it| it.acknowledged >= 30),
             Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub | Self::Queries => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
             }
@@ -270,6 +280,18 @@ fn pubsub_on_fresh_seeds() {
 #[ignore = "second tier: many seeds"]
 fn safe_writes_on_fresh_seeds() {
     Kind::SafeWrites.search(8);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
+fn compound_writes_on_fresh_seeds() {
+    Kind::CompoundWrites.search(12);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
+fn clocks_on_fresh_seeds() {
+    Kind::Clocks.search(12);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! With `client.safe_writes = "all"`, the failure of one node of three is hidden. Every write takes effect once or
-//! never, whole, and no client of another node gets an error.
+//! never, whole, and no client of another node gets an error. With the default, that holds for compound writes.
 //!
 //! Node 0 fails. Each trial runs one case on keys of its own, and starts as the outage begins or ends, or as the seats
 //! move. Trials share partitions, and so batches.
@@ -13,7 +13,7 @@ use std::time::Duration;
 use dynamo::config::Durability;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::rng::Sampler;
-use dynamo::sim::{Cluster, Outcome, Variant, Violation, override_settings, seeded_script};
+use dynamo::sim::{Cluster, Outcome, Variant, Violation, Wrong, override_settings, seeded_script};
 use dynamo::types::planted::plant;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -212,7 +212,10 @@ async fn fail_one_node(cluster: Cluster, seed: u64, setting: &str, cases: Vec<Ca
             ..Outcome::default()
         }),
     });
-    let mut tasks = vec![spawn_local(Rc::clone(&run).contend())];
+    let mut tasks = Vec::new();
+    if setting != "consumers" {
+        tasks.push(spawn_local(Rc::clone(&run).contend()));
+    }
     for case in cases.into_iter().map(Rc::new) {
         for _ in 0..TRIALS_PER_CASE {
             let trial = Rc::clone(&run).trial(Rc::clone(&case), tasks.len());
@@ -228,12 +231,19 @@ async fn fail_one_node(cluster: Cluster, seed: u64, setting: &str, cases: Vec<Ca
 }
 
 pub(super) fn simulate(seed: u64, variant: Variant) -> Outcome {
-    let cases = Case::load_all();
     let setting = if variant == Variant::WithoutPolicy {
         "none"
     } else {
         "all"
     };
+    simulate_cases(seed, variant, setting, Case::load("cases.txt"))
+}
+
+pub(super) fn simulate_compound(seed: u64, variant: Variant) -> Outcome {
+    simulate_cases(seed, variant, "consumers", Case::load("compound.txt"))
+}
+
+fn simulate_cases(seed: u64, variant: Variant, setting: &'static str, cases: Vec<Case>) -> Outcome {
     if seed.is_multiple_of(5) {
         override_settings(Some(|config| config.node.workers = 2));
     }
@@ -257,4 +267,11 @@ fn plain_writes_do_not_hide_a_cut() {
             "{invariant}"
         );
     }
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_cut_catches_compound_writes_in_place() {
+    let outcome = simulate_compound(2, Variant::With(Wrong::CompoundWriteRunsInPlace));
+    assert!(outcome.violations.iter().any(|it| it.invariant == ONCE));
 }

@@ -16,8 +16,9 @@ pub(super) fn setbit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let offset = bits::parse_offset(offset, context.longest_string()).map_err(text)?;
     let on = bits::parse_bit(argv.get(3).unwrap_or_default()).map_err(text)?;
     let at = (offset / 8) as usize;
+    let room = context.room();
     let mut string = context.keys.string(key)?.unwrap_or_default();
-    context.node.headroom().check_growth(string.len(), at + 1)?;
+    room.check_growth(string.len(), at + 1)?;
     let byte = string.byte(at);
     let (changed, before) = bits::set(byte.unwrap_or(0), offset, on);
     // Skip the write if nothing changes.
@@ -133,7 +134,7 @@ pub(super) fn bitop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let slices: Vec<&[u8]> = sources.iter().map(Vec::as_slice).collect();
     let longest = sources.iter().map(Vec::len).max();
-    context.node.headroom().check_value(longest.unwrap_or(0))?;
+    context.room().check_value(longest.unwrap_or(0))?;
     let combined = bits::combine(operator, &slices).map_err(text)?;
     if combined.is_empty() {
         context.keys.delete(target)?;

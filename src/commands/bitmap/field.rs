@@ -9,6 +9,7 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
     let key = argv.get(1).unwrap_or_default();
     let operations = fields::parse(argv.from(2).iter(), read_only, context.longest_string())
         .map_err(|error| CommandError::from(error.to_string()))?;
+    let room = context.room();
     let string = context.keys.string(key)?;
     if !operations.iter().any(fields::Operation::writes) {
         looked_up(context.stats, string.is_some());
@@ -16,15 +17,10 @@ fn operate(context: &mut Context<'_>, argv: Argv<'_>, read_only: bool) -> Outcom
     let mut string = string.unwrap_or_default();
     let mut windows = fields::Windows::of(&operations, |range| string.read(range).into_owned());
     let results: Vec<_> = operations.iter().map(|it| windows.run(*it)).collect();
-    let furthest = windows
-        .changes()
-        .map(|(at, bytes)| at + bytes.len())
-        .max()
-        .unwrap_or(0);
-    context
-        .node
-        .headroom()
-        .check_growth(string.len(), furthest)?;
+    let furthest = windows.changes().map(|(at, bytes)| at + bytes.len()).max();
+    if let Some(end) = furthest {
+        room.check_growth(string.len(), end)?;
+    }
     for (at, bytes) in windows.changes() {
         context.keys.put_part(key, at, bytes)?;
     }

@@ -7,8 +7,8 @@
 use super::{guard, lookup};
 use crate::commands::blocking::may_block;
 use crate::commands::{
-    Command, Flag, Group, Placement, Plan, Trait, check_stream_capability, is_script, placement,
-    resolve, ring, scripting, transaction,
+    Command, Flag, Group, Placement, Plan, Trait, check_stream_capability, is_compound_write,
+    is_script, placement, resolve, ring, scripting, transaction,
 };
 use crate::membership::Capability;
 use crate::node::Node;
@@ -311,6 +311,10 @@ impl Rule<'_> {
             Placement::Partition => is_exec,
             Placement::Buffered => true,
         });
+        let is_compound = || {
+            (is_exec || calls.iter().any(|(it, _)| is_script(it)))
+                && is_compound_write(node, calls.iter().copied())
+        };
         let is_atomic = is_exec || calls.iter().all(|(it, _)| it.spec.plan == Plan::Keyed);
         let mut partitions = names().map(|key| node.keyspace.partition_of(key));
         let first = partitions.next();
@@ -319,7 +323,7 @@ impl Rule<'_> {
             || writes
                 && keys == Keys::Ordinary
                 && self.session.quorum == Quorum::default()
-                && node.has_only_safe_writes()
+                && (node.has_only_safe_writes() || is_compound())
     }
 }
 

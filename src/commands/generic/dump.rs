@@ -59,7 +59,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if ttl < 0 {
         return Err(CommandError::text("ERR Invalid TTL value, must be >= 0"));
     }
-    let value = payload::Value::read_if_it_fits(serialized, context.node)?;
+    let value = payload::Value::read_if_it_fits(serialized, context.room())?;
     match value {
         payload::Value::Stream(_) => check_stream_capability(context.node)?,
         payload::Value::ExpiringHash(..) => {

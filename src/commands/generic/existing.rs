@@ -184,10 +184,10 @@ fn transfer(
     database: Database,
     replace: bool,
 ) -> Result<bool, CommandError> {
-    let here = context.keys.database;
+    let (here, room) = (context.keys.database, context.room());
     context.check_sources([from])?;
     if let Some(whole) = context.keys.whole(from)? {
-        context.node.headroom().check_value(whole.bytes())?;
+        room.check_value(whole.bytes())?;
         context.keys.database = database;
         let copied = replace || !context.keys.exists(to)?;
         if copied {
@@ -200,7 +200,7 @@ fn transfer(
     let Some(shown) = context.keys.get(from)? else {
         return Ok(false);
     };
-    context.node.headroom().check_value(shown.value.len())?;
+    room.check_value(shown.value.len())?;
     let (value, expiry) = (shown.value.to_vec(), shown.expiry);
     context.keys.database = database;
     let copied = if !replace && context.keys.exists(to)? {

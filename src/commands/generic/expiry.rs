@@ -103,6 +103,7 @@ fn set(
     if at <= context.keys.now.0 as i64 {
         context.keys.delete(key)?;
     } else {
+        context.check_new_ttl(key)?;
         context.keys.set_expiry(key, Some(WallMs(at as u64)))?;
         context.notify(EXPIRE, key);
     }
@@ -117,6 +118,7 @@ pub(super) fn persist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .expiry_of(key)?
         .is_some_and(|expiry| expiry.is_some());
     if had {
+        context.check_new_ttl(key)?;
         context.keys.set_expiry(key, None)?;
         context.notify(PERSIST, key);
     }

@@ -43,6 +43,26 @@ fn apply(change: &mut Change<'_, '_>, field: &[u8], ttl: Ttl, now: WallMs) -> i6
     }
 }
 
+/// Checks that the fields may get this TTL, which writes their values again.
+fn check_room(
+    context: &mut Context<'_>,
+    key: &[u8],
+    fields: Fields<'_>,
+    ttl: Ttl,
+) -> Result<(), CommandError> {
+    let rewrites = match ttl {
+        Ttl::Until(at) => at > context.keys.now,
+        Ttl::Clear => true,
+        Ttl::Keep => false,
+    };
+    let room = context.room();
+    if rewrites && let Some(hash) = context.keys.hash(key)? {
+        let values = fields.names().filter_map(|field| hash.get(field));
+        room.check_rewrite(values.map(<[u8]>::len).sum())?;
+    }
+    Ok(())
+}
+
 fn event_of(ttl: Ttl, now: WallMs) -> EventKind {
     match ttl {
         Ttl::Until(at) if at <= now => ('h', "hdel"),
@@ -59,6 +79,7 @@ fn change_ttls(
     allows: impl Fn(Option<WallMs>) -> bool,
 ) -> Outcome {
     let now = context.keys.now;
+    check_room(context, key, fields, ttl)?;
     let mut change = context.keys.change(key, Kind::Hash)?;
     let mut has_changed = false;
     context.reply.array(fields.count);
@@ -122,6 +143,7 @@ pub(super) fn hgetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if matches!(ttl, Ttl::Until(_)) {
         check_capability(context.node)?;
     }
+    check_room(context, key, fields, ttl)?;
     let mut change = context.keys.change(key, Kind::Hash)?;
     let mut has_changed = false;
     context.reply.array(fields.count);

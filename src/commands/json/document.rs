@@ -101,7 +101,7 @@ pub(super) fn store(
 ) -> Result<(), CommandError> {
     let stored = json::to_stored(&document)?;
     drop(document);
-    context.node.headroom().check_value(stored.len())?;
+    context.room().check_value(stored.len())?;
     put(context, (key, &stored), event)
 }
 

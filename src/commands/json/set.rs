@@ -95,7 +95,7 @@ pub(super) fn mset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let all: Result<Vec<_>, _> = documents.into_iter().map(encode).collect();
     let all = all?;
     let bytes = all.iter().map(|(_, stored)| stored.len()).sum();
-    context.node.headroom().check_value(bytes)?;
+    context.room().check_value(bytes)?;
     for (key, stored) in all {
         document::put(context, (key, &stored), "json.mset")?;
     }

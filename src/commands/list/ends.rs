@@ -247,9 +247,15 @@ pub(super) fn shift(
     (source, from): (&[u8], Side),
     (destination, to): (&[u8], Side),
 ) -> Result<Option<Brief>, CommandError> {
-    if context.keys.list(source)?.is_none() {
+    let room = context.room();
+    let Some(list) = context.keys.list(source)? else {
         return Ok(None);
-    }
+    };
+    let end = match from {
+        Side::Left => 0,
+        Side::Right => list.len().saturating_sub(1),
+    };
+    room.check_rewrite(list.at(end).map_or(0, <[u8]>::len))?;
     // Check the destination's type before popping.
     context.keys.list(destination)?;
     let mut change = context.keys.change(source, Kind::List)?;

@@ -82,6 +82,14 @@ fn out_of_memory() -> CommandError {
     format!("ERR {OUT_OF_MEMORY}").into()
 }
 
+/// Replaces a refusal for lack of room, whose prefix would tell the client that the script has written nothing.
+fn out_of_room(error: &[u8]) -> Option<CommandError> {
+    if error.starts_with(b"MISCONF ") {
+        return Some(CommandError::text("ERR not enough disk space"));
+    }
+    error.starts_with(b"OOM ").then(out_of_memory)
+}
+
 /// The most bytes in the words of one command.
 fn command_bytes_max() -> usize {
     MAX_REQUEST_BYTES.min(gathered_bytes_max())
@@ -228,11 +236,11 @@ impl Calls<'_, '_> {
         };
         let reply = self.context.reply.written_from(from);
         let value = match reply.split_first() {
-            // That prefix would tell the client that nothing was written.
-            Some((b'-', text)) if text.starts_with(b"OOM ") && self.has_written() => {
-                Err(self.last_error.insert(out_of_memory().to_string()).clone())
+            Some((b'-', text)) => {
+                let replaced = out_of_room(text).filter(|_| self.has_written());
+                let text = replaced.map_or_else(|| values::line(text), |it| it.to_string());
+                Err(self.last_error.insert(text).clone())
             }
-            Some((b'-', text)) => Err(self.last_error.insert(values::line(text)).clone()),
             _ => Ok(values::read(lua, reply)?),
         };
         self.context.reply.truncate(from);
@@ -279,10 +287,9 @@ impl Calls<'_, '_> {
             self.admit(command, argv)?;
         }
         let length = if command.denyoom { argv.span() } else { 0 };
-        if self.growth.admit(self.context, (command, argv)).is_err()
-            || self.context.node.headroom().check_value(length).is_err()
-        {
-            return Err(out_of_memory());
+        let admitted = self.growth.admit(self.context, (command, argv));
+        if let Err(error) = admitted.and_then(|()| Ok(self.context.room().check_value(length)?)) {
+            return Err(out_of_room(error.to_string().as_bytes()).unwrap_or(error));
         }
         if (command.write || command.publishes) && !self.watchdog.begin_write() {
             return Err(STOPPED);

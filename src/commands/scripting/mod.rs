@@ -41,7 +41,7 @@ use self::library::{first_line, uncaught};
 pub(crate) use self::merge::enable_merge_functions;
 pub(super) use self::merge::find_merge_function;
 pub(crate) use self::reach::{Placement, end_trials, is_script, note_refusal, placement};
-pub(super) use self::reach::{is_quick, locks_all, moves, reads_many, set_reads_many};
+pub(super) use self::reach::{is_confined, is_quick, locks_all, moves, reads_many, set_reads_many};
 pub(super) use self::table::COMMANDS;
 pub(crate) use self::watchdog::begin_worker;
 use self::watchdog::{Stop, Watchdog};
@@ -343,7 +343,9 @@ fn timed_out(context: &Context<'_>, program: Program<'_>) -> CommandError {
     } else {
         "its writes so far remain"
     };
-    program.located(&format!("{}; {writes}", Stop::Timeout.text()), None)
+    let seconds = watchdog::time_limit(context.node).as_secs_f64();
+    let text = format!("ERR the script has run for {seconds} s and was stopped; {writes}");
+    program.located(&text, None)
 }
 
 /// Lua passes a failed allocation on as a plain string, so only the text identifies it.

@@ -82,6 +82,11 @@ pub(in crate::commands) fn locks_all(
         && node.routing().alone
 }
 
+/// Whether the script of a call uses only its declared keys. One that this node does not know will not run.
+pub(in crate::commands) fn is_confined(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    traits(node, command, argv).is_none_or(|(_, traits)| traits.is_confined)
+}
+
 /// Whether this node knows the script of a call, and has seen it finish quickly.
 pub(in crate::commands) fn is_quick(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     traits(node, command, argv).is_some_and(|(_, traits)| traits.pace == Pace::Quick)

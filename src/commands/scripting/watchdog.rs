@@ -20,9 +20,6 @@ use crate::node::clients::script_traits::Pace;
 use crate::node::keyspace::long_scripts::{Held, LongScript, SLICE};
 use crate::types::MonoMs;
 
-/// The time limit for a script, which keeps its keys locked while it runs.
-const LONGEST: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
-
 /// The instruction budget of a merge function. Unlike a time limit, it runs out at the same point on a busy node and an
 /// idle one.
 const MERGE_INSTRUCTIONS: u32 = 10_000_000;
@@ -48,6 +45,11 @@ pub(crate) fn begin_worker(number: usize, is_script_worker: bool) {
     WORKER.set(Some((number, is_script_worker)));
 }
 
+/// The time limit for a script, which keeps its keys locked while it runs.
+pub(super) fn time_limit(node: &Node) -> Duration {
+    Duration::from_millis(node.config.load().client.script_timeout_ms)
+}
+
 /// Why a script must stop. It cannot catch any of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
@@ -62,10 +64,7 @@ pub(super) enum Stop {
 impl Stop {
     pub(super) fn text(self) -> String {
         match self {
-            Self::Timeout => format!(
-                "ERR the script has run for {} s and was stopped",
-                LONGEST.as_secs()
-            ),
+            Self::Timeout => "ERR the script was stopped".to_owned(),
             Self::Killed => "ERR Script killed by user with SCRIPT KILL...".to_owned(),
             Self::Move | Self::Relock => RESTARTING.to_owned(),
         }
@@ -93,7 +92,7 @@ pub(super) struct Watchdog<'a> {
     held: Held,
     may_move: bool,
     phase: Cell<Phase>,
-    /// Time spent waiting for the disk, of which up to [`LONGEST`] does not count.
+    /// Time spent waiting for the disk, of which up to one time limit does not count.
     waited: Cell<Duration>,
     has_written: Cell<bool>,
     stop: Cell<Option<Stop>>,
@@ -167,7 +166,8 @@ impl<'a> Watchdog<'a> {
         if self.list().is_killed() {
             return Some(Stop::Killed);
         }
-        let limit = LONGEST + self.waited.get().min(LONGEST);
+        let limit = time_limit(self.node);
+        let limit = limit + self.waited.get().min(limit);
         #[cfg(test)]
         let limit = limit + crate::commands::testing::SCRIPT_GRACE.get();
         if age >= limit {

@@ -133,6 +133,7 @@ fn read_all(
             "ERR some keys cannot be read from disk, so nothing was swapped",
         ));
     }
+    node.disk_room(keys.stage).check(bytes)?;
     Ok(swaps)
 }
 

@@ -354,6 +354,7 @@ fn config_rewrite_keeps_what_was_set_in_the_file() {
     std::fs::write(&file, "# ours\n[client]\ntimeout_seconds = 5 # idle\n").expect("written");
     let mut bench = Bench::new();
     let mut config = bench.node.config.load().as_ref().clone();
+    config.client = crate::config::Config::default().client;
     config.client.timeout_seconds = 5;
     config.file = Some(file.clone());
     bench.node.apply(config);

@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 
 use crate::commands::args::Args;
 use crate::commands::collection::looked_up;
-use crate::commands::growth::check_elements;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::SetView;
 use crate::record::Kind;
@@ -99,9 +98,10 @@ fn store(
 ) -> Outcome {
     let destination = argv.get(1).unwrap_or_default();
     let members: Vec<Brief> = {
+        let room = context.room();
         let sets = context.keys.members_of_each(argv.from(2).iter())?;
         let members = operation(&sets);
-        check_elements(context.node, members.iter().map(|member| member.len()))?;
+        room.check_elements(members.iter().map(|member| member.len()))?;
         members.into_iter().map(Brief::from).collect()
     };
     context.keys.delete(destination)?;

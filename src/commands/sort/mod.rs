@@ -16,7 +16,6 @@ pub use options::{Name, Sort};
 pub(super) use table::COMMANDS;
 
 use super::collection::looked_up;
-use super::growth::check_elements;
 use super::{Command, CommandError, Context, Flow, KeySpec, Outcome, payload};
 use crate::node::{Locked, Refusal};
 use crate::rdb;
@@ -185,7 +184,7 @@ fn run(context: &mut Context<'_>, argv: Argv<'_>, stores: bool) -> Outcome {
         context.keys.delete(destination)?;
     } else {
         let lengths = shown.iter().map(|it| it.as_deref().map_or(0, <[u8]>::len));
-        check_elements(context.node, lengths)?;
+        context.room().check_elements(lengths)?;
         let list = stored(&shown);
         payload::put(
             &mut context.keys,

@@ -22,7 +22,7 @@ pub(super) fn append(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     );
     let before = length(context, key)?;
     let end = string::end(before, suffix.len(), context.longest_string()).map_err(text)?;
-    context.node.headroom().check_growth(before, end)?;
+    context.room().check_growth(before, end)?;
     context.keys.put_part(key, before, suffix)?;
     context.notify(('$', "append"), key);
     context.reply.integer(end as i64);
@@ -42,7 +42,7 @@ pub(super) fn setrange(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         before
     } else {
         let end = string::end(at, part.len(), context.longest_string()).map_err(text)?;
-        context.node.headroom().check_growth(before, end)?;
+        context.room().check_growth(before, end)?;
         context.keys.put_part(key, at, part)?;
         context.notify(('$', "setrange"), key);
         before.max(end)

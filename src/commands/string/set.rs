@@ -195,6 +195,9 @@ pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         None => None,
         Some((unit, amount)) => Some(until(unit, amount, context.keys.now, "getex")?),
     };
+    if persist || deadline.is_some_and(|at| at > context.keys.now) {
+        context.check_new_ttl(key)?;
+    }
     let had_deadline = if let Some(shown) = context.keys.get(key)? {
         context.reply.bulk(shown.value);
         shown.expiry.is_some()

@@ -66,6 +66,8 @@ pub(crate) struct Job {
     pub(crate) request_ends: Vec<usize>,
     /// The job's writes enter no record before they are decided, even if it has only one partition.
     pub(crate) wants_intents: bool,
+    /// It may write several keys, so that holds at their seat too, at any size, and without a seated node.
+    pub(crate) is_compound: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
     pub(crate) protocol: Protocol,

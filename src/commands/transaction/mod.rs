@@ -1,6 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH: queued commands run as one, with all their partitions locked.
 
 pub(super) mod buffered;
+pub(super) mod compound;
 mod contexts;
 pub(super) mod effects;
 mod exec;

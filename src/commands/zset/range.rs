@@ -7,7 +7,6 @@ use super::bounds;
 use super::members::{read, show};
 use crate::commands::args::{Args, integer, span};
 use crate::commands::collection::reach_of_ranks;
-use crate::commands::growth::check_elements;
 use crate::commands::{Asking, Cells, CommandError, Context, Flow, Outcome};
 use crate::node::{LexBound, ScoreBound, SortedSetView};
 use crate::record::Kind;
@@ -303,7 +302,9 @@ pub(in crate::commands) fn store(
     members: &[(Box<[u8]>, f64)],
     event: &'static str,
 ) -> Outcome {
-    check_elements(context.node, members.iter().map(|(member, _)| member.len()))?;
+    context
+        .room()
+        .check_elements(members.iter().map(|(member, _)| member.len()))?;
     context.keys.delete(destination)?;
     let mut change = context.keys.change(destination, Kind::SortedSet)?;
     change.put_all(

@@ -343,6 +343,18 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.script_timeout_ms",
+        default: "5000",
+        allowed: "100 to 3600000",
+        unit: "milliseconds",
+        doc: "The server stops a script or a function that has run for this long. Its keys are locked meanwhile.",
+        mutable: true,
+        shared: true,
+        get: |c| c.client.script_timeout_ms.to_string(),
+        put: |c, text| number(text, 100..=3_600_000).map(|n| c.client.script_timeout_ms = n),
+        ..PLAIN
+    },
+    Setting {
         name: "client.password",
         aliases: &["requirepass"],
         default: "\"\"",
@@ -384,7 +396,8 @@ pub(super) const ROWS: &[Setting] = &[
         default: "\"consumers\"",
         allowed: "none, consumers or all",
         doc: "Which writes run as transactions, so that a failure of their seat causes no error. They are \
-              slower. With consumers, the 16 writes that follow a connection's blocking command on a list.",
+              slower. With consumers, scripts and EXECs that may write several keys, and the 16 writes that follow a \
+              connection's blocking command on a list.",
         mutable: true,
         shared: true,
         get: |c| word_of(&c.client.safe_writes, SafeWrites::NAMES),

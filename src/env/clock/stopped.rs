@@ -1,4 +1,4 @@
-//! The monotonic clocks of simulated machines that have stood still.
+//! The monotonic clocks of simulated machines, which can stand still, and the steered wall time that follows them.
 //!
 //! All machines share the runtime's clock, so each subtracts the time that it has missed. A machine is identified by
 //! the offset of its wall clock. Tokio's own timeouts still follow the runtime.
@@ -14,11 +14,43 @@ thread_local! {
     static PAUSES: RefCell<Vec<(Arc<AtomicU64>, Duration)>> = const { RefCell::new(Vec::new()) };
     /// The time that the running machine has missed.
     static CURRENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static OFFSETS_US: RefCell<Vec<(Arc<AtomicU64>, i64)>> = const { RefCell::new(Vec::new()) };
+    static IS_STEERABLE: Cell<bool> = const { Cell::new(true) };
 }
 
 pub(super) fn forget() {
     PAUSES.take();
     CURRENT.take();
+    OFFSETS_US.take();
+    IS_STEERABLE.set(true);
+}
+
+/// Makes each node run by its machine's wall clock for the rest of the simulation.
+pub(crate) fn end_steering() {
+    OFFSETS_US.take();
+    IS_STEERABLE.set(false);
+}
+
+pub(super) fn is_steerable() -> bool {
+    IS_STEERABLE.get()
+}
+
+pub(super) fn steer(machine: &Arc<AtomicU64>, offset_us: Option<i64>) {
+    OFFSETS_US.with_borrow_mut(|all| {
+        all.retain(|(of, _)| !Arc::ptr_eq(of, machine));
+        all.extend(offset_us.map(|it| (Arc::clone(machine), it)));
+    });
+}
+
+pub(super) fn steered_us(machine: &Arc<AtomicU64>) -> Option<u64> {
+    OFFSETS_US.with_borrow(|all| {
+        let (_, offset_us) = all.iter().find(|(of, _)| Arc::ptr_eq(of, machine))?;
+        Some(steady_us(machine).saturating_add_signed(*offset_us))
+    })
+}
+
+pub(super) fn steady_us(machine: &Arc<AtomicU64>) -> u64 {
+    super::simulated_ms() * 1_000 - missed(machine).as_micros() as u64
 }
 
 /// Records that a machine's clock has stood still for this long.

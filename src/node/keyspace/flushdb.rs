@@ -152,14 +152,20 @@ impl Node {
             }
             wanted.push((*database, floor));
         }
-        locked.lock_all();
-        let known = self.keyspace.flushed.load();
-        wanted.retain(|(database, floor)| {
-            let before = known.get(usize::from(database.0)).unwrap_or(Floor::NONE);
+        let is_new = |wanted: &(Database, Floor)| {
+            let known = self.keyspace.flushed.load();
+            let before = known.get(usize::from(wanted.0.0)).unwrap_or(Floor::NONE);
             let mut after = before.clone();
-            after.join(floor);
+            after.join(&wanted.1);
             after != *before
-        });
+        };
+        if wanted.iter().any(is_new) {
+            locked.lock_all();
+        } else {
+            // Another worker may still be applying them. It holds all locks until they are in the log.
+            locked.lock_at(PartitionId(0));
+        }
+        wanted.retain(is_new);
         if wanted.is_empty() {
             return Ok(());
         }
@@ -352,8 +358,6 @@ fn flush_partition(
     space.stale |= stale;
     space.keys
 }
-
-impl Locked<'_> {}
 
 #[cfg(test)]
 mod tests {

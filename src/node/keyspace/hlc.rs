@@ -1,10 +1,17 @@
 //! The hybrid logical clock (HLC).
 //!
 //! All threads share one monotonic atomic. It never passes the ceiling that is leased on disk. A restart begins above
-//! that ceiling, regardless of the wall clock.
+//! all stored writes, regardless of the wall clock.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+pub(in crate::node) mod doubt;
+mod epochs;
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use self::doubt::Doubt;
 use crate::node::Node;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
@@ -24,6 +31,15 @@ pub struct HybridClock {
     last: OwnCacheLine,
     /// The durable ceiling, less the room below it.
     limit: AtomicU64,
+    /// How far the clock follows wall time: up to `limit`, or less while that time is in doubt.
+    wall_limit: AtomicU64,
+    doubt: Mutex<Option<Doubt>>,
+    /// The time is in doubt, and no client has written yet.
+    awaits_write: AtomicBool,
+    /// Notified once the peers have shown their clocks.
+    heard: Notify,
+    /// The time of the latest epoch that was ahead of hybrid time.
+    epoch: AtomicU64,
 }
 
 /// Every write changes the clock. On a shared line, that would evict its neighbours from the caches of other cores.
@@ -72,6 +88,11 @@ impl HybridClock {
         let clock = Self {
             last: OwnCacheLine(AtomicU64::new(floor.0)),
             limit: AtomicU64::new(0),
+            wall_limit: AtomicU64::new(0),
+            doubt: Mutex::new(None),
+            awaits_write: AtomicBool::new(false),
+            heard: Notify::new(),
+            epoch: AtomicU64::new(0),
         };
         clock.granted(ceiling);
         clock
@@ -80,7 +101,7 @@ impl HybridClock {
     /// A new hybrid time, greater than every one before.
     #[inline]
     pub fn tick(&self, wall: WallMs) -> Hlc {
-        let limit = Hlc(self.limit.load(Ordering::Relaxed));
+        let limit = Hlc(self.wall_limit.load(Ordering::Relaxed));
         let mut last = self.last.0.load(Ordering::Relaxed);
         loop {
             let next = next_hlc(Hlc(last), wall, limit);
@@ -119,7 +140,7 @@ impl HybridClock {
 
     /// The next ceiling to lease, if the clock is near the current one.
     pub fn wanted_lease(&self, wall: WallMs) -> Option<Hlc> {
-        lease_needed(self.last(), wall, self.ceiling())
+        lease_needed(self.last(), self.followed(wall), self.ceiling())
     }
 
     /// The durable ceiling.
@@ -131,6 +152,7 @@ impl HybridClock {
     pub fn granted(&self, ceiling: Hlc) {
         let limit = ceiling.0.saturating_sub(ROOM_MS << 16);
         self.limit.fetch_max(limit, Ordering::Relaxed);
+        self.change_doubt(|same| same);
     }
 }
 
@@ -152,7 +174,7 @@ impl Node {
         reached.is_ok()
     }
 
-    /// Advances the clock to `time`. Later dots and promises must exceed it even after a restart, so this first extends
+    /// Advances the clock to `time`. Later promises must exceed it even after a restart, so this first extends
     /// the lease if necessary, and blocks on the disk.
     pub(in crate::node) fn advance_clock_to(&self, time: Hlc) -> Result<(), SkewTooLarge> {
         let clock = &self.keyspace.clock;
@@ -167,6 +189,11 @@ impl Node {
         // This fails if the log has failed or the disk is full. The node then accepts no writes.
         clock.observe(time);
         Ok(())
+    }
+
+    /// Whether hybrid time is so far ahead that a peer with the right time refuses this node.
+    pub(in crate::node) fn is_too_far_ahead(&self) -> bool {
+        self.keyspace.clock.last().wall().0 > self.clock.wall().0 + SKEW_MAX_MS
     }
 
     /// Renews the memory engine's lease. It is not persisted, and only decides when a peer's time is checked for skew.

@@ -237,6 +237,14 @@ impl Locked<'_> {
         part.or_else(|| self.memory(key)).unwrap_or(0)
     }
 
+    /// The length of a key's record, which holds a string whole, and none of the elements of a large collection.
+    pub(crate) fn record_len(&mut self, key: &[u8]) -> usize {
+        let place = self.place(key);
+        let space = self.partition(place.partition).space(self.database);
+        let found = space.and_then(|it| it.table.get(place.token, key));
+        found.map_or(0, |it| it.record().len())
+    }
+
     /// The bytes that a key takes in memory, including its collection, for MEMORY USAGE.
     pub fn memory(&mut self, key: &[u8]) -> Option<usize> {
         if let Some((excerpt, _)) = self.string_excerpt(key) {

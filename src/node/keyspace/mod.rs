@@ -22,7 +22,7 @@ pub mod expiry;
 #[cfg(test)]
 pub(super) mod fixture;
 pub mod flushdb;
-mod hlc;
+pub(super) mod hlc;
 pub(super) mod inspect;
 pub(crate) mod large_values;
 pub(super) mod lazy_free;

@@ -409,6 +409,13 @@ impl RoutingTable {
         self.is_majority(partition, reachable)
     }
 
+    /// Whether the nodes that `counts` accepts are more than half of the members.
+    pub(crate) fn are_most_members(&self, counts: impl Fn(&NodeIndex) -> bool) -> bool {
+        let all = (0..).map(NodeIndex).zip(&self.nodes);
+        let members = all.filter(|(_, known)| known.member && !known.gone);
+        2 * members.clone().filter(|(index, _)| counts(index)).count() > members.count()
+    }
+
     /// The number of reachable owners.
     pub fn owners_up(&self, route: &Route) -> usize {
         let owners = route.owners.iter();

@@ -27,7 +27,7 @@ pub mod latency;
 pub mod memory;
 pub(crate) mod memory_watch;
 pub(crate) mod obstacles;
-pub(super) mod peers;
+pub(crate) mod peers;
 pub(crate) mod policy_advice;
 mod readiness;
 pub(crate) mod redis_files;

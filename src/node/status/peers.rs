@@ -16,6 +16,9 @@ const CLOCK_SAMPLES: usize = 8;
 /// For readiness, a change of a peer's reachability counts only after this long, so that load balancers do not flap.
 pub(super) const STEADY_MS: u64 = 2_000;
 
+/// The refusal of a peer for its hybrid time.
+pub(crate) const TOO_FAR_AHEAD: &str = "its clock is, or was, more than a day ahead of ours";
+
 /// The observed state of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Noticed {
@@ -48,7 +51,7 @@ impl Noticed {
         self.was_ever_up || self.heard != MonoMs(0) && self.is_steadily_up(now)
     }
 
-    /// How far its clock is ahead of ours, in milliseconds. Negative means behind. Network delay makes a clock look
+    /// How far its machine's clock is ahead of this node's time, in milliseconds. Network delay makes a clock look
     /// behind, so the highest sample is used.
     pub fn ahead_ms(&self) -> Option<i64> {
         self.ahead_ms.iter().max().copied()
@@ -102,6 +105,14 @@ impl Others {
                 noticed.ahead_ms.pop_front();
             }
         }
+    }
+
+    /// Drops the clock offsets, after this node's time has moved.
+    pub(crate) fn forget_clocks(&self) {
+        self.all
+            .lock()
+            .values_mut()
+            .for_each(|it| it.ahead_ms.clear());
     }
 
     /// Records the result of a connection attempt: `None`, or the reason for a refusal.

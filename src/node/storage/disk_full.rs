@@ -77,7 +77,7 @@ impl DiskEngine {
         let ceiling = lease_above(
             (*unleased)
                 .max(clock.last())
-                .max(Hlc::from_wall(self.now())),
+                .max(Hlc::from_wall(clock.followed(self.now()))),
         );
         if !self.write_lease(ceiling)? {
             return Ok(());

@@ -26,6 +26,7 @@ mod metadata;
 mod recount;
 mod recovery;
 pub(crate) mod retire;
+pub(crate) mod room;
 #[cfg(feature = "simulation")]
 mod simulated;
 #[cfg(test)]
@@ -48,6 +49,7 @@ pub(super) use limits::block_cache_bytes;
 pub(crate) use load::load_batch::{LoadBatch, Searches};
 pub use recovery::rebuild_tree::{adopt, read_through, salvage};
 pub use recovery::salvage::{Checked, Mended, check, mend, open_directory, open_patiently};
+pub(super) use recovery::startup::open_with;
 pub use recovery::startup::{DurableConfig, OpenError, open};
 
 use self::flush::compactor::Compactor;
@@ -123,6 +125,9 @@ pub struct DiskEngine {
     unwatched: AtomicU64,
     /// Free bytes at the last check, or `u64::MAX` before the first.
     seen_free: AtomicU64,
+    /// The part of that which was beyond the reserve.
+    seen_spare: AtomicU64,
+    long_values: room::LongValues,
     pub(crate) limits: limits::Limits,
     pub(crate) disk_limit: disk_limit::DiskLimit,
     /// The mutex with which the cache thread waits on `cache_signal`.
@@ -262,7 +267,7 @@ impl DiskEngine {
     pub fn may_take(&self, length: usize) -> Result<(), &'static str> {
         self.may_write()?;
         let twice = 2 * length as u64;
-        if length > LARGE_GROUP_BYTES && !self.has_room_for(self.reserve_bytes + twice) {
+        if length > LARGE_GROUP_BYTES && !self.claim_room(twice) {
             return Err(DISK_FULL);
         }
         Ok(())
@@ -409,6 +414,11 @@ impl DiskEngine {
 
     fn now(&self) -> WallMs {
         self.clock.wall()
+    }
+
+    /// The time up to which the sweep may remove expired data.
+    fn certain_time(&self) -> WallMs {
+        self.keyspace.clock.certain(self.now())
     }
 }
 

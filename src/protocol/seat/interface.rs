@@ -60,6 +60,21 @@ pub enum Input {
     Ticked,
 }
 
+impl Input {
+    /// The latest epoch that a write or an acknowledgement has reported.
+    pub(crate) fn latest_epoch(&self) -> Epoch {
+        let epoch = match self {
+            Self::WroteForeign { epoch, .. } => *epoch,
+            Self::Received {
+                message: Message::Promised { promises },
+                ..
+            } => promises.iter().map(|(epoch, _)| *epoch).max(),
+            _ => None,
+        };
+        epoch.unwrap_or(Epoch::NONE)
+    }
+}
+
 /// An action for the driver. Effects must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {

@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) wants_intents: bool,
     /// So is a local or a large one (`client.safe_writes = "all"`).
     pub(crate) always_prepares: bool,
+    /// Several written keys are always prepared, so that a node that is cut off strands none of them.
+    pub(crate) is_compound: bool,
     /// The batch consists of blocking pops.
     pub(crate) is_blocking_pop: bool,
 }
@@ -135,6 +137,7 @@ impl Commit {
         let needs_intents = match plan.effects.len() {
             0 => false,
             1 if plan.is_strong => true,
+            1 if plan.is_compound && plan.effects.values().any(|it| it.len() > 1) => true,
             1 if plan.always_prepares && !plan.is_sloppy => true,
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
             1 => {

@@ -1,5 +1,5 @@
-//! Fetches an owner's flush markers for a claim. A sync does not carry them, and a seat of strong keys must know every
-//! flush that its predecessor has resolved (`docs/internals/flushes.md`).
+//! Fetches an owner's flush markers for a claim. A sync does not carry them, and a seat must know every flush that its
+//! predecessor has resolved (`docs/internals/flushes.md`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,9 +32,7 @@ impl ClaimMarkers {
         if is_planted(Wrong::ClaimIgnoresFlushes) {
             return true;
         }
-        if !node.transactions.needs_majorities(&node.keyspace)
-            || !node.routing().has_atomic_flushes()
-        {
+        if !node.routing().has_atomic_flushes() {
             return true;
         }
         let fetched = Rc::clone(self.0.borrow_mut().entry(owner).or_default());

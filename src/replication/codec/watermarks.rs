@@ -23,6 +23,9 @@ pub(in crate::replication) const FLOORS: u64 = 3;
 /// On answers to reads: floors with many entries, encoded as changes (see `SentFloors`).
 pub(in crate::replication) const FLOOR_CHANGES: u64 = 5;
 
+/// On answers to reads: the sender's flush markers, once on each connection after they have changed.
+pub(in crate::replication) const MARKERS: u64 = 7;
+
 /// The long floors that one connection has carried. Both ends keep them, so the sender encodes only the differences
 /// from the partition's previous floor. If there is none, it uses the last floor sent for any partition. The entries of
 /// dead actors are thus sent once.

@@ -10,7 +10,7 @@ use crate::replication::codec::epochs::{
     DIGESTS, LOCKED, PROMISES, UNHEARD, put_number_list, put_promises,
 };
 use crate::replication::codec::framing::put_extended;
-use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, put_floors};
+use crate::replication::codec::watermarks::{FLOOR_CHANGES, FLOORS, MARKERS, put_floors};
 use crate::replication::codec::{self, DigestReply};
 use crate::replication::quorum::witness::put_digest;
 use crate::resp::Gathered;
@@ -29,6 +29,7 @@ pub(super) struct Answers {
     locked: Vec<u64>,
     pub(super) floor_changes: Vec<u8>,
     digests: Vec<u8>,
+    pub(super) markers: Vec<u8>,
     /// The records in `body`.
     pub(super) records: Gathered,
 }
@@ -115,8 +116,9 @@ impl Answers {
             (LOCKED, locked.as_slice()),
             (FLOOR_CHANGES, self.floor_changes.as_slice()),
             (DIGESTS, self.digests.as_slice()),
+            (MARKERS, self.markers.as_slice()),
         ];
-        let fields: SmallVec<[(u64, &[u8]); 6]> = fields
+        let fields: SmallVec<[(u64, &[u8]); 7]> = fields
             .into_iter()
             .filter(|(_, it)| !it.is_empty())
             .collect();

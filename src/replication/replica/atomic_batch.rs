@@ -70,8 +70,10 @@ impl Served {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
-        if node.may_merge(entries.len(), write_batch).is_err()
-            && !all.clone().all(|one| self.may_use_reserve(node, &one))
+        let stored_bytes = all.clone().map(|one| one.stored_bytes()).sum();
+        if !node.fits_copy(stored_bytes, write_batch)
+            || node.may_merge(entries.len(), write_batch).is_err()
+                && !all.clone().all(|one| self.may_use_reserve(node, &one))
         {
             self.refused.extend(all.map(|one| one.number));
             return None;

@@ -11,6 +11,7 @@ use crate::node::replication::outbox::{EXACT, PASSED_ON, ZONE_LOCAL};
 use crate::node::storage::LoadBatch;
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, WriteBatch};
 use crate::protocol::seat::Epoch;
+use crate::record::Patch;
 use crate::record::collection::delta::Delta;
 use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::Entries;
@@ -91,6 +92,15 @@ impl<'a> Operation<'a> {
     fn bytes(&self) -> &'a [u8] {
         let (Payload::Record(bytes) | Payload::Delta(bytes) | Payload::Patch(bytes)) = self.payload;
         bytes
+    }
+
+    /// What the merge can add to the disk. A short patch can make a long string.
+    #[inline]
+    pub(super) fn stored_bytes(&self) -> usize {
+        match self.payload {
+            Payload::Patch(bytes) => Patch::decode(bytes).map_or(0, |it| it.value_len()),
+            Payload::Record(bytes) | Payload::Delta(bytes) => bytes.len(),
+        }
     }
 
     /// The payload, if it is a full record.
@@ -194,8 +204,9 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> bool {
-        if node.may_merge(one.bytes().len(), write_batch).is_err()
-            && !self.may_use_reserve(node, one)
+        if !node.fits_copy(one.stored_bytes(), write_batch)
+            || node.may_merge(one.bytes().len(), write_batch).is_err()
+                && !self.may_use_reserve(node, one)
         {
             self.refused.push(one.number);
             return true;

@@ -393,7 +393,20 @@ impl Served {
         } else if !has_lost_data && !floor.is_empty() {
             answers.floors.push((answers.number, floor));
         }
+        self.add_markers(plane, answers);
         answers.differs(reply, &entry_of(item, &record));
+    }
+
+    /// Sends new flush markers. They are the only evidence that a flush has removed the coordinator's copy.
+    fn add_markers(&mut self, plane: &DataPlane, answers: &mut Answers) {
+        if is_planted(Wrong::ReadIgnoresFlushes) {
+            return;
+        }
+        let flushed = plane.node.keyspace.flushed.load_full();
+        if !flushed.is_empty() && !Arc::ptr_eq(&flushed, &self.markers) {
+            answers.markers = crate::protocol::codec::encode(&plane.node.markers());
+            self.markers = flushed;
+        }
     }
 
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.

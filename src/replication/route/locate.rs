@@ -143,10 +143,12 @@ impl Chooser<'_> {
         if !plane.view.has_transactions() {
             return self.place_all(places, is_watching, command.keys(argv));
         }
-        let placement = if is_script(command) {
-            placement(&plane.node, command, argv)
-        } else {
+        let placement = if !is_script(command) {
             Placement::Declared
+        } else if self.is_safe_compound() {
+            Placement::Buffered
+        } else {
+            placement(&plane.node, command, argv)
         };
         // A replica may hold a state that the seat never had. So a read that the seat has not confirmed runs there.
         let at_seat = self.attempt.compared || is_watching || placement != Placement::Declared;

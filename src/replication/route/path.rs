@@ -175,7 +175,7 @@ impl Chooser<'_> {
         if places.must_split && self.hop.is_from_peer() {
             return Path::HandBack;
         }
-        places.must_split |= must_stay && places.is_remote();
+        places.must_split |= must_stay && places.is_remote() || self.is_safe_compound();
         self.path_to(places)
     }
 

@@ -94,8 +94,14 @@ impl Router<'_> {
 
     /// The error if a route has too few reachable nodes. This node's copy counts even if it is not an owner.
     fn short_of(&self, route: &Route, w: u8) -> Option<CommandError> {
-        let w = Some(w.min(self.plane.view.widest)).filter(|w| *w > 1)?;
-        let (w, reached) = route.short_of(w)?;
+        let widest = self.plane.view.widest;
+        route.short_of(widest)?;
+        let w = Some(w.min(widest)).filter(|w| *w > 1);
+        let Some((w, reached)) = w.and_then(|w| route.short_of(w)) else {
+            // These few nodes may not have been enough to confirm the time.
+            self.plane.node.write_despite_doubt();
+            return None;
+        };
         Some(
             format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written")
                 .into(),

@@ -134,14 +134,14 @@ impl Router<'_> {
     }
 
     /// Makes a seated node's writes wait for `w` owners in each live layout. Call it before [`Self::wrote`], whose wait
-    /// counts fallbacks too, and is enough if there are none.
-    pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8) {
+    /// for `copies` nodes counts fallbacks too. That is enough if there are none, and it is not lower.
+    pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8, copies: u8) {
         let Some(fanout) = &keys.stage.fanout else {
             return;
         };
         let routing = &fanout.view;
         let partitions = || fanout.touched.iter().rev().map(|it| it.partition);
-        if !partitions().any(|it| routing.route(it).may_count_fallback()) {
+        if w <= copies && !partitions().any(|it| routing.route(it).may_count_fallback()) {
             return;
         }
         let mut copies = copies_of(fanout);

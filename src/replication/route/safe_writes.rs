@@ -5,13 +5,13 @@
 
 use super::{Chooser, Request, quorum_of};
 use crate::commands::blocking::is_blocking_pop;
-use crate::commands::{Command, Group, Plan};
+use crate::commands::{Command, Group, Plan, is_compound_write, queued};
 use crate::membership::Capability;
 use crate::resp::Argv;
 use crate::session::Quorum;
 
 impl Chooser<'_> {
-    /// Whether a write runs as a transaction. At its own seat, only the setting `all` makes it one.
+    /// Whether a write runs as a transaction. At its own seat, only the setting `all` makes a command one.
     #[inline]
     pub(super) fn is_safe_write(&self, is_remote: bool) -> bool {
         let load = || self.plane.node.config.load().client.safe_writes;
@@ -20,9 +20,22 @@ impl Chooser<'_> {
             && self.can_be_transaction(is_remote)
     }
 
+    /// Whether a script or an EXEC runs as a transaction because it may write several keys. That holds at the seat too.
+    pub(super) fn is_safe_compound(&self) -> bool {
+        let node = &self.plane.node;
+        !self.hop.is_from_peer()
+            && match *self.request {
+                Request::Command(command, argv) => {
+                    is_compound_write(node, [(command, argv)].into_iter())
+                }
+                Request::Exec => is_compound_write(node, queued(self.session)),
+            }
+            && self.can_be_transaction(true)
+    }
+
     /// Whether a transaction can replace this request with no other change. It cannot if the client has chosen its own
     /// quorums or versions, or must not wait for another zone. Nor can it under NOLOOP, which transactions ignore.
-    fn can_be_transaction(&self, is_remote: bool) -> bool {
+    fn can_be_transaction(&self, is_at_risk: bool) -> bool {
         let policies = self.plane.node.keyspace.policies.load();
         let is_special = |command: &Command, argv: Argv<'_>| {
             command.spec.group == Group::Dynamo
@@ -35,7 +48,7 @@ impl Chooser<'_> {
             Plan::PerKey(_) => !covers_all,
             _ => true,
         };
-        (is_remote || covers_all)
+        (is_at_risk || covers_all)
             && !self.hop.is_from_peer()
             && self.attempt.repeat.is_none()
             && self.plane.view.supports(Capability::DeltaIntents)

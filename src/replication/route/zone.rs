@@ -1,7 +1,7 @@
 //! Routes the requests on local keys, which run at a seat in the client's zone (`docs/internals/local-writes.md`).
 //!
-//! Invariant: no wait that such a request adds names a node of another zone. So it never runs as a
-//! transaction, and ignores the locks of transactions.
+//! Invariant: no wait that such a request adds names a node of another zone, unless this zone has lost the data and the
+//! other is reachable. So it never runs as a transaction, and ignores the locks of transactions.
 
 use std::sync::Arc;
 
@@ -55,7 +55,27 @@ impl DataPlane {
         if is_planted(Wrong::ZoneSeatReadsNobody) {
             return true;
         }
-        self.view.is_seated_in_zone(partition) && !self.node.heartbeats().has_stalled(self.batch_us)
+        self.view.is_seated_in_zone(partition)
+            && !self.node.heartbeats().has_stalled(self.batch_us)
+            && self.remote_holders(partition).is_empty()
+    }
+
+    /// The reachable owners in other zones, if only they are sure to have the partition's data.
+    #[inline]
+    fn remote_holders(&self, partition: PartitionId) -> &[NodeIndex] {
+        let has_lost = self.node.rebuild_state().lacks(partition);
+        inject!(Wrong::RebuildingZoneSeatTrustsItself, has_lost = false);
+        if !has_lost {
+            return &[];
+        }
+        let route = self.view.route_for(Writes::Local, partition);
+        let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
+        let mut others = others.filter_map(|it| self.view.node(*it));
+        if others.any(|it| it.reachable && !it.rests()) {
+            &[]
+        } else {
+            route.remote.as_slice()
+        }
     }
 }
 
@@ -214,11 +234,12 @@ impl Router<'_> {
         Before::Run
     }
 
-    /// Reads a key from all other reachable owners in the zone. Returns false if there is none.
+    /// Reads a key from all other reachable owners in the zone, and from its remote holders. False: there is none.
     fn consult_zone(&mut self, keys: &Locked<'_>, key: &[u8]) -> bool {
         let routing = Arc::clone(&self.plane.view);
         let place = self.plane.node.keyspace.place(key);
         let owners = routing.route_for(Writes::Local, place.partition).keepers();
+        let owners = owners.chain(self.plane.remote_holders(place.partition).to_vec());
         let mut has_asked = false;
         for owner in owners.filter(|it| *it != NodeIndex::ME && routing.is_reachable(*it)) {
             let mut asked = ReadBeforeWrite::new(self.plane, keys, place, key);

@@ -191,11 +191,13 @@ impl<'a> Seat<'a> {
         router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
-    /// Counts only owners for the step's copies, up to `cluster.w`, because a claimant syncs with owners only. A strong
-    /// step waits for a majority of the owners anyway.
+    /// Waits for `cluster.w` owners, whatever W the client has asked for, because a claimant syncs with just enough
+    /// owners to meet those. A strong step waits for a majority of the owners anyway.
     fn require_owners(&self, keys: &Locked<'_>, router: &mut Router<'_>) {
+        let w = self.routing.w;
+        inject!(Wrong::LedgerFollowsLowW, w = w.min(self.terms.w));
         if !self.terms.is_strong {
-            router.require_owners(keys, self.terms.w.min(self.routing.w));
+            router.require_owners(keys, w, self.terms.w);
         }
     }
 

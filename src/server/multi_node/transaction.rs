@@ -11,7 +11,8 @@ use super::{Subrequests, With, broadcast, optimistic_read, publish, seat_listing
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
-    Executed, Job, counts_subscribers, is_listing, is_script, preload_script, report_calls, resolve,
+    Executed, Job, counts_subscribers, is_compound_write, is_listing, is_script, preload_script,
+    report_calls, resolve,
 };
 use crate::env::clock::sleep;
 use crate::node::Node;
@@ -148,6 +149,7 @@ pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         commands,
         request_ends: Vec::new(),
         wants_intents: safe_writes.covers(sub.session.consumer_writes > 0),
+        is_compound: false,
         watched: Vec::new(),
         database: sub.session.database,
         protocol: sub.session.protocol,
@@ -178,6 +180,12 @@ pub(super) async fn run_job(
             turn: None,
         }));
     }
+    let commands = job.commands.iter().map(OwnedArgv::argv);
+    job.is_compound = !job.is_blocking_pop()
+        && is_compound_write(
+            &worker.node,
+            commands.filter_map(|argv| Some((resolve(argv)?, argv))),
+        );
     if worker.node.isolation.closes() && may_publish(&worker.node, &job) {
         publish::prepare(sub).await;
     }

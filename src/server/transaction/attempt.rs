@@ -46,7 +46,8 @@ use crate::worker::transactions::{Finish, Question, Queued};
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
 const COMMIT_RETRY_MIN: Duration = Duration::from_secs(3);
 
-/// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run.
+/// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run. It is at
+/// least six times the limit of one run.
 const DISCOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// While the connection lists keys, the attempt renews its lease this often.
@@ -229,6 +230,7 @@ impl Attempt {
             wants_intents: jobs
                 .iter()
                 .any(|it| it.job.wants_intents || !it.claims.is_empty()),
+            is_compound: self.terms.w > 1 && jobs.iter().any(|it| it.job.is_compound),
             always_prepares: self.worker.node.has_only_safe_writes(),
             ..Plan::default()
         };
@@ -291,7 +293,8 @@ impl Attempt {
         workspace.read_clock(node);
         let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
         let mut is_first_listing = self.surveyed.is_some();
-        while node.clock.now() < began + DISCOVERY_MAX {
+        let script_limit = Duration::from_millis(node.config.load().client.script_timeout_ms);
+        while node.clock.now() < began + DISCOVERY_MAX.max(6 * script_limit) {
             // The copies may have shown that the run needs a longer lease.
             self.lock(Vec::new()).await?;
             let stopped_before = stopped(jobs);

@@ -29,7 +29,7 @@ use crate::worker::transactions::{Class, Finish, Lister, Queued, Quorums};
 /// timeout. A restart asks for twice the time that the last attempt took.
 pub(super) const LEASE_MS: u64 = 400;
 
-/// The longest lease. It must cover a script, which may run for 5 s.
+/// The longest lease, unless a script has run for over half of it.
 pub(super) const LEASE_MAX_MS: u64 = 15_000;
 
 /// The first attempt of a batch waits this long for locks. Then the jobs that are not blocked go on without the others.
@@ -318,7 +318,8 @@ async fn run(
             .restarts
             .fetch_add(jobs.len() as u64, Relaxed);
         let took_ms = (node.clock.now() - began).as_millis() as u64;
-        lease_ms = (2 * took_ms).clamp(lease_ms, LEASE_MAX_MS);
+        let most_ms = LEASE_MAX_MS.max(2 * attempt.running.as_millis() as u64);
+        lease_ms = (2 * took_ms).min(most_ms).max(lease_ms);
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
         split(running, &mut jobs, &attempt.failed_partitions);
@@ -366,13 +367,17 @@ fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
     }
 }
 
-/// Whether safe writes should wait for a claim that can succeed, because a sloppy commit would run in place.
+/// Whether safe writes should wait for a claim that can succeed, because a sloppy commit would run in place or be slow
+/// to recover.
 fn awaits_seats(node: &Node, jobs: &[Queued], partitions: &BTreeSet<PartitionId>) -> bool {
     let (routing, now) = (node.routing(), node.clock.now());
     let has_time =
         |it: &Queued| now + Duration::from_millis(it.quorums.request_timeout_ms / 2) < it.deadline;
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-    node.has_only_safe_writes()
+    (node.has_only_safe_writes()
+        || jobs
+            .iter()
+            .any(|it| it.job.is_compound && it.footprint != Footprint::Wide))
         && Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
         && jobs.iter().all(has_time)
         && partitions.iter().all(|at| routing.reaches_majority(*at))

@@ -274,6 +274,8 @@ impl Event {
             }
             Self::Days => {
                 run.count("cut of three days");
+                // The jump stands for time that passes, so both sides must follow it.
+                crate::env::clock::stopped::end_steering();
                 set_clocks(run, DAYS_MS);
             }
         }

@@ -49,6 +49,8 @@ impl EntryKind {
     pub const OPTIONAL: Self = Self(128);
     /// The key counts may be wrong from here on, so a start must count again. It has no body.
     pub(crate) const RECOUNT: Self = Self(140);
+    /// The times from which the next start resumes.
+    pub(crate) const CLOCK_MARK: Self = Self(141);
 }
 
 /// Flag bit: this entry created the key.

@@ -1,4 +1,4 @@
-//! The cases of `cases.txt`, and their right results. A single node supplies those, so the check needs no model.
+//! The cases in the text files, and their right results. A single node supplies those, so the check needs no model.
 
 use std::path::Path;
 
@@ -93,9 +93,9 @@ pub(super) struct Case {
 }
 
 impl Case {
-    pub(super) fn load_all() -> Vec<Self> {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("safe_writes/cases.txt");
-        let text = std::fs::read_to_string(file).unwrap();
+    pub(super) fn load(file: &str) -> Vec<Self> {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("safe_writes");
+        let text = std::fs::read_to_string(directory.join(file)).unwrap();
         let lines = text
             .lines()
             .filter(|it| !it.is_empty() && !it.starts_with('#'));

@@ -53,6 +53,8 @@ mod second_cluster;
 mod secrets;
 mod series;
 mod shown;
+mod small_disk;
+mod sweep;
 mod tls_peers;
 mod tls_ports;
 mod users;

@@ -42,6 +42,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::large_values::", BUSY),
     ("cluster::long_scripts::", BUSY),
     ("cluster::memory_limit::", BUSY),
+    ("cluster::small_disk::", BUSY),
     ("cluster::narrow::", BUSY),
     ("cluster::operations::", BUSY),
     ("cluster::pairs::", BUSY),

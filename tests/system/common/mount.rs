@@ -38,6 +38,11 @@ impl Mount {
         done.unwrap().success()
     }
 
+    pub(crate) fn used_mebibytes(&self) -> u64 {
+        let disk = rustix::fs::statvfs(&self.path).unwrap();
+        ((disk.f_blocks - disk.f_bfree) * disk.f_frsize) >> 20
+    }
+
     /// Takes all the room that is left, faster than a node checks its reserve.
     pub(crate) fn fill(&self) {
         let disk = rustix::fs::statvfs(&self.path).unwrap();

@@ -14,7 +14,10 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     let others: Vec<_> = members.map(|known| node.others.of(known.id)).collect();
     let is_agreed =
         routing.layout == routing.written && others.iter().all(|it| it.layout.0 == routing.layout);
-    let skews = others.iter().filter_map(Noticed::ahead_ms);
+    let skews = others
+        .iter()
+        .filter_map(Noticed::ahead_ms)
+        .chain([node.clock.machine_ahead_ms()]);
     let (reads, writes) = (
         node.stats.sum(|worker| &worker.ran_reads),
         node.stats.sum(|worker| &worker.ran_writes),

@@ -22,7 +22,7 @@ pub(crate) enum Footprint {
 impl Job {
     /// Whether it must take effect once or never if its seat fails, even on ordinary keys.
     pub(crate) fn is_safe(&self) -> bool {
-        self.wants_intents || self.is_blocking_pop()
+        self.wants_intents || self.is_compound || self.is_blocking_pop()
     }
 
     /// Classifies the job by the keys that it can use. `keys` are those that it names or watches ([`Self::keys`]).

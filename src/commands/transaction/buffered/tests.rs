@@ -23,6 +23,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         commands: commands.iter().map(words).collect(),
         request_ends: Vec::new(),
         wants_intents: false,
+        is_compound: false,
         watched: Vec::new(),
         database: Database(0),
         protocol: Protocol::Resp2,

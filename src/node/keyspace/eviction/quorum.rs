@@ -1,7 +1,8 @@
 //! Decides whether this node may remove a key on all its owners, although no client has asked for that.
 //!
 //! Such a removal merges after a network partition, and would undo what the other side has done to keep the key. So
-//! eviction and expiry need the key's own R and W (`docs/internals/without-a-quorum.md`).
+//! eviction and expiry need the key's own R and W (`docs/internals/without-a-quorum.md`). A majority of the members
+//! needs only one owner in place of R, because it accepts writes for such keys and must make room for them.
 
 use std::sync::Arc;
 
@@ -70,6 +71,7 @@ pub(crate) struct RemovalQuorum {
     lent: Option<Lent>,
     /// All members count, so no key needs a check.
     is_complete: bool,
+    is_majority: bool,
 }
 
 impl RemovalQuorum {
@@ -103,6 +105,7 @@ impl RemovalQuorum {
         inject!(Wrong::EvictionNeedsNoQuorum, is_complete = true);
         Self {
             is_complete,
+            is_majority: routing.are_most_members(|it| *it == NodeIndex::ME || peers.contains(it)),
             routing,
             peers,
             lent: lent.filter(|it| node.mono_ms() < it.until_ms),
@@ -123,6 +126,9 @@ impl RemovalQuorum {
         let (mut r, mut w) = (policy.r.unwrap_or(routing.r), policy.w.unwrap_or(routing.w));
         if let Some(lent) = self.lent {
             (r, w) = (r.min(lent.r.unwrap_or(r)), w.min(lent.w));
+        }
+        if self.is_majority {
+            r = 1;
         }
         let route = routing.route_of_key(keyspace, key, None);
         let needed = |quorum: u8| usize::from(quorum).min(route.owners.len()).max(1);

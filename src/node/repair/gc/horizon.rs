@@ -113,7 +113,7 @@ impl<'n> HorizonInputs<'n> {
 
     /// The present time, later than every write that this node has seen.
     pub(crate) fn now(self) -> Time {
-        let wall = self.node.clock.wall();
+        let wall = self.node.certain_time();
         Time {
             hlc: self.node.keyspace.tick(wall),
             wall,

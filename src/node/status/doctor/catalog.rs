@@ -98,8 +98,10 @@ catalog! {
         paused. The node takes its seats back by itself.";
     RELAYED: Warning "link-relayed", "Check routes and firewalls between this node and the peer port of {}. The \
         direct link is used again once it works.";
-    SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on both nodes. Until then, keys expire early or \
-        late, and a key that has expired early does not come back.";
+    SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on the machine of {}. The cluster keeps the right time \
+        while most of its clocks are right.";
+    FAR_AHEAD: Warning "timestamps-ahead", "Correct the clock of {}. If the other nodes serve without it, stop it, \
+        empty its data directory and start it with --seed. Remove no other node.";
     CHANGE_WAITS: Warning "change-waits", "Start {}. If it will never return, run `dynamo admin lost {}`; a new node \
         can then replace it. The old layout keeps serving.";
     LAYOUTS_DIFFER: Warning "layouts-differ", "Gossip is not reaching {}. Check that the peer port is reachable \

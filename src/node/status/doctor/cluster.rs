@@ -3,6 +3,7 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
+use crate::node::status::peers::TOO_FAR_AHEAD;
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
 use crate::types::ShellWord;
@@ -44,9 +45,12 @@ pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
 
 /// Nodes that are unreachable, refuse connections, have clock skew or are drained.
 pub(super) fn others(facts: &Facts, found: &mut Findings) {
+    skew(&facts.node, facts.ahead_ms, found);
     for other in &facts.others {
         let name = &other.name;
-        if let Some(reason) = &other.refusal {
+        if other.refusal.as_deref() == Some(TOO_FAR_AHEAD) {
+            far_ahead(name, found);
+        } else if let Some(reason) = &other.refusal {
             let what = format!("{name} refuses connections from {}: {reason}", facts.node);
             found.add(catalog::REFUSES, name, what);
         } else if !other.reachable {
@@ -58,18 +62,7 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
             );
             found.add(catalog::SILENT, name, what);
         }
-        if let Some(ahead) = other
-            .ahead_ms
-            .filter(|ahead| ahead.unsigned_abs() > SKEW_MS)
-        {
-            let by = ahead.unsigned_abs() as f64 / 1_000.0;
-            let where_to = if ahead > 0 { "ahead of" } else { "behind" };
-            let what = format!(
-                "The clock of {name} is {by:.1} s {where_to} that of {}.",
-                facts.node
-            );
-            found.add(catalog::SKEW, name, what);
-        }
+        skew(name, other.ahead_ms.unwrap_or(0), found);
         // A stopped node also counts as drained, so report only reachable ones.
         if other.drained && other.reachable {
             let what =
@@ -84,6 +77,22 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
         );
         found.add(catalog::DRAINED, &facts.node, what);
     }
+}
+
+fn skew(name: &str, ahead_ms: i64, found: &mut Findings) {
+    if ahead_ms.unsigned_abs() > SKEW_MS {
+        let by = ahead_ms.unsigned_abs() as f64 / 1_000.0;
+        let where_to = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let what = format!("The clock of {name} is {by:.1} s {where_to} the cluster's time.");
+        found.add(catalog::SKEW, name, what);
+    }
+}
+
+pub(super) fn far_ahead(name: &str, found: &mut Findings) {
+    let what = format!(
+        "The timestamps of {name} are over a day ahead, so nodes with the right time refuse it."
+    );
+    found.add(catalog::FAR_AHEAD, name, what);
 }
 
 /// Describes the hints and missed keys that this node holds for a peer.

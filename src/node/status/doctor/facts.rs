@@ -92,6 +92,10 @@ pub struct Facts {
     pub machine: Machine,
     /// The wall clock, in Unix seconds.
     pub now_seconds: u64,
+    /// How far the machine's clock is ahead of the node's time.
+    pub(crate) ahead_ms: i64,
+    /// Its hybrid time is so far ahead that peers with the right time refuse it.
+    pub(crate) is_too_far_ahead: bool,
     /// When the loaded certificates expire.
     pub(crate) certificates: Vec<Expiry>,
     /// The default user's rules have replaced this node's `client.password`.
@@ -264,6 +268,8 @@ impl Facts {
             storage: storage(node, now),
             machine: machine(node),
             now_seconds: now.0 / 1_000,
+            ahead_ms: node.clock.machine_ahead_ms(),
+            is_too_far_ahead: node.is_too_far_ahead(),
             certificates: node.certificate_expiries(),
             is_password_overridden: node
                 .users

@@ -101,7 +101,7 @@ impl Findings {
 
 type Check = fn(&Facts, &mut Findings);
 
-const CHECKS: &[Check] = &[
+const OWN_CHECKS: &[Check] = &[
     machine::log,
     machine::disk,
     machine::obstacles,
@@ -115,6 +115,9 @@ const CHECKS: &[Check] = &[
     machine::limits,
     machine::certificates,
     machine::password,
+];
+
+const CLUSTER_CHECKS: &[Check] = &[
     cluster::coverage,
     cluster::others,
     cluster::degraded,
@@ -140,7 +143,16 @@ const CHECKS: &[Check] = &[
 /// Runs all checks, and returns the findings, most severe first.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = Findings::default();
-    CHECKS.iter().for_each(|check| check(facts, &mut found));
+    OWN_CHECKS.iter().for_each(|check| check(facts, &mut found));
+    let is_shut_out = !facts.others.is_empty() && facts.others.iter().all(|it| !it.reachable);
+    if facts.is_too_far_ahead && is_shut_out {
+        // The other nodes only seem to be down, so advice about them would do harm.
+        cluster::far_ahead(&facts.node, &mut found);
+    } else {
+        CLUSTER_CHECKS
+            .iter()
+            .for_each(|check| check(facts, &mut found));
+    }
     found.0.sort_by_key(|finding| finding.ailment.severity);
     found.0
 }

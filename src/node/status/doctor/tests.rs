@@ -186,6 +186,24 @@ fn clocks_may_differ_by_a_second() {
     }
 }
 
+/// Regression: a node with a wrong clock named its healthy peers, and offered to declare them lost.
+#[test]
+fn the_node_with_the_wrong_clock_is_named() {
+    let me = healthy().node;
+    assert_eq!(
+        after(|facts| facts.ahead_ms = 5_000),
+        [("clock-skew", me.clone())]
+    );
+    let refused = |facts: &mut Facts| {
+        (facts.is_too_far_ahead, facts.ring.below_quorum) = (true, 9);
+        facts.others.iter_mut().for_each(|it| it.reachable = false);
+    };
+    assert_eq!(after(refused), [("timestamps-ahead", me)]);
+    let reason = crate::node::status::peers::TOO_FAR_AHEAD;
+    let refusing = after(|facts| facts.others[0].refusal = Some(reason.to_owned()));
+    assert_eq!(refusing, [("timestamps-ahead", "b".to_owned())]);
+}
+
 #[test]
 fn handoff_is_late_once_the_owner_has_been_back_for_a_minute() {
     let kept = |since_ms, age, missed| {

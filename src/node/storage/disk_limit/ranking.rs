@@ -58,7 +58,7 @@ pub(crate) struct Ranking {
 
 impl Ranking {
     pub(crate) fn new(node: &Node) -> Self {
-        // After a restart the hybrid clock waits ahead of the wall clock, so every write would seem newer than any
+        // The hybrid clock can wait ahead of the wall clock, so every write would seem newer than any
         // read. Shift access times forward, so that recent reads are newer again.
         let now = node.clock.wall().0;
         let ahead_ms = node.keyspace.clock.last().wall().0.saturating_sub(now);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::dirty::Collected;
 use super::retained::Retained;
 use crate::node::storage::disk_full::NO_ROOM;
+use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, Writer};
 use crate::store::disk::is_out_of_room;
@@ -188,7 +189,8 @@ impl DiskEngine {
     ) -> Result<(), String> {
         let keyspace = &self.keyspace;
         let actors = meta::encode_actors(&keyspace.actors.lock());
-        let ceiling = meta::encode_u64(keyspace.clock.ceiling().0);
+        let mark = ClockMark::now(keyspace, keyspace.clock.ceiling(), self.now());
+        let ceiling = meta::encode_u64(mark.ceiling.0);
         let mut all = vec![
             (meta::COUNTS.to_vec(), Some(metadata.counts)),
             (
@@ -197,6 +199,7 @@ impl DiskEngine {
             ),
             (meta::ACTORS.to_vec(), Some(actors)),
             (meta::CEILING.to_vec(), Some(ceiling)),
+            (meta::CLOCK_MARK.to_vec(), Some(mark.encode())),
             (meta::FLOORS.to_vec(), Some(metadata.floors)),
             (meta::FLUSHED.to_vec(), Some(metadata.flushed)),
             (

@@ -168,7 +168,7 @@ struct StepFindings {
 impl StepFindings {
     fn new(engine: &DiskEngine, dirty_max: u64) -> Self {
         Self {
-            present: Present::of(&engine.keyspace, engine.now()),
+            present: Present::of(&engine.keyspace, engine.certain_time()),
             kept: engine.keyspace.floors.flushed().unwrap_or_default(),
             dirty_max,
             records: 0,
@@ -470,7 +470,7 @@ impl DiskEngine {
         let Ok(decoded) = record::decode(bytes) else {
             return;
         };
-        let now = self.now();
+        let now = self.certain_time();
         if decoded.has_value() && decoded.is_dead(now) {
             return self.load_expired(
                 met,

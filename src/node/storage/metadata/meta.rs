@@ -16,6 +16,7 @@ pub(in crate::node::storage) const APPLIED: &[u8] = b"applied";
 pub(in crate::node::storage) const LAST: &[u8] = b"last";
 pub(in crate::node::storage) const ACTORS: &[u8] = b"actors";
 pub(in crate::node::storage) const CEILING: &[u8] = b"ceiling";
+pub(in crate::node::storage) const CLOCK_MARK: &[u8] = b"clock";
 pub(in crate::node::storage) const COUNTS: &[u8] = b"counts";
 /// Present if the counts may be wrong.
 pub(in crate::node::storage) const RECOUNT: &[u8] = b"recount";

@@ -27,6 +27,7 @@ use crate::node::keyspace::policy::Policies;
 use crate::node::repair::hints::Restored;
 use crate::node::storage::OpenError;
 use crate::node::storage::cells::DecodeContext;
+use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::merkle_snapshot::Hashed;
 use crate::node::storage::metadata::meta;
@@ -57,6 +58,7 @@ pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
     pub(in crate::node::storage) ceiling: Hlc,
+    pub(super) clock_mark: Option<ClockMark>,
     alone: bool,
     pub(in crate::node::storage) handoff: Restored,
     /// The floors of the previous incarnation.
@@ -106,6 +108,7 @@ impl Replay {
             flushed,
             policies,
             ceiling: Hlc(0),
+            clock_mark: None,
             alone: constants.alone,
             handoff: Restored::default(),
             known: LoggedFloors::default(),
@@ -213,6 +216,9 @@ impl Replay {
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
             EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
             EntryKind::RECOUNT => self.counts.needs_recount = true,
+            EntryKind::CLOCK_MARK => {
+                self.clock_mark = self.clock_mark.max(ClockMark::decode(bytes))
+            }
             EntryKind::BESIDE => {}
             _ if kind >= EntryKind::OPTIONAL => {}
             _ => return None,

@@ -18,10 +18,12 @@ use self::source::Source;
 use super::replay::{Constants, Replay};
 use crate::config::Durability;
 use crate::env::{Clock, rng, task};
+use crate::node::ClockAtStart;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::storage::flush::compactor::Compactor;
 use crate::node::storage::flush::flusher::Applier;
 use crate::node::storage::load::loader::Loader;
+use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
@@ -129,6 +131,15 @@ impl OpenError {
 }
 
 /// Recovers a data directory, and returns its keyspace and disk engine.
+pub fn open(
+    config: DurableConfig,
+    clock: Clock,
+    storage: Storage,
+) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
+    open_with(config, clock, ClockAtStart::Trusted, storage)
+}
+
+/// Like [`open`], for a node that may doubt its clock.
 #[allow(
     clippy::too_many_lines,
     reason = "one field after the other of an engine"
@@ -137,9 +148,10 @@ impl OpenError {
     clippy::needless_pass_by_value,
     reason = "the settings of an engine that lives on"
 )]
-pub fn open(
+pub(in crate::node) fn open_with(
     config: DurableConfig,
     clock: Clock,
+    at_start: ClockAtStart,
     storage: Storage,
 ) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
     let shown = config.directory.display().to_string();
@@ -207,6 +219,8 @@ pub fn open(
         // A crash may have come between an ingestion and its metadata.
         stored_any: stored_any || cells,
         now,
+        resumed: (at_start == ClockAtStart::Doubted)
+            .then(|| ClockMark::at_end(replay.clock_mark, replay.ceiling, recovery.last_good_time)),
     };
     let (keyspace, (counts, known), own_entries, ceiling) = begun.keyspace(&config, replay);
     // A FLUSHDB that is only in the log has left dead records in the tree.
@@ -240,6 +254,8 @@ pub fn open(
         log_first: config.log_first,
         unwatched: AtomicU64::new(0),
         seen_free: AtomicU64::new(u64::MAX),
+        seen_spare: AtomicU64::new(0),
+        long_values: crate::node::storage::room::LongValues::default(),
         disk_limit: crate::node::storage::disk_limit::DiskLimit::default(),
         limits: crate::node::storage::limits::Limits::new(config.cache_bytes, config.dirty_bytes),
         cache_park: Mutex::new(()),
@@ -292,6 +308,8 @@ struct Begun {
     /// The LSM tree may have records, so keys may be cold.
     stored_any: bool,
     now: WallMs,
+    /// Where the previous run has ended, if the node doubts `now`.
+    resumed: Option<ClockMark>,
 }
 
 impl Begun {
@@ -334,14 +352,10 @@ impl Begun {
             "invariant 6: each run has a new actor"
         );
         let minted = actors.actor(actor).unwrap_or(Actor(0));
-        let clock_from = ceiling.max(Hlc::from_wall(self.now));
-        let next_ceiling = crate::version::lease_above(clock_from);
-        let floors = meta::encode_floors(actor, known.floors());
-        let entries = vec![
-            (EntryKind::ACTOR, meta::encode_actor(actor, minted)),
-            (EntryKind::HLC_LEASE, meta::encode_u64(next_ceiling.0)),
-            (EntryKind::FLOORS, floors),
-        ];
+        let clock_from = self
+            .resumed
+            .map_or(ceiling.max(Hlc::from_wall(self.now)), |it| it.last);
+        let next_ceiling = crate::version::lease_above(ceiling.max(clock_from));
         let keyspace = Keyspace::new(Founding {
             partitions: config.partitions,
             token_key: config.token_key,
@@ -354,6 +368,15 @@ impl Begun {
             floor,
             complete: !self.stored_any,
         });
+        if let Some(ClockMark { passed, .. }) = self.resumed {
+            keyspace.clock.begin_doubt((passed.0 > 0).then_some(passed));
+        }
+        let mut entries = vec![(EntryKind::ACTOR, meta::encode_actor(actor, minted))];
+        entries.extend(ClockMark::now(&keyspace, next_ceiling, self.now).entries());
+        entries.push((
+            EntryKind::FLOORS,
+            meta::encode_floors(actor, known.floors()),
+        ));
         keyspace.raise_floors(known.floors(), 0);
         keyspace.handoff.restore(handoff);
         keyspace.flushed.store(Arc::new(flushed));

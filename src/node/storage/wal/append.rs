@@ -11,7 +11,7 @@ use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES, Writer};
 use crate::store::log::{EntryKind, LogError, append_opaque, pieces_of};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, ActorIndex, Database, PartitionId};
+use crate::types::{Actor, ActorIndex, Database, PartitionId, WallMs};
 
 /// How long a large group waits for a segment rotation. After that, it is written in one piece.
 const ROTATION_WAIT: Duration = Duration::from_millis(100);
@@ -90,15 +90,21 @@ impl DiskEngine {
         self.applier.note(bytes);
         // A fast writer could fill a small disk between two of the checks that run every second.
         let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed);
-        if unwatched > self.reserve_bytes / 16
+        if unwatched + bytes as u64 > self.reserve_bytes / 16
             || unwatched + bytes as u64 > self.disk_limit.check_bytes()
         {
             self.unwatched.store(0, Ordering::Relaxed);
             self.watch_disk();
+            self.long_values.end_claim();
         }
         is_written
             .then_some(sequence)
             .ok_or(LogError::Full(sequence))
+    }
+
+    /// The time of the next group, from which a start resumes. The caller holds the log's lock, so it never falls.
+    pub(super) fn group_time(&self) -> WallMs {
+        self.keyspace.clock.last().wall()
     }
 
     /// Returns the group's sequence, and whether the disk had room for it.
@@ -108,10 +114,9 @@ impl DiskEngine {
         payload: &[u8],
         changes: &[Change],
     ) -> Result<(u64, bool), LogError> {
-        let now = self.clock.wall();
         let mut writer = self.writer.lock();
         let had_failed = cfg!(debug_assertions) && writer.log.failed().is_some();
-        let appended = writer.log.append_group(now, entries, payload);
+        let appended = writer.log.append_group(self.group_time(), entries, payload);
         let is_written = appended.is_ok();
         let sequence = appended.or_else(LogError::queued)?;
         debug_assert!(!had_failed, "invariant 3: a failed log accepts no group");
@@ -140,7 +145,7 @@ impl DiskEngine {
         let mut writer = self.writer.lock();
         let appended = writer
             .log
-            .append_group(self.clock.wall(), entries.len() as u32, &payload);
+            .append_group(self.group_time(), entries.len() as u32, &payload);
         match appended {
             Ok(sequence) | Err(LogError::Full(sequence)) => {
                 if appended.is_err() {

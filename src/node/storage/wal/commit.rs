@@ -318,6 +318,12 @@ impl Node {
         Ok(())
     }
 
+    /// Whether a client's command that adds data gets `OOM`.
+    pub(crate) fn is_memory_full(&self) -> bool {
+        self.stats.obstacles.is_memory_full.load(Ordering::Relaxed)
+            || self.check_process_memory(true).is_err()
+    }
+
     /// Admits a write of `length` bytes from a peer.
     pub fn may_merge(
         &self,

@@ -15,10 +15,11 @@ use parking_lot::MutexGuard;
 
 use crate::config::Durability;
 use crate::node::status::stats::SLOW_DISK_US;
+use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, FAILED, Writer};
 use crate::store::disk::{Disk as _, is_out_of_room};
-use crate::store::log::{EntryKind, LogError, Synced};
+use crate::store::log::{LogError, Synced};
 use crate::types::Hlc;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -193,8 +194,8 @@ impl DiskEngine {
 
     /// Makes a lease durable, and raises the clock's limit. Returns false if the disk is full.
     pub(in crate::node::storage) fn write_lease(&self, ceiling: Hlc) -> Result<bool, String> {
-        let entry = (EntryKind::HLC_LEASE, meta::encode_u64(ceiling.0));
-        match self.append_own(&[entry], |_| {}) {
+        let mark = ClockMark::now(&self.keyspace, ceiling, self.now());
+        match self.append_own(&mark.entries(), |_| {}) {
             Ok(_) => self.sync_now()?,
             Err(LogError::Full(_)) => return Ok(false),
             Err(error) => return Err(error.to_string()),
@@ -229,9 +230,8 @@ impl DiskEngine {
         let syncing = self.syncing.lock();
         let rotation = self.writer.lock().log.rotation()?;
         let prepared = rotation.prepare()?;
-        let now = self.now();
         let mut writer = self.writer.lock();
-        let (sealed, next) = writer.log.rotate(prepared, now)?;
+        let (sealed, next) = writer.log.rotate(prepared, self.group_time())?;
         if writer.log.has_backlog() {
             self.begin_stall();
         }
@@ -289,6 +289,8 @@ impl DiskEngine {
         self.seen_free.store(free, Ordering::Relaxed);
         self.tree.note_free_space(free);
         let reserve = self.reserve_bytes();
+        self.seen_spare
+            .store(free.saturating_sub(reserve), Ordering::Relaxed);
         let full = free < reserve;
         if self.disk_full.swap(full, Ordering::AcqRel) != full {
             if full {

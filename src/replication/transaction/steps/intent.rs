@@ -215,6 +215,10 @@ impl<'a> Seat<'a> {
             }
         }
         self.pin(partition, std::iter::empty());
+        if self.terms.w < self.routing.w && tenure.is_seated && !self.terms.is_sloppy {
+            // The decision is deleted after this step, so the next seat must find the deltas.
+            self.require_owners(&keys, router);
+        }
         self.replicate(&mut keys, router);
         let busy_epoch = self.busy_epoch(&mut keys, partition).filter(|_| may_stay);
         (one.tenure, one.releases) = (Some(tenure), true);

@@ -52,6 +52,7 @@ impl Source<'_> {
             stored.policies,
         );
         replay.ceiling(stored.ceiling);
+        replay.clock_mark = stored.clock_mark;
         replay.last = stored.last;
         replay.cells = stored.cells;
         replay.known = stored.known;

@@ -2,6 +2,7 @@
 
 use super::OpenError;
 use crate::node::keyspace::policy::Policies;
+use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
@@ -16,6 +17,7 @@ pub(super) struct Stored {
     pub(super) last: Hlc,
     pub(super) actors: ActorTable,
     pub(super) ceiling: Hlc,
+    pub(super) clock_mark: Option<ClockMark>,
     pub(super) counts: Counts,
     pub(super) known: LoggedFloors,
     pub(super) flushed: Vec<Floor>,
@@ -67,6 +69,7 @@ impl Stored {
                 meta::decode_u64,
                 "ceiling",
             )?),
+            clock_mark: get(meta::CLOCK_MARK)?.and_then(|it| ClockMark::decode(&it)),
             counts,
             known: or_default(get(meta::FLOORS)?, LoggedFloors::decode, "floors")?,
             flushed: or_default(get(meta::FLUSHED)?, meta::decode_flushed, "flushed")?,

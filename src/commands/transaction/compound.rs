@@ -1,0 +1,42 @@
+//! Recognises a *compound write*: a script or an EXEC that may write several keys.
+//!
+//! In place, a seat that is cut off would strand its writes, and each would later merge on its own. So a compound write
+//! is a safe write unless `client.safe_writes` is `none` (`docs/internals/failover.md`).
+
+use crate::commands::scripting::is_confined;
+use crate::commands::{Command, Trait, is_script, is_to_write};
+use crate::config::SafeWrites;
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::resp::Argv;
+use crate::types::planted::{Wrong, is_planted};
+
+/// Whether the commands of a script or an EXEC must commit as a safe write.
+pub(crate) fn is_compound_write<'c, 'a>(
+    node: &Node,
+    commands: impl Iterator<Item = (&'c Command, Argv<'a>)>,
+) -> bool {
+    if is_planted(Wrong::CompoundWriteRunsInPlace) {
+        return false;
+    }
+    let (routing, policies) = (node.routing(), node.keyspace.policies.load());
+    let (mut first, mut has_several, mut has_selected, mut w) = (None, false, false, None);
+    for (command, argv) in commands {
+        has_selected |= first.is_some() && command.is(Trait::SelectsDatabase);
+        if !is_to_write(node, command, argv) {
+            continue;
+        }
+        has_several |= has_selected
+            || command.crosses_databases
+            || is_script(command) && !is_confined(node, command, argv);
+        for key in command.keys(argv) {
+            has_several |= *first.get_or_insert(key) != key;
+            w = w.max(Some(policies.of(key).w.unwrap_or(routing.w)));
+        }
+    }
+    // With W = 1, a node that is cut off commits alone, so a transaction would gain nothing.
+    has_several
+        && w.unwrap_or(routing.w).min(routing.w) > 1
+        && routing.supports(Capability::OneRound)
+        && node.config.load().client.safe_writes != SafeWrites::None
+}

@@ -1,0 +1,168 @@
+//! Limits what a member does by its wall clock between its start and the confirmation of its time
+//! (`docs/internals/cluster-time.md`).
+//!
+//! Commands use that clock, so a lone node can serve. But the node removes expired data only up to a time that has
+//! certainly passed, and its hybrid time goes beyond that only for a client's write.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::{HybridClock, SKEW_MAX_MS};
+use crate::node::Node;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Hlc, WallMs};
+
+/// How far a write may take hybrid time beyond the time that has passed. Peers still accept such a node.
+const WRITE_AHEAD_MAX_MS: u64 = SKEW_MAX_MS / 2;
+
+/// A data connection waits at most this long for the time, in case no control connection works.
+const HEARING_MAX: Duration = Duration::from_secs(2);
+
+/// Whether a node that opens its data may go by its machine's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClockAtStart {
+    Trusted,
+    /// The node has peers, and its control task will end the doubt.
+    Doubted,
+}
+
+/// What a node knows while its time is not confirmed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Doubt {
+    /// A time that has certainly passed. `None`: the node has started without data.
+    pub(crate) passed: Option<WallMs>,
+    has_heard_peers: bool,
+    has_written: bool,
+}
+
+impl Doubt {
+    /// How far hybrid time may follow the wall clock.
+    pub(super) fn wall_max(self) -> WallMs {
+        match (self.passed, self.has_written) {
+            (passed, false) => passed.unwrap_or_default(),
+            (Some(passed), true) => WallMs(passed.0 + WRITE_AHEAD_MAX_MS),
+            (None, true) => Hlc(u64::MAX).wall(),
+        }
+    }
+}
+
+impl HybridClock {
+    /// `None`: the time is confirmed.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        *self.doubt.lock()
+    }
+
+    pub(in crate::node) fn begin_doubt(&self, passed: Option<WallMs>) {
+        self.change_doubt(|_| {
+            Some(Doubt {
+                passed,
+                has_heard_peers: false,
+                has_written: false,
+            })
+        });
+    }
+
+    pub(crate) fn narrow_doubt(&self, passed: Option<WallMs>, has_heard_peers: bool) {
+        self.change_doubt(|doubt| {
+            Some(Doubt {
+                passed,
+                has_heard_peers,
+                ..doubt?
+            })
+        });
+        if has_heard_peers {
+            self.heard.notify_waiters();
+        }
+    }
+
+    /// Also updates the copies that the request path reads without the lock.
+    pub(super) fn change_doubt(&self, change: impl FnOnce(Option<Doubt>) -> Option<Doubt>) {
+        let mut doubt = self.doubt.lock();
+        *doubt = change(*doubt);
+        let most = doubt.map_or(u64::MAX, |it| Hlc::from_wall(it.wall_max()).0);
+        self.wall_limit
+            .store(self.limit.load(Relaxed).min(most), Relaxed);
+        self.awaits_write
+            .store(doubt.is_some_and(|it| !it.has_written), Relaxed);
+    }
+
+    /// The part of `wall` that hybrid time may follow.
+    pub(in crate::node) fn followed(&self, wall: WallMs) -> WallMs {
+        self.doubt().map_or(wall, |it| it.wall_max().min(wall))
+    }
+
+    /// The part of `wall` that has certainly passed.
+    pub(in crate::node) fn certain(&self, wall: WallMs) -> WallMs {
+        if is_planted(Wrong::UnconfirmedClockExpires) {
+            return wall;
+        }
+        self.doubt()
+            .and_then(|it| it.passed)
+            .map_or(wall, |passed| passed.min(wall))
+    }
+}
+
+impl Node {
+    /// The time up to which background work may remove expired data.
+    pub(crate) fn certain_time(&self) -> WallMs {
+        self.keyspace.clock.certain(self.clock.wall())
+    }
+
+    pub(crate) fn end_doubt(&self) {
+        self.keyspace.clock.change_doubt(|_| None);
+        self.catch_up_with_wall();
+        self.keyspace.clock.heard.notify_waiters();
+    }
+
+    /// Lets hybrid time follow the unconfirmed clock, because a write must rank after those that other nodes have made
+    /// while this one was down. The first call can block on the disk.
+    #[inline]
+    pub(crate) fn write_despite_doubt(&self) {
+        let clock = &self.keyspace.clock;
+        if clock.awaits_write.load(Relaxed) {
+            self.begin_writing();
+        }
+    }
+
+    #[cold]
+    fn begin_writing(&self) {
+        let clock = &self.keyspace.clock;
+        let written = |doubt: Option<Doubt>| {
+            Some(Doubt {
+                has_written: true,
+                ..doubt?
+            })
+        };
+        // The lease comes first, so that the writes of other workers wait for it too.
+        if let Some(doubt) = written(clock.doubt()) {
+            self.reach(self.clock.wall().min(doubt.wall_max()));
+        }
+        clock.change_doubt(written);
+    }
+
+    /// Advances hybrid time after a step of wall time, without waiting for the next renewal of the lease.
+    pub(crate) fn catch_up_with_wall(&self) {
+        self.reach(self.keyspace.clock.followed(self.clock.wall()));
+    }
+
+    fn reach(&self, time: WallMs) {
+        // This fails only for a time that is far ahead of the wall clock.
+        let _ = self.advance_clock_to(Hlc::from_wall(time));
+    }
+
+    /// Whether the node may exchange data with its peers. Before, it would run their requests by an unchecked clock.
+    pub(crate) fn has_heard_time(&self) -> bool {
+        self.keyspace
+            .clock
+            .doubt()
+            .is_none_or(|it| it.has_heard_peers)
+    }
+
+    /// Waits for [`Self::has_heard_time`].
+    pub(crate) async fn until_time_is_heard(&self) {
+        let heard = self.keyspace.clock.heard.notified();
+        if !self.has_heard_time() {
+            let _ = tokio::time::timeout(HEARING_MAX, heard).await;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The clock of the seats' epochs (`docs/internals/cluster-time.md`).
+//!
+//! Promises are not stored, so after a start this clock must be above all of them, whatever any wall clock says. It
+//! resumes from the leased ceiling. Only epochs use it, so that its lead decides no conflict between writes.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::membership::Capability;
+use crate::node::{Keyspace, Node};
+use crate::types::Hlc;
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::lease_above;
+
+impl Keyspace {
+    /// Whether this run has found the lease of an earlier one.
+    pub(crate) fn has_earlier_lease(&self) -> bool {
+        self.leased > Hlc(0)
+    }
+
+    fn epoch_time(&self) -> Hlc {
+        self.leased.max(Hlc(self.clock.epoch.load(Relaxed)))
+    }
+}
+
+impl Node {
+    /// A time above all epochs that this node has seen in any run. Only the control task calls it.
+    pub(crate) fn next_epoch_time(&self) -> Hlc {
+        let (now, known) = (
+            self.keyspace.tick(self.clock.wall()),
+            self.keyspace.epoch_time(),
+        );
+        if now > known {
+            return now;
+        }
+        self.raise_epoch_time(known.next());
+        known.next()
+    }
+
+    /// Call it before this node can promise an epoch with this time. It can block on the disk.
+    pub(crate) fn observe_epoch(&self, time: Hlc) {
+        if is_planted(Wrong::TimesStayAtHome) {
+            return;
+        }
+        if time > self.keyspace.clock.last() {
+            self.raise_epoch_time(time);
+        }
+    }
+
+    fn raise_epoch_time(&self, time: Hlc) {
+        let clock = &self.keyspace.clock;
+        if let Some(durable) = &self.durable
+            && time >= clock.ceiling()
+        {
+            durable.lease(lease_above(time));
+        }
+        clock.epoch.fetch_max(time.0, Relaxed);
+    }
+
+    /// The time of the latest epoch, if the hybrid time in a frame's header does not cover it.
+    pub(crate) fn epoch_time_to_send(&self) -> Option<Hlc> {
+        let (time, clock) = (self.keyspace.epoch_time(), &self.keyspace.clock);
+        if time > clock.last() && self.routing().has_older(Capability::EpochClock) {
+            // An older member takes its epochs from hybrid time. A refusal for skew is reported where frames arrive.
+            let _ = self.advance_clock_to(time);
+        }
+        (time > clock.last()).then_some(time)
+    }
+}

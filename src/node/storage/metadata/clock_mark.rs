@@ -1,0 +1,114 @@
+//! The times from which a member resumes after a restart (`docs/internals/cluster-time.md`).
+//!
+//! A mark accompanies each lease. It also says that the time of each group in the commit log is the node's hybrid time.
+//! Frozen by `tests/fixtures/clock_mark_v1.hex`.
+
+use crate::node::Keyspace;
+use crate::store::log::EntryKind;
+use crate::types::planted::{Wrong, inject};
+use crate::types::{Hlc, WallMs};
+use crate::version::LEASE_MS;
+
+const VERSION: u8 = 1;
+
+/// Later marks compare greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node::storage) struct ClockMark {
+    /// The ceiling of its lease. An older release writes no marks, so its run leaves a higher one.
+    pub(in crate::node::storage) ceiling: Hlc,
+    /// No stored write is later.
+    pub(in crate::node::storage) last: Hlc,
+    /// A time that has certainly passed, or 0 if the node knows none.
+    pub(in crate::node::storage) passed: WallMs,
+}
+
+impl ClockMark {
+    pub(in crate::node::storage) fn now(keyspace: &Keyspace, ceiling: Hlc, wall: WallMs) -> Self {
+        let clock = &keyspace.clock;
+        Self {
+            ceiling,
+            last: clock.last(),
+            passed: clock.followed(clock.certain(wall)),
+        }
+    }
+
+    /// The state at the end of the previous run. `stored` is its last mark, and `logged` the time of its last group.
+    pub(in crate::node::storage) fn at_end(
+        stored: Option<Self>,
+        ceiling: Hlc,
+        logged: WallMs,
+    ) -> Self {
+        inject!(Wrong::StartResumesFromLease, stored = None::<Self>);
+        match stored.filter(|it| it.ceiling >= ceiling) {
+            Some(mark) => {
+                let after_log = Hlc::from_wall(WallMs(logged.min(ceiling.wall()).0 + 1));
+                Self {
+                    last: mark.last.max(after_log),
+                    ..mark
+                }
+            }
+            None => Self {
+                ceiling,
+                last: ceiling,
+                passed: WallMs(ceiling.wall().0.saturating_sub(LEASE_MS)),
+            },
+        }
+    }
+
+    /// The log entries of the lease and the mark.
+    pub(in crate::node::storage) fn entries(self) -> [(EntryKind, Vec<u8>); 2] {
+        [
+            (
+                EntryKind::HLC_LEASE,
+                super::meta::encode_u64(self.ceiling.0),
+            ),
+            (EntryKind::CLOCK_MARK, self.encode()),
+        ]
+    }
+
+    pub(in crate::node::storage) fn encode(self) -> Vec<u8> {
+        let fields = [self.ceiling.0, self.last.0, self.passed.0].map(u64::to_le_bytes);
+        [&[VERSION][..], fields.as_flattened()].concat()
+    }
+
+    /// `None` for another version. The node then resumes from the ceiling, which is always safe.
+    pub(in crate::node::storage) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (&[ceiling, last, passed], []) = bytes.strip_prefix(&[VERSION])?.as_chunks::<8>()
+        else {
+            return None;
+        };
+        Some(Self {
+            ceiling: Hlc(u64::from_le_bytes(ceiling)),
+            last: Hlc(u64::from_le_bytes(last)),
+            passed: WallMs(u64::from_le_bytes(passed)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::hex;
+
+    const MARK: ClockMark = ClockMark {
+        ceiling: Hlc(9 << 16),
+        last: Hlc(3 << 16),
+        passed: WallMs(2),
+    };
+
+    #[test]
+    fn version_1_is_frozen() {
+        let frozen = include_str!("../../../../tests/fixtures/clock_mark_v1.hex");
+        assert_eq!(hex(&MARK.encode()), frozen.trim());
+        assert_eq!(ClockMark::decode(&MARK.encode()), Some(MARK));
+    }
+
+    #[test]
+    fn a_start_resumes_from_the_log_unless_an_older_release_has_run() {
+        let resumed = |ceiling: u64, logged| {
+            let mark = ClockMark::at_end(Some(MARK), Hlc(ceiling << 16), WallMs(logged));
+            mark.last.wall().0
+        };
+        assert_eq!([resumed(9, 0), resumed(9, 5), resumed(20, 5)], [3, 6, 20]);
+    }
+}

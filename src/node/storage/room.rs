@@ -1,0 +1,147 @@
+//! Admits a long value by the free space of the disk, whatever the length of the request that makes it.
+//!
+//! A group that does not fit stays in the log's backlog, and stops all writes of the node. So a write is admitted only
+//! if it leaves the reserve free once both the log and the tree hold it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::{DiskEngine, LARGE_GROUP_BYTES};
+use crate::node::status::doctor::words::size;
+use crate::node::{Node, WriteBatch};
+
+/// The reserve covers shorter values, even one from each of a thousand connections.
+const LONG_BYTES: usize = 32 << 10;
+
+/// A claim ends after this long if its command has written nothing, or only a patch.
+const CLAIM: Duration = Duration::from_secs(2);
+
+/// Room for the value that a worker is building.
+struct Claim {
+    worker: ThreadId,
+    bytes: u64,
+    until: Instant,
+}
+
+/// What the workers share about long values.
+#[derive(Default)]
+pub(super) struct LongValues {
+    claims: Mutex<Vec<Claim>>,
+    /// A peer's value has not fitted since the control task last looked.
+    has_refused_copy: AtomicBool,
+}
+
+impl LongValues {
+    /// Call it once the free space and the dirty bytes reflect this worker's group.
+    pub(super) fn end_claim(&self) {
+        self.claims
+            .lock()
+            .retain(|it| it.worker != thread::current().id());
+    }
+}
+
+impl DiskEngine {
+    /// Whether `bytes` more leave the reserve free. If so, other workers count them from now on.
+    #[cold]
+    pub(super) fn claim_room(&self, bytes: u64) -> bool {
+        let (worker, now) = (thread::current().id(), self.clock.now());
+        let mut claims = self.long_values.claims.lock();
+        claims.retain(|it| it.worker != worker && now < it.until);
+        let needed = bytes + claims.iter().map(|it| it.bytes).sum::<u64>();
+        // Each SETBIT of a large bitmap comes here, so ample room costs no system call.
+        let fits = 2 * (needed + self.dirty_bytes()) < self.seen_spare.load(Ordering::Relaxed)
+            || self
+                .free_bytes()
+                .is_none_or(|free| free >= needed + self.reserve_bytes());
+        if fits {
+            let until = now + CLAIM;
+            claims.push(Claim {
+                worker,
+                bytes,
+                until,
+            });
+        }
+        fits
+    }
+}
+
+/// The room on a node's disk, beside the writes that one worker has not logged yet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct DiskRoom<'n> {
+    /// `None`: nothing is checked.
+    engine: Option<&'n DiskEngine>,
+    batched_bytes: usize,
+}
+
+impl DiskRoom<'_> {
+    /// Checks that a value of this length may be written. The error is the reply.
+    #[inline]
+    pub(crate) fn check(self, bytes: usize) -> Result<(), String> {
+        if bytes < LONG_BYTES || self.fits(bytes) {
+            return Ok(());
+        }
+        Err(no_room(bytes))
+    }
+
+    /// Whether the batch may grow further.
+    #[inline]
+    pub(crate) fn holds_batch(self) -> bool {
+        self.fits(0)
+    }
+
+    #[inline]
+    fn fits(self, bytes: usize) -> bool {
+        let needed = self.batched_bytes + 2 * bytes;
+        needed <= 2 * LARGE_GROUP_BYTES || self.engine.is_none_or(|it| it.claim_room(needed as u64))
+    }
+}
+
+#[cold]
+fn no_room(bytes: usize) -> String {
+    let needed = size(2 * bytes as u64);
+    format!(
+        "MISCONF this write needs {needed} of disk space, which is not free (see storage.reserve_bytes). Nothing was \
+         written"
+    )
+}
+
+impl Node {
+    #[inline]
+    pub(crate) fn disk_room(&self, write_batch: &WriteBatch) -> DiskRoom<'_> {
+        DiskRoom {
+            engine: self.durable.as_deref(),
+            batched_bytes: write_batch.disk_bytes(),
+        }
+    }
+
+    /// Whether the disk has room for a peer's value of this length.
+    #[inline]
+    pub(crate) fn fits_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
+        bytes < LONG_BYTES || self.fits_long_copy(bytes, write_batch)
+    }
+
+    #[cold]
+    fn fits_long_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
+        let fits = self.disk_room(write_batch).fits(bytes);
+        if !fits && let Some(durable) = &self.durable {
+            durable
+                .long_values
+                .has_refused_copy
+                .store(true, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    /// Whether [`Self::fits_copy`] has refused a value since the last call.
+    pub(crate) fn take_refused_copy(&self) -> bool {
+        let durable = self.durable.as_ref();
+        durable.is_some_and(|it| {
+            it.long_values
+                .has_refused_copy
+                .swap(false, Ordering::Relaxed)
+        })
+    }
+}

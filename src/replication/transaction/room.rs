@@ -1,0 +1,53 @@
+//! Admits a transaction's writes by what they add to the seat's disk. A short effect can rewrite a long value.
+
+use crate::node::transaction::select;
+use crate::node::{Locked, Node};
+use crate::protocol::transaction::effect::{Effect, Operation};
+use crate::protocol::transaction::message::Step;
+
+/// Checks a step that is about to write. Its keys are loaded. The error is the client's reply.
+pub(super) fn check(node: &Node, keys: &mut Locked<'_>, step: &Step) -> Result<(), String> {
+    // The ledger holds a second copy.
+    let (writes, copies) = match step {
+        Step::Commit { writes } => (writes, 1),
+        Step::Prepare { writes, .. } | Step::LockAndPrepare { writes, .. } => (writes, 2),
+        Step::Record { proposal } => (&proposal.writes, 2),
+        _ => return Ok(()),
+    };
+    let each = writes
+        .effects
+        .iter()
+        .map(|it| it.bytes() + rewritten_bytes(keys, it));
+    let bytes: usize = each.sum();
+    node.disk_room(keys.stage).check(copies * bytes)
+}
+
+/// The length of the stored values to which an effect gives a new version.
+fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
+    if effect.replaces() {
+        return 0;
+    }
+    let key = select(keys, &effect.key);
+    let mut has_fields = None;
+    let each = effect.operations.iter().map(|operation| match operation {
+        Operation::Patch { pieces, .. } => {
+            let ends = pieces.iter().map(|(at, bytes)| *at as usize + bytes.len());
+            ends.fold(keys.record_len(key), usize::max)
+        }
+        Operation::Expire { .. } | Operation::Touch => keys.record_len(key),
+        Operation::ExpireField {
+            name, value: None, ..
+        } => {
+            // The step is checked again after it has loaded the fields.
+            if !*has_fields
+                .get_or_insert_with(|| !keys.lacks_cells(key, effect.elements().into_iter()))
+            {
+                return 0;
+            }
+            let hash = keys.hash(key).ok().flatten();
+            hash.and_then(|it| it.get(name)).map_or(0, <[u8]>::len)
+        }
+        _ => 0,
+    });
+    each.sum()
+}
