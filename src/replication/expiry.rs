@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::PendingReplies;
 use super::data_plane::DataPlane;
 use crate::node::clients::message_bus::Bus;
 use crate::node::keyspace::events::{EXPIRED, KEY_MISS};
@@ -18,7 +17,7 @@ use crate::node::{Keyspace, Locked, WriteBatch};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{PartitionId, WallMs, Writes};
+use crate::types::{PartitionId, WallMs};
 
 /// The number of expired hash fields that one call of `DataPlane::end` removes, shared among its hashes.
 const FIELDS_AT_ONCE: usize = 1_000;
@@ -143,22 +142,23 @@ impl DataPlane {
     }
 
     /// Publishes the queued keyspace notifications for key misses, and for keys whose seat is this node. Discards the
-    /// others. Returns whether it published any. `pending` gets the wait for the peers' answers.
-    pub(crate) fn publish_events(&mut self, mut pending: Option<&mut PendingReplies>) -> bool {
+    /// others. Returns whether it published any.
+    pub(crate) fn publish_events(&mut self) -> bool {
         let (node, mut has_published) = (Arc::clone(&self.node), false);
         let (events, routing) = (&node.keyspace.events, node.routing());
         for event in events.take() {
-            let route = routing.route(node.keyspace.partition_of(&event.key));
-            if route.seat != Some(NodeIndex::ME) && event.kind != KEY_MISS {
+            let partition = node.keyspace.partition_of(&event.key);
+            // A replica that is cut off takes itself for the seat, but may have missed an extension of the TTL.
+            let is_seat = routing.route(partition).seat == Some(NodeIndex::ME)
+                && (!self.expires_by_transaction(&event.key)
+                    || routing.seats.strong_epoch(partition).is_some());
+            if !is_seat && event.kind != KEY_MISS {
                 continue;
             }
             for message in events.messages(event.kind, event.database, &event.key) {
                 let published = Bus(&node).publish(message.argv(), false);
                 if let Some(push) = published.and_then(|it| it.push) {
-                    match pending.as_deref_mut() {
-                        Some(pending) => self.push_and_count(&push, Writes::Global, pending),
-                        None => self.push_message(&push, None, |_, _| {}),
-                    }
+                    self.push_message(&push, None, |_, _| {});
                 }
                 has_published = true;
             }

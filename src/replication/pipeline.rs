@@ -350,7 +350,9 @@ impl PendingReplies {
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => written(plane, copies, *wanted, last),
                 Waits::Read(read) => read
-                    .advance(plane, last, is_late, || precedes_write(later))
+                    .advance(plane, last, is_late, || {
+                        self.order.has_unlisted_write || precedes_write(later)
+                    })
                     .map(|it| self.order.kept_read(read.partitions(), it)),
                 Waits::Majority(write) => write.advance(plane, last),
                 Waits::Votes(votes) => votes

@@ -26,7 +26,6 @@ use super::route::Router;
 use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::unread::NO_OWNER;
 use crate::commands::{Command, ReplayRoom};
-use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{Ledger, Ticket, select};
@@ -293,8 +292,7 @@ impl Participant {
             node.transactions
                 .locks
                 .retain(self.partition, terms.owner, until);
-            let backlog = (terms.hops > 0).then(|| Bus(node).page(None));
-            return Some(Ok(Answer::Retained { backlog }));
+            return Some(Ok(Answer::DONE));
         }
         if self.step == Step::Release {
             node.transactions

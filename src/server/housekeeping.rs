@@ -335,9 +335,7 @@ async fn tidy(worker: &Worker, now: WallMs, looks: bool) -> bool {
             worker.add_sums(write_batch);
             room == Room::Growing
         };
-        if worker.plane.borrow_mut().publish_events(None) {
-            worker.want_fan_out();
-        }
+        worker.publish_events();
         if !(reaps || forgets || grows) {
             break;
         }
@@ -406,6 +404,8 @@ async fn reap(worker: &Worker, now: WallMs) -> usize {
     if !overdue.is_empty() {
         let needs_contact = worker.refreshed().needs_contact_for(&overdue);
         if needs_contact {
+            // A client may write one of the reaped keys meanwhile.
+            worker.publish_events();
             worker.renew_contact().await;
         }
         let write_batch = &mut *worker.write_batch.borrow_mut();

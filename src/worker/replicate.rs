@@ -39,6 +39,13 @@ impl Worker {
         self.has_operations() || self.plane.borrow().has_unsent_commands()
     }
 
+    /// Publishes the queued keyspace notifications.
+    pub(crate) fn publish_events(&self) {
+        if self.node.keyspace.events.is_on() && self.plane.borrow_mut().publish_events() {
+            self.want_fan_out();
+        }
+    }
+
     /// Sends the queued part of an unfinished group.
     pub(crate) fn send_piece(&self, now: Instant) {
         let bytes = self.write_batch.borrow().waiting_bytes();

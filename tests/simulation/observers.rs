@@ -2,6 +2,7 @@
 //! subscribers. A script sees one moment, also when it lists keys or finds them as it runs.
 
 use dynamo::env::clock::simulated_ms;
+use dynamo::sim::plan::Fault;
 use dynamo::sim::{Cluster, Subscription, script};
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -218,6 +219,26 @@ fn the_events_of_a_key_follow_its_writes_through_all_nodes() {
                 }
             );
         }
+    });
+}
+
+#[test]
+fn a_replica_that_is_cut_off_announces_no_expiry() {
+    under_recipe(|cluster, seat| async move {
+        cluster
+            .ask(seat, "CONFIG SET notify-keyspace-events Kgx")
+            .await;
+        let subscription = Subscription::to(seat, "__keyspace@0__:k").await.unwrap();
+        cluster.ask(seat, "SET k v PX 2000").await;
+        cluster.wait_ms(200).await;
+        let cut = Fault::Split(vec![(seat + 1) % 3]);
+        cluster.strike(&cut);
+        assert_eq!(cluster.ask(seat, "PERSIST k").await, "1");
+        cluster.wait_ms(2_500).await;
+        cluster.end_fault(&cut);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert!(!subscription.is_closed());
+        assert_eq!(subscription.messages(), ["expire", "persist"]);
     });
 }
 

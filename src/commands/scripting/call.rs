@@ -23,7 +23,7 @@ use crate::commands::registry::Command;
 use crate::commands::scratch::keys_of;
 use crate::commands::spec::KeySpec;
 use crate::commands::transaction::buffered::{self, Interrupt};
-use crate::commands::{CommandError, Context, Plan, sort, transaction};
+use crate::commands::{CommandError, Context, sort, transaction};
 use crate::node::clients::script_cache::Name;
 use crate::node::status::headroom::Meter;
 use crate::node::{Locked, Node, Place};
@@ -368,7 +368,6 @@ impl Calls<'_, '_> {
     /// On a cluster, checks that the script may access the keys of a command.
     fn reach(&mut self, command: &Command, argv: Argv<'_>) -> Result<(), CommandError> {
         let is_copy = self.context.is_on_copies();
-        let must_list_here = matches!(command.spec.plan, Plan::Scan(_)) && self.has_written();
         let Context { keys, node, .. } = &mut *self.context;
         if is_copy {
             // Nothing was read in other databases, and nothing is written back there.
@@ -379,9 +378,6 @@ impl Calls<'_, '_> {
         }
         // The patterns of SORT can name any key.
         let has_all = || !is_copy && is_one_tag(node) && is_coordinated_here(node, keys, b"");
-        if must_list_here && has_all() {
-            return Ok(());
-        }
         if command.spec.keys == KeySpec::All || sort::names_others(command, argv) && !has_all() {
             return Err(NOT_HERE);
         }

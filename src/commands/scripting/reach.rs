@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-use self::scan::scan;
+use self::scan::{names_wide_command, scan};
 use super::{name_of, name_of_text};
 use crate::commands::{Command, Group, Trait, transaction};
 use crate::node::Node;
@@ -191,11 +191,15 @@ pub(crate) fn placement(node: &Node, command: &Command, argv: Argv<'_>) -> Place
             tag.len() < first.len() && keys.all(|key| hash_tag(key) == tag) || is_one_tag(node)
         })
     };
+    // The script may take its commands from its arguments.
+    let passes_wide_command = || argv.from(3).iter().any(names_wide_command);
     match traits(node, command, argv).map(|(_, traits)| traits.reach) {
         // The seat may know a script that this node does not. Otherwise it replies NOSCRIPT.
         None | Some(ScriptReach::Declared) => Placement::Declared,
         Some(ScriptReach::Open { from })
-            if is_tagged() && (from.0 == 0 || from.0 <= node.mono_ms()) =>
+            if is_tagged()
+                && (from.0 == 0 || from.0 <= node.mono_ms())
+                && !passes_wide_command() =>
         {
             Placement::Partition
         }

@@ -378,6 +378,7 @@ impl Workspace {
         let result = result.filter(|_| sources.needed.is_empty());
         lacking.append(&mut sources.needed);
         self.guesses = std::mem::take(&mut sources.guesses);
+        self.clock.first_deadline = draft.first_deadline;
         self.clock.note_run(
             !self.guesses.is_empty(),
             draft.has_shown_time,

@@ -58,6 +58,9 @@ impl Events {
         let is_on = classes.has('K') || classes.has('E');
         self.classes
             .store(if is_on { classes.0 } else { 0 }, Relaxed);
+        if !is_on {
+            self.take();
+        }
     }
 
     #[inline]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use self::elements::element_operations;
 use super::{ReadSet, Replica, Sources, StringExcerpt, own_actor, select};
 use crate::env::rng::Sampler;
+use crate::node::keyspace::expiry::cold::next_deadline;
 use crate::node::{Founding, Keyspace, Locked, WriteBatch};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
@@ -190,6 +191,8 @@ pub(crate) struct Draft {
     pub(crate) may_touch: bool,
     /// TIME has run.
     pub(crate) has_shown_time: bool,
+    /// The earliest deadline that a write has left on a key or a field.
+    pub(crate) first_deadline: Option<WallMs>,
     /// The hashes that have come with field TTLs.
     pub(crate) expiring: BTreeSet<Key>,
 }
@@ -293,6 +296,16 @@ fn encoded(value: &Value) -> Text {
 pub(crate) struct Copies<'l, 'a>(pub(crate) &'l mut Locked<'a>);
 
 impl Copies<'_, '_> {
+    /// Notes when a key expires that a command has just written.
+    pub(crate) fn note_deadline(&mut self, database: Database, name: &[u8]) {
+        let place = self.0.place(name);
+        let space = self.0.partition(place.partition).space(database);
+        if let Some(deadline) = space.and_then(|it| next_deadline(it, place.token, name)) {
+            let first = self.0.stage.draft().first_deadline.get_or_insert(deadline);
+            *first = deadline.min(*first);
+        }
+    }
+
     /// Creates an empty keyspace of one partition for copies of the keys of `real`, and a write batch for it.
     pub(crate) fn keyspace(
         real: &Keyspace,

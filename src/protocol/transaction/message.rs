@@ -381,9 +381,10 @@ pub(crate) enum Answer {
     Surveyed {
         seat: NodeId,
     },
-    /// A page without entries counts the messages that the seat has published. Its own executors need none.
-    Retained {
-        backlog: Option<Page>,
+    /// While notifications are on, this follows a peer's answers. It has no entries, and counts the messages that the
+    /// transaction's events must follow. Needs the capability `exact-commits`.
+    Published {
+        backlog: Page,
     },
 }
 
@@ -399,7 +400,7 @@ wire_enum!(Answer {
     20 => Presumed { verdict },
     30 => OtherEpoch { epoch },
     50 => Surveyed { seat },
-    51 => Retained { backlog },
+    51 => Published { backlog },
 });
 
 /// The client's error when a transaction or a command could not get its locks in time.
@@ -433,7 +434,6 @@ impl Answer {
                 | Self::Presumed { .. }
                 | Done { .. }
                 | Self::Surveyed { .. }
-                | Self::Retained { .. }
         )
     }
 

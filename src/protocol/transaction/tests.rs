@@ -357,11 +357,8 @@ fn the_encoding_of_strong_transactions_is_frozen() {
 #[test]
 fn the_encoding_of_exact_commits_is_frozen() {
     let steps = vec![Step::Survey { locks: true }, Step::Retain];
-    let value = (
-        steps,
-        (Operation::Touch, Answer::Retained { backlog: None }),
-    );
-    let bytes = [1, 2, 50, 1, 51, 9, 51, 0];
+    let value = (steps, Operation::Touch);
+    let bytes = [1, 2, 50, 1, 51, 9];
     assert_eq!(encode(&value), bytes);
     assert_eq!(decode(&bytes), Ok(value));
 }

@@ -32,6 +32,8 @@ pub(crate) struct Order {
     reads: SmallVec<[Token; 16]>,
     /// Their partitions, one bit for each. Partitions that are 256 apart share a bit.
     read_partitions: [u64; 4],
+    /// A write has run here behind those reads, but its reply waits for no replica or in another batch.
+    pub(super) has_unlisted_write: bool,
     /// A read of a strong key waits for votes.
     pub(in crate::replication) awaits_votes: bool,
     /// The node that each partition's commands went to. Later commands go to the same node, or wait.
@@ -63,6 +65,11 @@ impl Order {
         {
             *word |= 1 << (partition.0 % 64);
         }
+    }
+
+    /// Records a write that has run here, and has no item among the pending replies.
+    pub(in crate::replication) fn note_unlisted_write(&mut self) {
+        self.has_unlisted_write |= !self.reads.is_empty();
     }
 
     /// Whether a read in this partition may be pending, and so may run again.

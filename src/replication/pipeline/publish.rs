@@ -93,6 +93,7 @@ impl PendingReplies {
         if self.told.is_empty() && self.registering.is_none() {
             return None;
         }
+        self.order.note_unlisted_write();
         let is_its = |item: &mut Item| item.span.asked_from == asked_from;
         let item = self.items.pop_if(is_its).map(|item| Item {
             span: Span {

@@ -130,6 +130,8 @@ impl Router<'_> {
             let synced = false;
             let wanted = Wanted { w, dw, synced };
             self.push(Waits::Written { copies, wanted });
+        } else {
+            self.pending.order.note_unlisted_write();
         }
     }
 

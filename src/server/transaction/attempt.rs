@@ -187,7 +187,9 @@ impl Attempt {
             }
             outcome
         });
-        let ((), outcome) = tokio::join!(biased; Box::pin(retention.begin(&worker, terms)), commit);
+        // The commit's first steps follow these on the same links. If a seat fails, the commit finds that out itself.
+        let retain = Box::pin(send(&worker, terms, retention.steps(&Step::Retain)));
+        let (_, outcome) = tokio::join!(biased; retain, commit);
         self.clean_up(retention.steps(&Step::Release));
         outcome
     }

@@ -27,9 +27,6 @@ pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
 /// After this many rounds of loads the cache must be evicting the step's keys, so the driver pins it.
 pub(super) const LOADS_UNHELD: usize = 20;
 
-/// A step waits this long beyond a round trip for the peers to get its events. One of them may have stalled.
-const EVENTS_TIMEOUT_MS: u64 = 100;
-
 /// What another node sends along with a one-phase commit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Relayed {
@@ -130,9 +127,8 @@ pub(super) async fn carry_out(
         }
         let grace = LOAD_GRACE * u32::from(!cold.is_empty());
         if all.iter().all(Participant::is_answered) || node.clock.now() >= deadline + grace {
-            if node.keyspace.events.is_on() {
-                Box::pin(publish_events(worker, terms)).await;
-            }
+            // The expiries that this node has found precede the events of the transaction.
+            worker.publish_events();
             return conclude(worker, terms, all);
         }
         if !cold.is_empty() {
@@ -144,21 +140,6 @@ pub(super) async fn carry_out(
         } else if waits {
             await_lock(&all).await;
         }
-    }
-}
-
-/// Publishes the expiries that this node has found, so that they precede the events of the transaction. An executor on
-/// another node must have them before it gets its answer.
-async fn publish_events(worker: &Worker, terms: &Terms) {
-    let mut pending = PendingReplies::default();
-    let awaited = (terms.hops > 0).then_some(&mut pending);
-    if worker.plane.borrow_mut().publish_events(awaited) {
-        worker.want_fan_out();
-    }
-    if !pending.is_empty() {
-        let timeout_ms = EVENTS_TIMEOUT_MS + worker.node.routing().round_trip_ms();
-        let deadline = worker.node.clock.now() + Duration::from_millis(timeout_ms);
-        worker.settle(&mut pending, deadline).await;
     }
 }
 

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::seat::{self, LOAD_GRACE, Relayed};
+use crate::membership::Capability;
 use crate::node::clients::lease::ClientLease;
+use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answer, Answers, Parts, Step, Steps, Terms};
@@ -146,15 +148,32 @@ async fn relay(
         } else if let Some(lost) = request.commit.filter(|_| reply.is_none()) {
             reply = Box::pin(recover(worker, lost, terms.wait_ms)).await;
         }
-        answers.extend(decode(reply.as_deref(), &request.partitions, &otherwise));
+        answers.extend(decode(
+            worker,
+            reply.as_deref(),
+            &request.partitions,
+            &otherwise,
+        ));
     }
     answers
 }
 
 /// One answer for each partition: those in the reply, or `otherwise` if there is no valid reply.
-fn decode(reply: Option<&[u8]>, partitions: &[PartitionId], otherwise: &Answer) -> Answers {
+fn decode(
+    worker: &Worker,
+    reply: Option<&[u8]>,
+    partitions: &[PartitionId],
+    otherwise: &Answer,
+) -> Answers {
     reply
         .and_then(|reply| rpc::decode_reply::<Answers>(reply).ok())
+        .map(|mut decoded| {
+            if let Some((_, Answer::Published { backlog })) = decoded.last() {
+                Bus(&worker.node).offered(backlog);
+                decoded.pop();
+            }
+            decoded
+        })
         .filter(|decoded| decoded.len() == partitions.len())
         .unwrap_or_else(|| {
             partitions
@@ -192,5 +211,11 @@ pub(in crate::server) async fn serve(
     let wait_ms = terms.wait_ms.min(DAY_MS);
     let terms = Terms { wait_ms, ..terms };
     let deadline_us = Some(deadline_us);
-    relay(worker, terms, steps, Relayed { deadline_us, id }).await
+    let mut answers = relay(worker, terms, steps, Relayed { deadline_us, id }).await;
+    let node = &worker.node;
+    if node.keyspace.events.is_on() && node.routing().supports(Capability::ExactCommits) {
+        let backlog = Bus(node).page(None);
+        answers.push((PartitionId(0), Answer::Published { backlog }));
+    }
+    answers
 }

@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT_MS: u64 = 70_000;
 
 /// Two replies that leave a node together arrive within this time.
-const JITTER_MS: u64 = 2;
+pub(super) const JITTER_MS: u64 = 2;
 
 pub(super) const NO_REPLY: &str = "no reply";
 

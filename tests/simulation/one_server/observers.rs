@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use dynamo::commands::Flag;
 
+use super::client::JITTER_MS;
 use super::exceptions::{Order, Rules};
 use super::history::Ending;
 use super::message::{Message, Subject, Subscription, Topic};
@@ -191,6 +192,12 @@ impl<'a> Observers<'a> {
             let dropped =
                 heard.find(|it| it.at_ms > step.from_ms && subjects.contains(&it.message.subject));
             let until_ms = dropped.map_or(open_ms, |it| it.at_ms.min(open_ms));
+            // An invalidation must not overtake a reply, so it waits while its client does.
+            let awaited = self.rules.history.iter().find(|it| {
+                it.invalidations == Some(number)
+                    && (it.from_ms..=it.to_ms + JITTER_MS).contains(&until_ms)
+            });
+            let until_ms = awaited.map_or(until_ms, |it| it.from_ms);
             let unchanged_until_ms = until_ms.saturating_sub(self.rules.delay_ms());
             if unchanged_until_ms > step.to_ms {
                 let slot = Slot {

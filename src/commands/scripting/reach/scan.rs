@@ -35,7 +35,7 @@ pub(super) fn scan(text: &[u8]) -> Traits {
     let script = Script(&tokens);
     let is_confined = (0..tokens.len()).all(|at| script.is_confined(at));
     let names_wide = |token: &Token<'_>| match token {
-        Token::Text(word) => Registry::get().find(word).is_some_and(is_wide),
+        Token::Text(word) => names_wide_command(word),
         _ => false,
     };
     let reach = if tokens.iter().any(names_wide) {
@@ -53,6 +53,11 @@ pub(super) fn scan(text: &[u8]) -> Traits {
         pace: if can_loop { Pace::Untried } else { Pace::Quick },
         reads_many: false,
     }
+}
+
+/// Whether a word is the name of a command that reaches beyond its keys, such as PUBLISH or KEYS.
+pub(super) fn names_wide_command(word: &[u8]) -> bool {
+    Registry::get().find(word).is_some_and(is_wide)
 }
 
 fn is_wide(command: &Command) -> bool {

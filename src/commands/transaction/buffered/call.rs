@@ -89,7 +89,7 @@ pub(in crate::commands) fn call(
         let writes = context.keys.stage.writes;
         let ended = dispatch::run(command, context, argv, &mut { began });
         if context.keys.stage.writes != writes && !is_script(command) {
-            note_ready(context, command, argv, database);
+            note_write(context, command, argv, database);
         }
         ended
     };
@@ -119,15 +119,16 @@ pub(in crate::commands) fn call(
     Ok((ended, replay))
 }
 
-/// Notes the keys of a write for which clients are blocked.
-fn note_ready(context: &mut Context<'_>, command: &Command, argv: Argv<'_>, database: Database) {
-    let (node, ready) = (context.node, context.keys.stage.draft().ready.as_mut());
+/// Notes the deadlines of a write's keys, and the keys for which clients are blocked.
+fn note_write(context: &mut Context<'_>, command: &Command, argv: Argv<'_>, database: Database) {
     let may_wake = !command.is(Trait::WritesGroups) || command.is(Trait::WakesConsumers);
-    if let Some(ready) = ready.filter(|_| may_wake) {
-        for (database, name) in named(node, command, argv, database) {
-            if node.blocked.is_awaited(database, name) {
-                ready.push(Key::new(database, name));
-            }
+    for (database, name) in named(context.node, command, argv, database) {
+        Copies(&mut context.keys).note_deadline(database, name);
+        if let Some(ready) = &mut context.keys.stage.draft().ready
+            && may_wake
+            && context.node.blocked.is_awaited(database, name)
+        {
+            ready.push(Key::new(database, name));
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::node::transaction::Key;
+use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 
 /// A run that is repeated anyway gets a new reading, until the attempt has had this many.
@@ -28,6 +29,8 @@ pub(crate) struct ClockReading {
     has_late_keys: bool,
     /// The last run has called TIME.
     is_shown: bool,
+    /// The earliest deadline that its writes have left. With a later reading, they may delete the key instead.
+    pub(super) first_deadline: Option<WallMs>,
     /// The hashes with field TTLs that the runs have used. No fingerprint shows that a field has expired.
     expiring: BTreeSet<Key>,
     /// How many of those were locked at the reading.
@@ -49,13 +52,15 @@ impl ClockReading {
     }
 
     /// Whether the last run counts with this reading. `is_old`: the attempt has waited long since the reading.
-    pub(crate) fn stands(&self, is_old: bool) -> bool {
+    /// It will have all of its locks by `locked_by`.
+    pub(crate) fn stands(&self, is_old: bool, locked_by: WallMs) -> bool {
         if is_planted(Wrong::ClockPrecedesLocks) {
             return true;
         }
         let is_old = is_old && (self.is_strong || self.readings == 0);
+        let is_due = self.first_deadline.is_some_and(|it| it <= locked_by);
         let could_show = self.expiring.len() > self.expiring_locked
-            || (self.is_shown || is_old) && self.readings < READINGS_MAX;
+            || (self.is_shown || is_old || is_due) && self.readings < READINGS_MAX;
         !(self.has_late_keys && could_show)
     }
 
@@ -66,7 +71,7 @@ impl ClockReading {
 
     /// Whether a run that is repeated for another reason should get a new reading.
     pub(crate) fn is_worth_renewing(&self) -> bool {
-        !self.stands(true) && self.readings < FREE_READINGS_MAX
+        !self.stands(true, WallMs(0)) && self.readings < FREE_READINGS_MAX
     }
 }
 
@@ -79,19 +84,29 @@ mod tests {
     fn a_script_that_names_keys_after_the_time_ends_but_never_revives_a_field() {
         let mut clock = ClockReading::default();
         clock.note_run(true, false, BTreeSet::new());
-        assert!(clock.stands(false) && !clock.stands(true));
+        assert!(clock.stands(false, WallMs(0)) && !clock.stands(true, WallMs(0)));
         for _ in 0..READINGS_MAX {
             clock.note_run(true, true, BTreeSet::new());
-            assert!(!clock.stands(false));
+            assert!(!clock.stands(false, WallMs(0)));
             clock.note_reading(|_| true);
         }
         clock.note_run(true, true, BTreeSet::new());
-        assert!(clock.stands(true));
+        assert!(clock.stands(true, WallMs(0)));
         let hash = || BTreeSet::from([Key::new(Database(0), b"h")]);
         clock.note_run(true, true, hash());
-        assert!(!clock.stands(false));
+        assert!(!clock.stands(false, WallMs(0)));
         clock.note_reading(|_| true);
         clock.note_run(true, true, hash());
-        assert!(clock.stands(false));
+        assert!(clock.stands(false, WallMs(0)));
+    }
+
+    #[test]
+    fn a_deadline_that_passes_before_the_locks_needs_a_new_reading() {
+        let mut clock = ClockReading::default();
+        clock.note_run(true, false, BTreeSet::new());
+        clock.first_deadline = Some(WallMs(10));
+        assert!(clock.stands(false, WallMs(9)) && !clock.stands(false, WallMs(10)));
+        clock.note_reading(|_| true);
+        assert!(clock.stands(false, WallMs(10)));
     }
 }

@@ -14,7 +14,7 @@ use crate::node::transaction::{Replica, lock_id};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Guesses, Want};
 use crate::protocol::transaction::{Key, LockId};
-use crate::types::{MonoMs, PartitionId};
+use crate::types::{MonoMs, PartitionId, WallMs};
 use crate::worker::transactions::Queued;
 
 /// A commit confirms at most this many guesses, because a wrong one would waste too much work.
@@ -89,10 +89,10 @@ impl Attempt {
     pub(super) fn is_current(&self, workspace: &Workspace) -> bool {
         let node = &self.worker.node;
         let work_ms = self.running.as_millis() as u64 + self.lease.allowance_ms();
-        let age_max_ms = CLOCK_AGE_MAX_MS + 2 * node.routing().round_trip_ms() + work_ms;
-        workspace
-            .clock
-            .stands(node.clock.wall().0 > workspace.now().0 + age_max_ms)
+        let wait_ms = CLOCK_AGE_MAX_MS + 2 * node.routing().round_trip_ms();
+        let now = node.clock.wall();
+        let is_old = now.0 > workspace.now().0 + wait_ms + work_ms;
+        workspace.clock.stands(is_old, WallMs(now.0 + wait_ms))
     }
 
     /// The commit whose first step can confirm the guesses about the `unlocked` keys, if there is one.

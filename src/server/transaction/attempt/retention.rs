@@ -1,20 +1,16 @@
 //! Keeps the keyspace events of each key in the order of its writes, whichever nodes publish them.
 //!
 //! A transaction publishes after its commit. So its seats *retain* the locks until the peers have those events. The
-//! seats also say how many messages they have published, and the transaction's events follow those.
+//! seats also say how many messages they have published, and the transaction's events follow those (`transport.rs`).
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use crate::membership::Capability;
 use crate::node::Node;
-use crate::node::clients::message_bus::Bus;
 use crate::protocol::transaction::effect::Effect;
-use crate::protocol::transaction::message::{Answer, Step, Steps, Terms};
-use crate::server::transaction::transport::send;
+use crate::protocol::transaction::message::{Step, Steps};
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
-use crate::worker::Worker;
 
 /// The partitions that retain the locks of one commit. There is at least one.
 pub(super) struct Retention(BTreeSet<PartitionId>);
@@ -30,19 +26,6 @@ impl Retention {
             .iter()
             .map(|it| node.keyspace.partition_of(&it.key.name));
         applies.then(|| Self(partitions.collect()))
-    }
-
-    /// Must be polled before the commit, whose first steps then follow on the same links. If a seat fails, the commit
-    /// finds that out itself.
-    pub(super) async fn begin(&self, worker: &Rc<Worker>, terms: Terms) {
-        for (_, answer) in send(worker, terms, self.steps(&Step::Retain)).await {
-            if let Answer::Retained {
-                backlog: Some(page),
-            } = answer
-            {
-                Bus(&worker.node).offered(&page);
-            }
-        }
     }
 
     pub(super) fn steps(&self, step: &Step) -> Steps {
