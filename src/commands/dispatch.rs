@@ -286,7 +286,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             }
             return ended;
         }
-        if let Err(error) = self.may_write(command, argv.span()) {
+        // The client's node has checked only its own indexes.
+        let admitted = super::search::check_full(self.node, session, (command, argv));
+        if let Err(error) = admitted.and_then(|()| self.may_write(command, argv.span())) {
             return self.refuse(session, (Some(command), argv), &error, out);
         }
         if command.write {

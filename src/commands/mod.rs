@@ -62,7 +62,7 @@ pub(crate) use scripting::{
     Placement, begin_worker, enable_merge_functions, end_trials, is_script, missing_scripts,
     note_refusal, placement, preload_script,
 };
-pub(crate) use search::SearchCall;
+pub(crate) use search::{INDEXES_FULL, SearchCall};
 pub(crate) use server::SWAPDB_ON_CLUSTER;
 pub use spec::{
     Acl, Arg, ArgKind, Asking, Broadcast, Cells, CommandSpec, Dependence, Flag, Group, Join,

@@ -86,6 +86,7 @@ These directives differ from Redis:
 | `tls-port` | Clients need a certificate unless `tls-auth-clients` says otherwise, as in Redis |
 | `tls-cluster`, `tls-replication` | `peer.tls` is on if either is |
 | `enable-debug-command local` | The same as `no` |
+| `loadmodule` of another module in Redis's packages, such as `redisbloom.so` | None. A warning says that its commands are unknown |
 | `loadmodule` of `rejson.so`, `redisearch.so`, `libjson.so` or `libsearch.so` | None. JSON and search are built in, and `cluster.documents` turns them on |
 | `daemonize`, `logfile`, `pidfile` | None. The node stays in the foreground and logs to standard error |
 
@@ -100,7 +101,7 @@ One warning names all directives that have no effect. These prevent startup, bec
 | `min-replicas-to-write` above 0 | `cluster.w` |
 | `tls-protocols` without TLSv1.2 | Nothing: the node accepts TLS 1.2 and 1.3 |
 | `tls-auth-clients-user` | AUTH |
-| `loadmodule`, except of JSON or search | Nothing: there are no other modules |
+| `loadmodule`, except of the modules in Redis's packages | Nothing: there are no other modules |
 | Another default dialect or scorer for search | `DIALECT` or `SCORER` in each query |
 | A likely typo, such as `requirepas` | The name that the error suggests |
 ";

@@ -82,6 +82,8 @@ pub(super) struct Translation {
     pub(super) overridden: Vec<String>,
     /// A warning for each limit that was lowered.
     capped: Vec<String>,
+    /// The modules of a stock configuration that dynamo lacks.
+    absent_modules: Vec<&'static str>,
     /// The directives have selected the memory engine.
     is_cache: bool,
     /// The file's `dir`. Redis resolves relative paths against it.
@@ -100,6 +102,10 @@ impl Translation {
         let name = directive.name.as_str();
         if let Some(setting) = find(name) {
             return self.set(config, setting, directive);
+        }
+        if let Some(module) = modules::absent(directive) {
+            self.absent_modules.push(module);
+            return Ok(());
         }
         unsupported::check(directive, config)?;
         let is_honored = match name {
@@ -207,6 +213,9 @@ impl Translation {
         let (client, storage) = (&config.client, &config.storage);
         let is_on_disk = storage.engine == Engine::Fjall;
         let mut warnings = self.capped.clone();
+        warnings.extend(self.absent_modules.iter().map(|module| {
+            format!("dynamo lacks the module {module}, so its commands are unknown")
+        }));
         let explained = self.ignored.iter().map(|name| match name.as_str() {
             "daemonize" => "daemonize (the node stays in the foreground)",
             "logfile" => "logfile (the log goes to standard error)",

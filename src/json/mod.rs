@@ -6,7 +6,10 @@
 mod budget;
 pub(crate) mod edit;
 mod error;
+mod excerpt;
+mod outline;
 mod path;
+mod pruned;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -15,7 +18,10 @@ mod write;
 
 pub(crate) use budget::Budget;
 pub(crate) use error::JsonError;
+pub(crate) use excerpt::{Excerpt, Need};
+pub(crate) use outline::Outline;
 pub(crate) use path::Path;
+pub(crate) use pruned::parse_for;
 pub(crate) use read::{check, parse, parse_within};
 pub(crate) use serde_json::Value;
 pub(crate) use write::{Format, Writer, to_compact, to_stored};
@@ -27,14 +33,14 @@ pub(crate) const MARKER: &[u8; 8] = b"\t\r \n\n \r\t";
 /// What TYPE calls a document.
 pub(crate) const TYPE_NAME: &str = "ReJSON-RL";
 
-/// The longest text of a document. An edit parses all of it under the partition's lock.
+/// The longest text of a document. An edit reads all of it under the partition's lock.
 const TEXT_BYTES_MAX: usize = 16 << 20;
 
 /// The most values in a document. Each takes 72 bytes or more while a command runs, however short its text is.
 const VALUES_MAX: usize = 2_000_000;
 
 /// The most arrays and objects around a value. It is the limit of `serde_json`, and of Redis.
-const NESTING_MAX: usize = 127;
+pub(crate) const NESTING_MAX: usize = 127;
 
 /// The text of a stored document. `None` if the string is no document.
 pub(crate) fn document_text(stored: &[u8]) -> Option<&[u8]> {

@@ -77,6 +77,18 @@ impl Path {
         })
     }
 
+    /// The path of one selector, or the root.
+    pub(super) fn of(selector: Option<Selector>) -> Self {
+        let segment = selector.map(|selector| Segment {
+            is_recursive: false,
+            selector,
+        });
+        Self {
+            segments: segment.into_iter().collect(),
+            is_legacy: false,
+        }
+    }
+
     /// A path of either dialect with `$` at its start, as errors show it.
     pub(crate) fn normalize(text: &str) -> String {
         match text {
@@ -93,6 +105,40 @@ impl Path {
 
     pub(crate) fn is_root(&self) -> bool {
         self.segments.is_empty()
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// The names of the members that lead to all that the path reads. A filter can read the root.
+    pub(super) fn leading_names(&self) -> Vec<&str> {
+        if self.selectors().any(|it| matches!(it, Selector::Filter(_))) {
+            return Vec::new();
+        }
+        let names = self.segments.iter().map_while(|it| match &it.selector {
+            Selector::Names(names) if names.len() == 1 && !it.is_recursive => names.first(),
+            _ => None,
+        });
+        names.map(String::as_str).collect()
+    }
+
+    /// The text of the smallest document that has this value where the path leads. Any element is the first.
+    pub(crate) fn enclose(&self, value: &[u8]) -> Vec<u8> {
+        let (mut text, mut ends) = (Vec::new(), Vec::new());
+        for selector in self.selectors() {
+            if let Selector::Names(names) = selector {
+                text.push(b'{');
+                text.extend(super::to_compact(&names.first().cloned().into()));
+                text.push(b':');
+                ends.push(b'}');
+            } else {
+                text.push(b'[');
+                ends.push(b']');
+            }
+        }
+        ends.reverse();
+        [&text, value, &ends].concat()
     }
 
     /// Whether the path has at most one match in any document.
@@ -122,10 +168,11 @@ impl Path {
 }
 
 impl Selector {
-    /// The position that an index names in an array of this length. A negative index counts from the end.
+    /// The position that an index names in an array of this length. A negative index counts from the end, and
+    /// stops at the first element, as in Redis.
     pub(super) fn position(index: i64, length: usize) -> Option<usize> {
         let index = if index < 0 {
-            index + length as i64
+            (index + length as i64).max(0)
         } else {
             index
         };

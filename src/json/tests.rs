@@ -100,7 +100,7 @@ fn paths_select_in_the_order_of_redis() {
         ("$.n['b c','a','none']", "[2,1]"),
         ("$..a", "[[10,11,12,13],1]"),
         ("..[0]", "[10]"),
-        ("$.a[-1,0,4,-5,0]", "[13,10,10]"),
+        ("$.a[-1,0,4,-5,0]", "[13,10,10,10]"),
         ("$.a[1:3]", "[11,12]"),
         ("$.a[-2:]", "[12,13]"),
         ("$.a[::2]", "[10,12]"),
@@ -358,4 +358,55 @@ fn array_operations_accept_any_index() {
         let found = values::position(&array(), &value(wanted), range, budget);
         assert_eq!(found, Ok(expected), "{wanted} {range:?}");
     }
+}
+
+#[test]
+fn the_outline_accepts_exactly_the_compact_texts_that_parse() {
+    let sound =
+        r#"{"a":[-0.5e-3,10,1e308,true,false,null,{},[]],"\ud83d\ude00":"é\\\n_a_long_text"}"#;
+    let mut texts = [nested(127), nested(128), "9".repeat(308), "9".repeat(309)]
+        .map(Vec::from)
+        .to_vec();
+    for position in 0..sound.len() {
+        let (head, tail) = sound.as_bytes().split_at(position);
+        texts.extend([head.to_vec(), [head, &tail[1..]].concat()]);
+        for byte in b"\0\x1f!\"#,-./09:E[\\]u{}\xff" {
+            texts.extend([tail, &tail[1..]].map(|rest| [head, &[*byte], rest].concat()));
+        }
+    }
+    for text in texts {
+        let outline = Outline::scan(&text, 1, &mut Budget::default());
+        assert_eq!(
+            outline.is_some(),
+            parse(&text).is_ok(),
+            "{}",
+            text.escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn a_plain_path_parses_only_what_its_command_needs() {
+    let document = br#"{"a":{"l":[1,[2],3],"\u006e":4},"b":5}"#;
+    let budget = &mut Budget::default();
+    for (source, need, parsed) in [
+        ("$.a.n", Need::Everything, r#"{"n":4}"#),
+        ("$.a.l", Need::Shape, r#"{"l":[0]}"#),
+        ("$.a.l", Need::Gap(None), "[]"),
+        ("$.a.l", Need::Element(-2), "[[2]]"),
+        ("$", Need::Member("b"), r#"{"b":5}"#),
+    ] {
+        let excerpt = Excerpt::open(document, &path(source), need, budget).unwrap();
+        assert_eq!(text(&excerpt.value), parsed);
+    }
+    let pruned = parse_for(document, [path("$.a.l[*]")].iter(), budget).unwrap();
+    assert_eq!(text(&pruned), r#"{"a":{"l":[1,[2],3]}}"#);
+}
+
+#[test]
+fn a_delete_does_not_uncover_an_earlier_member_of_the_same_name() {
+    let budget = &mut Budget::default();
+    let mut part = Excerpt::open(br#"{"a":1,"a":2}"#, &path("a"), Need::Shape, budget).unwrap();
+    assert_eq!(edit::delete(&mut part.value, &part.path, budget), Ok(1));
+    assert_eq!(part.into_stored(budget), Ok(with_marker(b"{}")));
 }

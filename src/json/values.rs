@@ -1,5 +1,7 @@
 //! What the commands do to one matched value: arithmetic, array operations, comparison and merge patches.
 
+use std::ops::Range;
+
 use serde_json::{Map, Number};
 
 use super::{Budget, JsonError, Value};
@@ -131,18 +133,30 @@ pub(crate) fn append_text(
 }
 
 /// Counts a negative index from the end of the array.
-fn from_start(index: i64, array: &[Value]) -> i64 {
+fn from_start(index: i64, length: usize) -> i64 {
     if index < 0 {
-        index + array.len() as i64
+        index + length as i64
     } else {
         index
     }
 }
 
 /// The index of the element nearest to `index`. `None` if the array is empty.
-fn nearest(index: i64, array: &[Value]) -> Option<usize> {
-    let last = array.len().checked_sub(1)?;
-    Some(from_start(index, array).clamp(0, last as i64) as usize)
+pub(super) fn nearest(index: i64, length: usize) -> Option<usize> {
+    let last = length.checked_sub(1)?;
+    Some(from_start(index, length).clamp(0, last as i64) as usize)
+}
+
+/// How many elements precede an insertion before an index, or at the end. `None` if that is outside the array.
+pub(super) fn gap(index: Option<i64>, length: usize) -> Option<usize> {
+    let index = index.map_or(Ok(length), |it| usize::try_from(from_start(it, length)));
+    index.ok().filter(|index| *index <= length)
+}
+
+/// The elements from `start` to `stop`, both included.
+pub(super) fn kept(start: i64, stop: i64, length: usize) -> Range<usize> {
+    let end = nearest(stop, length).map_or(0, |stop| stop + 1);
+    end.min(from_start(start, length).max(0) as usize)..end
 }
 
 /// Inserts values before an index, or at the end, and returns the new length.
@@ -152,9 +166,7 @@ pub(crate) fn insert(
     values: &[Value],
     budget: &mut Budget,
 ) -> Result<usize, JsonError> {
-    let index = index.map_or(Ok(array.len()), |it| usize::try_from(from_start(it, array)));
-    let index = index.ok().filter(|index| *index <= array.len());
-    let index = index.ok_or(JsonError::OutOfBounds)?;
+    let index = gap(index, array.len()).ok_or(JsonError::OutOfBounds)?;
     budget.spend((array.len() - index) / MOVES_PER_STEP)?;
     values.iter().try_for_each(|it| charge_copy(it, budget))?;
     array.splice(index..index, values.iter().cloned());
@@ -167,7 +179,7 @@ pub(crate) fn pop(
     index: i64,
     budget: &mut Budget,
 ) -> Result<Option<Value>, JsonError> {
-    let Some(index) = nearest(index, array) else {
+    let Some(index) = nearest(index, array.len()) else {
         return Ok(None);
     };
     budget.spend((array.len() - index) / MOVES_PER_STEP)?;
@@ -181,9 +193,9 @@ pub(crate) fn trim(
     budget: &mut Budget,
 ) -> Result<usize, JsonError> {
     budget.spend(array.len() / MOVES_PER_STEP)?;
-    let start = from_start(start, array).max(0) as usize;
-    array.truncate(nearest(stop, array).map_or(0, |stop| stop + 1));
-    array.drain(..start.min(array.len()));
+    let kept = kept(start, stop, array.len());
+    array.truncate(kept.end);
+    array.drain(..kept.start);
     Ok(array.len())
 }
 
@@ -196,9 +208,9 @@ pub(crate) fn position(
 ) -> Result<Option<usize>, JsonError> {
     let stop = match stop {
         0 => array.len(),
-        _ => from_start(stop, array).max(0) as usize,
+        _ => from_start(stop, array.len()).max(0) as usize,
     };
-    let start = nearest(start, array).unwrap_or(0);
+    let start = nearest(start, array.len()).unwrap_or(0);
     for (index, element) in array.iter().enumerate().take(stop).skip(start) {
         if equal((element, wanted), Number::eq, budget)? {
             return Ok(Some(index));

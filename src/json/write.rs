@@ -25,14 +25,19 @@ pub(crate) fn to_compact(value: &Value) -> Vec<u8> {
 
 /// The stored form of a document. It fails unless [`super::parse`] can read the text again.
 pub(crate) fn to_stored(document: &Value) -> Result<Vec<u8>, JsonError> {
-    let mut size = Size::default();
-    size.add(document, 0)?;
+    count_values(document, 0)?;
     let mut out = MARKER.to_vec();
     append_compact(&mut out, document);
     if out.len() - MARKER.len() > TEXT_BYTES_MAX {
         return Err(JsonError::TooLong);
     }
     Ok(out)
+}
+
+/// Checks the limits for a value with so many arrays and objects around it. Counts it and its descendants.
+pub(super) fn count_values(value: &Value, nesting: usize) -> Result<usize, JsonError> {
+    let mut size = Size::default();
+    size.add(value, nesting).map(|()| size.values)
 }
 
 /// Checks the limits before a text is built, which an edit can make far longer than any that is allowed.
@@ -139,6 +144,17 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Writes text as it is.
+    pub(crate) fn text(&mut self, text: &[u8]) -> Result<(), JsonError> {
+        // It pays first, because the client chooses the length.
+        if !text.is_empty() {
+            self.budget.charge_bytes(text.len())?;
+            self.out.extend_from_slice(text);
+            self.paid_bytes += text.len();
+        }
+        Ok(())
+    }
+
     pub(crate) fn array<'v>(
         &mut self,
         elements: impl IntoIterator<Item = &'v Value>,
@@ -155,7 +171,7 @@ impl<'a> Writer<'a> {
         self.sequence(*b"{}", members, |writer, (name, member)| {
             append_scalar(&mut writer.out, name);
             writer.out.push(b':');
-            writer.whitespace(writer.format.space)?;
+            writer.text(writer.format.space)?;
             write(writer, member)
         })
     }
@@ -184,21 +200,11 @@ impl<'a> Writer<'a> {
     }
 
     fn new_line(&mut self) -> Result<(), JsonError> {
-        self.whitespace(self.format.newline)?;
+        self.text(self.format.newline)?;
         if self.format.indent.is_empty() {
             return Ok(());
         }
-        (0..self.level).try_for_each(|_| self.whitespace(self.format.indent))
-    }
-
-    /// Pays first, because the client chooses the length.
-    fn whitespace(&mut self, text: &[u8]) -> Result<(), JsonError> {
-        if !text.is_empty() {
-            self.budget.charge_bytes(text.len())?;
-            self.out.extend_from_slice(text);
-            self.paid_bytes += text.len();
-        }
-        Ok(())
+        (0..self.level).try_for_each(|_| self.text(self.format.indent))
     }
 
     fn pay(&mut self) -> Result<(), JsonError> {

@@ -100,6 +100,8 @@ pub(crate) enum Capability {
     ExactReplies = 57,
     /// The JSON and search commands.
     Documents = 59,
+    /// Aliases, altered indexes, cursors, hits that carry values, and eviction for indexes.
+    WiderSearch = 54,
     /// Effects that only touch a key, surveys of a partition, and wait queues that report earlier clients of other nodes.
     ExactCommits = 60,
     /// Epochs whose time is ahead of hybrid time.
@@ -147,6 +149,7 @@ impl Capability {
         Self::SparseExcerpts,
         Self::StickySeat,
         Self::Registration,
+        Self::WiderSearch,
         Self::Documents,
         Self::ExactCommits,
         Self::ExactReplies,
@@ -193,6 +196,7 @@ impl Capability {
             Self::AtomicFlushes => "atomic-flushes",
             Self::SparseExcerpts => "sparse-excerpts",
             Self::StickySeat => "sticky-seat",
+            Self::WiderSearch => "wider-search",
             Self::Registration => "registration",
             Self::ExactReplies => "exact-replies",
             Self::Documents => "documents",

@@ -65,6 +65,24 @@ pub(crate) enum Findings {
     },
 }
 
+/// How far a node has come with the index of FT.ALTER. The greatest answer decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Preparation {
+    Ready,
+    Building,
+    NoRoom,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CursorRequest {
+    pub(crate) id: u64,
+    pub(crate) user: String,
+    pub(crate) index: Box<[u8]>,
+    /// The rows to read, or `None` to delete the cursor.
+    pub(crate) count: Option<u64>,
+    pub(crate) is_resp3: bool,
+}
+
 /// An epoch for each of some partitions. Most share theirs with many others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs(Vec<(Epoch, Vec<PartitionId>)>);
@@ -112,6 +130,18 @@ wire_enum!(Findings {
     1 => Statistics { documents, failures, last_failure, words, memory_bytes },
     2 => Failed { error },
 });
+wire_enum!(Preparation {
+    0 => Ready {},
+    1 => Building {},
+    2 => NoRoom {},
+});
+wire_struct!(CursorRequest {
+    id,
+    user,
+    index,
+    count,
+    is_resp3
+});
 wire_struct!(Epochs { 0 });
 
 #[cfg(test)]
@@ -146,5 +176,15 @@ mod tests {
         let bytes = [&[1, 0, 1, 8][..], &[0; 16], &[2, 2, 3, 0, 1, 0, 1, 9]].concat();
         assert_eq!(encode(&report), bytes);
         assert_eq!(decode(&bytes), Ok(report));
+
+        let cursor = CursorRequest {
+            id: 2,
+            user: "u".into(),
+            index: [3].into(),
+            count: Some(4),
+            is_resp3: true,
+        };
+        assert_eq!(encode(&cursor), [1, 2, 1, b'u', 1, 3, 1, 4, 1]);
+        assert_eq!(encode(&Preparation::NoRoom), [1, 2]);
     }
 }

@@ -1,10 +1,12 @@
-//! JSON documents, as the module type `ReJSON-RL` in version 3.
+//! JSON documents, as the module type `ReJSON-RL`. Version 3 is written, and versions 3 and 4 are read.
 //!
 //! ```text
 //! | 7 | module ID | 5 | the JSON text, as a string | 0 |
 //! ```
 //!
-//! Version 4 is binary and has no public description, so it is skipped like the value of any other module.
+//! In version 4, the string is CBOR. Any other version is skipped like the value of another module.
+
+mod cbor;
 
 use super::foreign::{MODULE_2, module_name, skip_module_items};
 use super::input::Input;
@@ -15,6 +17,7 @@ use crate::json;
 
 /// The name `ReJSON-RL` in letters of 6 bits, and the version in 10 bits.
 const MODULE_ID: u64 = 0x45e2_5238_df91_2c03;
+const CBOR_MODULE_ID: u64 = MODULE_ID + 1;
 const VERSION_BITS: u32 = 10;
 
 const STRING_OPCODE: u8 = 5;
@@ -39,7 +42,7 @@ pub(crate) fn dump_string_or_document(stored: &[u8]) -> Vec<u8> {
 /// Reads a document, or passes over the value of another module.
 pub(super) fn read_module_value<'a>(input: &mut impl Input<'a>) -> Option<Decoded> {
     let id = read_number(input)?;
-    if id != MODULE_ID {
+    if id != MODULE_ID && id != CBOR_MODULE_ID {
         skip_module_items(input)?;
         let is_document = id >> VERSION_BITS == MODULE_ID >> VERSION_BITS;
         return Some(Decoded::Skipped(if is_document {
@@ -51,8 +54,20 @@ pub(super) fn read_module_value<'a>(input: &mut impl Input<'a>) -> Option<Decode
     read_number(input).filter(|it| *it == u64::from(STRING_OPCODE))?;
     let text = string::read(input)?;
     read_number(input).filter(|it| *it == u64::from(END_OPCODE))?;
-    Some(match json::check(&text) {
-        Ok(()) => Decoded::Value(Value::Document(json::with_marker(&text))),
+    let stored = if id == CBOR_MODULE_ID {
+        match cbor::to_stored(&text) {
+            // A later server may have a tag that is unknown here.
+            Err(cbor::CborError::Malformed) => {
+                return Some(Decoded::Skipped(UNREAD_DOCUMENT.to_owned()));
+            }
+            converted => converted.map_err(|it| it.to_string()),
+        }
+    } else {
+        let checked = json::check(&text).map_err(|it| it.to_string());
+        checked.map(|()| json::with_marker(&text))
+    };
+    Some(match stored {
+        Ok(stored) => Decoded::Value(Value::Document(stored)),
         Err(error) => Decoded::Skipped(format!("this JSON document ({error})")),
     })
 }
@@ -75,7 +90,12 @@ mod tests {
         assert_eq!(module_name(MODULE_ID), "the module type ReJSON-RL");
         let (stored, payload) = (json::with_marker(b"[1]"), sealed(3, b"\x05\x03[1]\x00"));
         assert_eq!(dump_string_or_document(&stored), payload);
-        assert_eq!(Value::of_payload(&payload), Ok(Value::Document(stored)));
+        for payload in [payload, sealed(4, b"\x05\x02\x81\x01\x00")] {
+            assert_eq!(
+                Value::of_payload(&payload),
+                Ok(Value::Document(stored.clone()))
+            );
+        }
     }
 
     #[test]
@@ -91,6 +111,7 @@ mod tests {
         let refusal = |version, items| Value::of_payload(&sealed(version, items)).unwrap_err();
         let unread = PayloadError::Unsupported(UNREAD_DOCUMENT.to_owned());
         assert_eq!(refusal(4, b"\x05\x02\x01\x02\x00"), unread);
+        assert_eq!(refusal(5, b"\x05\x01\x01\x00"), unread);
         let invalid = refusal(3, b"\x05\x02[1\x00").to_string();
         assert!(invalid.contains("this JSON document (EOF"), "{invalid}");
         assert_eq!(

@@ -28,7 +28,7 @@ pub(crate) use reply::UNMEASURED_BYTES;
 pub(crate) use reply::gathered::{
     Gathered, SHORT_REPLY_BYTES, append_reply, dropped_reply, move_reply,
 };
-pub(crate) use reply::memory::{ReplyMemory, gathered_bytes_max, too_long_error};
+pub(crate) use reply::memory::{ReplyMemory, gathered_bytes_max, has_room, too_long_error};
 pub use request::{Progress, Request, RequestReader};
 pub(crate) use value::{ErrorCode, Value};
 

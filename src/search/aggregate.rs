@@ -4,6 +4,7 @@ mod expression;
 mod functions;
 mod group;
 mod plan;
+mod reducer;
 mod time;
 
 use std::cmp::Ordering;
@@ -13,7 +14,8 @@ use group::Grouping;
 pub(super) use plan::Outline;
 
 use super::SearchError;
-use super::collector::MemoryBudget;
+use super::budget::MemoryBudget;
+use super::cursors::Paging;
 use super::limits::STEPS_MAX;
 use super::meter::Meter;
 use super::projection::Record;
@@ -21,12 +23,15 @@ use super::value::Value;
 use crate::datatypes::brief::Brief;
 use crate::types::ColdSort as _;
 
+/// The steps of a look-up in an ordered map, for each step that one comparison takes.
+const LOOK_UP_FACTOR: usize = 16;
+
 #[derive(Debug)]
 pub(super) struct Pipeline {
     stages: Vec<Stage>,
     /// Those of the properties after the last stage.
     pub(super) names: Vec<Brief>,
-    pub(super) has_cursor: bool,
+    pub(super) paging: Option<Paging>,
 }
 
 /// A stage names a property by its position in the records.
@@ -61,6 +66,7 @@ impl Pipeline {
         &self,
         records: &mut Vec<Record>,
         total: &mut u64,
+        seed: u64,
         memory: &mut MemoryBudget,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(), SearchError> {
@@ -86,7 +92,7 @@ impl Pipeline {
                     *total = records.len() as u64;
                 }
                 Stage::Group(grouping) => {
-                    *records = grouping.run(records, memory, meter)?;
+                    *records = grouping.run(records, seed, memory, meter)?;
                     *total = records.len() as u64;
                 }
                 Stage::Sort(keys) => {

@@ -1,10 +1,11 @@
 //! The replies of FT.SEARCH and FT.AGGREGATE, in the shapes that Redis's clients parse.
 
 use super::Request;
+use super::cursors::Pages;
 use super::order::{Criterion, SortKey};
 use super::partial::Hit;
 use super::projection::Record;
-use super::request::{HitFormat, Output};
+use super::request::{Edition, HitFormat, Output};
 use super::schema::{Flag, KeyType};
 use super::value::Value;
 use crate::datatypes::brief::Brief;
@@ -24,89 +25,75 @@ impl Answer<'_> {
     /// A warning says why the result may be incomplete, and starts with an error code. RESP2 has no place for warnings,
     /// so there the first one is sent as an error in place of the result.
     pub(crate) fn write(&self, reply: &mut Reply<'_>, warnings: &[&str]) {
-        let protocol = reply.protocol();
-        if let (Protocol::Resp2, [warning, ..]) = (protocol, warnings) {
-            return reply.error(warning);
-        }
-        let has_cursor = matches!(&self.request.output, Output::Aggregation(it) if it.has_cursor);
-        if has_cursor {
-            reply.array(2);
-        }
-        match protocol {
-            Protocol::Resp2 => self.write_array(reply),
-            Protocol::Resp3 => self.write_map(reply, warnings),
-        }
-        if has_cursor {
-            // All rows are in this reply, so the cursor is exhausted.
-            reply.integer(0);
-        }
-    }
-
-    fn write_array(&self, reply: &mut Reply<'_>) {
-        let items = match self.request.output {
-            Output::Hits(format) => format.items(),
-            Output::Aggregation(_) => 1,
-        };
-        reply.array(1 + items * self.records.len());
-        reply.integer(self.total as i64);
-        for (position, record) in self.records.iter().enumerate() {
-            self.write_row(reply, self.hits.get(position), record);
-        }
-    }
-
-    fn write_map(&self, reply: &mut Reply<'_>, warnings: &[&str]) {
-        reply.map(5);
-        reply.simple("attributes");
-        reply.array(0);
-        reply.simple("format");
-        reply.simple("STRING");
-        reply.simple("results");
-        reply.array(self.records.len());
-        for (position, record) in self.records.iter().enumerate() {
-            reply.map(match self.request.output {
-                Output::Hits(format) => format.items() + 1,
-                Output::Aggregation(_) => 2,
-            });
-            self.write_row(reply, self.hits.get(position), record);
-            reply.simple("values");
-            reply.array(0);
-        }
-        reply.simple("total_results");
-        reply.integer(self.total as i64);
-        reply.simple("warning");
-        reply.array(warnings.len());
-        warnings.iter().for_each(|warning| reply.simple(warning));
-    }
-
-    /// In RESP3, each item follows its name.
-    fn write_row(&self, reply: &mut Reply<'_>, hit: Option<&Hit>, record: &Record) {
-        let name = |reply: &mut Reply<'_>, name: &str| {
-            if reply.protocol() == Protocol::Resp3 {
-                reply.simple(name);
+        match &self.request.output {
+            Output::Aggregation(pipeline) => {
+                let cursor = pipeline.paging.map(|_| 0);
+                write_rows(
+                    reply,
+                    &pipeline.names,
+                    &self.records,
+                    self.total,
+                    cursor,
+                    warnings,
+                );
             }
-        };
-        let names = match (&self.request.output, hit) {
-            (Output::Hits(format), Some(hit)) => {
-                name(reply, "id");
-                reply.bulk(&hit.key);
-                if format.has_score {
-                    name(reply, "score");
-                    reply.double(hit.score);
-                }
-                if format.has_sort_key {
-                    name(reply, "sortkey");
-                    self.write_sort_key(reply, hit, record);
-                }
-                if !format.has_content {
-                    return;
-                }
-                &self.request.projection.names
+            Output::Hits(format) => {
+                let envelope = Envelope {
+                    total: self.total,
+                    items: format.items(),
+                    cursor: None,
+                    warnings,
+                };
+                envelope.write(
+                    reply,
+                    self.hits.iter().zip(&self.records),
+                    |reply, (hit, record)| {
+                        self.write_hit(reply, *format, hit, record);
+                    },
+                );
             }
-            (Output::Aggregation(pipeline), _) => &pipeline.names,
-            (Output::Hits(_), None) => unreachable!("each record of FT.SEARCH has a hit"),
+        }
+    }
+
+    /// Takes all rows, if a cursor must return them in several replies.
+    pub(crate) fn take_pages(&mut self, warnings: &[&str]) -> Option<Pages> {
+        let Output::Aggregation(pipeline) = &self.request.output else {
+            return None;
         };
-        name(reply, "extra_attributes");
-        write_properties(reply, names, record);
+        // An older node could not continue a cursor.
+        let paging = pipeline
+            .paging
+            .filter(|_| self.request.edition != Edition::First);
+        let paging = paging.filter(|it| it.count < self.records.len())?;
+        self.records.shrink_to_fit();
+        let names = pipeline
+            .names
+            .iter()
+            .map(|it| size_of::<Brief>() + it.len());
+        Some(Pages {
+            bytes: self.records.iter().map(Record::bytes).chain(names).sum(),
+            names: pipeline.names.clone(),
+            records: std::mem::take(&mut self.records).into(),
+            total: self.total,
+            warnings: warnings.iter().map(|it| (*it).to_owned()).collect(),
+            paging,
+        })
+    }
+
+    fn write_hit(&self, reply: &mut Reply<'_>, format: HitFormat, hit: &Hit, record: &Record) {
+        write_name(reply, "id");
+        reply.bulk(&hit.key);
+        if format.has_score {
+            write_name(reply, "score");
+            reply.double(hit.score);
+        }
+        if format.has_sort_key {
+            write_name(reply, "sortkey");
+            self.write_sort_key(reply, hit, record);
+        }
+        if format.has_content {
+            write_properties(reply, &self.request.projection.names, record);
+        }
     }
 
     fn write_sort_key(&self, reply: &mut Reply<'_>, hit: &Hit, record: &Record) {
@@ -151,10 +138,91 @@ impl HitFormat {
     }
 }
 
+/// What a reply has around its rows.
+struct Envelope<'a> {
+    total: u64,
+    /// In each row.
+    items: usize,
+    cursor: Option<u64>,
+    warnings: &'a [&'a str],
+}
+
+impl Envelope<'_> {
+    fn write<T>(
+        &self,
+        reply: &mut Reply<'_>,
+        rows: impl ExactSizeIterator<Item = T>,
+        write_row: impl Fn(&mut Reply<'_>, T),
+    ) {
+        let protocol = reply.protocol();
+        if let (Protocol::Resp2, [warning, ..]) = (protocol, self.warnings) {
+            return reply.error(warning);
+        }
+        if self.cursor.is_some() {
+            reply.array(2);
+        }
+        if protocol == Protocol::Resp2 {
+            reply.array(1 + self.items * rows.len());
+            reply.integer(self.total as i64);
+            rows.for_each(|row| write_row(reply, row));
+        } else {
+            reply.map(5);
+            reply.simple("attributes");
+            reply.array(0);
+            reply.simple("format");
+            reply.simple("STRING");
+            reply.simple("results");
+            reply.array(rows.len());
+            for row in rows {
+                reply.map(self.items + 1);
+                write_row(reply, row);
+                reply.simple("values");
+                reply.array(0);
+            }
+            reply.simple("total_results");
+            reply.integer(self.total as i64);
+            reply.simple("warning");
+            reply.array(self.warnings.len());
+            self.warnings.iter().for_each(|it| reply.simple(it));
+        }
+        if let Some(cursor) = self.cursor {
+            reply.integer(cursor as i64);
+        }
+    }
+}
+
+/// The reply of FT.AGGREGATE or FT.CURSOR READ.
+pub(super) fn write_rows(
+    reply: &mut Reply<'_>,
+    names: &[Brief],
+    records: &[Record],
+    total: u64,
+    cursor: Option<u64>,
+    warnings: &[&str],
+) {
+    let envelope = Envelope {
+        total,
+        items: 1,
+        cursor,
+        warnings,
+    };
+    envelope.write(reply, records.iter(), |reply, it| {
+        write_properties(reply, names, it);
+    });
+}
+
+/// In RESP3, each item of a row follows its name.
+fn write_name(reply: &mut Reply<'_>, name: &str) {
+    if reply.protocol() == Protocol::Resp3 {
+        reply.simple(name);
+    }
+}
+
 fn write_properties(reply: &mut Reply<'_>, names: &[Brief], record: &Record) {
     let named = names.iter().zip(&record.values);
     let named = named.filter(|(_, value)| !matches!(value, Value::Missing));
     let properties = named.chain(record.rest.iter().map(|(name, value)| (name, value)));
+    write_name(reply, "extra_attributes");
     reply.map(properties.clone().count());
     for (name, value) in properties {
         reply.bulk(name);

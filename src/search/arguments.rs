@@ -39,6 +39,17 @@ impl<'a> Arguments<'a> {
             .ok_or_else(|| SearchError::bad_arguments(option, MISSING))
     }
 
+    pub(super) fn values<const N: usize>(
+        &mut self,
+        option: &str,
+    ) -> Result<[&'a [u8]; N], SearchError> {
+        let mut values = [&[][..]; N];
+        for value in &mut values {
+            *value = self.value(option)?;
+        }
+        Ok(values)
+    }
+
     /// An integer that is not negative.
     pub(super) fn natural(&mut self, option: &str) -> Result<usize, SearchError> {
         let integer = parse_i64(self.value(option)?);

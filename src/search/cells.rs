@@ -1,7 +1,7 @@
-//! The indexed values of a row, packed into one allocation. The format never leaves the process.
+//! The indexed values of a row, packed into one allocation. Only hashes of the format leave the process.
 //!
 //! A count of cells in two bytes comes first. Each cell's slot and end follow, in order of the slots, and then the
-//! cells. A field that the document has gets a cell of values, and perhaps one with the text that it sorts by.
+//! cells. A field that the document has gets a cell of values, and perhaps others: see [`Slot`].
 //!
 //! | Field | Each value |
 //! |---|---|
@@ -16,7 +16,10 @@ use std::sync::Arc;
 
 use super::codec::Reader;
 use super::order::SortKey;
+use super::partial::read_sort_key;
 use super::schema::{FieldId, FieldKind};
+use super::value::Value;
+use crate::datatypes::brief::Brief;
 use crate::datatypes::geo::Place;
 
 /// Keeps a phrase from spanning two strings. No word has this number.
@@ -42,7 +45,7 @@ impl NumberKey {
         })
     }
 
-    fn number(self) -> f64 {
+    pub(super) fn number(self) -> f64 {
         f64::from_bits(if self.0 & Self::SIGN == 0 {
             !self.0
         } else {
@@ -55,11 +58,32 @@ impl NumberKey {
     }
 }
 
-fn values_slot(field: FieldId) -> u16 {
-    2 * field as u16
+/// The cells that a field can have.
+#[derive(Clone, Copy)]
+pub(super) enum Slot {
+    Values,
+    SortText,
+    /// What a reply shows of a SORTABLE field, if that differs from its sort key. It is empty if that is too long.
+    Shown,
+    TextSummary,
 }
 
-/// Cells must be added in order of their fields, with the values before the text to sort by.
+impl Slot {
+    fn of(self, field: FieldId) -> u16 {
+        4 * field as u16 + self as u16
+    }
+}
+
+/// What the next row of a key needs in order to reuse the words of a TEXT field.
+#[derive(Clone, Copy)]
+pub(super) struct TextSummary {
+    pub(super) hash: u64,
+    pub(super) words: u32,
+    /// How often the most frequent word occurs.
+    pub(super) highest_count: u32,
+}
+
+/// Cells must be added in order of their fields, and then of their slots.
 #[derive(Default)]
 pub(super) struct CellsBuilder {
     entries: Vec<u8>,
@@ -68,17 +92,15 @@ pub(super) struct CellsBuilder {
 }
 
 impl CellsBuilder {
-    pub(super) fn close_values(&mut self, field: FieldId) {
-        self.close(values_slot(field));
+    pub(super) fn add_text_summary(&mut self, field: FieldId, summary: TextSummary) {
+        self.out.extend(summary.hash.to_le_bytes());
+        self.out.extend(summary.words.to_le_bytes());
+        self.out.extend(summary.highest_count.to_le_bytes());
+        self.close(field, Slot::TextSummary);
     }
 
-    pub(super) fn add_sort_text(&mut self, field: FieldId, text: &[u8]) {
-        self.out.extend_from_slice(text);
-        self.close(values_slot(field) + 1);
-    }
-
-    fn close(&mut self, slot: u16) {
-        self.entries.extend(slot.to_le_bytes());
+    pub(super) fn close(&mut self, field: FieldId, slot: Slot) {
+        self.entries.extend(slot.of(field).to_le_bytes());
         self.entries.extend((self.out.len() as u32).to_le_bytes());
     }
 
@@ -107,12 +129,37 @@ impl<'a> Cells<'a> {
 
     /// Where a field's values are. `None` if the document lacks the field.
     pub(super) fn values_range(self, field: FieldId) -> Option<Range<usize>> {
-        self.range(values_slot(field))
+        self.range(Slot::Values.of(field))
+    }
+
+    pub(super) fn cell(self, field: FieldId, slot: Slot) -> Option<&'a [u8]> {
+        self.0.get(self.range(slot.of(field))?)
+    }
+
+    pub(super) fn sort_text(self, field: FieldId) -> Option<&'a [u8]> {
+        self.cell(field, Slot::SortText)
+    }
+
+    pub(super) fn text_summary(self, field: FieldId) -> Option<TextSummary> {
+        let mut reader = Reader(self.cell(field, Slot::TextSummary)?);
+        Some(TextSummary {
+            hash: reader.integer()?,
+            words: u32::from_le_bytes(reader.array()?),
+            highest_count: u32::from_le_bytes(reader.array()?),
+        })
+    }
+
+    /// What a reply shows of a SORTABLE field. Only a boolean is a number. `None` if the row does not know it.
+    pub(super) fn shown(self, field: FieldId, kind: FieldKind) -> Option<SortKey<Brief>> {
+        match (self.cell(field, Slot::Shown), self.sort_key(field, kind)) {
+            (Some(cell), _) => read_sort_key(&mut Reader(cell)),
+            (None, SortKey::Number(number)) => Value::Stored(number).to_text().map(SortKey::Text),
+            (None, key) => Some(key.convert()),
+        }
     }
 
     pub(super) fn values(self, field: FieldId) -> &'a [u8] {
-        let values = self.values_range(field).and_then(|it| self.0.get(it));
-        values.unwrap_or_default()
+        self.cell(field, Slot::Values).unwrap_or_default()
     }
 
     pub(super) fn words(self, field: FieldId) -> impl ExactSizeIterator<Item = u32> {
@@ -159,7 +206,7 @@ impl<'a> Cells<'a> {
 
     /// A field sorts by its first value.
     pub(super) fn sort_key(self, field: FieldId, kind: FieldKind) -> SortKey<&'a [u8]> {
-        let text = || self.0.get(self.range(values_slot(field) + 1)?);
+        let text = || self.sort_text(field);
         let key = match kind {
             FieldKind::Numeric => {
                 let first = self.numbers(field).next();

@@ -10,28 +10,29 @@
 use std::collections::VecDeque;
 
 use super::answer::Answer;
-use super::document::Document;
-use super::error::{check_limit, shown};
-use super::evaluator::{Evaluator, WordTable};
-use super::limits::{FETCH_KEYS_MAX, LOCKED_STEPS_MAX, SORTED_TEXT_BYTES_MAX};
+use super::budget::{MemoryBudget, check_room};
+use super::error::shown;
+use super::fetch::{Extent, FetchPlan, Fetched};
+use super::highlight::Highlighter;
+use super::limits::{
+    FETCH_BYTES, FETCH_KEYS_MAX, FIRST_FETCH_KEYS, SORTED_TEXT_BYTES_MAX, STEPS_MAX,
+};
 use super::meter::Meter;
 use super::order::SortKey;
 use super::partial::{Hit, Partial};
 use super::projection::Record;
 use super::request::Output;
-use super::row::Values;
-use super::schema::{Flag, KeyType};
+use super::schema::Flag;
 use super::{Request, SearchError};
 use crate::datatypes::brief::Brief;
-use crate::resp::{self, ErrorCode};
+use crate::resp;
 use crate::types::ColdSort as _;
 use crate::types::planted::{Wrong, is_planted};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Read each key with HGETALL or JSON.GET, as [`super::Schema::key_type`] says. Pass the replies to
-    /// [`Collector::accept`].
-    Fetch(Vec<Brief>),
+    /// Run these commands, and pass their replies to [`Collector::accept`].
+    Fetch(Vec<Vec<Brief>>),
     /// Too many documents have changed. Ask the nodes again, with a new collector.
     Restart,
     /// Call [`Collector::finish`].
@@ -41,12 +42,15 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) struct Collector<'r> {
     request: &'r Request,
+    plan: FetchPlan<'r>,
+    /// How many documents the next fetch reads.
+    fetch_keys: usize,
     total: u64,
     /// In the request's order, as it was at the start of the current pass over the page.
     entries: Vec<Entry>,
     horizon: Option<Hit>,
     /// The positions of the entries that this pass has yet to fetch.
-    unfetched: VecDeque<usize>,
+    unfetched: VecDeque<(usize, Extent)>,
     has_changed: bool,
     memory: MemoryBudget,
 }
@@ -59,24 +63,12 @@ struct Entry {
 
 #[derive(Debug)]
 enum State {
-    Unfetched,
+    /// The hit has all that the reply shows.
+    Sufficient,
+    Unfetched(Extent),
     Fetched(Record),
     /// The document no longer matches.
     Dropped,
-}
-
-/// The bytes that the rows of one result may still take.
-#[derive(Debug)]
-pub(super) struct MemoryBudget {
-    used: usize,
-    limit: usize,
-}
-
-impl MemoryBudget {
-    pub(super) fn reserve(&mut self, bytes: usize) -> Result<(), SearchError> {
-        self.used += bytes;
-        check_limit(self.used, self.limit, "bytes in the rows of a result")
-    }
 }
 
 impl<'r> Collector<'r> {
@@ -95,22 +87,28 @@ impl<'r> Collector<'r> {
         let horizon = last_hits
             .min_by(|a, b| a.compare(b, request.order))
             .cloned();
-        let hits = partials.into_iter().flat_map(|partial| partial.hits);
-        let entries = hits.map(|hit| Entry {
-            hit,
-            state: State::Unfetched,
-        });
+        let count = partials.iter().map(|it| it.hits.len()).sum();
+        check_room(count * size_of::<Entry>())?;
+        let (plan, mut entries) = (FetchPlan::new(request), Vec::with_capacity(count));
+        let extent = request
+            .projection
+            .needs_documents()
+            .then(|| plan.first_extent());
+        for hit in partials.into_iter().flat_map(|partial| partial.hits) {
+            let extent = extent.filter(|_| hit.values.is_none());
+            let state = extent.map_or(State::Sufficient, State::Unfetched);
+            entries.push(Entry { hit, state });
+        }
         let mut collector = Self {
             request,
+            plan,
+            fetch_keys: FIRST_FETCH_KEYS,
             total,
-            entries: entries.collect(),
+            entries,
             horizon,
             unfetched: VecDeque::new(),
             has_changed: false,
-            memory: MemoryBudget {
-                used: 0,
-                limit: bytes_max,
-            },
+            memory: MemoryBudget::new(bytes_max),
         };
         collector.reorder();
         Ok(collector)
@@ -127,45 +125,55 @@ impl<'r> Collector<'r> {
             }
             if self.request.projection.needs_documents() {
                 let ranking = self.ranking();
-                let is_unfetched = |it: &usize| matches!(self.entry(*it).state, State::Unfetched);
+                let unfetched = |it: usize| match self.entry(it).state {
+                    State::Unfetched(extent) => Some((it, extent)),
+                    _ => None,
+                };
                 self.unfetched = self
                     .page(&ranking)
                     .iter()
                     .copied()
-                    .filter(is_unfetched)
+                    .filter_map(unfetched)
                     .collect();
             }
         }
         if self.unfetched.is_empty() {
             return Step::Done;
         }
-        let next = self.unfetched.iter().take(FETCH_KEYS_MAX);
-        Step::Fetch(next.map(|it| self.entry(*it).hit.key.clone()).collect())
+        let next = self.unfetched.iter().take(self.fetch_keys);
+        Step::Fetch(
+            next.map(|&(it, extent)| self.plan.command(&self.entry(it).hit.key, extent))
+                .collect(),
+        )
     }
 
-    /// Takes the replies for the keys of the last [`Step::Fetch`], in the same order, in RESP2 or RESP3.
+    /// Takes the replies for the commands of the last [`Step::Fetch`], in the same order, in RESP2 or RESP3.
     pub(crate) fn accept(
         &mut self,
         replies: &[resp::Value],
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(), SearchError> {
-        let count = self.unfetched.len().min(FETCH_KEYS_MAX);
+        let count = self.unfetched.len().min(self.fetch_keys);
         assert_eq!(replies.len(), count, "each key gets one reply");
         let request = self.request;
-        for (position, reply) in self.unfetched.drain(..count).zip(replies) {
+        let bytes: usize = replies.iter().map(reply_bytes).sum();
+        self.fetch_keys = (FETCH_BYTES * count / bytes.max(1)).clamp(1, FETCH_KEYS_MAX);
+        for ((position, extent), reply) in self.unfetched.drain(..count).zip(replies) {
             if is_cancelled() {
                 return Err(SearchError::Cancelled);
             }
             let entry = self.entries.get_mut(position).expect("no entry has moved");
-            let document = read_document(request.schema.key_type, &entry.hit.key, reply)?;
             let hash = entry.hit.hash;
-            entry.state = match document {
-                Some(document) if check(request, &mut entry.hit, &document, is_cancelled)? => {
-                    let reserve = &mut |bytes| self.memory.reserve(bytes);
+            entry.state = match self.plan.read(&entry.hit.key, extent, reply)? {
+                Fetched::Unclear => State::Unfetched(Extent::Whole),
+                Fetched::Document(document)
+                    if is_planted(Wrong::FetchIsUnchecked)
+                        || self.plan.check(&mut entry.hit, &document, is_cancelled)? =>
+                {
                     State::Fetched(request.projection.record(
                         &entry.hit,
                         Some(&document),
-                        reserve,
+                        &mut self.memory,
                     )?)
                 }
                 _ => {
@@ -178,16 +186,18 @@ impl<'r> Collector<'r> {
         Ok(())
     }
 
-    /// Runs the stages of FT.AGGREGATE, which can take long. The last step must have been [`Step::Done`].
+    /// Runs the stages of FT.AGGREGATE, which can take long. The last step must have been [`Step::Done`]. `seed`
+    /// chooses random samples.
     pub(crate) fn finish(
         mut self,
+        seed: u64,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<Answer<'r>, SearchError> {
         let request = self.request;
         let ranking = self.ranking();
         self.check_cut_texts(&ranking)?;
         let page = self.page(&ranking);
-        let mut entries: Vec<_> = self.entries.drain(..).map(Some).collect();
+        let mut entries: Vec<_> = self.entries.into_iter().map(Some).collect();
         let (mut hits, mut records) = (Vec::new(), Vec::new());
         for position in page {
             let entry = entries.get_mut(*position).and_then(Option::take);
@@ -195,20 +205,30 @@ impl<'r> Collector<'r> {
             records.push(if let State::Fetched(record) = state {
                 record
             } else {
-                assert!(
-                    !request.projection.needs_documents(),
-                    "the page was fetched"
-                );
-                request
-                    .projection
-                    .record(&hit, None, &mut |bytes| self.memory.reserve(bytes))?
+                assert!(matches!(state, State::Sufficient), "the page was fetched");
+                request.projection.record(&hit, None, &mut self.memory)?
             });
-            hits.push(hit);
+            hits.extend(matches!(request.output, Output::Hits(_)).then_some(hit));
         }
+        drop(entries);
         let mut total = self.total.min(request.matches_max() as u64);
         if let Output::Aggregation(pipeline) = &request.output {
-            hits = Vec::new();
-            pipeline.run(&mut records, &mut total, &mut self.memory, is_cancelled)?;
+            pipeline.run(
+                &mut records,
+                &mut total,
+                seed,
+                &mut self.memory,
+                is_cancelled,
+            )?;
+        } else if !request.markup.is_empty() {
+            let mut highlighter = Highlighter::new(
+                request,
+                &mut self.memory,
+                Meter::new(STEPS_MAX, is_cancelled),
+            );
+            records
+                .iter_mut()
+                .try_for_each(|it| highlighter.apply(it))?;
         }
         Ok(Answer {
             request,
@@ -279,66 +299,7 @@ impl<'r> Collector<'r> {
     }
 }
 
-/// Returns `None` if the key is no longer a document of this type.
-fn read_document<'a>(
-    key_type: KeyType,
-    key: &[u8],
-    reply: &'a resp::Value,
-) -> Result<Option<Document<'a>>, SearchError> {
-    use resp::Value::{Array, Bulk, Error, Map, Null};
-    let failure = |error: String| SearchError::Fetch {
-        error,
-        key: shown(key).to_string(),
-    };
-    let pair = |name: &'a resp::Value, value: &'a resp::Value| name.as_bulk().zip(value.as_bulk());
-    let pairs: Option<Vec<_>> = match (key_type, reply) {
-        (_, Null) => return Ok(None),
-        (_, Error(_)) if reply.code() == Some(ErrorCode::WrongType) => return Ok(None),
-        (_, Error(error)) => return Err(failure(error.clone())),
-        (KeyType::Json, Bulk(text)) => {
-            return Document::json(text)
-                .map(Some)
-                .map_err(|error| failure(error.to_string()));
-        }
-        (KeyType::Hash, Array(items)) => items
-            .as_chunks()
-            .0
-            .iter()
-            .map(|[a, b]| pair(a, b))
-            .collect(),
-        (KeyType::Hash, Map(items)) => items.iter().map(|(a, b)| pair(a, b)).collect(),
-        _ => None,
-    };
-    let pairs = pairs.ok_or(SearchError::Malformed("reply to the read of a document"))?;
-    Ok((!pairs.is_empty()).then(|| Document::hash(pairs)))
-}
-
-/// Returns whether the document matches. If it has changed, this updates the hit.
-fn check(
-    request: &Request,
-    hit: &mut Hit,
-    document: &Document<'_>,
-    is_cancelled: &dyn Fn() -> bool,
-) -> Result<bool, SearchError> {
-    if is_planted(Wrong::FetchIsUnchecked) {
-        return Ok(true);
-    }
-    let (schema, query) = (&request.schema, &request.query);
-    let values = match document.select(schema) {
-        Ok(selection) if selection.hash() == hit.hash => return Ok(true),
-        Ok(selection) => Values::new(schema, &selection),
-        Err(reason) => Err(reason),
-    };
-    // A document that cannot be indexed matches nothing.
-    let Ok(values) = values else { return Ok(false) };
-    let mut meter = Meter::new(LOCKED_STEPS_MAX, is_cancelled);
-    let words = WordTable::for_document(schema, query, &values, &mut meter)?;
-    let mut evaluator = Evaluator::new(query, &words, None, meter);
-    let matches = evaluator
-        .evaluate(&[&query.root], &values.content)?
-        .is_some();
-    hit.hash = values.content.hash;
-    hit.distances = evaluator.distances;
-    hit.field_key = request.field_key(&values.content);
-    Ok(matches)
+fn reply_bytes(reply: &resp::Value) -> usize {
+    let items = reply.as_array().into_iter().flatten().map(reply_bytes);
+    size_of::<resp::Value>() + reply.as_bulk().map_or(0, <[u8]>::len) + items.sum::<usize>()
 }

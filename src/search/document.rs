@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::budget::{MemoryBudget, Shortage, json_budget};
 use super::limits::DOCUMENT_BYTES_MAX;
-use super::schema::{Field, FieldKind, KeyType, Locator, Schema};
+use super::row::Unindexable;
+use super::schema::{Field, FieldId, FieldKind, KeyType, Locator, Schema};
 use crate::json::{self, Budget, JsonError, Value};
 
 #[derive(Debug)]
@@ -20,8 +22,11 @@ pub(super) enum Body<'a> {
     },
     Json {
         text: &'a [u8],
+        /// It may lack what the reader's paths cannot reach.
         root: Value,
     },
+    /// Some paths into a JSON document, each with the array of its matches.
+    Matches(BTreeMap<&'a [u8], Value>),
 }
 
 /// One value of a field. A JSON array gives several.
@@ -33,7 +38,15 @@ pub(super) enum Scalar<'a> {
 }
 
 /// The values of each field of a schema. `None` is a field that the document lacks.
-pub(super) struct Selection<'a>(pub(super) Vec<Option<Vec<Scalar<'a>>>>);
+#[derive(Clone)]
+pub(super) struct Selection<'a>(pub(super) Vec<Option<Selected<'a>>>);
+
+#[derive(Clone)]
+pub(super) struct Selected<'a> {
+    pub(super) scalars: Vec<Scalar<'a>>,
+    /// The first match of a path, which is what a reply shows.
+    pub(super) first_match: Option<&'a Value>,
+}
 
 impl<'a> Document<'a> {
     /// The indexer needs to pass only the fields among [`Schema::identifiers`].
@@ -43,44 +56,77 @@ impl<'a> Document<'a> {
         Self(Body::Hash { pairs, by_name })
     }
 
-    /// Parses a document's text, without the marker of its stored form.
-    pub(crate) fn json(text: &'a [u8]) -> Result<Self, JsonError> {
-        let root = json::parse(text)?;
+    /// Parses what these paths need of a document's text, which is without the marker of its stored form.
+    pub(crate) fn json<'p>(
+        text: &'a [u8],
+        paths: impl Iterator<Item = &'p json::Path>,
+    ) -> Result<Self, JsonError> {
+        let root = json::parse_for(text, paths, &mut json_budget())?;
         Ok(Self(Body::Json { text, root }))
     }
 
     pub(super) fn key_type(&self) -> KeyType {
         match self.0 {
             Body::Hash { .. } => KeyType::Hash,
-            Body::Json { .. } => KeyType::Json,
+            Body::Json { .. } | Body::Matches(_) => KeyType::Json,
         }
     }
 
-    /// An error is the reason why the document cannot be indexed.
-    pub(super) fn select(&self, schema: &Schema) -> Result<Selection<'_>, String> {
-        let budget = &mut Budget::default();
-        let mut bytes = 0;
+    pub(super) fn hash_field(&self, locator: &Locator) -> Option<&'a [u8]> {
+        match &self.0 {
+            Body::Hash { by_name, .. } => by_name.get(locator.argument()).copied(),
+            Body::Json { .. } | Body::Matches(_) => None,
+        }
+    }
+
+    pub(super) fn matches(
+        &self,
+        locator: &Locator,
+        budget: &mut Budget,
+    ) -> Result<Vec<&Value>, JsonError> {
+        match (&self.0, locator.path()) {
+            (Body::Json { root, .. }, Some(path)) => path.select(root, budget),
+            (Body::Matches(all), _) => {
+                let matches = all.get(locator.argument()).and_then(Value::as_array);
+                Ok(matches.into_iter().flatten().collect())
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// A field that is not wanted counts as missing.
+    pub(super) fn select(
+        &self,
+        schema: &Schema,
+        is_wanted: impl Fn(FieldId) -> bool,
+    ) -> Result<Selection<'_>, Unindexable> {
+        let budget = &mut json_budget();
+        let (mut bytes, mut memory) = (0, MemoryBudget::unlimited());
         let mut fields = Vec::with_capacity(schema.fields.len());
-        for field in &schema.fields {
-            let scalars = match (&self.0, &field.locator) {
-                (Body::Hash { by_name, .. }, Locator::HashField(name)) => by_name
-                    .get(name.as_slice())
-                    .map(|value| vec![Scalar::Text(value)]),
-                (Body::Json { root, .. }, Locator::Path(path)) => {
-                    let matches = path.select(root, budget).map_err(|it| it.to_string())?;
-                    json_scalars(field, &matches)?
-                }
-                _ => None,
+        for (id, field) in schema.fields.iter().enumerate() {
+            let selected = match self.hash_field(&field.locator) {
+                _ if !is_wanted(id) => None,
+                Some(value) => Some(Selected {
+                    scalars: vec![Scalar::Text(value)],
+                    first_match: None,
+                }),
+                None => match self.matches(&field.locator, budget) {
+                    Ok(matches) => json_scalars(field, &matches)?,
+                    Err(JsonError::NoMemory) => return Err(Shortage::Process.into()),
+                    Err(error) => return Err(error.to_string().into()),
+                },
             };
-            let sizes = scalars.iter().flatten().map(|scalar| match scalar {
+            let scalars = selected.as_ref().map_or(&[][..], |it| &it.scalars);
+            memory.reserve(size_of_val(scalars))?;
+            let sizes = scalars.iter().map(|scalar| match scalar {
                 Scalar::Text(text) => 1 + text.len(),
                 Scalar::Number(_) | Scalar::Boolean(_) => size_of::<f64>(),
             });
             bytes += sizes.sum::<usize>();
             if bytes > DOCUMENT_BYTES_MAX {
-                return Err(too_long());
+                return Err(too_long().into());
             }
-            fields.push(scalars);
+            fields.push(selected);
         }
         Ok(Selection(fields))
     }
@@ -91,10 +137,7 @@ fn too_long() -> String {
 }
 
 /// Opens each array among the matches, and skips nulls.
-fn json_scalars<'a>(
-    field: &Field,
-    matches: &[&'a Value],
-) -> Result<Option<Vec<Scalar<'a>>>, String> {
+fn json_scalars<'a>(field: &Field, matches: &[&'a Value]) -> Result<Option<Selected<'a>>, String> {
     let mut scalars = Vec::new();
     for value in matches {
         let items = match (value, field.kind) {
@@ -129,27 +172,44 @@ fn json_scalars<'a>(
             });
         }
     }
-    Ok((!matches.is_empty()).then_some(scalars))
+    let first_match = matches.first().copied();
+    Ok(first_match.map(|_| Selected {
+        scalars,
+        first_match,
+    }))
 }
 
 impl Selection<'_> {
     /// Equal for two documents if a query cannot tell them apart. Nodes compare it, so it is the same in all releases.
     pub(super) fn hash(&self) -> u64 {
         let mut hasher = Xxh3Default::new();
-        for scalars in &self.0 {
-            let count = scalars.as_ref().map_or(u64::MAX, |it| it.len() as u64);
-            hasher.update(&count.to_le_bytes());
-            for scalar in scalars.iter().flatten() {
-                match scalar {
-                    Scalar::Number(number) => hasher.update(&number.to_le_bytes()),
-                    Scalar::Text(_) | Scalar::Boolean(_) => {
-                        hasher.update(&(scalar.text().len() as u64).to_le_bytes());
-                        hasher.update(scalar.text());
-                    }
-                }
+        for selected in &self.0 {
+            match selected {
+                Some(selected) => add_scalars(&mut hasher, &selected.scalars),
+                None => hasher.update(&u64::MAX.to_le_bytes()),
             }
         }
         hasher.digest()
+    }
+}
+
+/// The same for one field.
+pub(super) fn hash_scalars(scalars: &[Scalar<'_>]) -> u64 {
+    let mut hasher = Xxh3Default::new();
+    add_scalars(&mut hasher, scalars);
+    hasher.digest()
+}
+
+fn add_scalars(hasher: &mut Xxh3Default, scalars: &[Scalar<'_>]) {
+    hasher.update(&(scalars.len() as u64).to_le_bytes());
+    for scalar in scalars {
+        match scalar {
+            Scalar::Number(number) => hasher.update(&number.to_le_bytes()),
+            Scalar::Text(_) | Scalar::Boolean(_) => {
+                hasher.update(&(scalar.text().len() as u64).to_le_bytes());
+                hasher.update(scalar.text());
+            }
+        }
     }
 }
 

@@ -16,6 +16,8 @@ pub(crate) enum SearchError {
     Unsupported(String),
     #[error("ERR {0}")]
     Limit(String),
+    #[error("OOM the memory has no room for this query")]
+    NoMemory,
     /// The caller's callback has stopped the work.
     #[error("Timeout limit was reached")]
     Cancelled,
@@ -37,6 +39,10 @@ pub(crate) enum SearchError {
     /// For FT.SEARCH and FT.AGGREGATE, with the index's name.
     #[error("{}: no such index", shown(.0))]
     NoIndexToQuery(Vec<u8>),
+    #[error("Unknown index name (or name is an alias itself)")]
+    NoIndexToAlias,
+    #[error("Alias does not exist")]
+    NoAlias,
 }
 
 impl SearchError {

@@ -5,13 +5,14 @@
 
 use smallvec::SmallVec;
 
+use super::budget::check_room;
 use super::cells::Cells;
 use super::meter::{Meter, Stop};
 use super::query::{Node, Query, Tags};
 use super::row::{Content, Values};
-use super::schema::{FieldId, FieldKind, Flag, Schema};
+use super::schema::{FieldId, FieldKind, Schema};
 use super::scorer::Scoring;
-use super::text::stem;
+use super::text::{STEM_STEPS, stem};
 use super::vector::HalfBuffer;
 use crate::types::ColdSort as _;
 
@@ -88,11 +89,9 @@ impl WordTable {
         values: &Values,
         meter: &mut Meter<'_>,
     ) -> Result<Self, Stop> {
-        const STEM_STEPS: usize = 50;
         let mut matches = vec![Vec::new(); query.words.len()];
         let mut count = 0;
         for (field, terms) in &values.words {
-            let is_stemmed = !schema.field(*field).has(Flag::NoStem);
             let words = query.words.iter().zip(&mut matches);
             let words = words.filter(|(word, _)| word.fields.iter(schema).any(|it| it == *field));
             let mut words: Vec<_> = words.collect();
@@ -103,24 +102,31 @@ impl WordTable {
                 meter.spend(STEM_STEPS)?;
                 let term_stem = stem(term);
                 for (word, matches) in &mut words {
-                    let is_related = |stem| stem == term || Some(stem) == term_stem.as_ref();
-                    if word.pattern.matches(term, meter)?
-                        || (is_stemmed && word.stem.as_ref().is_some_and(is_related))
-                    {
+                    if word.matches(term, term_stem.as_ref(), schema.field(*field), meter)? {
                         matches.push(WordMatch {
                             field: *field,
                             number,
                             counts_twice: false,
                         });
                         count += 1;
+                        check_growth(count, 3 * size_of::<WordMatch>())?;
                     }
-                }
-                if count > OCCURRENCES_MAX {
-                    return Err(Stop::TooCostly);
                 }
             }
         }
         Ok(Self::new(schema, &matches))
+    }
+}
+
+/// Checks that a list of occurrences may have this length.
+#[inline]
+fn check_growth(length: usize, item_bytes: usize) -> Result<(), Stop> {
+    match length {
+        _ if length > OCCURRENCES_MAX => Err(Stop::TooCostly),
+        _ if length.is_power_of_two() => {
+            check_room(length * item_bytes).map_err(|_| Stop::NoMemory)
+        }
+        _ => Ok(()),
     }
 }
 
@@ -161,8 +167,7 @@ impl<'a> Evaluator<'a> {
         scoring: Option<&'a Scoring>,
         meter: Meter<'a>,
     ) -> Self {
-        let uses_spread =
-            query.words.len() > 1 && scoring.is_some_and(|it| it.scorer.uses_positions());
+        let uses_spread = query.words.len() > 1 && scoring.is_some_and(|it| it.uses_positions);
         Self {
             query,
             words,
@@ -175,9 +180,9 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Returns the row's score if it meets all conditions, and has a vector for the KNN clause, if there is one.
+    /// Returns the score of the row's words if it meets all conditions.
     #[inline]
-    pub(super) fn evaluate(
+    pub(super) fn test(
         &mut self,
         conditions: &[&Node],
         content: &Content,
@@ -194,15 +199,26 @@ impl<'a> Evaluator<'a> {
                 None => return Ok(None),
             }
         }
+        Ok(Some(words_score))
+    }
+
+    /// Returns the row's score if it meets all conditions, and has a vector for the KNN clause, if there is one.
+    #[inline]
+    pub(super) fn evaluate(
+        &mut self,
+        conditions: &[&Node],
+        content: &Content,
+    ) -> Result<Option<f64>, Stop> {
+        let Some(words_score) = self.test(conditions, content)? else {
+            return Ok(None);
+        };
         if let Some(knn) = self.query.knn
             && !self.is_near(knn.clause, f64::INFINITY, Cells(&content.cells))?
         {
             return Ok(None);
         }
         Ok(Some(match self.scoring {
-            Some(scoring) if scoring.scorer.uses_positions() => {
-                scoring.total(words_score, self.spread())
-            }
+            Some(scoring) if scoring.uses_positions => scoring.total(words_score, self.spread()),
             Some(scoring) => scoring.total(words_score, 1.0),
             None => 0.0,
         }))
@@ -225,9 +241,7 @@ impl<'a> Evaluator<'a> {
                     let times = if found.counts_twice { 2.0 } else { 1.0 };
                     *frequency.get_or_insert(0.0) += times * field.weight;
                     if let Some(occurrences) = &mut self.occurrences {
-                        if occurrences.len() == OCCURRENCES_MAX {
-                            return Err(Stop::TooCostly);
-                        }
+                        check_growth(occurrences.len() + 1, size_of::<(u32, u32)>())?;
                         occurrences.push((word, position));
                     }
                 }

@@ -8,6 +8,7 @@ use super::{
     Collector, Definition, Document, Index, KeyState, Partial, Partitions, Request, Row, Schema,
     SearchError, Statistics, Step, write_info,
 };
+use crate::datatypes::brief::Brief;
 use crate::resp::{OwnedArgv, Protocol, Reply, Value};
 use crate::types::{Hlc, PartitionId};
 
@@ -24,11 +25,13 @@ const DOCUMENTS: [&str; 4] = [
     "d/n/bad",
 ];
 
-static INDEX: LazyLock<(Arc<Schema>, Index)> = LazyLock::new(|| {
+fn define() -> Definition {
     let command = arguments(2, SCHEMA.split_whitespace().map(str::as_bytes));
-    let schema = Definition::parse(command.argv())
-        .expect("it is valid")
-        .schema;
+    Definition::parse(command.argv()).expect("it is valid")
+}
+
+static INDEX: LazyLock<(Arc<Schema>, Index)> = LazyLock::new(|| {
+    let schema = define().schema;
     let mut index = Index::new(Arc::clone(&schema));
     for (written, document) in (0..).zip(DOCUMENTS) {
         let parts: Vec<&[u8]> = document.split('/').map(str::as_bytes).collect();
@@ -46,7 +49,9 @@ static INDEX: LazyLock<(Arc<Schema>, Index)> = LazyLock::new(|| {
             deadline: None,
             has_siblings: false,
         };
-        index.update(Row::new(&schema, key, state, Some(&hash)));
+        index.update(
+            Row::new(&schema, key, state, Some(&hash), None, usize::MAX).expect("it has no limit"),
+        );
     }
     (schema, index)
 });
@@ -60,7 +65,8 @@ fn lines(input: &[u8]) -> OwnedArgv {
     arguments(2, input.split(|byte| *byte == b'\n'))
 }
 
-/// Fuzzes the arguments of FT.CREATE after the index's name. A definition must survive its encoding, and FT.INFO.
+/// Fuzzes the arguments of FT.CREATE and FT.ALTER after the index's name. A definition must survive its encoding,
+/// and FT.INFO.
 pub fn schema(input: &[u8]) {
     let imported = Value::parse(input)
         .ok()
@@ -68,6 +74,9 @@ pub fn schema(input: &[u8]) {
     let definitions = [
         Definition::parse(lines(input).argv()),
         Definition::decode(input),
+        define()
+            .altered(lines(input).argv())
+            .and_then(|it| it.with_cutoff(|| Hlc(1))),
     ];
     for definition in definitions.into_iter().chain(imported).flatten() {
         let decoded = Definition::decode(&definition.encode()).expect("it was encoded here");
@@ -104,6 +113,7 @@ pub fn aggregate(input: &[u8]) {
 pub fn partial(input: &[u8]) {
     for command in [
         "*\nLIMIT\n0\n1",
+        "*\nRETURN\n1\nu",
         "dog\nSORTBY\nt\nDESC\nWITHSORTKEYS\nWITHSCORES",
         "*=>[KNN 2 @v $v]\nSORTBY\nn\nPARAMS\n2\nv\naaa?aaa?\nDIALECT\n2",
     ] {
@@ -130,32 +140,42 @@ fn run(request: &Request) -> Result<(), SearchError> {
 
 /// Key `a` has the content of `b` by the time that it is fetched, so that it is evaluated again.
 fn collect(request: &Request, partial: Partial) -> Result<(), SearchError> {
-    let fetch = |key: &[u8]| {
-        let key = if key == b"a" { b"b" } else { key };
+    let fetch = |command: &[Brief]| {
+        let [_, key, names @ ..] = command else {
+            unreachable!("a read has a key")
+        };
+        let key: &[u8] = if **key == *b"a" { b"b" } else { key };
         let mut documents = DOCUMENTS.iter().map(|it| it.split('/').map(str::as_bytes));
         let fields = documents.find_map(|mut parts| (parts.next() == Some(key)).then_some(parts));
-        Value::Array(
-            fields
-                .into_iter()
-                .flatten()
-                .map(|it| Value::Bulk(it.to_vec()))
-                .collect(),
-        )
+        hash_reply(&fields.into_iter().flatten().collect::<Vec<_>>(), names)
     };
     let mut collector = Collector::new(request, vec![partial], RESULT_BYTES_MAX)?;
     loop {
         match collector.step() {
-            Step::Fetch(keys) => {
-                let replies: Vec<_> = keys.iter().map(|key| fetch(key)).collect();
+            Step::Fetch(commands) => {
+                let replies: Vec<_> = commands.iter().map(|it| fetch(it)).collect();
                 collector.accept(&replies, &|| false)?;
             }
             Step::Restart => return Ok(()),
             Step::Done => break,
         }
     }
-    let answer = collector.finish(&|| false)?;
+    let answer = collector.finish(0, &|| false)?;
     replies(|reply| answer.write(reply, &[]));
     Ok(())
+}
+
+/// The reply of HMGET, or without names that of HGETALL. The hash has its names and values in turns.
+pub(super) fn hash_reply(hash: &[&[u8]], names: &[Brief]) -> Value {
+    let bulk = |it: &&[u8]| Value::Bulk(it.to_vec());
+    let find = |name: &Brief| {
+        let pair = hash.as_chunks().0.iter().rfind(|[it, _]| **it == **name);
+        pair.map_or(Value::Null, |[_, value]| bulk(value))
+    };
+    Value::Array(match names {
+        [] => hash.iter().map(bulk).collect(),
+        _ => names.iter().map(find).collect(),
+    })
 }
 
 /// Checks that `write` gives exactly one reply in each protocol.

@@ -4,24 +4,29 @@
 //! is exact and leaves no garbage. Only rows with content are in any term's set.
 
 mod candidates;
+mod codes;
 mod memory;
 mod row_set;
 mod rows;
+mod sample;
 mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(super) use codes::Block;
+use codes::Codes;
 use memory::{Memory, tree_entry_bytes};
 use row_set::RowSet;
-use rows::{RowId, Rows};
-pub(super) use rows::{Snapshot, StoredRow};
+use rows::Rows;
+pub(super) use rows::{RowId, Snapshot, StoredRow};
+pub(crate) use sample::SampledRow;
 use terms::{Terms, Words};
 
 use super::Statistics;
-use super::cells::{Cells, VALUE_BOUNDARY};
+use super::cells::{Cells, Slot, VALUE_BOUNDARY};
 use super::row::{Content, KeyState, Row, Values};
-use super::schema::{FieldKind, Flag, Schema};
+use super::schema::{FieldId, FieldKind, Flag, Schema};
 use crate::datatypes::brief::Brief;
 use crate::types::{PartitionId, WallMs};
 
@@ -75,6 +80,8 @@ struct FieldIndex {
     terms: Terms,
     /// Of a TEXT field.
     words: Words,
+    /// Of a VECTOR field.
+    codes: Option<Codes>,
     /// With INDEXMISSING, the documents that lack the field.
     missing: RowSet,
 }
@@ -91,7 +98,15 @@ impl Index {
             fields: schema
                 .fields
                 .iter()
-                .map(|_| FieldIndex::default())
+                .map(|field| FieldIndex {
+                    codes: match field.kind {
+                        FieldKind::Vector(vector) if vector.space.has_codes() => {
+                            Some(Codes::new(vector.space))
+                        }
+                        _ => None,
+                    },
+                    ..FieldIndex::default()
+                })
                 .collect(),
             schema,
             rows: Rows::default(),
@@ -114,24 +129,41 @@ impl Index {
 
     /// Replaces the key's row. The row must have been built with this index's schema.
     pub(crate) fn update(&mut self, row: Row) {
-        let Row { key, state, values } = row;
+        let Row {
+            key,
+            state,
+            mut values,
+            ..
+        } = row;
         if let Some(&id) = self.ids.get(&key) {
             let old = self.rows.get(id);
-            // Many writes change only a deadline, or fields that are not indexed.
-            if let (Some(content), Some(Ok(new))) = (&old.content, &values)
-                && content.hash == new.content.hash
+            if old.content.is_some()
                 && old.state.partition == state.partition
+                && let Some(Ok(values)) = values.take_if(|it| it.is_ok())
             {
-                self.forget_state(id, old.state);
-                self.note_state(id, state);
-                self.rows.set_state(id, state);
-                return;
+                return self.change_row(id, state, values);
             }
             self.remove_row(id);
         }
         if values.is_some() || state.deadline.is_some() || state.has_siblings {
             self.add_row(key, state, values);
         }
+    }
+
+    /// What the key's next row can reuse.
+    pub(crate) fn content(&self, key: &[u8]) -> Option<Content> {
+        let id =
+            (!self.schema.text_fields.is_empty()).then(|| self.ids.get(&Brief::from(key)))??;
+        self.rows.get(*id).content.clone()
+    }
+
+    /// Each tag of a field, with the partition of each row that has it.
+    pub(super) fn tags(
+        &self,
+        field: FieldId,
+    ) -> impl Iterator<Item = (&Brief, impl Iterator<Item = PartitionId>)> {
+        let terms = self.field(field).terms.starting_with(&[]);
+        terms.map(|(tag, rows)| (tag, rows.iter().map(|id| self.rows.get(id).state.partition)))
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
@@ -191,10 +223,35 @@ impl Index {
         (&row.key, row.state)
     }
 
+    /// Touches only the sets of the fields that have changed.
+    fn change_row(&mut self, id: RowId, state: KeyState, values: Values) {
+        let mut row = self.rows.get(id).clone();
+        let old = row.content.take().expect("the caller has checked it");
+        let (before, after) = (Cells(&old.cells), Cells(&values.content.cells));
+        let is_same = |field: &FieldId| match self.schema.field(*field).kind {
+            FieldKind::Text { .. } => values.reused.contains(field),
+            _ => before.cell(*field, Slot::Values) == after.cell(*field, Slot::Values),
+        };
+        let kept: Vec<_> = (0..self.fields.len()).filter(is_same).collect();
+        self.forget_state(id, row.state);
+        self.note_state(id, state);
+        self.remove_content(id, state.partition, &old, &kept);
+        row.content = Some(self.add_content(id, state.partition, values, &kept));
+        self.rows
+            .replace(id, StoredRow { state, ..row }, &mut self.memory);
+    }
+
     fn add_row(&mut self, key: Brief, state: KeyState, values: Option<Result<Values, String>>) {
         let id = self.rows.next_id();
         let content = match values {
-            Some(Ok(values)) => Some(self.add_content(id, values)),
+            Some(Ok(values)) => {
+                assert!(
+                    values.reused.is_empty(),
+                    "only a row that exists has words to reuse"
+                );
+                self.documents.insert(id, &mut self.memory);
+                Some(self.add_content(id, state.partition, values, &[]))
+            }
             Some(Err(reason)) => {
                 self.failures.insert(id, &mut self.memory);
                 self.last_failure = Some((id, reason));
@@ -237,7 +294,8 @@ impl Index {
         self.failures.remove(id, &mut self.memory);
         self.last_failure.take_if(|(failed, _)| *failed == id);
         if let Some(content) = &row.content {
-            self.remove_content(id, content);
+            self.documents.remove(id, &mut self.memory);
+            self.remove_content(id, row.state.partition, content, &[]);
         }
     }
 
@@ -259,13 +317,23 @@ impl Index {
         self.siblings.remove(id, &mut self.memory);
     }
 
-    /// Adds the row to the sets of its terms, and gives its words the numbers that they have here.
-    fn add_content(&mut self, id: RowId, values: Values) -> Content {
+    /// Adds the row to the sets of its terms, and gives its words the numbers that they have here. It skips the
+    /// fields that are `kept`, which are in order.
+    fn add_content(
+        &mut self,
+        id: RowId,
+        partition: PartitionId,
+        values: Values,
+        kept: &[FieldId],
+    ) -> Content {
         let (mut content, memory) = (values.content, &mut self.memory);
         let bytes = Arc::get_mut(&mut content.cells).expect("a new row is not shared");
         let mut words = values.words.into_iter().peekable();
         let fields = self.schema.fields.iter().zip(&mut self.fields);
         for (field_id, (field, index)) in fields.enumerate() {
+            if kept.binary_search(&field_id).is_ok() {
+                continue;
+            }
             let Some(range) = Cells(bytes).values_range(field_id) else {
                 if field.has(Flag::IndexMissing) {
                     index.missing.insert(id, memory);
@@ -281,21 +349,36 @@ impl Index {
                     let number = numbers.get(u32::from_le_bytes(*word) as usize);
                     *word = number.unwrap_or(&VALUE_BOUNDARY).to_le_bytes();
                 }
+            } else if let Some(codes) = index.codes.as_mut().filter(|_| !range.is_empty()) {
+                codes.insert(id, partition, Cells(bytes).values(field_id), memory);
             } else if !field.has(Flag::NoIndex) {
                 let add = |term| index.terms.insert(term, id, memory);
                 Cells(bytes).for_each_term(field_id, field.kind, add);
             }
         }
-        self.documents.insert(id, memory);
         self.total_length += u64::from(content.length);
         content
     }
 
-    fn remove_content(&mut self, id: RowId, content: &Content) {
+    fn remove_content(
+        &mut self,
+        id: RowId,
+        partition: PartitionId,
+        content: &Content,
+        kept: &[FieldId],
+    ) {
         let (cells, memory) = (Cells(&content.cells), &mut self.memory);
         let fields = self.schema.fields.iter().zip(&mut self.fields);
         for (field_id, (field, index)) in fields.enumerate() {
+            if kept.binary_search(&field_id).is_ok() {
+                continue;
+            }
             index.missing.remove(id, memory);
+            if let Some(codes) = &mut index.codes
+                && !cells.values(field_id).is_empty()
+            {
+                codes.remove(id, partition, memory);
+            }
             if matches!(field.kind, FieldKind::Text { .. }) {
                 let is_stemmed = !field.has(Flag::NoStem);
                 for number in cells.words(field_id) {
@@ -306,7 +389,6 @@ impl Index {
                 index.terms.remove(term, id, memory);
             });
         }
-        self.documents.remove(id, memory);
         self.total_length -= u64::from(content.length);
     }
 }

@@ -4,7 +4,7 @@
 //! old order, with zero for those that mean nothing here.
 
 use super::Definition;
-use super::schema::{Field, FieldKind, Schema};
+use super::schema::{Field, FieldKind, Flag, Schema};
 use crate::resp::{Protocol, Reply};
 
 /// What FT.INFO reports of an index's content. The default is that of an empty index.
@@ -148,13 +148,15 @@ fn write_schema(reply: &mut Reply<'_>, schema: &Schema) {
 }
 
 fn write_field(reply: &mut Reply<'_>, field: &Field) {
+    let mut flags = field.flags.clone();
+    flags.extend(field.is_never_folded().then_some(Flag::Unnormalized));
     let pairs = 3 + match field.kind {
         FieldKind::Text { .. } | FieldKind::Tag { .. } => 1,
         FieldKind::Numeric | FieldKind::Geo => 0,
         FieldKind::Vector(vector) => 4 + vector.graph_options().count(),
     };
     match reply.protocol() {
-        Protocol::Resp2 => reply.array(2 * pairs + field.flags.len()),
+        Protocol::Resp2 => reply.array(2 * pairs + flags.len()),
         Protocol::Resp3 => reply.map(pairs + 1),
     }
     reply.simple("identifier");
@@ -186,7 +188,7 @@ fn write_field(reply: &mut Reply<'_>, field: &Field) {
     }
     if reply.protocol() == Protocol::Resp3 {
         reply.simple("flags");
-        reply.array(field.flags.len());
+        reply.array(flags.len());
     }
-    field.flags.iter().for_each(|it| reply.simple(it.keyword()));
+    flags.iter().for_each(|it| reply.simple(it.keyword()));
 }

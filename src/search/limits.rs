@@ -13,7 +13,7 @@ pub(super) const TEXT_FIELDS_MAX: usize = 128;
 pub(super) const DIMENSIONS_MAX: usize = 32_768;
 
 /// The indexed values of one document. Their terms enter the index under its write lock.
-pub(super) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 
 /// Without SORTABLE, a row keeps enough of a text to sort all texts up to this length.
 pub(super) const SORTED_TEXT_BYTES_MAX: usize = 128;
@@ -48,16 +48,32 @@ pub(super) const STEPS_MAX: u64 = 2_000_000_000;
 /// The offset plus the count of LIMIT, as in Redis.
 pub(super) const HITS_MAX: usize = 1_000_000;
 
-/// The hits that a node adds to the page, to replace those whose documents change before they are fetched.
+/// The hits that a node adds to the page, to replace those whose documents change before they are fetched. It also
+/// adds one for so many hits of the page.
 pub(super) const SPARE_HITS: usize = 8;
 
 /// The hits of one node, which travel in one message.
 pub(super) const PARTIAL_BYTES_MAX: usize = 64 << 20;
 
-/// The documents that are fetched at once. Their replies are in memory together.
-pub(super) const FETCH_KEYS_MAX: usize = 256;
+/// The values of SORTABLE fields that travel with those hits. The documents of further hits are fetched.
+pub(super) const CARRIED_BYTES_MAX: usize = 16 << 20;
 
-/// The documents that FT.AGGREGATE reads. The client's node fetches them all.
+/// The documents that are fetched at once. Their replies are in memory together, so the first fetch takes few, and each
+/// later one as many as make about [`FETCH_BYTES`].
+pub(super) const FETCH_KEYS_MAX: usize = 256;
+pub(super) const FIRST_FETCH_KEYS: usize = 16;
+pub(super) const FETCH_BYTES: usize = 1 << 20;
+
+/// The open cursors of a node. Opening one visits them all.
+pub(super) const CURSORS_MAX: usize = 4096;
+
+/// How long an unread cursor stays, as in Redis.
+pub(super) const CURSOR_IDLE_MAX_MS: u64 = 300_000;
+
+/// The size of `RANDOM_SAMPLE`, as in Redis.
+pub(super) const SAMPLE_MAX: usize = 1000;
+
+/// The documents that FT.AGGREGATE reads. The client's node holds a row for each.
 pub(super) const AGGREGATED_HITS_MAX: usize = 100_000;
 
 /// The stages of FT.AGGREGATE. Each is a pass over all rows.

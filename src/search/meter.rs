@@ -13,12 +13,14 @@ const BYTES_PER_STEP: usize = 32;
 pub(super) enum Stop {
     Cancelled,
     TooCostly,
+    NoMemory,
 }
 
 impl From<Stop> for SearchError {
     fn from(stop: Stop) -> Self {
         match stop {
             Stop::Cancelled => Self::Cancelled,
+            Stop::NoMemory => Self::NoMemory,
             Stop::TooCostly => Self::Limit("the query is too costly".to_owned()),
         }
     }

@@ -1,10 +1,12 @@
 //! What one node finds in its partitions, and how that travels to the client's node.
 //!
 //! The encoding is a version byte, the total, and then the hits up to the end. A hit is its key, time, hash and score,
-//! a tagged distance for each vector clause, and a tagged sort key.
+//! a tagged distance for each vector clause, and a tagged sort key. In version 2, a byte follows that says whether the
+//! hit carries the values of the reply, and then those, tagged like sort keys.
 
 use std::cmp::Ordering;
 
+use super::budget::check_room;
 use super::codec::{Reader, put_bytes};
 use super::evaluator::Distances;
 use super::order::{Order, Rank, SortKey};
@@ -12,7 +14,9 @@ use super::{Request, SearchError};
 use crate::datatypes::brief::Brief;
 use crate::types::Hlc;
 
-const FORMAT_VERSION: u8 = 1;
+fn format_version(carries_values: bool) -> u8 {
+    1 + u8::from(carries_values)
+}
 
 const MISSING: u8 = 0;
 const NUMBER: u8 = 1;
@@ -24,18 +28,21 @@ pub(crate) struct Partial {
     pub(super) total: u64,
     /// The first [`Request::hits_per_node`] of them, in the request's order.
     pub(super) hits: Vec<Hit>,
+    pub(super) carries_values: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Hit {
     pub(super) key: Brief,
     pub(super) written: Hlc,
-    /// Of the indexed values that the row was built from.
+    /// The [fingerprint](super::fetch) of its row.
     pub(super) hash: u64,
     pub(super) score: f64,
     pub(super) distances: Distances,
     /// The value of the field that SORTBY names.
     pub(super) field_key: SortKey<Brief>,
+    /// The properties that would otherwise come from the document.
+    pub(super) values: Option<Box<[SortKey<Brief>]>>,
 }
 
 impl Hit {
@@ -55,7 +62,7 @@ impl Hit {
         }
     }
 
-    /// An upper bound.
+    /// An upper bound, without the values.
     pub(super) fn encoded_bytes(&self) -> usize {
         let text = match &self.field_key {
             SortKey::Text(text) => text.len(),
@@ -90,11 +97,12 @@ impl Hit {
             score,
             distances: distances.collect::<Option<_>>()?,
             field_key: read_sort_key(reader)?,
+            values: None,
         })
     }
 }
 
-fn put_sort_key(out: &mut Vec<u8>, sort_key: SortKey<&[u8]>) {
+pub(super) fn put_sort_key(out: &mut Vec<u8>, sort_key: SortKey<&[u8]>) {
     match sort_key {
         SortKey::Missing => out.push(MISSING),
         SortKey::Number(number) => {
@@ -108,7 +116,7 @@ fn put_sort_key(out: &mut Vec<u8>, sort_key: SortKey<&[u8]>) {
     }
 }
 
-fn read_sort_key(reader: &mut Reader<'_>) -> Option<SortKey<Brief>> {
+pub(super) fn read_sort_key(reader: &mut Reader<'_>) -> Option<SortKey<Brief>> {
     match reader.byte()? {
         MISSING => Some(SortKey::Missing),
         NUMBER => reader.number().map(SortKey::Number),
@@ -118,25 +126,46 @@ fn read_sort_key(reader: &mut Reader<'_>) -> Option<SortKey<Brief>> {
 }
 
 impl Partial {
-    /// It has at most 64 MB, and nine bytes more.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT_VERSION];
+        let mut out = vec![format_version(self.carries_values)];
         out.extend(self.total.to_le_bytes());
-        self.hits.iter().for_each(|hit| hit.encode(&mut out));
+        for hit in &self.hits {
+            hit.encode(&mut out);
+            out.extend(
+                self.carries_values
+                    .then_some(u8::from(hit.values.is_some())),
+            );
+            for value in hit.values.iter().flatten() {
+                put_sort_key(&mut out, value.convert());
+            }
+        }
         out
     }
 
     /// Accepts only what a scan for this request can give.
     pub(crate) fn decode(bytes: &[u8], request: &Request) -> Result<Self, SearchError> {
+        // A hit takes about four times its encoding.
+        check_room(4 * bytes.len())?;
         Self::read(Reader(bytes), request).ok_or(SearchError::Malformed("partial result"))
     }
 
     fn read(mut reader: Reader<'_>, request: &Request) -> Option<Self> {
-        reader.byte().filter(|version| *version == FORMAT_VERSION)?;
+        let (carries_values, columns) =
+            (request.reads_rows(), request.projection.locators().count());
+        reader
+            .byte()
+            .filter(|it| *it == format_version(carries_values))?;
         let total = u64::from(u32::try_from(reader.integer()?).ok()?);
         let mut hits: Vec<Hit> = Vec::new();
         for _ in 0..total.min(request.hits_per_node() as u64) {
-            let hit = Hit::decode(&mut reader, request.query.vectors.len())?;
+            let mut hit = Hit::decode(&mut reader, request.query.vectors.len())?;
+            if carries_values && reader.byte().filter(|it| *it <= 1)? == 1 {
+                hit.values = Some(
+                    (0..columns)
+                        .map(|_| read_sort_key(&mut reader))
+                        .collect::<Option<_>>()?,
+                );
+            }
             let is_in_order = hits
                 .last()
                 .is_none_or(|last| last.compare(&hit, request.order).is_lt());
@@ -145,6 +174,10 @@ impl Partial {
             }
             hits.push(hit);
         }
-        reader.is_done().then_some(Self { total, hits })
+        reader.is_done().then_some(Self {
+            total,
+            hits,
+            carries_values,
+        })
     }
 }

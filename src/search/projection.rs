@@ -2,11 +2,15 @@
 
 use super::SearchError;
 use super::arguments::Arguments;
+use super::budget::{MemoryBudget, json_budget};
+use super::cells::Cells;
 use super::document::{Body, Document};
 use super::error::check_limit;
 use super::limits::COLUMNS_MAX;
+use super::order::SortKey;
 use super::partial::Hit;
-use super::schema::{FieldKind, KeyType, Locator, Schema};
+use super::row::Content;
+use super::schema::{FieldId, FieldKind, Flag, KeyType, Locator, Schema};
 use super::text::folded;
 use super::value::Value;
 use crate::datatypes::brief::Brief;
@@ -32,7 +36,16 @@ pub(super) enum Source {
     Key,
     Score,
     Distance(usize),
-    Document(Locator, Conversion),
+    Document(Column),
+}
+
+/// A property that comes from the document.
+#[derive(Debug)]
+pub(super) struct Column {
+    locator: Locator,
+    conversion: Conversion,
+    /// The schema's field with this value.
+    field: Option<FieldId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,18 +106,32 @@ pub(super) fn parse_aliased<'a>(
 impl Source {
     /// Resolves the name of a schema's field, a hash field or a path.
     pub(super) fn find(schema: &Schema, identifier: &[u8], conversion: Conversion) -> Self {
-        if let Some(field) = schema.find(identifier).map(|id| schema.field(id)) {
+        if let Some(id) = schema.find(identifier) {
+            let field = schema.field(id);
             let conversion = match (conversion, field.kind) {
                 (Conversion::Typed, FieldKind::Numeric) => Conversion::Numeric,
                 _ => conversion,
             };
-            return Self::Document(field.locator.clone(), conversion);
+            return Self::Document(Column {
+                locator: field.locator.clone(),
+                conversion,
+                field: Some(id),
+            });
         }
         match schema.key_type {
             _ if identifier == KEY => Self::Key,
             KeyType::Json if !identifier.starts_with(b"$") => Self::Nowhere,
-            key_type => Locator::parse(key_type, identifier)
-                .map_or(Self::Nowhere, |locator| Self::Document(locator, conversion)),
+            key_type => Locator::parse(key_type, identifier).map_or(Self::Nowhere, |locator| {
+                // Without its name, a NUMERIC field has other rules for its type.
+                let field = schema.fields.iter().position(|it| {
+                    it.identifier == identifier && !matches!(it.kind, FieldKind::Numeric)
+                });
+                Self::Document(Column {
+                    locator,
+                    conversion,
+                    field,
+                })
+            }),
         }
     }
 }
@@ -125,19 +152,69 @@ impl Projection {
         Ok(self.names.len() - 1)
     }
 
-    pub(super) fn needs_documents(&self) -> bool {
-        let mut sources = self.sources.iter();
-        self.includes_all || sources.any(|source| matches!(source, Source::Document(..)))
+    /// One for each property.
+    fn columns(&self) -> impl Iterator<Item = Option<&Column>> {
+        self.sources.iter().map(|source| match source {
+            Source::Document(column) => Some(column),
+            _ => None,
+        })
     }
 
-    /// Calls `reserve` with the bytes of each value, since many properties can copy one large value.
+    /// For each property, the schema's field that it shows.
+    pub(super) fn fields(&self) -> impl Iterator<Item = Option<FieldId>> {
+        self.columns().map(|it| it?.field)
+    }
+
+    pub(super) fn locators(&self) -> impl Iterator<Item = &Locator> {
+        self.columns().flatten().map(|it| &it.locator)
+    }
+
+    pub(super) fn needs_documents(&self) -> bool {
+        self.includes_all || self.locators().next().is_some()
+    }
+
+    /// Whether it takes some fields from documents, and all of them are SORTABLE.
+    pub(super) fn is_sortable(&self, schema: &Schema) -> bool {
+        let is_sortable = |it: &Column| {
+            it.field
+                .is_some_and(|id| schema.field(id).has(Flag::Sortable))
+        };
+        self.needs_documents() && !self.includes_all && self.columns().flatten().all(is_sortable)
+    }
+
+    /// Those fields, if the row knows them, and `admits` accepts the bytes of each.
+    pub(super) fn row_values(
+        &self,
+        schema: &Schema,
+        content: &Content,
+        admits: &mut dyn FnMut(usize) -> bool,
+    ) -> Option<Box<[SortKey<Brief>]>> {
+        let cells = Cells(&content.cells);
+        let value = |column: &Column| {
+            let (field, kind) = column.field.map(|id| (id, schema.field(id).kind))?;
+            let key = cells.sort_key(field, kind);
+            let length = if let SortKey::Text(text) = key {
+                text.len()
+            } else {
+                0
+            };
+            match column.conversion {
+                _ if !admits(size_of::<SortKey<Brief>>() + length) => None,
+                Conversion::LowerCase => Some(key.convert()),
+                _ => cells.shown(field, kind),
+            }
+        };
+        self.columns().flatten().map(value).collect()
+    }
+
+    /// It counts each value at once, since many properties can copy one large value.
     pub(super) fn record(
         &self,
         hit: &Hit,
         document: Option<&Document<'_>>,
-        reserve: &mut dyn FnMut(usize) -> Result<(), SearchError>,
+        memory: &mut MemoryBudget,
     ) -> Result<Record, SearchError> {
-        let budget = &mut Budget::default();
+        let (budget, mut carried) = (&mut json_budget(), hit.values.iter().flatten());
         let mut values = Vec::with_capacity(self.sources.len());
         for source in &self.sources {
             let value = match (source, document) {
@@ -147,68 +224,71 @@ impl Projection {
                     let distance = hit.distances.get(*clause).copied().flatten();
                     distance.map_or(Value::Missing, Value::Number)
                 }
-                (Source::Document(locator, conversion), Some(document)) => {
-                    load(document, locator, *conversion, budget)?
+                (Source::Document(column), Some(document)) => column.load(document, budget)?,
+                (Source::Document(column), None) => {
+                    match carried.next().expect("a hit without values is fetched") {
+                        SortKey::Text(text) if column.conversion == Conversion::Numeric => {
+                            from_text(text, column.conversion)
+                        }
+                        SortKey::Text(text) => Value::Text(text.clone()),
+                        SortKey::Number(boolean) => Value::Number(*boolean),
+                        SortKey::Missing => Value::Missing,
+                    }
                 }
-                (Source::Nowhere | Source::Document(..), _) => Value::Missing,
+                (Source::Nowhere, _) => Value::Missing,
             };
-            reserve(value.bytes())?;
+            memory.reserve(value.bytes())?;
             values.push(value);
         }
         let pairs = match document.filter(|_| self.includes_all).map(|it| &it.0) {
             Some(Body::Hash { pairs, .. }) => pairs.as_slice(),
             Some(Body::Json { text, .. }) => &[(b"$".as_slice(), *text)],
-            None => &[],
+            Some(Body::Matches(_)) | None => &[],
         };
         let pairs = pairs
             .iter()
             .filter(|(name, _)| self.position(name).is_none());
-        let mut record = Record {
-            values: Vec::new(),
-            rest: pairs
-                .map(|(name, text)| ((*name).into(), Value::text(text)))
-                .collect(),
-        };
-        reserve(record.bytes())?;
-        record.values = values;
-        Ok(record)
+        memory.reserve(size_of::<Record>())?;
+        let mut rest = Vec::new();
+        for (name, text) in pairs {
+            memory.reserve(size_of::<(Brief, Value)>() + name.len() + text.len())?;
+            rest.push(((*name).into(), Value::text(text)));
+        }
+        Ok(Record { values, rest })
     }
 }
 
-/// A path gives its first match.
-fn load(
-    document: &Document<'_>,
-    locator: &Locator,
-    conversion: Conversion,
-    budget: &mut Budget,
-) -> Result<Value, SearchError> {
-    Ok(match (&document.0, locator) {
-        (Body::Hash { by_name, .. }, Locator::HashField(name)) => {
-            match (by_name.get(name.as_slice()), conversion) {
-                (None, _) => Value::Missing,
-                (Some(text), Conversion::Numeric) => {
-                    parse_f64(text).map_or_else(|| Value::text(text), Value::Stored)
-                }
-                (Some(text), Conversion::LowerCase) => Value::text(&folded(text)),
-                (Some(text), _) => Value::text(text),
-            }
+impl Column {
+    /// A path gives its first match.
+    fn load(&self, document: &Document<'_>, budget: &mut Budget) -> Result<Value, SearchError> {
+        if let Some(text) = document.hash_field(&self.locator) {
+            return Ok(from_text(text, self.conversion));
         }
-        (Body::Json { root, .. }, Locator::Path(path)) => {
-            let matches = path.select(root, budget);
-            let matches = matches.map_err(|error| SearchError::Invalid(error.to_string()))?;
-            match matches.first().map(|first| (*first, first.as_f64())) {
-                None | Some((json::Value::Null, _)) => Value::Missing,
-                Some((json::Value::String(text), _)) => Value::text(text.as_bytes()),
-                Some((json::Value::Bool(boolean), _)) => Value::boolean(*boolean),
-                // A long integer keeps all its digits only as text.
-                Some((value, Some(number)))
-                    if value.is_f64() || conversion != Conversion::Unchanged =>
-                {
-                    Value::Stored(number)
-                }
-                Some((value, _)) => Value::text(&json::to_compact(value)),
-            }
+        let matches = document.matches(&self.locator, budget);
+        let matches = matches.map_err(|error| SearchError::Invalid(error.to_string()))?;
+        Ok(matches
+            .first()
+            .map_or(Value::Missing, |it| from_json(it, self.conversion)))
+    }
+}
+
+fn from_text(text: &[u8], conversion: Conversion) -> Value {
+    match conversion {
+        Conversion::Numeric => parse_f64(text).map_or_else(|| Value::text(text), Value::Stored),
+        Conversion::LowerCase => Value::text(&folded(text)),
+        Conversion::Unchanged | Conversion::Typed => Value::text(text),
+    }
+}
+
+pub(super) fn from_json(value: &json::Value, conversion: Conversion) -> Value {
+    match (value, value.as_f64()) {
+        (json::Value::Null, _) => Value::Missing,
+        (json::Value::String(text), _) => Value::text(text.as_bytes()),
+        (json::Value::Bool(boolean), _) => Value::boolean(*boolean),
+        // A long integer keeps all its digits only as text.
+        (_, Some(number)) if value.is_f64() || conversion != Conversion::Unchanged => {
+            Value::Stored(number)
         }
-        _ => Value::Missing,
-    })
+        _ => Value::text(&json::to_compact(value)),
+    }
 }

@@ -5,14 +5,16 @@ mod lexer;
 mod parameters;
 mod parser;
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 pub(super) use parameters::Parameters;
 pub(super) use parser::parse;
 
 use super::cells::NumberKey;
+use super::meter::{Meter, Stop};
 use super::pattern::Pattern;
-use super::schema::{FieldId, Schema};
+use super::schema::{Field, FieldId, Flag, Schema};
 use super::vector::QueryVector;
 use crate::datatypes::brief::Brief;
 use crate::datatypes::geo::Place;
@@ -30,6 +32,14 @@ pub(super) struct Syntax {
     pub(super) uses_stop_words: bool,
     /// INFIELDS.
     pub(super) text_fields: TextFields,
+}
+
+/// An option of FT.SEARCH that adds a condition.
+pub(super) enum Filter<'a> {
+    /// The field, the least value and the greatest.
+    Numeric([&'a [u8]; 3]),
+    /// The field, the longitude, the latitude, the radius and its unit.
+    Geo([&'a [u8]; 5]),
 }
 
 /// A set of TEXT fields, by their positions in [`Schema::text_fields`].
@@ -62,6 +72,40 @@ pub(super) struct Query {
 }
 
 impl Query {
+    /// The fields that decide whether a document matches.
+    pub(super) fn fields(&self, schema: &Schema) -> BTreeSet<FieldId> {
+        let texts = TextFields(self.words.iter().fold(0, |all, it| all | it.fields.0));
+        let mut fields: BTreeSet<_> = texts.iter(schema).collect();
+        fields.extend(self.vectors.iter().map(|it| it.field));
+        let mut nodes = vec![&self.root];
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::Tags(tags) => _ = fields.insert(tags.field),
+                Node::Numbers(field, _) | Node::Radius(field, _) | Node::Missing(field) => {
+                    _ = fields.insert(*field);
+                }
+                _ => nodes.extend(node.children()),
+            }
+        }
+        fields
+    }
+
+    /// The words outside all negations.
+    pub(super) fn sought_words(&self) -> Vec<&Word> {
+        let (mut words, mut nodes) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::Not(_) => {}
+                Node::Word(word) => words.extend(self.words.get(*word)),
+                Node::Phrase(range) => {
+                    words.extend(self.words.get(range.clone()).unwrap_or_default());
+                }
+                _ => nodes.extend(node.children()),
+            }
+        }
+        words
+    }
+
     /// The vector clause that gives its distance this name.
     pub(super) fn find_distance(&self, name: &[u8]) -> Option<usize> {
         let mut clauses = self.vectors.iter();
@@ -75,6 +119,23 @@ pub(super) struct Word {
     pub(super) pattern: Pattern,
     /// In fields without NOSTEM, this term matches too, and so does every term with this stem.
     pub(super) stem: Option<Brief>,
+}
+
+impl Word {
+    /// Compares it with a term of a field. `root` is the term's stem, if that differs.
+    pub(super) fn matches(
+        &self,
+        term: &[u8],
+        root: Option<&Brief>,
+        field: &Field,
+        meter: &mut Meter<'_>,
+    ) -> Result<bool, Stop> {
+        let is_related = self
+            .stem
+            .as_ref()
+            .is_some_and(|it| **it == *term || Some(it) == root);
+        Ok(self.pattern.matches(term, meter)? || is_related && !field.has(Flag::NoStem))
+    }
 }
 
 /// The vector of a KNN or `VECTOR_RANGE` clause.

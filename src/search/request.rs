@@ -7,15 +7,17 @@ use std::sync::Arc;
 use super::SearchError;
 use super::aggregate::{self, Pipeline};
 use super::arguments::{Arguments, keyword};
+use super::budget::check_room;
 use super::cells::Cells;
 use super::codec::{decode_arguments, encode_arguments};
 use super::error::{check_limit, shown};
-use super::limits::{AGGREGATED_HITS_MAX, HITS_MAX, REQUEST_BYTES_MAX, SPARE_HITS};
+use super::highlight::Markup;
+use super::limits::{AGGREGATED_HITS_MAX, HITS_MAX, REQUEST_BYTES_MAX, SPARE_HITS, TOKENS_MAX};
 use super::order::{Criterion, Order, SortKey};
 use super::projection::{Aliased, Conversion, Projection, Source, parse_aliased};
-use super::query::{self, Dialect, Parameters, Query, Syntax, TextFields};
+use super::query::{self, Dialect, Filter, Parameters, Query, Syntax, TextFields};
 use super::row::Content;
-use super::schema::{FieldId, FieldKind, Schema};
+use super::schema::{FieldId, FieldKind, KeyType, Schema};
 use super::scorer::Scorer;
 use crate::datatypes::brief::Brief;
 use crate::resp::Argv;
@@ -23,6 +25,21 @@ use crate::resp::Argv;
 /// The first byte of an encoded request.
 const SEARCH_FORMAT: u8 = 1;
 const AGGREGATE_FORMAT: u8 = 2;
+/// The number of restarts follows in one byte, and then a request in one of the formats above.
+const SECOND_EDITION: u8 = 3;
+pub(super) const TAG_VALUES_FORMAT: u8 = 4;
+
+/// A parsed request takes about so many times the bytes of its arguments.
+const PARSED_FACTOR: usize = 8;
+
+/// What the nodes send for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Edition {
+    /// Release 0.6.0 knows only this: eight spare hits, hashes of whole rows, and no values.
+    First,
+    /// Each restart quadruples the spare hits.
+    Second { restarts: u8 },
+}
 
 /// The rows that FT.SEARCH returns without LIMIT.
 pub(super) const DEFAULT_COUNT: usize = 10;
@@ -44,6 +61,8 @@ pub(crate) struct Request {
     pub(super) count: Option<usize>,
     pub(super) projection: Projection,
     pub(super) output: Output,
+    pub(super) markup: Markup,
+    pub(super) edition: Edition,
     timeout_ms: Option<u64>,
     encoded: Vec<u8>,
 }
@@ -66,6 +85,7 @@ pub(super) struct HitFormat {
 pub(super) struct CommonOptions<'a> {
     syntax: Syntax,
     pub(super) parameters: Parameters<'a>,
+    filters: Vec<Filter<'a>>,
     scorer: Scorer,
     timeout_ms: Option<u64>,
 }
@@ -80,6 +100,7 @@ impl<'a> CommonOptions<'a> {
                 text_fields: TextFields::ALL,
             },
             parameters: Parameters::default(),
+            filters: Vec::new(),
             scorer: Scorer::Bm25,
             timeout_ms: None,
         }
@@ -104,7 +125,6 @@ impl<'a> CommonOptions<'a> {
             "FORMAT" if arguments.take_keyword("STRING") => {}
             option @ ("SLOP"
             | "INORDER"
-            | "FILTER"
             | "GEOFILTER"
             | "HIGHLIGHT"
             | "SUMMARIZE"
@@ -121,7 +141,7 @@ impl<'a> CommonOptions<'a> {
     }
 
     fn query(&self, text: &[u8], schema: &Schema) -> Result<Query, SearchError> {
-        query::parse(text, schema, &self.syntax, &self.parameters)
+        query::parse(text, schema, &self.syntax, &self.parameters, &self.filters)
     }
 }
 
@@ -152,6 +172,7 @@ struct SearchOptions<'a> {
     keys: Option<Vec<Brief>>,
     limit: (usize, usize),
     is_in_order: bool,
+    markup: Markup,
 }
 
 impl<'a> SearchOptions<'a> {
@@ -171,6 +192,7 @@ impl<'a> SearchOptions<'a> {
             keys: None,
             limit: (0, DEFAULT_COUNT),
             is_in_order: false,
+            markup: Markup::default(),
         };
         while let Some(argument) = arguments.next() {
             match keyword(argument).as_str() {
@@ -179,6 +201,14 @@ impl<'a> SearchOptions<'a> {
                 "WITHSORTKEYS" => options.format.has_sort_key = true,
                 "INORDER" => options.is_in_order = true,
                 "LIMIT" => options.limit = parse_limit(arguments)?,
+                "FILTER" => common
+                    .filters
+                    .push(Filter::Numeric(arguments.values("FILTER")?)),
+                "GEOFILTER" => common
+                    .filters
+                    .push(Filter::Geo(arguments.values("GEOFILTER")?)),
+                "HIGHLIGHT" => options.markup.parse_highlight(arguments, schema)?,
+                "SUMMARIZE" => options.markup.parse_summarize(arguments, schema)?,
                 "RETURN" => {
                     let list = parse_aliased(arguments.list("RETURN")?, "RETURN")?;
                     options.format.has_content &= !list.is_empty();
@@ -208,6 +238,13 @@ impl<'a> SearchOptions<'a> {
                 }
                 _ => common.parse(argument, arguments)?,
             }
+        }
+        check_limit(common.filters.len(), TOKENS_MAX, "filters in a query")?;
+        let returns_all = options.format.has_content && options.returned.is_none();
+        if !options.markup.is_empty() && returns_all && schema.key_type == KeyType::Json {
+            return Err(SearchError::unsupported(
+                "HIGHLIGHT or SUMMARIZE on JSON without RETURN",
+            ));
         }
         let (offset, count) = options.limit;
         if offset.saturating_add(count) > HITS_MAX {
@@ -281,37 +318,76 @@ pub(super) fn unknown_sort_property(name: &[u8]) -> SearchError {
 }
 
 /// Checks the size of the arguments from the query on, and encodes them.
-fn encode(format: u8, argv: Argv<'_>) -> Result<Vec<u8>, SearchError> {
+fn encode(edition: Edition, format: u8, argv: Argv<'_>) -> Result<Vec<u8>, SearchError> {
     let bytes = argv.iter().map(|argument| 4 + argument.len()).sum();
     check_limit(
         bytes,
         REQUEST_BYTES_MAX,
         "bytes in the arguments of a query",
     )?;
-    Ok(encode_arguments(format, argv.iter()))
+    check_room(PARSED_FACTOR * bytes)?;
+    let encoded = encode_arguments(format, argv.iter());
+    Ok(match edition {
+        Edition::First => encoded,
+        Edition::Second { restarts } => [&[SECOND_EDITION, restarts], encoded.as_slice()].concat(),
+    })
 }
 
 impl Request {
     /// Parses FT.SEARCH. The first two arguments are the names of the command and the index.
     pub(crate) fn search(argv: Argv<'_>, schema: &Arc<Schema>) -> Result<Self, SearchError> {
-        Self::parse_search(argv.from(2), schema)
+        Self::parse_search(argv.from(2), schema, Edition::Second { restarts: 0 })
     }
 
     /// The same for FT.AGGREGATE.
     pub(crate) fn aggregate(argv: Argv<'_>, schema: &Arc<Schema>) -> Result<Self, SearchError> {
-        Self::parse_aggregate(argv.from(2), schema)
+        Self::parse_aggregate(argv.from(2), schema, Edition::Second { restarts: 0 })
     }
 
-    /// What another node needs besides the schema. It has at most 8 MB, and one byte more.
+    /// What another node needs besides the schema. It has at most 8 MB, and three bytes more.
     pub(crate) fn encoded(&self) -> &[u8] {
         &self.encoded
     }
 
     pub(crate) fn decode(bytes: &[u8], schema: &Arc<Schema>) -> Result<Self, SearchError> {
+        Self::decode_as(bytes, schema, |edition| edition)
+    }
+
+    /// The same request, for a cluster with nodes of release 0.6.0.
+    pub(crate) fn for_older_nodes(&self) -> Result<Self, SearchError> {
+        Self::decode_as(&self.encoded, &self.schema, |_| Edition::First)
+    }
+
+    /// The same request, after [`super::Step::Restart`].
+    pub(crate) fn with_more_spare_hits(&self) -> Result<Self, SearchError> {
+        Self::decode_as(&self.encoded, &self.schema, |edition| match edition {
+            Edition::First => edition,
+            Edition::Second { restarts } => Edition::Second {
+                restarts: restarts.saturating_add(1),
+            },
+        })
+    }
+
+    fn decode_as(
+        bytes: &[u8],
+        schema: &Arc<Schema>,
+        change: fn(Edition) -> Edition,
+    ) -> Result<Self, SearchError> {
+        let (edition, bytes) = match *bytes {
+            [SECOND_EDITION, restarts, ref rest @ ..] => {
+                (change(Edition::Second { restarts }), rest)
+            }
+            _ => (change(Edition::First), bytes),
+        };
+        check_room(PARSED_FACTOR * bytes.len())?;
         let fits = bytes.len() <= REQUEST_BYTES_MAX + 1;
         match fits.then(|| decode_arguments(bytes)).flatten() {
-            Some((SEARCH_FORMAT, arguments)) => Self::parse_search(arguments.argv(), schema),
-            Some((AGGREGATE_FORMAT, arguments)) => Self::parse_aggregate(arguments.argv(), schema),
+            Some((SEARCH_FORMAT, arguments)) => {
+                Self::parse_search(arguments.argv(), schema, edition)
+            }
+            Some((AGGREGATE_FORMAT, arguments)) => {
+                Self::parse_aggregate(arguments.argv(), schema, edition)
+            }
             _ => Err(SearchError::Malformed("search request")),
         }
     }
@@ -321,8 +397,12 @@ impl Request {
         self.timeout_ms
     }
 
-    fn parse_search(argv: Argv<'_>, schema: &Arc<Schema>) -> Result<Self, SearchError> {
-        let encoded = encode(SEARCH_FORMAT, argv)?;
+    fn parse_search(
+        argv: Argv<'_>,
+        schema: &Arc<Schema>,
+        edition: Edition,
+    ) -> Result<Self, SearchError> {
+        let encoded = encode(edition, SEARCH_FORMAT, argv)?;
         let (mut arguments, mut common) = (Arguments::new(argv), CommonOptions::new());
         let text = arguments.value("FT.SEARCH")?;
         let options = SearchOptions::parse(&mut arguments, &mut common, schema)?;
@@ -345,6 +425,8 @@ impl Request {
             projection: options.projection(&query, schema)?,
             output: Output::Hits(options.format),
             keys: options.keys,
+            markup: options.markup,
+            edition,
             query,
             timeout_ms: common.timeout_ms,
             encoded,
@@ -353,8 +435,12 @@ impl Request {
         Ok(request)
     }
 
-    fn parse_aggregate(argv: Argv<'_>, schema: &Arc<Schema>) -> Result<Self, SearchError> {
-        let encoded = encode(AGGREGATE_FORMAT, argv)?;
+    fn parse_aggregate(
+        argv: Argv<'_>,
+        schema: &Arc<Schema>,
+        edition: Edition,
+    ) -> Result<Self, SearchError> {
+        let encoded = encode(edition, AGGREGATE_FORMAT, argv)?;
         let (mut arguments, mut common) = (Arguments::new(argv), CommonOptions::new());
         let text = arguments.value("FT.AGGREGATE")?;
         let outline = aggregate::Outline::parse(&mut arguments, &mut common)?;
@@ -374,6 +460,8 @@ impl Request {
                 .filter(|rows| *rows <= AGGREGATED_HITS_MAX),
             projection,
             output: Output::Aggregation(pipeline),
+            markup: Markup::default(),
+            edition,
             timeout_ms: common.timeout_ms,
             encoded,
         })
@@ -396,10 +484,22 @@ impl Request {
     }
 
     pub(super) fn hits_per_node(&self) -> usize {
-        match self.hits_needed() {
-            0 => 0,
-            needed => needed + SPARE_HITS,
+        match (self.hits_needed(), self.edition) {
+            (0, _) => 0,
+            (needed, Edition::Second { restarts }) if self.projection.needs_documents() => {
+                let factor = 4_usize.saturating_pow(restarts.into());
+                needed
+                    + factor
+                        .saturating_mul(SPARE_HITS + needed / SPARE_HITS)
+                        .min(HITS_MAX)
+            }
+            (needed, _) => needed + SPARE_HITS,
         }
+    }
+
+    /// Whether the hits carry the values of the reply, so that no document is read.
+    pub(super) fn reads_rows(&self) -> bool {
+        self.edition != Edition::First && self.projection.is_sortable(&self.schema)
     }
 
     /// Refuses to aggregate only a part of the matches.

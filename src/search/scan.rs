@@ -1,16 +1,19 @@
 //! The part of a search that needs no lock: it evaluates the candidates, counts the matches and keeps the best.
 
+use super::budget::{MemoryBudget, check_room};
 use super::cells::Cells;
 use super::error::check_limit;
 use super::evaluator::{Distances, Evaluator, WordTable};
+use super::fetch::FetchPlan;
 use super::index::{Partitions, Snapshot, StoredRow};
-use super::limits::{PARTIAL_BYTES_MAX, STEPS_MAX};
+use super::limits::{CARRIED_BYTES_MAX, PARTIAL_BYTES_MAX, STEPS_MAX};
 use super::meter::{Meter, Stop};
 use super::order::{Order, Rank};
 use super::partial::{Hit, Partial};
 use super::query::Node;
 use super::row::Content;
 use super::scorer::Scoring;
+use super::shortlist::CodeScan;
 use super::{Request, SearchError};
 use crate::types::{ColdSort as _, fetch_all};
 
@@ -23,6 +26,8 @@ pub(crate) struct Scan<'r> {
     pub(super) request: &'r Request,
     pub(super) partitions: Partitions,
     pub(super) candidates: Snapshot,
+    pub(super) has_all_documents: bool,
+    pub(super) codes: Option<CodeScan>,
     /// Those that a candidate may not meet, or that give it a score or a distance.
     pub(super) conditions: Vec<&'r Node>,
     pub(super) words: WordTable,
@@ -31,13 +36,16 @@ pub(crate) struct Scan<'r> {
 
 struct Match<'a> {
     rank: Rank<'a>,
-    content: &'a Content,
+    row: &'a StoredRow,
     score: f64,
     distances: Distances,
 }
 
 impl Scan<'_> {
-    pub(crate) fn finish(self, is_cancelled: &dyn Fn() -> bool) -> Result<Partial, SearchError> {
+    pub(crate) fn finish(
+        mut self,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Partial, SearchError> {
         let request = self.request;
         let nodes: usize = self.conditions.iter().map(|node| node.size()).sum();
         if nodes.saturating_mul(self.candidates.len()) as u64 > STEPS_MAX {
@@ -50,6 +58,22 @@ impl Scan<'_> {
             nodes > 0 || request.query.knn.is_some() || request.sort_field().is_some();
         let mut best = Best::new(request.order, request.hits_per_node());
         let mut total = 0;
+        check_room(self.candidates.len().min(2 * best.count) * size_of::<Match<'_>>())?;
+        if let Some(codes) = &self.codes {
+            let is_candidate = |id| self.has_all_documents || self.candidates.ids.contains(id);
+            let matches = |id| {
+                Ok(nodes == 0
+                    || evaluator
+                        .test(&self.conditions, content(self.candidates.get(id)))?
+                        .is_some())
+            };
+            let shortlist = codes.run(
+                is_candidate,
+                matches,
+                &mut Meter::new(STEPS_MAX, is_cancelled),
+            )?;
+            (self.candidates.ids, total) = (shortlist.rows, shortlist.further_matches);
+        }
         let rows = self.candidates.rows();
         let mut rows = rows
             .filter(|row| self.partitions.contains(row.state.partition))
@@ -75,33 +99,58 @@ impl Scan<'_> {
             if best.admits(&rank) {
                 best.push(Match {
                     rank,
-                    content,
+                    row,
                     score,
                     distances: distances.clone(),
                 });
             }
         }
         request.check_total(total)?;
-        let (mut hits, mut bytes) = (Vec::new(), 0);
-        for found in best.into_sorted() {
-            let hit = Hit {
-                key: found.rank.key.into(),
-                written: found.rank.written,
-                hash: found.content.hash,
-                score: found.score,
-                distances: found.distances,
-                field_key: request.field_key(found.content),
-            };
-            bytes += hit.encoded_bytes();
-            check_limit(
-                bytes,
-                PARTIAL_BYTES_MAX,
-                "bytes in the keys and sort keys of a result",
-            )?;
-            hits.push(hit);
-        }
-        Ok(Partial { total, hits })
+        Ok(Partial {
+            total,
+            carries_values: request.reads_rows(),
+            hits: into_hits(request, best.into_sorted())?,
+        })
     }
+}
+
+fn into_hits(request: &Request, matches: Vec<Match<'_>>) -> Result<Vec<Hit>, SearchError> {
+    let (plan, reads_rows) = (FetchPlan::new(request), request.reads_rows());
+    let (mut memory, mut bytes, mut carried_bytes) = (MemoryBudget::unlimited(), 0, 0);
+    memory.reserve(matches.len() * size_of::<Hit>())?;
+    let mut hits = Vec::with_capacity(matches.len());
+    for found in matches {
+        let content = content(found.row);
+        let mut hit = Hit {
+            key: found.row.key.clone(),
+            written: found.rank.written,
+            hash: plan.fingerprint(content),
+            score: found.score,
+            distances: found.distances,
+            field_key: request.field_key(content),
+            values: None,
+        };
+        // Only a read applies the policy for siblings.
+        if reads_rows && !found.row.state.has_siblings {
+            let before = carried_bytes;
+            hit.values = request
+                .projection
+                .row_values(&request.schema, content, &mut |bytes| {
+                    carried_bytes += bytes;
+                    carried_bytes <= CARRIED_BYTES_MAX
+                });
+            memory.reserve(hit.values.as_ref().map_or(0, |_| carried_bytes - before))?;
+        }
+        bytes += hit.encoded_bytes();
+        check_limit(
+            bytes,
+            PARTIAL_BYTES_MAX,
+            "bytes in the keys and sort keys of a result",
+        )?;
+        memory.reserve(hit.encoded_bytes())?;
+        hits.push(hit);
+    }
+    Ok(hits)
 }
 
 fn content(row: &StoredRow) -> &Content {

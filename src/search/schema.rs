@@ -3,6 +3,7 @@
 //! A definition is stored as the arguments of FT.CREATE in a canonical form, so one parser reads clients, other nodes
 //! and backups. That form is frozen: the same schema must keep its bytes and its hash in every release.
 
+mod alias;
 mod import;
 mod parse;
 
@@ -11,18 +12,23 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::alias::Alias;
 use super::SearchError;
 use super::arguments::{is_keyword, keywords};
-use super::codec::{decode_arguments, encode_arguments};
+use super::codec::{Reader, decode_arguments, encode_arguments};
 use super::limits::DEFINITION_BYTES_MAX;
 use super::text::is_default_stop_word;
 use super::vector::VectorSpace;
 use crate::json;
 use crate::resp::Argv;
 use crate::resp::number::format_double;
+use crate::types::Hlc;
 
 /// The first byte of an encoded definition.
 const FORMAT_VERSION: u8 = 1;
+/// An argument with the cutoffs comes first: each is a number of fields in two bytes, and a time in eight.
+const CUTOFFS_FORMAT: u8 = 2;
+const ALIAS_FORMAT: u8 = 3;
 
 /// A field's position in its schema.
 pub(super) type FieldId = usize;
@@ -32,6 +38,17 @@ pub(super) type FieldId = usize;
 pub(crate) struct Definition {
     pub(crate) name: Vec<u8>,
     pub(crate) schema: Arc<Schema>,
+    /// After SKIPINITIALSCAN, the number of fields that the existing keys have in the index. It takes effect by
+    /// [`Self::with_cutoff`].
+    existing_fields: Option<usize>,
+}
+
+/// A key that was last written at or before this time has only so many fields in the index. With none, it is no
+/// document.
+#[derive(Clone, Copy, Debug)]
+struct Cutoff {
+    fields: usize,
+    time: Hlc,
 }
 
 impl Definition {
@@ -40,20 +57,53 @@ impl Definition {
         parse::definition(argv.from(1))
     }
 
-    /// The FT.CREATE that makes this definition, without the command's name.
+    /// Applies FT.ALTER, with the command's name as the first argument.
+    pub(crate) fn altered(&self, argv: Argv<'_>) -> Result<Self, SearchError> {
+        parse::alteration(self, argv.from(2))
+    }
+
+    /// Fixes which keys SKIPINITIALSCAN skips, so that all nodes skip the same. Without that option, nothing changes.
+    pub(crate) fn with_cutoff(self, now: impl FnOnce() -> Hlc) -> Result<Self, SearchError> {
+        let Some(fields) = self.existing_fields else {
+            return Ok(self);
+        };
+        let mut schema = Arc::unwrap_or_clone(self.schema);
+        schema.cutoffs.push(Cutoff {
+            fields,
+            time: now(),
+        });
+        parse::finish(self.name, schema, None)
+    }
+
+    /// The FT.CREATE that makes this definition, without the command's name and without SKIPINITIALSCAN.
     pub(crate) fn arguments(&self) -> Vec<Vec<u8>> {
         [vec![self.name.clone()], self.schema.arguments()].concat()
     }
 
     /// The stored form. It is never empty, and has at most 16 KB.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        encode_arguments(FORMAT_VERSION, self.arguments().iter())
+        self.schema.encode(&self.arguments())
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SearchError> {
         let fits = bytes.len() <= DEFINITION_BYTES_MAX;
         match fits.then(|| decode_arguments(bytes)).flatten() {
             Some((FORMAT_VERSION, arguments)) => parse::definition(arguments.argv()),
+            Some((CUTOFFS_FORMAT, arguments)) if arguments.argv().len() > 1 => {
+                let definition = parse::definition(arguments.argv().from(1))?;
+                let mut schema = Arc::unwrap_or_clone(definition.schema);
+                let mut reader = Reader(arguments.argv().get(0).unwrap_or_default());
+                while !reader.is_done() {
+                    let cutoff = reader.array().map(u16::from_le_bytes).zip(reader.integer());
+                    let (fields, time) =
+                        cutoff.ok_or(SearchError::Malformed("index definition"))?;
+                    schema.cutoffs.push(Cutoff {
+                        fields: fields.into(),
+                        time: Hlc(time),
+                    });
+                }
+                parse::finish(definition.name, schema, None)
+            }
             _ => Err(SearchError::Malformed("index definition")),
         }
     }
@@ -99,7 +149,7 @@ keywords! {
 }
 
 keywords! {
-    /// Options that save space in Redis. Only FT.INFO shows them.
+    /// Options that save space in Redis. They save none here, but queries answer as they do there.
     pub(super) enum StorageOption {
         NoFrequencies = "NOFREQS",
         NoFields = "NOFIELDS",
@@ -130,7 +180,7 @@ keywords! {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Schema {
     pub(super) key_type: KeyType,
     pub(super) prefixes: Vec<Vec<u8>>,
@@ -143,6 +193,7 @@ pub(crate) struct Schema {
     /// The TEXT fields. A query names a set of them by their positions here.
     pub(super) text_fields: Vec<FieldId>,
     names: BTreeMap<Vec<u8>, FieldId>,
+    cutoffs: Vec<Cutoff>,
     hash: SchemaHash,
 }
 
@@ -169,6 +220,25 @@ impl Schema {
         self.fields.iter().map(|field| field.identifier.as_slice())
     }
 
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &json::Path> {
+        self.fields.iter().filter_map(|it| it.locator.path())
+    }
+
+    /// Whether it has all fields of another schema.
+    pub(crate) fn extends(&self, other: &Self) -> bool {
+        self.arguments().starts_with(&other.arguments())
+    }
+
+    /// How many of the fields are indexed for a key with this last write.
+    pub(super) fn fields_for(&self, written: Hlc) -> usize {
+        let cutoff = self.cutoffs.iter().find(|it| written <= it.time);
+        cutoff.map_or(self.fields.len(), |it| it.fields)
+    }
+
+    pub(super) fn has(&self, option: StorageOption) -> bool {
+        self.options.contains(&option)
+    }
+
     pub(super) fn field(&self, id: FieldId) -> &Field {
         self.fields.get(id).expect("an ID comes from this schema")
     }
@@ -185,8 +255,20 @@ impl Schema {
         }
     }
 
+    fn encode(&self, arguments: &[Vec<u8>]) -> Vec<u8> {
+        if self.cutoffs.is_empty() {
+            return encode_arguments(FORMAT_VERSION, arguments.iter());
+        }
+        let mut cutoffs = Vec::new();
+        for cutoff in &self.cutoffs {
+            cutoffs.extend((cutoff.fields as u16).to_le_bytes());
+            cutoffs.extend(cutoff.time.0.to_le_bytes());
+        }
+        encode_arguments(CUTOFFS_FORMAT, [&cutoffs].into_iter().chain(arguments))
+    }
+
     fn compute_hash(&self) -> SchemaHash {
-        let digest = Sha256::digest(encode_arguments(FORMAT_VERSION, self.arguments().iter()));
+        let digest = Sha256::digest(self.encode(&self.arguments()));
         let first = digest.first_chunk().expect("SHA-256 has 32 bytes");
         SchemaHash(u128::from_le_bytes(*first))
     }
@@ -208,7 +290,7 @@ impl Schema {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Field {
     /// The hash field or the path, as the client wrote it.
     pub(super) identifier: Vec<u8>,
@@ -225,7 +307,11 @@ pub(super) struct Field {
 #[derive(Clone, Debug)]
 pub(super) enum Locator {
     HashField(Vec<u8>),
-    Path(Arc<json::Path>),
+    Path {
+        /// It starts with `$`.
+        text: String,
+        path: Arc<json::Path>,
+    },
 }
 
 impl Locator {
@@ -233,9 +319,25 @@ impl Locator {
         match key_type {
             KeyType::Hash => Some(Self::HashField(identifier.to_vec())),
             KeyType::Json => {
-                let path = json::Path::parse(str::from_utf8(identifier).ok()?).ok()?;
-                Some(Self::Path(Arc::new(path)))
+                let text = json::Path::normalize(str::from_utf8(identifier).ok()?);
+                let path = Arc::new(json::Path::parse(&text).ok()?);
+                Some(Self::Path { text, path })
             }
+        }
+    }
+
+    /// How HMGET or JSON.GET names it.
+    pub(super) fn argument(&self) -> &[u8] {
+        match self {
+            Self::HashField(name) => name,
+            Self::Path { text, .. } => text.as_bytes(),
+        }
+    }
+
+    pub(super) fn path(&self) -> Option<&json::Path> {
+        match self {
+            Self::HashField(_) => None,
+            Self::Path { path, .. } => Some(path),
         }
     }
 }
@@ -283,6 +385,14 @@ impl VectorField {
 }
 
 impl Field {
+    /// Whether it is SORTABLE, and keeps its case even without UNF. FT.INFO then shows UNF.
+    pub(super) fn is_never_folded(&self) -> bool {
+        self.has(Flag::Sortable)
+            && (matches!(self.kind, FieldKind::Numeric)
+                || self.has(Flag::CaseSensitive)
+                || self.locator.path().is_some())
+    }
+
     pub(super) fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }

@@ -4,6 +4,7 @@ use super::SearchError;
 use super::arguments::keyword;
 use super::error::shown;
 use super::row::Content;
+use super::schema::{Schema, StorageOption};
 
 /// The usual parameters of Okapi BM25: the saturation of a frequency, and the effect of a document's length.
 const BM25_K1: f64 = 1.2;
@@ -37,7 +38,7 @@ impl Scorer {
     }
 
     /// Whether words that are far apart lower the score.
-    pub(super) fn uses_positions(self) -> bool {
+    fn uses_positions(self) -> bool {
         matches!(self, Self::TfIdf | Self::TfIdfByLength)
     }
 }
@@ -45,7 +46,9 @@ impl Scorer {
 /// A scorer with the statistics of one index and one query.
 #[derive(Debug)]
 pub(super) struct Scoring {
-    pub(super) scorer: Scorer,
+    scorer: Scorer,
+    pub(super) uses_positions: bool,
+    uses_frequencies: bool,
     document_score: f64,
     average_length: f64,
     /// The inverse document frequency of each word of the query.
@@ -56,7 +59,7 @@ impl Scoring {
     /// `counts` has the number of documents with each word of the query.
     pub(super) fn new(
         scorer: Scorer,
-        document_score: f64,
+        schema: &Schema,
         documents: usize,
         total_length: u64,
         counts: &[u64],
@@ -72,7 +75,9 @@ impl Scoring {
         };
         Self {
             scorer,
-            document_score,
+            document_score: schema.score,
+            uses_positions: scorer.uses_positions() && !schema.has(StorageOption::NoOffsets),
+            uses_frequencies: !schema.has(StorageOption::NoFrequencies),
             average_length: total_length.max(1) as f64 / documents,
             rarities: counts.iter().map(rarity).collect(),
         }
@@ -81,6 +86,11 @@ impl Scoring {
     /// `frequency` counts each occurrence with the weight of its field.
     pub(super) fn word(&self, word: usize, frequency: f64, content: &Content) -> f64 {
         let rarity = self.rarities.get(word).expect("each word has a rarity");
+        let frequency = if self.uses_frequencies {
+            frequency
+        } else {
+            frequency.min(1.0)
+        };
         let length = f64::from(content.length.max(1));
         match self.scorer {
             _ if frequency == 0.0 => 0.0,

@@ -1,5 +1,7 @@
 //! Turns text into terms: words, tags, lower case and stems. Documents and queries use the same rules.
 
+use std::ops::Range;
+
 use rust_stemmers::{Algorithm, Stemmer};
 
 use crate::datatypes::brief::Brief;
@@ -14,6 +16,9 @@ const STOP_WORDS: [&str; 33] = [
 /// Redis stems no shorter word, and English has no longer one.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=64;
 
+/// The steps of finding one stem.
+pub(super) const STEM_STEPS: usize = 50;
+
 pub(super) fn is_default_stop_word(word: &[u8]) -> bool {
     word.len() <= 5
         && STOP_WORDS
@@ -26,23 +31,28 @@ pub(super) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
-/// Calls `visit` with each word, in lower case. A backslash makes the next byte part of the word.
-pub(super) fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) {
-    let mut word = Vec::new();
+/// Calls `visit` with each word in lower case, and its place. A backslash makes the next byte part of the word.
+pub(super) fn for_each_word<E>(
+    text: &[u8],
+    mut visit: impl FnMut(&[u8], Range<usize>) -> Result<(), E>,
+) -> Result<(), E> {
+    let (mut word, mut start) = (Vec::new(), 0);
     let mut bytes = text.iter().copied();
     loop {
         match bytes.next() {
             Some(b'\\') => word.extend(bytes.next()),
             Some(byte) if is_word_byte(byte) => word.push(byte),
             separator => {
+                let next = text.len() - bytes.len();
                 if !word.is_empty() {
                     fold_case(&mut word);
-                    visit(&word);
+                    visit(&word, start..next - usize::from(separator.is_some()))?;
                     word.clear();
                 }
                 if separator.is_none() {
-                    return;
+                    return Ok(());
                 }
+                start = next;
             }
         }
     }

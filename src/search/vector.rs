@@ -4,11 +4,15 @@
 //! many independent sums, so the compiler uses vector instructions without reordering any addition. A distance is
 //! therefore the same on every machine.
 
+mod code;
+
 use std::ops::{Add, Mul, Sub};
 
+use fearless_simd::{Level, dispatch};
 use half::slice::HalfFloatSliceExt as _;
 use half::{bf16, f16};
 
+pub(super) use self::code::{Probe, Scaling};
 use super::arguments::keywords;
 
 /// The independent sums of a loop. As `f32`, they fill eight of the sixteen registers of SSE2.
@@ -73,6 +77,11 @@ impl VectorSpace {
     /// The length of a vector as a client sends it.
     pub(super) fn blob_bytes(self) -> usize {
         self.dimensions * self.element_type.bytes()
+    }
+
+    /// Whether a code is shorter than the vector.
+    pub(super) fn has_codes(self) -> bool {
+        self.element_type.bytes() > 1
     }
 
     /// Appends the stored form of a vector of the right length.
@@ -223,6 +232,19 @@ impl Term for SquaredDifference {
 }
 
 fn sum<T: Term, F: Float, E: Copy>(query: &[F], stored: &[E], decode: impl Fn(E) -> F) -> f64 {
+    dispatch!(Level::new(), _simd => sum_in_lanes::<T, F, E>(query, stored, decode))
+}
+
+#[expect(
+    clippy::inline_always,
+    reason = "it must be compiled for each instruction set"
+)]
+#[inline(always)]
+fn sum_in_lanes<T: Term, F: Float, E: Copy>(
+    query: &[F],
+    stored: &[E],
+    decode: impl Fn(E) -> F,
+) -> f64 {
     let (query_blocks, query_rest) = query.as_chunks::<LANES>();
     let (stored_blocks, stored_rest) = stored.as_chunks::<LANES>();
     let mut sums = [F::default(); LANES];

@@ -4,7 +4,7 @@
 //! A node asks each seat to shrink its partitions to a size, and not by an amount. So owners that fill up together do
 //! not evict the same excess several times.
 
-mod remover;
+pub(super) mod remover;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

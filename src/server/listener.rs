@@ -396,6 +396,10 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
                 repair.exchanger();
                 task::local("handoff", deliver_hints(Rc::clone(repair)));
                 task::local("arrivals", super::copies::track_arrivals(Rc::clone(worker)));
+                task::local(
+                    "index eviction",
+                    super::index_eviction::evict(Rc::clone(worker)),
+                );
                 if worker.node.is_logged() {
                     task::local("disk limit", super::disk_limit::enforce(Rc::clone(worker)));
                 } else {

@@ -23,6 +23,7 @@ mod eviction;
 mod forwarded;
 mod housekeeping;
 mod idle_clients;
+mod index_eviction;
 pub(crate) mod listener;
 mod lost_writes;
 mod multi_node;

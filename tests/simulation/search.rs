@@ -1,6 +1,9 @@
 //! Search on scripted clusters. Each history breaks a simpler design, and the first nine catch an injected bug.
 //! `one_server/queries.rs` has the random runs.
 
+mod definitions;
+mod memory;
+
 use dynamo::config::Config;
 use dynamo::config::settings::find;
 use dynamo::env::net::Stream;
@@ -594,7 +597,7 @@ fn the_commands_follow_the_setting_and_run_only_at_the_top_level() {
             "[[i, ON, HASH, PREFIX, 1, k, ",
         )
         .await;
-        expect_start(&cluster, 0, "FT.ALTER i", "-ERR unknown command").await;
+        expect_start(&cluster, 0, "FT.EXPLAIN i", "-ERR unknown command").await;
         expect_start(
             &cluster,
             0,

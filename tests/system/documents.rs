@@ -81,9 +81,9 @@ fn documents_survive_an_export_and_a_backup_and_their_absence_is_named() {
     assert!(warnings("restore without").contains(DAPR));
 }
 
-/// The key `k` with a value of `ReJSON-RL` in version 4, and no checksum.
+/// The key `k` with a value of `ReJSON-RL` in an unknown version, and no checksum.
 const BINARY_DOCUMENT: &[u8] =
-    b"REDIS0012\xfe\x00\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x05\x02\x01\x02\x00\xff\0\0\0\0\0\0\0\0";
+    b"REDIS0012\xfe\x00\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x05\x05\x02\x01\x02\x00\xff\0\0\0\0\0\0\0\0";
 
 fn read_request(input: &mut BufReader<TcpStream>) -> Option<String> {
     fn length(input: &mut BufReader<TcpStream>) -> Option<usize> {
@@ -163,6 +163,102 @@ fn documents_in_a_binary_format_are_fetched_from_their_server() {
     assert!(code == 0 && !errors.contains(DAPR), "{errors}");
     assert_eq!(text(&server, "JSON.GET k a"), "1");
     assert_eq!(text(&server, "EXPIRETIME k"), "Integer(4102444800)");
+}
+
+/// The key `k` as Redis 8.8 saves `{"a":[1,2]}`, with a packed array and no checksum.
+const CBOR_DOCUMENT: &[u8] =
+    b"REDIS0012\xfa\x0caof-preamble\x011\xfe\x00\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\
+      \x05\x08\xa1\x61a\xd8\x40\x42\x01\x02\x00\xff\0\0\0\0\0\0\0\0";
+
+fn changes_of_redis_8() -> Vec<u8> {
+    let lines = [
+        "SELECT 0",
+        "FT._CREATEIFNX i ON JSON SCHEMA $.t TAG",
+        "FT._ALTERIFNX i SCHEMA ADD $.b AS b NUMERIC",
+        "FT._ALIASADDIFNX now i",
+        "FT._ALIASDELIFX never",
+        "JSON.SET k $.b [0.5] FPHA FP16 NX",
+    ];
+    lines.map(request).concat()
+}
+
+#[test]
+fn the_documents_of_redis_8_arrive_from_an_aof_and_while_following() {
+    const CHANGED: &str = r#"{"a":[1,2],"b":[0.5]}"#;
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(&directory.path().join("data")).start();
+    std::fs::write(
+        directory.path().join("log.aof"),
+        [CBOR_DOCUMENT, &changes_of_redis_8()].concat(),
+    )
+    .unwrap();
+    let (code, errors) = admin(server.port, directory.path(), "import log.aof");
+    assert_eq!(
+        (code, &*text(&server, "JSON.GET k")),
+        (0, CHANGED),
+        "{errors}"
+    );
+    assert_eq!(
+        array(&server, "FT.SEARCH now @b:[0,1] TIMEOUT 0")[0],
+        Reply::Integer(1)
+    );
+
+    run(&server, &["FLUSHALL"]);
+    let url = mock_source(|line| {
+        let start = format!("+FULLRESYNC {} 0\r\n", "0".repeat(40)).into_bytes();
+        (line == "PSYNC ? -1")
+            .then(|| [start, framed(CBOR_DOCUMENT), changes_of_redis_8()].concat())
+    });
+    let mut command = admin_command(
+        server.port,
+        directory.path(),
+        &format!("import --follow {url}"),
+    );
+    let mut follower = command
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    until("the change is applied", || {
+        assert_eq!(follower.try_wait().unwrap(), None);
+        text(&server, "JSON.GET k") == CHANGED
+    });
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+}
+
+#[test]
+fn aliases_and_altered_indexes_survive_a_backup_and_an_import() {
+    let directory = tempfile::tempdir().unwrap();
+    let (source, target) = source_and_target(directory.path());
+    run(
+        &source,
+        &[
+            "FT.ALTER hashes SCHEMA ADD more TAG",
+            "FT.ALIASADD now hashes",
+        ],
+    );
+    assert_eq!(admin(source.port, directory.path(), "backup saved").0, 0);
+    let import = format!("import redis://127.0.0.1:{}", source.port);
+    let exact = "restore saved --exact --apply-config";
+    for (change, words) in [
+        ("PING", "restore saved"),
+        ("FT.ALTER hashes SCHEMA ADD other TAG", exact),
+        ("FT.ALIASUPDATE now vectors", exact),
+        ("FT.ALIASADD surplus vectors", exact),
+        ("FT.DROPINDEX hashes", &import),
+    ] {
+        run(&target, &[change]);
+        let (code, errors) = admin(target.port, directory.path(), words);
+        assert_eq!(code, 0, "{change}: {errors}");
+        assert_eq!(definitions(&target), definitions(&source), "{change}");
+        assert_eq!(
+            array(&target, "FT._LIST ALIASES"),
+            array(&source, "FT._LIST ALIASES"),
+            "{change}"
+        );
+    }
+    assert_eq!(array(&target, "FT.TAGVALS now more"), []);
 }
 
 const TURN_ON: &str = "CONFIG SET cluster.documents yes";
@@ -483,14 +579,14 @@ fn the_doctor_follows_an_index_to_its_memory_limit_and_back() {
 }
 
 #[test]
-fn a_redis_conf_may_load_the_json_and_search_modules_but_no_other() {
+fn a_redis_conf_may_load_the_stock_modules_but_no_other() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("redis.conf");
     let launch = Launch::memory(&directory.path().join("data")).flag(&file);
     let built_in = "loadmodule /opt/redis-stack/lib/redisearch.so MAXSEARCHRESULTS 10000\n\
                     loadmodule ./modules/redisjson/rejson.so\n";
     for (line, reason) in [
-        ("loadmodule redisbloom.so", "would be missing"),
+        ("loadmodule ldap.so", "would be missing"),
         ("search-default-dialect 2", "dialect 1"),
     ] {
         std::fs::write(&file, format!("{built_in}{line}\n")).unwrap();
@@ -501,8 +597,9 @@ fn a_redis_conf_may_load_the_json_and_search_modules_but_no_other() {
         );
         assert!(!errors.contains("redis.conf:1"), "{errors}");
     }
-    std::fs::write(&file, built_in).unwrap();
+    std::fs::write(&file, format!("{built_in}loadmodule redisbloom.so\n")).unwrap();
     let server = launch.start();
+    server.expect_output("lacks the module redisbloom");
     server.expect_output("built-in JSON and search");
     run(&server, &[VECTORS, "JSON.SET k $ {}"]);
 }

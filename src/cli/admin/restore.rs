@@ -138,7 +138,7 @@ pub(super) fn restore(
     };
     apply(client, |it| {
         // The backup's settings may turn the search commands off.
-        let drops_index = it.kind == Kind::Index && it.saved.is_none();
+        let drops_index = it.kind.is_of_search() && it.saved.is_none();
         drops_index || matches!(it.kind, Kind::Library | Kind::Policy) && !it.is_new_strong_policy()
     })?;
     // A cluster that evicts needs these policies before their keys, or it could evict them.
@@ -167,7 +167,7 @@ pub(super) fn restore(
     let activated = activated.unwrap_or_else(|| apply(client, Difference::is_new_strong_policy));
     apply(client, |it| it.kind == Kind::Setting)?;
     // After the settings, which may turn the search commands on, and after the keys, which an index would slow down.
-    apply(client, |it| it.kind == Kind::Index)?;
+    apply(client, |it| it.kind.is_of_search())?;
     match (had_documents(found), has_json(client)?) {
         (false, true) => warn_of_dapr("backup"),
         (true, false) if !(args.dry_run && args.apply_config) => note(

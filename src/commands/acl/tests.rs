@@ -143,7 +143,8 @@ fn commands_over_all_keys_and_channels_are_accounted_for() {
     );
     assert_eq!(
         names(&|it| it.write && it.spec.keys == KeySpec::None && !is_admin(it)),
-        "ft.create ft.dropindex function|delete function|flush function|load function|restore"
+        "ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex function|delete function|flush \
+         function|load function|restore"
     );
     let words = OwnedArgv::from_words([b"x".as_slice()]);
     assert_eq!(

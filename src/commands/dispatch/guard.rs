@@ -1,5 +1,5 @@
 //! Applies a user's limits and rules to a client's request. Dispatch comes here only if the cluster has users, the
-//! node has disabled commands, or its search indexes hold back writes.
+//! node has disabled commands, or it has search indexes.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Instant;
@@ -22,6 +22,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         (argv, place): (Argv<'_>, Option<Place>),
         out: &mut Vec<u8>,
     ) -> Ended {
+        if !self.node.users.have_rules() && !resolve(argv).is_some_and(search::concerns_indexes) {
+            return self.execute_permitted(session, (argv, place), out);
+        }
         acl::refresh(self.node, session);
         if session.handle.killed.load(Acquire) {
             return Ended::Close;
@@ -39,6 +42,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let is_within_rate = std::mem::take(&mut login.is_repeated)
             || !session.authenticated
             || count(login, self.instant);
+        let mut growth = search::IndexGrowth::default();
         // Dispatch rejects an unknown or malformed call itself.
         let refusal = if self.node.users.is_disabled(argv) {
             Some((None, unknown_command(argv)))
@@ -46,6 +50,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             && command.is_offered(self.node)
             && lookup::check(session, command, argv).is_ok()
             && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
+                .and_then(|()| growth.admit(self.node, session, (command, argv)))
         {
             if transaction::is_exec(command) {
                 for (_, queued) in transaction::queued(session) {
@@ -66,6 +71,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         let ended = self.execute_permitted(session, (argv, place), out);
         session.login.is_repeated = matches!(ended, Ended::Load(..) | Ended::Hold | Ended::Again);
+        if !session.login.is_repeated {
+            self.node.search.add_unindexed(growth.bound);
+        }
         ended
     }
 }
@@ -77,15 +85,17 @@ pub(super) fn try_admit(
     session: &mut Session,
     calls: &[(&Command, Argv<'_>)],
 ) -> bool {
+    let mut growth = search::IndexGrowth::default();
     let is_permitted = |call: &(&Command, Argv<'_>)| {
         !node.users.is_disabled(call.1)
             && acl::would_pass(node, session, *call)
             && !search::must_wait(node, session, *call)
-            && search::check_room(node, session, *call).is_ok()
+            && growth.admit(node, session, *call).is_ok()
     };
     if !calls.iter().all(is_permitted) || session.handle.killed.load(Acquire) {
         return false;
     }
+    node.search.add_unindexed(growth.bound);
     let login = &session.login;
     login.account.as_ref().is_none_or(|account| {
         // A MULTI block could run out of tokens halfway, and dispatch would then charge for it again.
@@ -143,5 +153,5 @@ fn admit(
     if transaction::is_exec(command) {
         acl::check_queued(node, session)?;
     }
-    search::check_room(node, session, (command, argv))
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context};
-use crate::json::{self, Budget, JsonError, Path, Value};
+use crate::json::{self, Budget, Excerpt, JsonError, Need, Path, Value};
 use crate::node::status::headroom::check_copy;
 use crate::node::{Deadline, Locked, Refusal};
 use crate::resp::{Argv, Reply};
@@ -75,12 +75,14 @@ pub(super) fn unreadable(error: JsonError) -> CommandError {
     }
 }
 
-pub(super) fn load(
-    context: &mut Context<'_>,
+pub(super) fn load<'k>(
+    keys: &'k mut Locked<'_>,
     key: &[u8],
+    path: &Path,
+    need: Need<'_>,
     budget: &mut Budget,
-) -> Result<Option<Value>, CommandError> {
-    let parsed = text(&mut context.keys, key)?.map(|text| json::parse_within(text, budget));
+) -> Result<Option<Excerpt<'k>>, CommandError> {
+    let parsed = text(keys, key)?.map(|text| Excerpt::open(text, path, need, budget));
     parsed.transpose().map_err(unreadable)
 }
 
@@ -96,18 +98,18 @@ pub(super) fn exists(keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal>
 /// Stores a document, and emits the event of the command.
 pub(super) fn store(
     context: &mut Context<'_>,
-    (key, document): (&[u8], Value),
+    key: &[u8],
+    stored: &[u8],
     event: &'static str,
 ) -> Result<(), CommandError> {
-    let stored = json::to_stored(&document)?;
-    drop(document);
     context.room().check_value(stored.len())?;
-    put(context, (key, &stored), event)
+    put(context, key, stored, event)
 }
 
 pub(super) fn put(
     context: &mut Context<'_>,
-    (key, stored): (&[u8], &[u8]),
+    key: &[u8],
+    stored: &[u8],
     event: &'static str,
 ) -> Result<(), CommandError> {
     context.keys.set(key, stored, Deadline::Keep)?;

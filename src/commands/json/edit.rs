@@ -6,7 +6,7 @@ use super::document::{
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::json::values::{self, Arithmetic};
-use crate::json::{self, Budget, JsonError, Value, edit};
+use crate::json::{self, Budget, JsonError, Need, Value, edit};
 use crate::resp::{Argv, Protocol, Reply};
 
 /// One call of such a command.
@@ -14,6 +14,7 @@ struct Edit<'a> {
     key: &'a [u8],
     path: PathArg<'a>,
     event: &'static str,
+    need: Need<'a>,
     budget: Budget,
 }
 
@@ -23,6 +24,7 @@ impl<'a> Edit<'a> {
             key: argv.get(1).unwrap_or_default(),
             path,
             event,
+            need: Need::Shape,
             budget: new_budget(),
         }
     }
@@ -32,17 +34,22 @@ impl<'a> Edit<'a> {
         Ok(Self::new(argv, PathArg::parse(argv.get(2))?, event))
     }
 
-    /// Calls `change` for each match, and stores the document if a result `is_change`.
+    /// Calls `change` for each match, and stores the document if a result `is_change`. `change` also gets the
+    /// number of elements that its array omits.
     fn apply<T>(
         &mut self,
         context: &mut Context<'_>,
-        change: impl FnMut(&mut Value, &mut Budget) -> Result<T, JsonError>,
+        mut change: impl FnMut(&mut Value, usize, &mut Budget) -> Result<T, JsonError>,
         is_change: fn(&T) -> bool,
     ) -> Result<Vec<T>, CommandError> {
-        let mut document = load(context, self.key, &mut self.budget)?.ok_or(NO_KEY)?;
-        let results = edit::each(&mut document, &self.path.path, &mut self.budget, change)?;
+        let (path, budget) = (&self.path.path, &mut self.budget);
+        let mut part = load(&mut context.keys, self.key, path, self.need, budget)?.ok_or(NO_KEY)?;
+        let results = edit::each(&mut part.value, &part.path, budget, |found, budget| {
+            change(found, part.omitted, budget)
+        })?;
         if results.iter().any(is_change) {
-            store(context, (self.key, document), self.event)?;
+            let stored = part.into_stored(budget)?;
+            store(context, self.key, &stored, self.event)?;
         }
         Ok(results)
     }
@@ -67,7 +74,7 @@ impl<'a> Edit<'a> {
 
 pub(super) fn clear(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut edit = Edit::new(argv, PathArg::last(argv, 2)?, "json.clear");
-    let cleared = edit.apply(context, |found, _| Ok(values::clear(found)), |it| *it)?;
+    let cleared = edit.apply(context, |found, _, _| Ok(values::clear(found)), |it| *it)?;
     let count = cleared.into_iter().filter(|it| *it).count();
     context.reply.integer(count as i64);
     Ok(Flow::Done)
@@ -75,7 +82,7 @@ pub(super) fn clear(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn toggle(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut edit = Edit::parse(argv, "json.toggle")?;
-    let toggle = |found: &mut Value, _: &mut Budget| {
+    let toggle = |found: &mut Value, _, _: &mut Budget| {
         let toggled = found.as_bool().map(|it| !it);
         if let Some(toggled) = toggled {
             *found = toggled.into();
@@ -112,7 +119,7 @@ fn calculate(
     let Value::Number(operand) = operand else {
         return Err(CommandError::text("ERR bad input number"));
     };
-    let calculate = |found: &mut Value, _: &mut Budget| {
+    let calculate = |found: &mut Value, _, _: &mut Budget| {
         let Value::Number(number) = found else {
             return Ok(Value::Null);
         };
@@ -145,7 +152,7 @@ pub(super) fn strappend(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let suffix = json::parse_within(suffix.unwrap_or_default(), &mut edit.budget)?;
     let text = suffix.as_str();
     let text = text.ok_or_else(|| wrong_type("string", &suffix))?;
-    let append = |found: &mut Value, budget: &mut Budget| match found {
+    let append = |found: &mut Value, _, budget: &mut Budget| match found {
         Value::String(string) => values::append_text(string, text, budget).map(Some),
         _ => Ok(None),
     };
@@ -172,8 +179,11 @@ fn insert(
 ) -> Outcome {
     let parse = |text| json::parse_within(text, &mut edit.budget);
     let inserted = texts.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    let insert = |found: &mut Value, budget: &mut Budget| {
-        let insert = |array| values::insert(array, index, &inserted, budget);
+    edit.need = Need::Gap(index);
+    let insert = |found: &mut Value, omitted: usize, budget: &mut Budget| {
+        // An array that omits elements is only the gap at the index.
+        let index = index.filter(|_| omitted == 0);
+        let insert = |array| values::insert(array, index, &inserted, budget).map(|it| it + omitted);
         found.as_array_mut().map(insert).transpose()
     };
     let results = edit.apply(context, insert, Option::is_some)?;
@@ -184,7 +194,8 @@ pub(super) fn arrpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Args::new(argv, 4).finish()?;
     let mut edit = Edit::parse(argv, "json.arrpop")?;
     let index = argv.get(3).map_or(Ok(-1), integer)?;
-    let pop = |found: &mut Value, budget: &mut Budget| {
+    edit.need = Need::Element(index);
+    let pop = |found: &mut Value, _, budget: &mut Budget| {
         let pop = |array| values::pop(array, index, budget);
         found.as_array_mut().map(pop).transpose()
     };
@@ -201,9 +212,10 @@ pub(super) fn arrpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn arrtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (mut edit, mut args) = (Edit::parse(argv, "json.arrtrim")?, Args::new(argv, 3));
-    let range = (args.integer()?, args.integer()?);
-    let trim = |found: &mut Value, budget: &mut Budget| {
-        let trim = |array| values::trim(array, range, budget);
+    let (start, stop) = (args.integer()?, args.integer()?);
+    edit.need = Need::Trimmed { start, stop };
+    let trim = |found: &mut Value, omitted: usize, budget: &mut Budget| {
+        let trim = |array| values::trim(array, (start, stop), budget).map(|it| it + omitted);
         found.as_array_mut().map(trim).transpose()
     };
     let results = edit.apply(context, trim, Option::is_some)?;

@@ -10,19 +10,31 @@ use super::document::{
 };
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::json::{self, Budget, Format, Value, Writer, values};
-use crate::node::Refusal;
+use crate::json::{self, Budget, Excerpt, Format, JsonError, Need, Outline, Value, Writer, values};
 use crate::node::status::headroom::check_copy;
+use crate::node::{Locked, Refusal};
 use crate::resp::{Argv, Protocol, Reply};
 
-/// The options and the paths of JSON.GET. A repeated path counts once.
+/// Each static path is looked up by a pass over its objects' members. Many paths share one parse instead.
+const SLICED_PATHS_MAX: usize = 16;
+
+/// The options and the paths of JSON.GET.
+struct Selection<'a> {
+    format: Format<'a>,
+    /// A repeated path is here once.
+    paths: Vec<PathArg<'a>>,
+    /// The call has several paths, so the reply is an object.
+    is_keyed: bool,
+}
+
 fn get_arguments<'a>(
     mut args: Args<'a>,
     budget: &mut Budget,
-) -> Result<(Format<'a>, Vec<PathArg<'a>>), CommandError> {
+) -> Result<Selection<'a>, CommandError> {
     /// A parsed path takes at most about so much memory for each byte of its text.
     const BYTES_PER_PATH_BYTE: usize = 100;
     let (mut format, mut paths, mut texts) = (Format::default(), Vec::new(), BTreeSet::new());
+    let mut is_keyed = false;
     while !args.is_done() {
         if args.take("INDENT") {
             format.indent = args.bytes()?;
@@ -34,6 +46,7 @@ fn get_arguments<'a>(
             return Err(CommandError::text("ERR FORMAT is not supported"));
         } else if !args.take("NOESCAPE") {
             let text = args.bytes()?;
+            is_keyed = !texts.is_empty();
             if texts.insert(text) {
                 paths.push(PathArg::parse(Some(text))?);
                 budget.charge_bytes(BYTES_PER_PATH_BYTE * text.len())?;
@@ -43,17 +56,21 @@ fn get_arguments<'a>(
     if paths.is_empty() {
         paths.push(PathArg::parse(None)?);
     }
-    Ok((format, paths))
+    Ok(Selection {
+        format,
+        paths,
+        is_keyed,
+    })
 }
 
 pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (key, budget) = (argv.get(1).unwrap_or_default(), &mut new_budget());
-    let (format, paths) = get_arguments(Args::new(argv, 2), budget)?;
+    let selection = get_arguments(Args::new(argv, 2), budget)?;
     let Some(text) = document::text(&mut context.keys, key)? else {
         context.reply.null();
         return Ok(Flow::Done);
     };
-    match render(text, (format, &paths), budget)? {
+    match render(text, &selection, budget)? {
         Ok(rendered) => context.reply.bulk(&rendered),
         Err(missing) => return Err(missing.missing()),
     }
@@ -62,7 +79,11 @@ pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (count, budget) = (argv.len() - 2, &mut new_budget());
-    let paths = [PathArg::parse(argv.get(count + 1))?];
+    let selection = Selection {
+        format: Format::default(),
+        paths: vec![PathArg::parse(argv.get(count + 1))?],
+        is_keyed: false,
+    };
     // A repeated key is parsed once. These are the positions of the replies so far.
     let mut replied: BTreeMap<&[u8], (usize, usize)> = BTreeMap::new();
     context.reply.array(count);
@@ -82,7 +103,7 @@ pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             }
         };
         let rendered = match document::text(&mut context.keys, key) {
-            Ok(Some(text)) => render(text, (Format::default(), &paths), budget)?.ok(),
+            Ok(Some(text)) => render(text, &selection, budget)?.ok(),
             Ok(None) | Err(Refusal::WrongType) => None,
             Err(refusal) => return Err(refusal.into()),
         };
@@ -99,13 +120,23 @@ pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 /// The text that JSON.GET gives for a document, or a legacy path that has no match.
 fn render<'t, 'p>(
     text: &'t [u8],
-    (format, paths): (Format<'_>, &'p [PathArg<'p>]),
+    selection: &'p Selection<'p>,
     budget: &mut Budget,
 ) -> Result<Result<Cow<'t, [u8]>, &'p PathArg<'p>>, CommandError> {
-    let is_legacy = paths.iter().all(|it| it.path.is_legacy());
-    // The most common read needs no tree.
-    if matches!(paths, [only] if only.path.is_root()) && format == Format::default() {
-        json::check(text).map_err(unreadable)?;
+    let paths = || selection.paths.iter().map(|it| &it.path);
+    let is_legacy = paths().all(json::Path::is_legacy);
+    let is_plain = selection.format == Format::default()
+        && paths().len() <= SLICED_PATHS_MAX
+        && paths().all(json::Path::is_static);
+    let depth = paths().map(json::Path::depth).max().unwrap_or(0);
+    let outline = is_plain
+        .then(|| Outline::scan(text, depth, budget))
+        .flatten();
+    // The root can be read even if it exceeds the limits on size.
+    if is_plain && depth == 0 && !selection.is_keyed {
+        if outline.is_none() {
+            json::check(text).map_err(unreadable)?;
+        }
         return Ok(Ok(if is_legacy {
             Cow::Borrowed(text)
         } else {
@@ -113,38 +144,64 @@ fn render<'t, 'p>(
             Cow::Owned([b"[", text, b"]"].concat())
         }));
     }
-    let document = json::parse_within(text, budget).map_err(unreadable)?;
-    let mut all = Vec::with_capacity(paths.len());
-    for path in paths {
-        let matches = path.path.select(&document, budget)?;
-        if is_legacy && matches.is_empty() {
+    let document = match outline {
+        Some(_) => Value::Null,
+        None => json::parse_for(text, paths(), budget).map_err(unreadable)?,
+    };
+    let mut all = Vec::with_capacity(paths().len());
+    for path in &selection.paths {
+        let matches = match outline.as_ref().map(|it| it.text_at(&path.path)) {
+            Some(Some(text)) => Matches::Text(text),
+            Some(None) => Matches::Parsed(Vec::new()),
+            None => Matches::Parsed(path.path.select(&document, budget)?),
+        };
+        if is_legacy && matches!(&matches, Matches::Parsed(it) if it.is_empty()) {
             return Ok(Err(path));
         }
         all.push((path.text, matches));
     }
-    let write = |writer: &mut Writer<'_>, matches: Vec<&Value>| match matches.first() {
-        Some(first) if is_legacy => writer.value(first),
-        _ => writer.array(matches),
-    };
-    let mut writer = Writer::new(format, budget);
-    match <[_; 1]>::try_from(all) {
-        Ok([(_, matches)]) => write(&mut writer, matches)?,
-        Err(all) => writer.object(all, write)?,
+    let mut writer = Writer::new(selection.format, budget);
+    match all.pop_if(|_| !selection.is_keyed) {
+        Some((_, only)) => only.write(&mut writer, is_legacy)?,
+        None => writer.object(all, |writer, it| it.write(writer, is_legacy))?,
     }
     Ok(Ok(Cow::Owned(writer.finish())))
 }
 
+/// What one path of JSON.GET has found.
+enum Matches<'a> {
+    /// One match, as it is stored.
+    Text(&'a [u8]),
+    Parsed(Vec<&'a Value>),
+}
+
+impl Matches<'_> {
+    fn write(self, writer: &mut Writer<'_>, is_legacy: bool) -> Result<(), JsonError> {
+        match self {
+            Self::Text(text) if is_legacy => writer.text(text),
+            Self::Text(text) => [b"[", text, b"]"]
+                .into_iter()
+                .try_for_each(|it| writer.text(it)),
+            Self::Parsed(all) => match all.first() {
+                Some(first) if is_legacy => writer.value(first),
+                _ => writer.array(all),
+            },
+        }
+    }
+}
+
 /// The key's document and the path of a command that has no other arguments.
 struct Read<'a> {
-    document: Option<Value>,
+    document: Option<Excerpt<'a>>,
     path: PathArg<'a>,
     budget: Budget,
 }
 
 impl<'a> Read<'a> {
-    fn new(context: &mut Context<'_>, argv: Argv<'a>) -> Result<Self, CommandError> {
+    fn new(keys: &'a mut Locked<'_>, argv: Argv<'a>, need: Need<'_>) -> Result<Self, CommandError> {
         let (path, mut budget) = (PathArg::last(argv, 2)?, new_budget());
-        let document = load(context, argv.get(1).unwrap_or_default(), &mut budget)?;
+        let key = argv.get(1).unwrap_or_default();
+        let document = load(keys, key, &path.path, need, &mut budget)?;
         Ok(Self {
             document,
             path,
@@ -163,7 +220,8 @@ impl<'a> Read<'a> {
         let Some(document) = &self.document else {
             return self.reply_without_key(reply);
         };
-        let matches = self.path.path.select(document, &mut self.budget)?;
+        let matches = document.matches(&mut self.budget)?;
+        let length = |found: &Value| Some(length(found)? + document.omitted);
         if !self.path.path.is_legacy() {
             reply_each(reply, matches.into_iter().map(length), reply_length);
             return Ok(Flow::Done);
@@ -190,7 +248,7 @@ impl<'a> Read<'a> {
 }
 
 pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(context, argv)?.reply_lengths(
+    Read::new(&mut context.keys, argv, Need::Shape)?.reply_lengths(
         &mut context.reply,
         |found| found.as_str().map(str::len),
         |path, first| Some(first.map_or_else(|| path.missing(), |it| wrong_type("string", it))),
@@ -198,7 +256,7 @@ pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn arrlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(context, argv)?.reply_lengths(
+    Read::new(&mut context.keys, argv, Need::Gap(None))?.reply_lengths(
         &mut context.reply,
         |found| found.as_array().map(Vec::len),
         |path, first| {
@@ -208,7 +266,7 @@ pub(super) fn arrlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn objlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(context, argv)?.reply_lengths(
+    Read::new(&mut context.keys, argv, Need::Names)?.reply_lengths(
         &mut context.reply,
         |found| Some(found.as_object()?.len()),
         |_, first| first.map(|it| wrong_type("object", it)),
@@ -216,11 +274,14 @@ pub(super) fn objlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (Read::new(context, argv)?, &mut context.reply);
+    let (mut read, reply) = (
+        Read::new(&mut context.keys, argv, Need::Names)?,
+        &mut context.reply,
+    );
     let Some(document) = &read.document else {
         return read.reply_without_key(reply);
     };
-    let mut matches = read.path.path.select(document, &mut read.budget)?;
+    let mut matches = document.matches(&mut read.budget)?;
     if read.path.path.is_legacy() {
         matches.truncate(1);
         match matches.first() {
@@ -246,9 +307,15 @@ pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (Read::new(context, argv)?, &mut context.reply);
-    let select = |document| read.path.path.select(document, &mut read.budget);
-    let matches = read.document.as_ref().map(select).transpose()?;
+    let (mut read, reply) = (
+        Read::new(&mut context.keys, argv, Need::Shape)?,
+        &mut context.reply,
+    );
+    let matches = read
+        .document
+        .as_ref()
+        .map(|it| it.matches(&mut read.budget))
+        .transpose()?;
     let write =
         |reply: &mut Reply<'_>, found: &Value| reply.bulk(values::type_name(found).as_bytes());
     if reply.protocol() == Protocol::Resp3 {
@@ -267,12 +334,15 @@ pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn resp(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (Read::new(context, argv)?, &mut context.reply);
+    let (mut read, reply) = (
+        Read::new(&mut context.keys, argv, Need::Everything)?,
+        &mut context.reply,
+    );
     let Some(document) = &read.document else {
         reply.null();
         return Ok(Flow::Done);
     };
-    let mut matches = read.path.path.select(document, &mut read.budget)?;
+    let mut matches = document.matches(&mut read.budget)?;
     if !read.path.path.is_legacy() {
         reply.array(matches.len());
     } else if matches.is_empty() {
@@ -317,8 +387,9 @@ pub(super) fn arrindex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let bound = |position| argv.get(position).map_or(Ok(0), integer);
     let range = (bound(4)?, bound(5)?);
     Args::new(argv, 6).finish()?;
-    let document = load(context, key, budget)?.ok_or_else(|| path.missing())?;
-    let mut matches = path.path.select(&document, budget)?;
+    let document = load(&mut context.keys, key, &path.path, Need::Everything, budget)?;
+    let document = document.ok_or_else(|| path.missing())?;
+    let mut matches = document.matches(budget)?;
     let reply = &mut context.reply;
     if path.path.is_legacy() {
         matches.truncate(1);

@@ -6,7 +6,7 @@ use super::document::{self, PathArg, load, new_budget, store};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::json::edit::{self, Condition};
-use crate::json::{self, Value};
+use crate::json::{self, Excerpt, Need, Value};
 use crate::resp::Argv;
 
 const NOT_AT_ROOT: CommandError = CommandError::text("ERR new objects must be created at the root");
@@ -49,21 +49,21 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         } else {
             Condition::IfPresent
         };
-        (condition != refusing).then_some(value)
+        (condition != refusing).then(|| Excerpt::whole(value, &path))
     } else {
-        match load(context, key, budget)? {
-            Some(mut document) => {
-                edit::set(&mut document, (&path, &value), condition, budget)?.then_some(document)
+        match load(&mut context.keys, key, &path, Need::Shape, budget)? {
+            Some(mut part) => {
+                edit::set(&mut part.value, (&part.path, &value), condition, budget)?.then_some(part)
             }
             None if condition == Condition::IfPresent => None,
             None => return Err(NOT_AT_ROOT),
         }
     };
-    let has_written = written.is_some();
-    if let Some(document) = written {
-        store(context, (key, document), "json.set")?;
-    }
-    ok_or_null(context, has_written)
+    let Some(stored) = written.map(|it| it.into_stored(budget)).transpose()? else {
+        return ok_or_null(context, false);
+    };
+    store(context, key, &stored, "json.set")?;
+    ok_or_null(context, true)
 }
 
 /// Edits copies of all documents before it stores any, so an error changes nothing.
@@ -72,32 +72,53 @@ pub(super) fn mset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !args.left().is_multiple_of(3) {
         return Err(CommandError::Arity("json.mset".into()));
     }
-    let mut documents: BTreeMap<&[u8], Value> = BTreeMap::new();
+    let mut edits_left: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for key in argv.iter().skip(1).step_by(3) {
+        *edits_left.entry(key).or_default() += 1;
+    }
+    // A document with several edits is parsed once, as a whole.
+    let mut unfinished: BTreeMap<&[u8], Value> = BTreeMap::new();
+    let mut all = BTreeMap::new();
     while !args.is_done() {
         let (key, path) = (args.bytes()?, PathArg::parse(Some(args.bytes()?))?);
-        let mut value = json::parse_within(args.bytes()?, budget)?;
-        if path.path.is_root() {
-            document::exists(&mut context.keys, key)?;
+        let value = json::parse_within(args.bytes()?, budget)?;
+        let is_last = *edits_left.entry(key).and_modify(|it| *it -= 1).or_default() == 0;
+        let (keys, earlier) = (&mut context.keys, unfinished.remove(key));
+        let part = if path.path.is_root() {
+            document::exists(keys, key)?;
+            Excerpt::whole(value, &path.path)
         } else {
-            let mut document = match documents.remove(key) {
-                Some(document) => document,
-                None => load(context, key, budget)?.ok_or(NOT_AT_ROOT)?,
+            let mut part = match earlier {
+                Some(document) => Excerpt::whole(document, &path.path),
+                None if is_last => {
+                    load(keys, key, &path.path, Need::Shape, budget)?.ok_or(NOT_AT_ROOT)?
+                }
+                None => {
+                    let text = document::text(keys, key)?.ok_or(NOT_AT_ROOT)?;
+                    let parsed = json::parse_within(text, budget).map_err(document::unreadable)?;
+                    Excerpt::whole(parsed, &path.path)
+                }
             };
-            let change = (&path.path, &value);
-            if !edit::set(&mut document, change, Condition::Always, budget)? {
+            if !edit::set(
+                &mut part.value,
+                (&part.path, &value),
+                Condition::Always,
+                budget,
+            )? {
                 return Err(path.missing());
             }
-            value = document;
+            part
+        };
+        if is_last {
+            all.insert(key, part.into_stored(budget)?);
+        } else {
+            unfinished.insert(key, part.value);
         }
-        documents.insert(key, value);
     }
-    let encode = |(key, document)| json::to_stored(&document).map(|stored| (key, stored));
-    let all: Result<Vec<_>, _> = documents.into_iter().map(encode).collect();
-    let all = all?;
-    let bytes = all.iter().map(|(_, stored)| stored.len()).sum();
+    let bytes = all.values().map(Vec::len).sum();
     context.room().check_value(bytes)?;
     for (key, stored) in all {
-        document::put(context, (key, &stored), "json.mset")?;
+        document::put(context, key, &stored, "json.mset")?;
     }
     ok_or_null(context, true)
 }
@@ -106,17 +127,22 @@ pub(super) fn merge(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (mut args, budget) = (Args::new(argv, 1), &mut new_budget());
     let (key, path) = (args.bytes()?, PathArg::parse(Some(args.bytes()?))?.path);
     let patch = json::parse_within(args.bytes()?, budget)?;
-    let document = match load(context, key, budget)? {
-        Some(mut document) => {
-            if !edit::merge(&mut document, (&path, &patch), budget)? {
+    let need = match patch.as_object().map(|it| (it.keys().next(), it.len())) {
+        Some((Some(name), 1)) => Need::Member(name),
+        Some(_) => Need::Everything,
+        None => Need::Shape,
+    };
+    let stored = match load(&mut context.keys, key, &path, need, budget)? {
+        Some(mut part) => {
+            if !edit::merge(&mut part.value, (&part.path, &patch), budget)? {
                 return ok_or_null(context, false);
             }
-            document
+            part.into_stored(budget)?
         }
-        None if path.is_root() => patch,
+        None if path.is_root() => json::to_stored(&patch)?,
         None => return Err(NOT_AT_ROOT),
     };
-    store(context, (key, document), "json.merge")?;
+    store(context, key, &stored, "json.merge")?;
     ok_or_null(context, true)
 }
 
@@ -130,10 +156,11 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             document::notify(context, key, "json.del");
             removed = 1;
         }
-    } else if let Some(mut document) = load(context, key, budget)? {
-        removed = edit::delete(&mut document, &path, budget)?;
+    } else if let Some(mut part) = load(&mut context.keys, key, &path, Need::Shape, budget)? {
+        removed = edit::delete(&mut part.value, &part.path, budget)?;
         if removed > 0 {
-            store(context, (key, document), "json.del")?;
+            let stored = part.into_stored(budget)?;
+            store(context, key, &stored, "json.del")?;
         }
     }
     context.reply.integer(removed as i64);

@@ -1,5 +1,8 @@
 //! The JSON commands on one node: both dialects and protocols, policies, and the setting that hides them.
 
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+
 use crate::commands::testing::{Bench, render};
 use crate::commands::{Registry, Trait};
 use crate::json::{MARKER, with_marker};
@@ -25,6 +28,10 @@ fn reads_reply_for_each_match_or_for_the_first() {
         ("JSON.GET k a none", "-ERR Path '$.none' does not exist"),
         ("JSON.GET k INDENT > NEWLINE | NOESCAPE l", "[|>1,|>2|]"),
         ("JSON.GET k SPACE _ o", r#"{"a":_"x","l":_[]}"#),
+        ("JSON.GET k $.a $.a", r#"{"$.a":[1]}"#),
+        ("JSON.GET k $.l[-9]", "[1]"),
+        ("JSON.GET k $[?@>false]", "[true]"),
+        ("JSON.GET k $[?@a=='x'].l", "[[]]"),
         ("JSON.GET none $", "nil"),
         ("SET plain 1", "+OK"),
         ("JSON.MGET k none plain k $.a", "[[1], nil, nil, [1]]"),
@@ -326,4 +333,71 @@ fn the_setting_makes_the_commands_unknown_everywhere() {
             assert!(reply.contains("Unknown Redis command"), "{reply}");
         }
     }
+}
+
+fn pick<T: Copy>(random: &mut SmallRng, items: &[T]) -> T {
+    items[random.next_u32() as usize % items.len()]
+}
+
+fn random_value(random: &mut SmallRng, depth: u32) -> String {
+    let (mut children, is_object) = (Vec::new(), pick(random, &[true, false]));
+    if random.next_u32() % 3 >= depth {
+        let scalars = [
+            "0",
+            "-12",
+            "2.5",
+            "1e21",
+            "true",
+            "null",
+            r#""é\\""#,
+            r#""],\"a\":{""#,
+        ];
+        return pick(random, &scalars).to_owned();
+    }
+    for name in [r#""b":"#, r#""a":"#, r#""\"":"#] {
+        if pick(random, &[true, true, false]) {
+            let name = if is_object { name } else { "" };
+            children.push(format!("{name}{}", random_value(random, depth - 1)));
+        }
+    }
+    let [open, close] = if is_object { ['{', '}'] } else { ['[', ']'] };
+    format!("{open}{}{close}", children.join(","))
+}
+
+/// A space before a stored text makes every command parse all of it.
+#[test]
+fn a_plain_path_gives_what_a_parse_of_the_whole_document_gives() {
+    const CALLS: &str = "GET k P,GET k P P,GET k P $.a.*,GET k INDENT _ P,TYPE k P,RESP k P,STRLEN k P,OBJKEYS k P,\
+        OBJLEN k P,ARRLEN k P,ARRINDEX k P V,SET k P V,SET k P V NX,SET k P V XX,MSET k P V,MSET k P V k P V,\
+        MERGE k P V,MERGE k P {\"a\":null},DEL k P,CLEAR k P,TOGGLE k P,NUMINCRBY k P I,STRAPPEND k P \"x\",\
+        ARRAPPEND k P V V,ARRINSERT k P I V,ARRPOP k P I,ARRTRIM k P I I";
+    let (mut bench, random) = (Bench::new(), &mut SmallRng::seed_from_u64(1));
+    let mut changes = 0;
+    for call in CALLS.split(',').cycle().take(3_000) {
+        let document = random_value(random, 3);
+        let words = call.split(' ').map(|word| match word {
+            "P" => {
+                let mut path = pick(random, &["$", "$", ""]).to_owned();
+                for _ in 0..pick(random, &[0, 1, 1, 1, 2, 2, 3]).max(u8::from(path.is_empty())) {
+                    path += pick(
+                        random,
+                        &[".a", ".b", "['\"']", "[0]", "[1]", "[-1]", "[-3]"],
+                    );
+                }
+                path
+            }
+            "V" => random_value(random, 2),
+            "I" => pick(random, &[-4, -2, -1, 0, 1, 2, 3]).to_string(),
+            other => other.to_owned(),
+        });
+        let line = format!("JSON.{}", words.collect::<Vec<_>>().join(" "));
+        let [plain, general] = ["", " "].map(|space| {
+            let stored = with_marker(format!("{space}{document}").as_bytes());
+            bench.run_bytes(&[b"SET", b"k", &stored]);
+            [&line, "JSON.GET k"].map(|it| bench.run(it).replace(' ', ""))
+        });
+        assert_eq!(plain, general, "{line} on {document}");
+        changes += usize::from(plain[1] != document);
+    }
+    assert!(changes > 200, "{changes}");
 }

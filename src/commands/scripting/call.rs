@@ -21,6 +21,7 @@ use crate::commands::dispatch::{self, Ended};
 use crate::commands::growth::Growth;
 use crate::commands::registry::Command;
 use crate::commands::scratch::keys_of;
+use crate::commands::search::IndexGrowth;
 use crate::commands::spec::KeySpec;
 use crate::commands::transaction::buffered::{self, Interrupt};
 use crate::commands::{CommandError, Context, sort, transaction};
@@ -57,6 +58,7 @@ pub(super) struct Calls<'c, 'a> {
     pub(super) last_error: Option<String>,
     pub(super) refusals: ScriptRefusals,
     pub(super) growth: Growth,
+    pub(super) index_growth: IndexGrowth,
     /// What it has read from the disk under its locks, where the cache cannot evict it.
     pub(super) loaded: Meter,
 }
@@ -290,6 +292,14 @@ impl Calls<'_, '_> {
         let admitted = self.growth.admit(self.context, (command, argv));
         if let Err(error) = admitted.and_then(|()| Ok(self.context.room().check_value(length)?)) {
             return Err(out_of_room(error.to_string().as_bytes()).unwrap_or(error));
+        }
+        if command.denyoom && self.context.node.users.need_checks() {
+            let has_written = self.has_written();
+            let may_refuse = !self.flags.allows_oom && !has_written;
+            let Context { node, session, .. } = &*self.context;
+            self.index_growth
+                .admit_in_script(node, session, (command, argv), self.named, may_refuse)
+                .map_err(|it| if has_written { out_of_memory() } else { it })?;
         }
         if (command.write || command.publishes) && !self.watchdog.begin_write() {
             return Err(STOPPED);

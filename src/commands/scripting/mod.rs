@@ -48,6 +48,7 @@ use self::watchdog::{Stop, Watchdog};
 use super::args::integer;
 use super::audit::ScriptRefusals;
 use super::growth::Growth;
+use super::search::IndexGrowth;
 use super::{Broadcast, Command, CommandError, Context, Flow, Outcome, Plan, Registry, Trait};
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
@@ -295,6 +296,7 @@ fn run(
         last_error: None,
         refusals: ScriptRefusals::default(),
         growth: Growth::default(),
+        index_growth: IndexGrowth::default(),
         loaded: Meter::default(),
         context,
     });

@@ -5,16 +5,19 @@ mod table;
 
 use std::sync::Arc;
 
-pub(super) use self::limits::{check_room, must_wait};
+pub(crate) use self::limits::INDEXES_FULL;
+pub(super) use self::limits::{IndexGrowth, check_full, concerns_indexes, must_wait};
 pub(super) use self::table::COMMANDS;
 use self::table::Verb;
 use super::acl::{check_prefixes, covers_prefixes};
 use super::args::Args;
 use super::{Command, CommandError, Context, Flow, Outcome};
 use crate::acl::Access;
+use crate::membership::Capability;
 use crate::node::Node;
+use crate::node::search::AliasChange;
 use crate::resp::Argv;
-use crate::search::{Definition, DropIndex, Request, Schema, SearchError};
+use crate::search::{Alias, CursorCall, Definition, DropIndex, Request, SearchError, TagValues};
 use crate::session::Session;
 use crate::types::Database;
 
@@ -22,7 +25,14 @@ use crate::types::Database;
 #[derive(Debug)]
 pub(crate) enum SearchCall {
     Create(Definition),
-    Query(Arc<Schema>, Arc<Request>),
+    Alter {
+        old: Definition,
+        altered: Definition,
+    },
+    Alias(AliasChange),
+    Query(Definition, Arc<Request>),
+    Cursor(Definition, CursorCall),
+    TagValues(Definition, TagValues),
     Describe(Definition),
     Drop {
         definition: Definition,
@@ -43,15 +53,38 @@ impl SearchCall {
             Verb::Create => return Err("Cannot create index on db != 0".to_owned()),
             _ => return Err("ERR indexes exist only in database 0".to_owned()),
         }
-        let (catalog, name) = (
-            node.search.definitions.catalog(),
-            argv.get(1).unwrap_or_default(),
-        );
-        let find = |missing| catalog.get(name).cloned().ok_or(missing);
+        if !matches!(
+            verb,
+            Verb::Create | Verb::Drop | Verb::Info | Verb::Search | Verb::Aggregate
+        ) {
+            node.routing().require(Capability::WiderSearch)?;
+        }
+        let catalog = node.search.definitions.catalog();
+        let [name, second] = [1, 2].map(|it| argv.get(it).unwrap_or_default());
+        let find = |missing| catalog.resolve(name).cloned().ok_or(missing);
         let (definition, access) = match verb {
+            Verb::Alter => (find(SearchError::NoIndexToDescribe), Access::WRITE),
+            Verb::AddAlias | Verb::UpdateAlias => (
+                catalog
+                    .get(second)
+                    .cloned()
+                    .ok_or(SearchError::NoIndexToAlias),
+                Access::WRITE,
+            ),
+            Verb::DeleteAlias => (
+                catalog.aliased(name).cloned().ok_or(SearchError::NoAlias),
+                Access::WRITE,
+            ),
+            Verb::Cursor => (
+                catalog
+                    .resolve(second)
+                    .cloned()
+                    .ok_or(SearchError::NoIndexToQuery(second.to_vec())),
+                Access::READ,
+            ),
             Verb::Create => (Definition::parse(argv), Access::WRITE),
             Verb::Drop => (find(SearchError::NoIndexToDrop), Access::WRITE),
-            Verb::Info => (find(SearchError::NoIndexToDescribe), Access::READ),
+            Verb::Info | Verb::TagValues => (find(SearchError::NoIndexToDescribe), Access::READ),
             Verb::Search | Verb::Aggregate => (
                 find(SearchError::NoIndexToQuery(name.to_vec())),
                 Access::READ,
@@ -60,12 +93,28 @@ impl SearchCall {
         let definition = definition.map_err(|error| error.to_string())?;
         let schema = Arc::clone(&definition.schema);
         check_prefixes(node, session, (command, argv), &schema, access)?;
-        let query = |request| Self::Query(Arc::clone(&schema), Arc::new(request));
+        if let (Verb::UpdateAlias, Some(former)) = (verb, catalog.aliased(name)) {
+            check_prefixes(node, session, (command, argv), &former.schema, access)?;
+        }
+        let query = |request| Self::Query(definition.clone(), Arc::new(request));
         let call = match verb {
             Verb::Create => Ok(Self::Create(definition)),
             Verb::Info => Ok(Self::Describe(definition)),
             Verb::Search => Request::search(argv, &schema).map(query),
             Verb::Aggregate => Request::aggregate(argv, &schema).map(query),
+            Verb::Cursor => CursorCall::parse(argv).map(|it| Self::Cursor(definition, it)),
+            Verb::TagValues => {
+                TagValues::new(second, &schema).map(|it| Self::TagValues(definition, it))
+            }
+            Verb::Alter => definition.altered(argv).map(|altered| Self::Alter {
+                old: definition,
+                altered,
+            }),
+            Verb::AddAlias => Alias::new(name, second).map(|it| Self::Alias(AliasChange::Add(it))),
+            Verb::UpdateAlias => {
+                Alias::new(name, second).map(|it| Self::Alias(AliasChange::Update(it)))
+            }
+            Verb::DeleteAlias => Ok(Self::Alias(AliasChange::Delete(name.to_vec()))),
             Verb::Drop => DropIndex::parse(argv).map(|it| Self::Drop {
                 definition,
                 deletes_documents: it.deletes_documents,
@@ -79,6 +128,7 @@ impl SearchCall {
 fn list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let wants_definitions = args.take("DEFINITIONS");
+    let wants_aliases = !wants_definitions && args.take("ALIASES");
     if !args.is_done() {
         return Err(CommandError::Syntax);
     }
@@ -94,6 +144,20 @@ fn list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let visible: Vec<_> = catalog.iter().filter(is_visible).collect();
     let reply = &mut context.reply;
+    if wants_aliases {
+        let is_listed = |alias: &&Alias| {
+            visible
+                .binary_search_by_key(&&alias.index, |it| &it.name)
+                .is_ok()
+        };
+        reply.array(catalog.aliases().filter(is_listed).count());
+        for alias in catalog.aliases().filter(is_listed) {
+            reply.array(2);
+            reply.bulk(&alias.name);
+            reply.bulk(&alias.index);
+        }
+        return Ok(Flow::Done);
+    }
     reply.array(visible.len());
     for definition in visible {
         if wants_definitions {

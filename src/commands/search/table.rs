@@ -10,6 +10,12 @@ pub(super) enum Verb {
     Aggregate,
     Info,
     Drop,
+    Alter,
+    AddAlias,
+    UpdateAlias,
+    DeleteAlias,
+    Cursor,
+    TagValues,
 }
 
 impl Verb {
@@ -20,6 +26,12 @@ impl Verb {
             (AGGREGATE.name, Self::Aggregate),
             (INFO.name, Self::Info),
             (DROP.name, Self::Drop),
+            (ALTER.name, Self::Alter),
+            (ADD_ALIAS.name, Self::AddAlias),
+            (UPDATE_ALIAS.name, Self::UpdateAlias),
+            (DELETE_ALIAS.name, Self::DeleteAlias),
+            (CURSOR.name, Self::Cursor),
+            (TAG_VALUES.name, Self::TagValues),
         ];
         let found = all.into_iter().find(|(name, _)| *name == command.spec.name);
         found.map(|(_, verb)| verb)
@@ -90,7 +102,7 @@ const AGGREGATE: CommandSpec = CommandSpec {
     summary: "Groups, computes and sorts over the documents that match a query.",
     complexity: "O(N), N matches",
     args: QUERY,
-    divergence: Some("WITHCURSOR returns all rows at once. Not allowed in MULTI or scripts."),
+    divergence: Some("Not allowed in MULTI or scripts."),
     ..READ
 };
 
@@ -113,19 +125,91 @@ const DROP: CommandSpec = CommandSpec {
     ..CHANGE
 };
 
+const ALTER: CommandSpec = CommandSpec {
+    name: "ft.alter",
+    arity: -5,
+    summary: "Adds fields to an index.",
+    complexity: "O(N), N keys",
+    args: &[
+        INDEX,
+        Arg::word("skipinitialscan", "SKIPINITIALSCAN").maybe(),
+        Arg::word("schema", "SCHEMA"),
+        Arg::string("field").with("ADD").many(),
+    ],
+    divergence: Some("It builds the new index beside the old one, and replies when that is done."),
+    ..CHANGE
+};
+
+const ADD_ALIAS: CommandSpec = CommandSpec {
+    name: "ft.aliasadd",
+    arity: 3,
+    summary: "Gives an index another name.",
+    args: &[Arg::string("alias"), INDEX],
+    ..CHANGE
+};
+
+const UPDATE_ALIAS: CommandSpec = CommandSpec {
+    name: "ft.aliasupdate",
+    summary: "Adds an alias, or moves it to another index.",
+    ..ADD_ALIAS
+};
+
+const DELETE_ALIAS: CommandSpec = CommandSpec {
+    name: "ft.aliasdel",
+    arity: 2,
+    summary: "Removes an alias.",
+    args: &[Arg::string("alias")],
+    ..CHANGE
+};
+
+const CURSOR: CommandSpec = CommandSpec {
+    name: "ft.cursor",
+    arity: -4,
+    summary: "Reads the next rows of FT.AGGREGATE with READ, or drops them with DEL.",
+    complexity: "O(N), N rows",
+    args: &[
+        Arg::string("action"),
+        INDEX,
+        Arg::integer("cursor"),
+        Arg::integer("count").with("COUNT").maybe(),
+    ],
+    divergence: Some("Only the user who has opened a cursor can use it, at any node."),
+    ..READ
+};
+
+const TAG_VALUES: CommandSpec = CommandSpec {
+    name: "ft.tagvals",
+    arity: 3,
+    summary: "Lists the distinct tags of a field.",
+    complexity: "O(N), N tags",
+    args: &[INDEX, Arg::string("field")],
+    ..READ
+};
+
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CREATE,
     SEARCH,
     AGGREGATE,
     INFO,
     DROP,
+    ALTER,
+    ADD_ALIAS,
+    UPDATE_ALIAS,
+    DELETE_ALIAS,
+    CURSOR,
+    TAG_VALUES,
     CommandSpec {
         name: "ft._list",
         arity: -1,
         summary: "Lists the indexes.",
         complexity: "O(N), N indexes",
-        args: &[Arg::word("definitions", "DEFINITIONS").maybe()],
-        divergence: Some("DEFINITIONS returns the arguments of each FT.CREATE."),
+        args: &[
+            Arg::word("definitions", "DEFINITIONS").maybe(),
+            Arg::word("aliases", "ALIASES").maybe(),
+        ],
+        divergence: Some(
+            "DEFINITIONS returns the arguments of each FT.CREATE, or ALIASES those of each FT.ALIASADD.",
+        ),
         semantics: Semantics::Local,
         traits: &[Trait::NeedsDocuments, Trait::UsesSession],
         run: super::list,

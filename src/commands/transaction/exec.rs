@@ -70,9 +70,12 @@ fn run_unit<E: Elsewhere>(
     // The writes are committed together, so the first one checks that there is room for all.
     let mut length: usize = planned.iter().map(|(_, argv)| argv.span()).sum();
     let mut writes = planned.iter().filter(|(command, _)| command.write);
-    let refused = writes.find_map(|(command, _)| {
+    let refused = writes.find_map(|&(command, argv)| {
         let length = std::mem::take(&mut length);
-        dispatch.may_write(command, length).err()
+        let admitted = crate::commands::search::check_full(dispatch.node, session, (command, argv));
+        admitted
+            .and_then(|()| dispatch.may_write(command, length))
+            .err()
     });
     if let Some(error) = refused {
         session.watched.clear();

@@ -149,11 +149,23 @@ fn one_warning_names_the_directives_without_effect() {
 }
 
 #[test]
+fn each_absent_module_of_a_stock_file_gets_a_warning() {
+    let text = "loadmodule /m/redisbloom.so\nloadmodule /m/rejson.so\nloadmodule /m/redisgears.so v8-plugin-path x";
+    let (_, warnings) = translate(text).unwrap();
+    assert_eq!(
+        warnings.matches("lacks the module").count(),
+        2,
+        "{warnings}"
+    );
+    assert!(warnings.contains("redisbloom") && warnings.contains("redisgears"));
+}
+
+#[test]
 fn an_unsafe_or_malformed_line_is_an_error_without_its_values() {
     for (line, wanted) in [
         ("rename-command CONFIG hunter2", "unsafe to ignore"),
         ("loadmodule hunter2.so", "unsafe to ignore"),
-        ("loadmodule /json/redisbloom.so", "unsafe to ignore"),
+        ("loadmodule /json/ldap.so", "unsafe to ignore"),
         ("loadmodule redisearch.so default_dialect 2", "dialect 1"),
         ("search-default-dialect 2", "dialect 1"),
         ("search-default-scorer TFIDF", "BM25STD"),

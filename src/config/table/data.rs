@@ -292,8 +292,8 @@ pub(super) const ROWS: &[Setting] = &[
         default: "\"25%\"",
         allowed: BYTES,
         unit: "bytes",
-        doc: "Memory for search indexes. 0 means no limit. From 90% on, clients cannot add documents. Above it, the \
-              node discards its largest index.",
+        doc: "Memory for search indexes. 0 means no limit. From 85% on, a cache evicts indexed keys. From 90% on, \
+              clients cannot add documents.",
         mutable: true,
         get: |c| c.cluster.search_max_memory.to_string(),
         put: |c, text| bytes(text).map(|n| c.cluster.search_max_memory = n),

@@ -8,10 +8,10 @@
 //! any      = all ("||" all)*
 //! all      = test ("&&" test)*
 //! test     = "!" test | "(" any ")" | operand (operator operand)?
-//! operand  = ("@" | "$") segment* | string | number | "true" | "false" | "null"
+//! operand  = ("@" name? | "$") segment* | string | number | "true" | "false" | "null"
 //! ```
 
-use super::{Filter, Operand, Operator, Segment, Selector, Test};
+use super::{Filter, Operand, Operator, Path, Segment, Selector, Test};
 use crate::json::{self, JsonError, Value};
 
 const PATH_BYTES_MAX: usize = 64 << 10;
@@ -267,7 +267,13 @@ impl<'t> Parser<'t> {
 
     fn operand(&mut self) -> Result<Operand, JsonError> {
         if self.take("@") {
-            return self.segments().map(Operand::Current);
+            let has_name = self
+                .rest
+                .starts_with(|it: char| it.is_alphanumeric() || it == '_');
+            let name = has_name.then(|| self.name()).transpose()?;
+            let mut path = Path::of(name.map(|it| Selector::Names(vec![it])));
+            path.segments.extend(self.segments()?);
+            return Ok(Operand::Current(path.segments));
         }
         if self.take("$") {
             return self.segments().map(Operand::Root);

@@ -181,6 +181,7 @@ impl<'v> Evaluator<'v, '_> {
                 return self.regexes.is_match(pattern, text, self.budget);
             }
             (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
+            (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
             (Value::Number(left), Value::Number(right)) => order_numbers(left, right),
             _ => {
                 let same = |a: &Number, b: &Number| order_numbers(a, b) == Some(Ordering::Equal);

@@ -40,7 +40,7 @@ const FORWARDED_MAX: usize = 1_024;
 /// There are users or disabled commands.
 const RULES: u8 = 1;
 
-/// The search indexes hold back some writes.
+/// There are search indexes, which count and limit writes.
 const SEARCH_LIMITS: u8 = 2;
 
 /// All users, and what this node has denied them.
@@ -85,6 +85,10 @@ impl Users {
     #[inline]
     pub(crate) fn need_checks(&self) -> bool {
         self.needs_checks.load(Acquire) != 0
+    }
+
+    pub(crate) fn have_rules(&self) -> bool {
+        self.needs_checks.load(Acquire) & RULES != 0
     }
 
     pub(in crate::node) fn set_search_checks(&self, are_needed: bool) {

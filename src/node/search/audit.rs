@@ -15,10 +15,7 @@ use crate::types::Token;
 pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
     let mut reader = Reader::new(&node);
     for (hash, (schema, _)) in &node.search.definitions.catalog().schemas {
-        let fresh = [Arc::new(LocalIndex::new(
-            schema,
-            node.keyspace.partition_count(),
-        ))];
+        let fresh = LocalIndex::new(schema, node.keyspace.partition_count());
         for partition in node.keyspace.partition_ids() {
             let mut next = Some(Token(0));
             while let Some(from) = next {
@@ -31,13 +28,15 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
                     if copies.is_empty() {
                         break;
                     }
-                    update_rows(&copies, &fresh);
+                    let mut rest = copies.as_slice();
+                    while !rest.is_empty() {
+                        update_rows(&mut rest, &fresh, u64::MAX).map_err(|it| format!("{it:?}"))?;
+                    }
                 }
             }
         }
         let live = node.search.indexes.load().get(hash).cloned();
         let live = live.ok_or("a definition has no index")?;
-        let [fresh] = fresh;
         let (found, expected) = (all_rows(&node, &live), all_rows(&node, &fresh));
         if found != expected || found.is_err() {
             return Err(format!(
@@ -49,7 +48,7 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
 }
 
 fn all_rows(node: &Node, index: &LocalIndex) -> Result<Partial, SearchError> {
-    let words = "FT.SEARCH index * LIMIT 0 1000000"
+    let words = "FT.SEARCH index * NOCONTENT LIMIT 0 1000000"
         .split(' ')
         .map(str::as_bytes);
     let request = Request::search(OwnedArgv::from_words(words).argv(), &index.schema)?;

@@ -1,8 +1,9 @@
-//! The cluster's index definitions, which are facts (gossiped cluster settings).
+//! The cluster's index definitions and aliases, which are facts (gossiped cluster settings).
 //!
 //! Facts are never removed, and applications invent index names without end. So a fact is a *slot*, named
 //! `search/NODE/NUMBER`, and a node creates an index in its own lowest empty slot. Any node drops it with an empty
-//! value that is stamped one tick after the creation. A drop that arrives late then loses to the slot's next index.
+//! value that is stamped two ticks after the creation. A drop that arrives late then loses to the slot's next index.
+//! FT.ALTER and FT.ALIASUPDATE replace a slot's value after one tick, so they lose to a concurrent drop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +16,22 @@ use super::threads::start_indexer;
 use crate::membership::{Fact, Facts, Namespace};
 use crate::node::Node;
 use crate::node::control::settings::StampedUpdate;
-use crate::search::{Definition, Schema, SchemaHash, SearchError};
-use crate::types::{Hlc, NodeId};
+use crate::protocol::search::Preparation;
+use crate::search::{Alias, Definition, Schema, SchemaHash, SearchError};
+use crate::types::{ColdSort as _, Hlc, NodeId};
 
 const PREFIX: &str = Namespace::Indexes.spec().prefix;
 
 /// Each written key is compared with the prefixes of all indexes.
 const INDEXES_MAX: usize = 1_000;
+
+/// Aliases share the slots with the indexes.
+const ALIASES_MAX: usize = 1_000;
+
+/// A node keeps building the index of FT.ALTER for this long after it was last asked about it.
+const PREPARED_MS: u64 = 5_000;
+
+const RIVAL: &str = "TRYAGAIN another client has altered or dropped the index meanwhile";
 
 /// The time and the node of a fact.
 pub(super) type Stamp = (Hlc, NodeId);
@@ -29,22 +39,73 @@ pub(super) type Stamp = (Hlc, NodeId);
 #[derive(Debug)]
 struct Slot {
     stamp: Stamp,
-    is_empty: bool,
-    /// A slot that is not empty has none if a later release has written it.
-    definition: Option<Definition>,
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    Empty,
+    Index(Definition),
+    Alias(Alias),
+    /// A later release has written it.
+    Unknown,
+}
+
+impl Content {
+    fn is_index(&self, name: &[u8]) -> bool {
+        matches!(self, Self::Index(it) if it.name == name)
+    }
+
+    fn is_alias(&self, name: &[u8]) -> bool {
+        matches!(self, Self::Alias(it) if it.name == name)
+    }
+
+    fn is_alias_of(&self, index: &[u8]) -> bool {
+        matches!(self, Self::Alias(it) if it.index == index)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum AliasChange {
+    Add(Alias),
+    Update(Alias),
+    Delete(Vec<u8>),
+}
+
+/// The schema of an FT.ALTER that has not taken effect yet.
+#[derive(Debug)]
+struct Prepared {
+    schema: Arc<Schema>,
+    stamp: Stamp,
+    until_ms: u64,
 }
 
 /// The definitions in effect. If a name is in several slots, the latest wins.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     by_name: BTreeMap<Vec<u8>, Definition>,
-    /// Each with the stamp of its latest definition.
+    /// Those whose index exists.
+    aliases: BTreeMap<Vec<u8>, Alias>,
+    /// Each with the stamp of its latest definition. They include the prepared ones.
     pub(super) schemas: BTreeMap<SchemaHash, (Arc<Schema>, Stamp)>,
 }
 
 impl Catalog {
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Definition> {
         self.by_name.get(name)
+    }
+
+    /// Finds an index by its name or an alias.
+    pub(crate) fn resolve(&self, name: &[u8]) -> Option<&Definition> {
+        self.get(name).or_else(|| self.aliased(name))
+    }
+
+    pub(crate) fn aliased(&self, alias: &[u8]) -> Option<&Definition> {
+        self.get(&self.aliases.get(alias)?.index)
+    }
+
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = &Alias> {
+        self.aliases.values()
     }
 
     /// In the order of their names.
@@ -64,6 +125,8 @@ impl Catalog {
 #[derive(Debug, Default)]
 pub(crate) struct Definitions {
     slots: Mutex<Slots>,
+    /// Lock it after the slots.
+    prepared: Mutex<BTreeMap<SchemaHash, Prepared>>,
     catalog: ArcSwap<Catalog>,
 }
 
@@ -81,7 +144,7 @@ impl Slots {
     /// `now` has the time and the ID of this node. The error is the reply.
     fn create(&mut self, definition: Definition, now: Stamp) -> Result<StampedUpdate, String> {
         let catalog = self.catalog();
-        if catalog.get(&definition.name).is_some() {
+        if catalog.resolve(&definition.name).is_some() {
             return Err(SearchError::IndexExists.to_string());
         }
         if catalog.len() >= INDEXES_MAX {
@@ -89,10 +152,46 @@ impl Slots {
                 "ERR a cluster can have at most {INDEXES_MAX} indexes"
             ));
         }
+        self.fill(Content::Index(definition), now)
+    }
+
+    fn change_alias(
+        &mut self,
+        change: AliasChange,
+        now: Stamp,
+    ) -> Result<Vec<StampedUpdate>, String> {
+        let catalog = self.catalog();
+        let alias = match change {
+            AliasChange::Delete(name) => return Ok(self.empty_if(|it| it.is_alias(&name), now.1)),
+            AliasChange::Add(alias) if catalog.aliased(&alias.name).is_some() => {
+                return Err("Alias already exists".to_owned());
+            }
+            AliasChange::Add(alias) | AliasChange::Update(alias) => alias,
+        };
+        if catalog.get(&alias.name).is_some() {
+            return Err("Alias conflicts with an existing index name".to_owned());
+        }
+        Ok(vec![match self.latest(|it| it.is_alias(&alias.name)) {
+            Some(slot) => self.replace(slot, Content::Alias(alias), now.1),
+            None if catalog.aliases.len() < ALIASES_MAX => self.fill(Content::Alias(alias), now)?,
+            None => {
+                return Err(format!(
+                    "ERR a cluster can have at most {ALIASES_MAX} aliases"
+                ));
+            }
+        }])
+    }
+
+    /// Takes this node's lowest empty slot.
+    fn fill(&mut self, content: Content, now: Stamp) -> Result<StampedUpdate, String> {
         let (hlc, node) = now;
         let names =
             (0..=self.0.len()).map(|it| Bytes::from(format!("{PREFIX}{:032x}/{it}", node.0)));
-        let mut free = names.filter(|name| self.0.get(name).is_none_or(|slot| slot.is_empty));
+        let mut free = names.filter(|name| {
+            self.0
+                .get(name)
+                .is_none_or(|it| matches!(it.content, Content::Empty))
+        });
         let name = free.next().expect("there are more names than slots");
         let limit = Namespace::Indexes.spec().limit;
         let hlc = match self.0.get(&name) {
@@ -105,33 +204,64 @@ impl Slots {
                 ));
             }
         };
-        let value = definition.encode().into();
-        let slot = Slot {
-            stamp: (hlc, node),
-            is_empty: false,
-            definition: Some(definition),
-        };
-        self.0.insert(name.clone(), slot);
-        Ok(StampedUpdate { name, value, hlc })
+        Ok(self.write(name, content, (hlc, node)))
     }
 
-    /// Empties the slots that hold the index of this name, or all slots.
-    fn empty(&mut self, index: Option<&[u8]>, node: NodeId) -> Vec<StampedUpdate> {
-        let mut updates = Vec::new();
-        for (name, slot) in self.0.iter_mut().filter(|(_, slot)| !slot.is_empty) {
-            let held = slot.definition.as_ref().map(|it| it.name.as_slice());
-            if index.is_none() || index == held {
-                let hlc = slot.stamp.0.next();
-                *slot = Slot {
-                    stamp: (hlc, node),
-                    is_empty: true,
-                    definition: None,
-                };
-                let (name, value) = (name.clone(), Bytes::new());
-                updates.push(StampedUpdate { name, value, hlc });
-            }
+    fn write(&mut self, name: Bytes, content: Content, stamp: Stamp) -> StampedUpdate {
+        let value = match &content {
+            Content::Index(definition) => definition.encode().into(),
+            Content::Alias(alias) => alias.encode().into(),
+            Content::Empty | Content::Unknown => Bytes::new(),
+        };
+        self.0.insert(name.clone(), Slot { stamp, content });
+        StampedUpdate {
+            name,
+            value,
+            hlc: stamp.0,
         }
-        updates
+    }
+
+    fn replace(&mut self, name: Bytes, content: Content, node: NodeId) -> StampedUpdate {
+        let mut hlc = self.0.get(&name).expect("the slot exists").stamp.0.next();
+        if matches!(content, Content::Empty) {
+            hlc = hlc.next();
+        }
+        self.write(name, content, (hlc, node))
+    }
+
+    /// The name of the latest slot with such content.
+    fn latest(&self, is_wanted: impl Fn(&Content) -> bool) -> Option<Bytes> {
+        let wanted = self.0.iter().filter(|it| is_wanted(&it.1.content));
+        wanted.max_by_key(|it| it.1.stamp).map(|it| it.0.clone())
+    }
+
+    /// Empties the slots that hold the index of this name and its aliases, or all slots.
+    fn empty(&mut self, index: Option<&[u8]>, node: NodeId) -> Vec<StampedUpdate> {
+        let Some(index) = index else {
+            return self.empty_if(|it| !matches!(it, Content::Empty), node);
+        };
+        // An alias that has lost to one of these must not take its place.
+        let mut aliases = self.catalog().aliases;
+        aliases.retain(|_, it| it.index == index);
+        let is_dropped = |it: &Content| {
+            it.is_index(index)
+                || it.is_alias_of(index)
+                || aliases.keys().any(|name| it.is_alias(name))
+        };
+        self.empty_if(is_dropped, node)
+    }
+
+    fn empty_if(
+        &mut self,
+        is_dropped: impl Fn(&Content) -> bool,
+        node: NodeId,
+    ) -> Vec<StampedUpdate> {
+        let dropped = self.0.iter().filter(|it| is_dropped(&it.1.content));
+        let names: Vec<_> = dropped.map(|it| it.0.clone()).collect();
+        names
+            .into_iter()
+            .map(|it| self.replace(it, Content::Empty, node))
+            .collect()
     }
 
     fn merge(&mut self, name: &Bytes, fact: &Fact) {
@@ -142,30 +272,40 @@ impl Slots {
         {
             return;
         }
-        let decoded = (!fact.value.is_empty()).then(|| Definition::decode(&fact.value));
-        if let Some(Err(error)) = &decoded {
-            tracing::warn!(?name, %error, "ignoring an index definition, possibly from a later version");
-        }
-        let slot = Slot {
-            stamp: fact.stamp,
-            is_empty: fact.value.is_empty(),
-            definition: decoded.and_then(Result::ok),
+        let content = match Definition::decode(&fact.value) {
+            _ if fact.value.is_empty() => Content::Empty,
+            Ok(definition) => Content::Index(definition),
+            Err(_) => Alias::decode(&fact.value).map_or(Content::Unknown, Content::Alias),
         };
-        self.0.insert(name.clone(), slot);
+        if matches!(content, Content::Unknown) {
+            tracing::warn!(
+                ?name,
+                "ignoring an index definition, possibly from a later version"
+            );
+        }
+        self.0.insert(
+            name.clone(),
+            Slot {
+                stamp: fact.stamp,
+                content,
+            },
+        );
     }
 
     fn catalog(&self) -> Catalog {
-        let mut latest: BTreeMap<&[u8], (&Definition, Stamp)> = BTreeMap::new();
-        for slot in self.0.values() {
-            if let Some(definition) = &slot.definition
-                && latest
-                    .get(definition.name.as_slice())
-                    .is_none_or(|(_, stamp)| *stamp < slot.stamp)
-            {
-                latest.insert(&definition.name, (definition, slot.stamp));
+        let (mut catalog, mut latest) = (Catalog::default(), BTreeMap::new());
+        let mut slots: Vec<_> = self.0.values().collect();
+        slots.cold_sort_by_key(|it| it.stamp);
+        for slot in slots {
+            match &slot.content {
+                Content::Index(it) => _ = latest.insert(it.name.as_slice(), (it, slot.stamp)),
+                Content::Alias(it) => _ = catalog.aliases.insert(it.name.clone(), it.clone()),
+                Content::Empty | Content::Unknown => {}
             }
         }
-        let mut catalog = Catalog::default();
+        catalog
+            .aliases
+            .retain(|_, it| latest.contains_key(it.index.as_slice()));
         for (name, (definition, stamp)) in latest {
             let schema = &definition.schema;
             let entry = catalog.schemas.entry(schema.hash());
@@ -190,6 +330,79 @@ impl Node {
         let update = slots.create(definition, now)?;
         self.apply_definitions(&slots);
         Ok(self.facts.enqueue_stamped(vec![update]))
+    }
+
+    /// Replaces a definition, unless it has changed.
+    pub(crate) fn alter_index(
+        &self,
+        old: &Definition,
+        altered: Definition,
+    ) -> Result<Option<u64>, String> {
+        let mut slots = self.search.definitions.slots.lock();
+        let held = self
+            .search
+            .definitions
+            .catalog()
+            .get(&old.name)
+            .map(|it| it.schema.hash());
+        let slot = slots.latest(|it| it.is_index(&old.name));
+        let slot = slot
+            .filter(|_| held == Some(old.schema.hash()))
+            .ok_or(RIVAL)?;
+        let update = slots.replace(slot, Content::Index(altered), self.id);
+        self.apply_definitions(&slots);
+        Ok(self.facts.enqueue_stamped(vec![update]))
+    }
+
+    /// Fails if a concurrent change at another node has won.
+    pub(crate) fn confirm_alteration(&self, altered: &Definition) -> Result<(), String> {
+        match self.search.definitions.catalog().get(&altered.name) {
+            Some(held) if held.schema.extends(&altered.schema) => Ok(()),
+            _ => Err(RIVAL.to_owned()),
+        }
+    }
+
+    /// Has the indexer build an index before it is defined.
+    pub(crate) fn prepare_index(&self, altered: &Definition) -> Preparation {
+        let (definitions, hash) = (&self.search.definitions, altered.schema.hash());
+        let slots = definitions.slots.lock();
+        let new = || Prepared {
+            schema: Arc::clone(&altered.schema),
+            stamp: (self.keyspace.tick(self.clock.wall()), self.id),
+            until_ms: 0,
+        };
+        definitions
+            .prepared
+            .lock()
+            .entry(hash)
+            .or_insert_with(new)
+            .until_ms = self.mono_ms() + PREPARED_MS;
+        self.apply_definitions(&slots);
+        match self.search.indexes.load().get(&hash) {
+            Some(index) if index.stays_discarded(self) => Preparation::NoRoom,
+            Some(index) if !index.is_walking() && index.discarded().is_none() => Preparation::Ready,
+            _ => Preparation::Building,
+        }
+    }
+
+    pub(super) fn end_preparations(&self, now_ms: u64) {
+        let definitions = &self.search.definitions;
+        let ended = definitions
+            .prepared
+            .lock()
+            .extract_if(.., |_, it| it.until_ms <= now_ms)
+            .count();
+        if ended > 0 {
+            self.apply_definitions(&definitions.slots.lock());
+        }
+    }
+
+    pub(crate) fn change_alias(&self, change: AliasChange) -> Result<Option<u64>, String> {
+        let mut slots = self.search.definitions.slots.lock();
+        let updates =
+            slots.change_alias(change, (self.keyspace.tick(self.clock.wall()), self.id))?;
+        self.apply_definitions(&slots);
+        Ok(self.facts.enqueue_stamped(updates))
     }
 
     /// Drops the index of this name, or all indexes. Returns the ticket to wait for, if there was one to drop.
@@ -220,8 +433,15 @@ impl Node {
     }
 
     fn apply_definitions(&self, slots: &Slots) {
-        let catalog = Arc::new(slots.catalog());
-        self.search.definitions.catalog.store(catalog);
+        let (mut catalog, mut prepared) =
+            (slots.catalog(), self.search.definitions.prepared.lock());
+        prepared.retain(|hash, _| !catalog.schemas.contains_key(hash));
+        for (hash, it) in prepared.iter() {
+            catalog
+                .schemas
+                .insert(*hash, (Arc::clone(&it.schema), it.stamp));
+        }
+        self.search.definitions.catalog.store(Arc::new(catalog));
         self.search.backlog.wake();
     }
 }
@@ -269,6 +489,18 @@ mod tests {
         }
         let refusal = slots.create(definition("more", "f"), (Hlc(1), ONE));
         assert!(refusal.unwrap_err().contains("at most 1000"));
+    }
+
+    #[test]
+    fn a_drop_wins_over_a_concurrent_alteration() {
+        let (mut one, mut two) = (Slots::default(), Slots::default());
+        let created = one.create(definition("i", "a"), (Hlc(5), ONE)).unwrap();
+        deliver(&mut two, ONE, &created);
+        let dropped = one.empty(Some(b"i"), ONE);
+        let altered = two.replace(created.name, Content::Index(definition("i", "b")), TWO);
+        deliver(&mut one, TWO, &altered);
+        deliver(&mut two, ONE, &dropped[0]);
+        assert!(one.catalog().is_empty() && two.catalog().is_empty());
     }
 
     #[test]

@@ -10,7 +10,7 @@ pub(crate) struct SearchHealth {
     /// The names of those whose walk waits for keys that cannot be read.
     pub(crate) incomplete: Vec<Vec<u8>>,
     pub(crate) memory_bytes: u64,
-    /// The setting that limits that memory, and its value.
+    /// The setting that limits that memory, and its value. A cache that evicts has nothing to report.
     pub(crate) limit: Option<(&'static str, u64)>,
     /// Clients may add no documents.
     pub(crate) is_full: bool,
@@ -29,6 +29,7 @@ impl Node {
         };
         let limit = match self.search_memory_limit() {
             u64::MAX => None,
+            _ if self.evicts_for_indexes() => None,
             bytes if bytes == self.config.load().storage.max_memory => {
                 Some(("storage.max_memory", bytes))
             }

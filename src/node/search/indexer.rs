@@ -5,31 +5,31 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::Release;
 use std::time::Duration;
 
 use super::local_index::LocalIndex;
-use super::marks::{self, Prefixes, with_marks};
+use super::marks::{self, with_marks};
 use super::reader::{Content, KeyCopy, Reader};
+use super::remains::Obstacle;
+use super::roster::Roster;
 use super::walk;
 use crate::env::clock::sleep;
 use crate::node::clients::functions::CallableByName;
-use crate::node::keyspace::lazy_free::free;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::memory_watch::is_short;
 use crate::node::{Node, Policies};
-use crate::search::{Partitions, Schema, SchemaHash};
+use crate::search::{Partitions, Schema, Shortage};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, Token, WallMs};
 
-/// An index outlives its last definition this long, because some clients drop and create theirs at each start.
-const UNUSED_MS: u64 = 10_000;
+/// Rows enter an index, and the limit is checked, when they make so many bytes or this fraction of the limit.
+const STEP_BYTES: u64 = 1 << 20;
+const STEP_FRACTION: u64 = 32;
 
-/// Above this many marks, writers pause. The indexer needs about a second for as many long texts.
-const BACKLOG_MAX: u64 = 5_000;
-
-/// From this percentage of the memory limit on, clients may add no documents.
-const FULL_PERCENT: u64 = 90;
+/// How often, and how long, a large row waits for the process to free the buffers of its write.
+const ROOM_WAITS: usize = 3;
+const ROOM_WAIT: Duration = Duration::from_millis(700);
 
 /// The marks of partitions with another seat that one pass takes, before it returns to those that queries wait for.
 const REPLICA_KEYS: usize = 512;
@@ -60,10 +60,7 @@ impl Resolution {
 pub(super) struct Indexer {
     node: Arc<Node>,
     reader: Reader,
-    /// The indexes that are not discarded.
-    active: Vec<Arc<LocalIndex>>,
-    /// When each index without a definition was first seen so, in [`Node::mono_ms`].
-    unused_since: BTreeMap<SchemaHash, u64>,
+    roster: Roster,
     /// When the walk may return to each partition that it could not read.
     retry_at: BTreeMap<PartitionId, u64>,
     /// The partition with another seat whose marks were taken last.
@@ -75,9 +72,8 @@ impl Indexer {
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self {
             reader: Reader::new(&node),
+            roster: Roster::new(Arc::clone(&node)),
             node,
-            active: Vec::new(),
-            unused_since: BTreeMap::new(),
             retry_at: BTreeMap::new(),
             last_replica: PartitionId(0),
             counted_ms: 0,
@@ -86,17 +82,21 @@ impl Indexer {
 
     pub(super) async fn run(mut self) {
         loop {
-            self.follow_definitions();
+            self.roster.follow_definitions();
             self.follow_resolution();
             let has_expired = self.expire();
             let has_applied = self.apply_marks().await;
-            let has_walked = self.walk().await;
+            let awaits_eviction = self.roster.usage().is_full() && self.node.evicts_for_indexes();
+            let has_walked = !awaits_eviction && self.walk().await;
             if !has_walked {
                 self.node.search.is_warming.store(false, Release);
             }
-            self.count_documents();
-            self.publish(false);
-            if !(has_expired || has_applied || has_walked) {
+            let has_returning = self.roster.review(&mut self.reader).await;
+            self.tick();
+            self.roster.enforce_limit();
+            self.node.search.progressed.notify_waiters();
+            let has_unindexed = self.node.search.unindexed_bytes() > 0;
+            if !(has_expired || has_applied || has_walked || has_returning || has_unindexed) {
                 self.rest().await;
             }
         }
@@ -105,73 +105,20 @@ impl Indexer {
     async fn rest(&self) {
         let search = &self.node.search;
         if search.indexes.load().is_empty() {
+            self.node.expire_cursors();
             return search.backlog.woken().await;
         }
-        let deadline = self.active.iter().map(|it| it.next_deadline().0).min();
+        let deadline = self
+            .roster
+            .active
+            .iter()
+            .map(|it| it.next_deadline().0)
+            .min();
         let left_ms = deadline.map_or(TICK_MS, |it| it.saturating_sub(self.node.clock.wall().0));
         tokio::select! {
             biased;
             () = search.backlog.woken() => {}
             () = sleep(Duration::from_millis(left_ms.clamp(1, TICK_MS))) => {}
-        }
-    }
-
-    /// Creates the indexes of new schemas, builds discarded ones again if they may fit now, and drops unused ones.
-    fn follow_definitions(&mut self) {
-        let node = Arc::clone(&self.node);
-        let (catalog, indexes) = (
-            node.search.definitions.catalog(),
-            node.search.indexes.load_full(),
-        );
-        let is_unused = |hash: &SchemaHash| !catalog.schemas.contains_key(hash);
-        self.unused_since.retain(|hash, _| is_unused(hash));
-        for hash in indexes.keys().filter(|it| is_unused(it)) {
-            self.unused_since.entry(*hash).or_insert(node.mono_ms());
-        }
-        let is_due = |_: &SchemaHash, since: &mut u64| node.mono_ms() >= *since + UNUSED_MS;
-        let dropped: Vec<_> = self.unused_since.extract_if(.., is_due).collect();
-        let needs_walk =
-            |index: &Arc<LocalIndex>| index.discarded().is_some() && !index.stays_discarded(&node);
-        let schemas = catalog.schemas.iter();
-        let added: Vec<_> = schemas
-            .filter(|(hash, _)| indexes.get(hash).is_none_or(needs_walk))
-            .collect();
-        if dropped.is_empty() && added.is_empty() {
-            return;
-        }
-        let mut next = BTreeMap::clone(&indexes);
-        let dropped: Vec<_> = dropped.iter().map(|(hash, _)| next.remove(hash)).collect();
-        for (hash, (schema, _)) in added {
-            let index = LocalIndex::new(schema, node.keyspace.partition_count());
-            next.insert(*hash, Arc::new(index));
-        }
-        node.search.indexes.store(Arc::new(next));
-        self.activate();
-        drop(indexes);
-        free(dropped);
-    }
-
-    /// Makes writes mark the keys of the indexes that are not discarded. This precedes the walk of a new one.
-    fn activate(&mut self) {
-        let (node, search) = (&self.node, &self.node.search);
-        let indexes = search.indexes.load();
-        self.active = indexes
-            .values()
-            .filter(|it| it.discarded().is_none())
-            .cloned()
-            .collect();
-        if is_planted(Wrong::WalkPrecedesHook) && self.active.iter().any(|it| it.is_walking()) {
-            return;
-        }
-        let prefixes: Prefixes = self
-            .active
-            .iter()
-            .flat_map(|it| it.schema.prefixes())
-            .collect();
-        if prefixes != **search.prefixes.load() {
-            let prefixes = Arc::new(prefixes);
-            marks::install(&node.keyspace, &search.backlog, &prefixes);
-            search.prefixes.store(prefixes);
         }
     }
 
@@ -185,7 +132,7 @@ impl Indexer {
             policies: node.keyspace.policies.load_full(),
             functions: node.functions.callable(),
         };
-        for index in &self.active {
+        for index in &self.roster.active {
             let keys: Vec<_> = (index.read().keys_with_siblings())
                 .map(|(key, state)| (key.to_vec(), state.partition))
                 .collect();
@@ -200,7 +147,12 @@ impl Indexer {
     fn expire(&self) -> bool {
         let (keyspace, now): (_, WallMs) = (&self.node.keyspace, self.node.clock.wall());
         let mut has_expired = false;
-        for index in self.active.iter().filter(|it| it.next_deadline() <= now) {
+        for index in self
+            .roster
+            .active
+            .iter()
+            .filter(|it| it.next_deadline() <= now)
+        {
             let mut due: Vec<_> = (index.read().due(now).take(ROWS_AT_ONCE))
                 .map(|(key, state)| (key.to_vec(), state))
                 .collect();
@@ -225,6 +177,7 @@ impl Indexer {
     /// Applies the marks of the partitions whose seat is this node, and of some others. Returns whether there were any.
     async fn apply_marks(&mut self) -> bool {
         let node = Arc::clone(&self.node);
+        let unindexed_bytes = node.search.unindexed_bytes();
         let marked = node
             .keyspace
             .partition_ids()
@@ -238,12 +191,13 @@ impl Indexer {
         replicas.rotate_left(served);
         let mut keys = 0;
         for partition in replicas {
+            if keys >= REPLICA_KEYS {
+                return true;
+            }
             keys += self.apply_changes(partition).await;
             self.last_replica = partition;
-            if keys >= REPLICA_KEYS {
-                break;
-            }
         }
+        node.search.remove_unindexed(unindexed_bytes);
         has_marks
     }
 
@@ -257,7 +211,7 @@ impl Indexer {
         if changes.is_reset {
             self.reset(partition);
         }
-        let (count, indexes) = (changes.keys.len(), self.active.clone());
+        let (count, indexes) = (changes.keys.len(), self.roster.active.clone());
         let keys = changes.keys.into_iter().collect();
         self.index_keys(partition, keys, &indexes, false).await;
         backlog.set_applied(partition, changes.marked);
@@ -266,7 +220,7 @@ impl Indexer {
     }
 
     fn reset(&self, partition: PartitionId) {
-        for index in &self.active {
+        for index in &self.roster.active {
             index.rewind_walk(partition, Token(0));
             while !index.change(|rows| rows.reset_partition(partition, ROWS_AT_ONCE)) {}
         }
@@ -276,6 +230,7 @@ impl Indexer {
     async fn walk(&mut self) -> bool {
         let node = Arc::clone(&self.node);
         let mut indexes: Vec<_> = self
+            .roster
             .active
             .iter()
             .filter(|it| it.is_walking())
@@ -319,7 +274,7 @@ impl Indexer {
             }
         }
         if is_planted(Wrong::WalkPrecedesHook) {
-            self.activate();
+            self.roster.activate();
         }
         true
     }
@@ -348,9 +303,50 @@ impl Indexer {
             {
                 self.postpone(partition, &copy.key, indexes);
             }
-            update_rows(&copies, indexes);
-            self.publish(is_walk);
+            for index in indexes {
+                self.index_copies(&copies, index).await;
+            }
+            // A full process refuses the writes of clients, but nothing else would stop a walk.
+            if is_walk && is_short() {
+                self.roster.abandon_build();
+            }
+            self.node.search.progressed.notify_waiters();
         }
+    }
+
+    async fn index_copies(&mut self, mut copies: &[KeyCopy], index: &LocalIndex) {
+        while copies.iter().any(|it| index.schema.covers(&it.key)) && index.discarded().is_none() {
+            if let Err(shortage) = update_rows(&mut copies, index, self.node.search_memory_limit())
+                && let Some(copy) = copies.split_off_first()
+            {
+                self.index_large_key(copy, shortage, index).await;
+            }
+            self.roster.enforce_limit();
+        }
+    }
+
+    /// Discards the index if the key's row finds no room, because no query may silently miss a document.
+    async fn index_large_key(
+        &mut self,
+        copy: &KeyCopy,
+        mut shortage: Shortage,
+        index: &LocalIndex,
+    ) {
+        for _ in 0..ROOM_WAITS {
+            if shortage != Shortage::Process {
+                break;
+            }
+            sleep(ROOM_WAIT).await;
+            let again = self.reader.read_one(&copy.key, &index.schema).await;
+            if !matches!(again.content, Content::Unreadable) {
+                match update_rows(&mut &[again][..], index, self.node.search_memory_limit()) {
+                    Ok(()) => return,
+                    Err(other) => shortage = other,
+                }
+            }
+        }
+        self.roster
+            .discard(index.schema.hash(), Some(Obstacle::new(copy, shortage)));
     }
 
     /// Leaves a partition incomplete until its walk has read this key.
@@ -369,64 +365,18 @@ impl Indexer {
         }
     }
 
-    fn count_documents(&mut self) {
+    /// Counts the documents and frees idle cursors, once a second.
+    fn tick(&mut self) {
         let now_ms = self.node.mono_ms();
         if now_ms >= self.counted_ms + TICK_MS {
             self.counted_ms = now_ms;
+            self.node.expire_cursors();
             let all: Partitions = self.node.keyspace.partition_ids().collect();
-            self.active.iter().for_each(|it| it.count_documents(&all));
+            self.roster
+                .active
+                .iter()
+                .for_each(|it| it.count_documents(&all));
         }
-    }
-
-    /// Enforces the memory limit, tells the workers which writes to hold back, and wakes the queries.
-    fn publish(&mut self, is_walk: bool) {
-        let node = Arc::clone(&self.node);
-        let (search, limit) = (&node.search, node.search_memory_limit());
-        // A full process refuses the writes of clients, but nothing else would stop a walk.
-        if is_walk && is_short() {
-            self.discard_largest(LocalIndex::is_walking);
-        }
-        while self.memory_bytes() > limit {
-            self.discard_largest(|_| true);
-        }
-        let bytes = self.memory_bytes();
-        if search.memory_bytes.swap(bytes, Relaxed) != bytes {
-            node.share_memory_with_indexes();
-        }
-        let is_full = bytes > limit / 100 * FULL_PERCENT;
-        let is_behind = search.backlog.len() > BACKLOG_MAX;
-        let was_full = search.is_full.swap(is_full, Relaxed);
-        let was_behind = search.is_behind.swap(is_behind, Relaxed);
-        if (was_full, was_behind) != (is_full, is_behind) {
-            node.users.set_search_checks(is_full || is_behind);
-        }
-        search.progressed.notify_waiters();
-    }
-
-    fn memory_bytes(&self) -> u64 {
-        self.active.iter().map(|it| it.memory_bytes()).sum()
-    }
-
-    /// Indexes without a definition go first.
-    fn discard_largest(&mut self, is_candidate: impl Fn(&LocalIndex) -> bool) {
-        let is_unused = |index: &LocalIndex| self.unused_since.contains_key(&index.schema.hash());
-        let candidates = self.active.iter().filter(|it| is_candidate(it));
-        let Some(index) = candidates.max_by_key(|it| (is_unused(it), it.memory_bytes())) else {
-            return;
-        };
-        let catalog = self.node.search.definitions.catalog();
-        for definition in catalog
-            .iter()
-            .filter(|it| it.schema.hash() == index.schema.hash())
-        {
-            tracing::error!(
-                index = %definition.name.escape_ascii(),
-                bytes = index.memory_bytes(),
-                "discarded a search index that does not fit into memory; raise search.max_memory to build it again"
-            );
-        }
-        index.discard(&self.node);
-        self.activate();
     }
 }
 
@@ -434,27 +384,39 @@ fn is_seat(node: &Node, partition: PartitionId) -> bool {
     node.routing().route(partition).seat == Some(NodeIndex::ME)
 }
 
-/// Builds the rows without a lock, and then puts them into the indexes.
-pub(super) fn update_rows(copies: &[KeyCopy], indexes: &[Arc<LocalIndex>]) {
-    let documents: Vec<_> = copies.iter().map(KeyCopy::document).collect();
-    for index in indexes {
-        let covered = copies
-            .iter()
-            .zip(&documents)
-            .filter(|(it, _)| index.schema.covers(&it.key));
-        let updates: Vec<_> = covered
-            .map(|(copy, document)| (&copy.key, copy.row(&index.schema, document.as_ref())))
-            .collect();
-        if updates.is_empty() || index.discarded().is_some() {
-            continue;
-        }
-        index.change(|rows| {
-            for (key, row) in updates {
-                match row {
-                    Some(row) => rows.update(row),
-                    None => rows.remove(key),
+/// Takes some of the first copies, builds their rows without a lock, and then puts them into the index. After an error,
+/// the first of the remaining copies is the one without room.
+pub(super) fn update_rows(
+    copies: &mut &[KeyCopy],
+    index: &LocalIndex,
+    limit: u64,
+) -> Result<(), Shortage> {
+    let (mut updates, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+    while bytes <= STEP_BYTES.min(limit / STEP_FRACTION)
+        && let Some((copy, rest)) = copies.split_first()
+    {
+        if index.schema.covers(&copy.key) {
+            let previous = index.read().content(&copy.key);
+            match copy.row(&index.schema, previous.as_ref(), limit) {
+                Ok(row) => {
+                    bytes += row.as_ref().map_or(0, |it| it.bytes as u64);
+                    updates.push((&copy.key, row));
+                }
+                Err(shortage) => {
+                    result = Err(shortage);
+                    break;
                 }
             }
-        });
+        }
+        *copies = rest;
     }
+    index.change(|rows| {
+        for (key, row) in updates {
+            match row {
+                Some(row) => rows.update(row),
+                None => rows.remove(key),
+            }
+        }
+    });
+    result
 }

@@ -170,7 +170,7 @@ impl LocalIndex {
         })
     }
 
-    fn latest_definition(&self, node: &Node) -> Option<Stamp> {
+    pub(super) fn latest_definition(&self, node: &Node) -> Option<Stamp> {
         let catalog = node.search.definitions.catalog();
         catalog
             .schemas

@@ -11,7 +11,9 @@
 //! - `marks`: the keys that have changed, and the counters that a query waits for.
 //! - `indexer`, `reader`, `walk`: the one task that changes rows, and how it reads keys and finds them.
 //! - `local_index`: the rows of one schema, and how complete they are.
-//! - `serve`: this node's part in a query.
+//! - `roster`, `remains`: which indexes the node holds, and when a discarded one returns.
+//! - `pressure`, `victims`: which writes wait or are refused, and which keys a cache evicts.
+//! - `serve`, `cursors`: this node's part in a query.
 //! - `health`: what the doctor checks.
 //! - `threads`: where the indexer and the queries run. Workers never take an index's lock.
 //!
@@ -19,35 +21,44 @@
 
 #[cfg(feature = "simulation")]
 pub(crate) mod audit;
+mod cursors;
 mod definitions;
 mod health;
 mod indexer;
 mod local_index;
 mod marks;
+mod pressure;
 mod reader;
+mod remains;
+mod roster;
 mod serve;
 mod threads;
+mod victims;
 mod walk;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::definitions::Definitions;
+pub(crate) use self::definitions::AliasChange;
+use self::definitions::{Catalog, Definitions, Stamp};
 pub(crate) use self::health::SearchHealth;
 use self::indexer::Resolution;
 use self::local_index::LocalIndex;
 pub(in crate::node) use self::marks::Marks;
 use self::marks::{Backlog, Prefixes};
+use self::pressure::Pressure;
 pub(crate) use self::serve::{DOES_NOT_FIT, serve, task_for};
 use self::threads::Threads;
 pub(crate) use self::threads::{NO_THREAD, spawn};
+pub(crate) use self::victims::choose_victims;
 use crate::node::Node;
-use crate::search::SchemaHash;
+use crate::search::{Cursors, Schema, SchemaHash};
 
 #[derive(Debug)]
 pub(crate) struct Search {
@@ -57,15 +68,16 @@ pub(crate) struct Search {
     /// Notified when the indexer has done something that a query may wait for.
     progressed: Notify,
     is_warming: AtomicBool,
+    /// The definitions with which the node has started.
+    inherited: ArcSwap<Catalog>,
+    pub(crate) pressure: Pressure,
+    cursors: Mutex<Cursors>,
 
     // Only the indexer writes the rest.
     indexes: ArcSwap<BTreeMap<SchemaHash, Arc<LocalIndex>>>,
     prefixes: ArcSwap<Prefixes>,
     /// The rules under which all keys with siblings have been marked.
     resolution: ArcSwapOption<Resolution>,
-    memory_bytes: AtomicU64,
-    is_behind: AtomicBool,
-    is_full: AtomicBool,
 }
 
 /// The figures for INFO and the metrics.
@@ -94,9 +106,9 @@ impl Search {
             indexes: ArcSwap::default(),
             prefixes: ArcSwap::default(),
             resolution: ArcSwapOption::empty(),
-            memory_bytes: AtomicU64::new(0),
-            is_behind: AtomicBool::new(false),
-            is_full: AtomicBool::new(false),
+            inherited: ArcSwap::default(),
+            pressure: Pressure::default(),
+            cursors: Mutex::default(),
         }
     }
 
@@ -105,24 +117,22 @@ impl Search {
         self.prefixes.load().covers(key)
     }
 
-    /// Whether so many keys wait for the indexer that writes of indexed keys must pause.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.is_behind.load(Relaxed)
+    /// Those of the indexes that are not discarded.
+    pub(crate) fn schemas(&self) -> Vec<Arc<Schema>> {
+        let indexes = self.indexes.load();
+        let active = indexes.values().filter(|it| it.discarded().is_none());
+        active.map(|it| Arc::clone(&it.schema)).collect()
     }
 
-    /// Whether the indexes are so near their memory limit that clients may add no documents.
-    pub(crate) fn is_full(&self) -> bool {
-        self.is_full.load(Relaxed)
-    }
-
-    pub(in crate::node) fn memory_bytes(&self) -> u64 {
-        self.memory_bytes.load(Relaxed)
+    fn has_started_with(&self, schema: SchemaHash, definition: Option<Stamp>) -> bool {
+        self.inherited.load().schemas.get(&schema).map(|it| it.1) == definition
     }
 
     /// Keeps the seats on other owners until the indexes are built. Call it at the start, once the saved definitions
     /// are known.
     pub(crate) fn begin_warming(&self) {
         if !self.definitions.catalog().is_empty() {
+            self.inherited.store(self.definitions.catalog());
             self.is_warming.store(true, Release);
             self.backlog.wake();
         }
@@ -133,7 +143,7 @@ impl Search {
     }
 
     /// Lets the indexer see a new configuration.
-    pub(in crate::node) fn wake_indexer(&self) {
+    pub(crate) fn wake_indexer(&self) {
         self.backlog.wake();
     }
 }
@@ -145,6 +155,26 @@ impl Node {
         let limits = [config.cluster.search_max_memory, config.storage.max_memory];
         let limit = limits.into_iter().filter(|it| *it > 0).min();
         limit.unwrap_or(u64::MAX)
+    }
+
+    /// Waits until the indexer has applied the changes so far.
+    pub(crate) async fn await_indexer(&self) {
+        let backlog = &self.search.backlog;
+        let goals: Vec<_> = self
+            .keyspace
+            .partition_ids()
+            .map(|it| (it, backlog.marked(it)))
+            .collect();
+        loop {
+            let progressed = self.search.progressed.notified();
+            if goals
+                .iter()
+                .all(|(partition, marked)| backlog.applied(*partition) >= *marked)
+            {
+                return;
+            }
+            progressed.await;
+        }
     }
 
     pub(crate) fn search_report(&self) -> SearchReport {

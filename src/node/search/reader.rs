@@ -6,10 +6,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::marks::DATABASE;
-use crate::json::{MARKER, document_text};
+use crate::json::{JsonError, MARKER, document_text};
+use crate::node::status::headroom::check_copy;
 use crate::node::{Locked, Node, Refusal, WriteBatch};
 use crate::record::{self, Cell, Collection, Kind, Peek, Simple};
-use crate::search::{Deadline, Document, KeyState, KeyType, Row, Schema};
+use crate::search::{
+    DOCUMENT_BYTES_MAX, Deadline, Document, KeyState, KeyType, Row, RowContent, Schema, Shortage,
+};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, PartitionId, WallMs};
 
@@ -44,6 +47,8 @@ pub(super) enum Body {
     /// The indexed fields.
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     Json(Vec<u8>),
+    /// The process has no room for a copy.
+    Uncopied,
 }
 
 impl KeyCopy {
@@ -58,33 +63,56 @@ impl KeyCopy {
         match self.body() {
             Some(Body::Hash(fields)) => fields.iter().map(|(_, value)| value.len()).sum(),
             Some(Body::Json(text)) => text.len(),
-            None => 0,
+            Some(Body::Uncopied) | None => 0,
         }
     }
 
-    /// SET can forge a document's marker. Text that does not parse is no document.
-    pub(super) fn document(&self) -> Option<Document<'_>> {
-        match self.body()? {
-            Body::Hash(fields) => {
-                let pairs = fields.iter().map(|(name, value)| (&**name, &**value));
-                Some(Document::hash(pairs))
-            }
-            Body::Json(text) => Document::json(text).ok(),
+    /// The time of its last write, if it shows a document.
+    pub(super) fn written(&self) -> Option<Hlc> {
+        match &self.content {
+            Content::Relevant(state, Some(_)) => Some(state.written),
+            _ => None,
         }
     }
 
-    /// The key's row, if it needs one. `document` is from [`Self::document`].
-    pub(super) fn row(&self, schema: &Schema, document: Option<&Document<'_>>) -> Option<Row> {
+    /// The key's row, if it needs one.
+    pub(super) fn row(
+        &self,
+        schema: &Schema,
+        previous: Option<&RowContent>,
+        bytes_max: u64,
+    ) -> Result<Option<Row>, Shortage> {
         let Content::Relevant(state, body) = &self.content else {
-            return None;
+            return Ok(None);
         };
-        let has_type = matches!(
-            (body, schema.key_type()),
-            (Some(Body::Hash(_)), KeyType::Hash) | (Some(Body::Json(_)), KeyType::Json)
-        );
-        let may_change = state.has_siblings || state.deadline.is_some_and(|it| !it.ends_key);
-        (has_type || may_change).then(|| Row::new(schema, &self.key, *state, document))
+        let document = match (body, schema.key_type()) {
+            (Some(Body::Hash(fields)), KeyType::Hash) => Some(Document::hash(
+                fields.iter().map(|(name, value)| (&**name, &**value)),
+            )),
+            (Some(Body::Json(text)), KeyType::Json) => match Document::json(text, schema.paths()) {
+                Err(JsonError::NoMemory) => return Err(Shortage::Process),
+                // SET can forge a document's marker. Text that does not parse is no document.
+                parsed => parsed.ok(),
+            },
+            (Some(Body::Uncopied), _) => return Err(Shortage::Process),
+            _ if state.has_siblings || state.deadline.is_some_and(|it| !it.ends_key) => None,
+            _ => return Ok(None),
+        };
+        Row::new(
+            schema,
+            &self.key,
+            *state,
+            document.as_ref(),
+            previous,
+            bytes_max as usize,
+        )
+        .map(Some)
     }
+}
+
+/// A longer value cannot be indexed, and this much of it shows that.
+fn capped(value: &[u8]) -> &[u8] {
+    value.get(..=DOCUMENT_BYTES_MAX).unwrap_or(value)
 }
 
 pub(super) struct Reader {
@@ -99,6 +127,13 @@ impl Reader {
             node: Arc::clone(node),
             write_batch: WriteBatch::unlogged(),
         }
+    }
+
+    pub(super) async fn read_one(&mut self, key: &[u8], schema: &Schema) -> KeyCopy {
+        let mut copies = self
+            .read_batch(&mut VecDeque::from([key.into()]), &[schema])
+            .await;
+        copies.pop().expect("a batch has at least one key")
     }
 
     /// Takes some of the first keys from the queue, at least one, and copies what these schemas need of them.
@@ -194,7 +229,7 @@ fn content(
     }
     let has_json = outlook.has_json && wants_json;
     if has_json && body.is_none() {
-        body = shown_document(keys, key)?.map(Body::Json);
+        body = shown_document(keys, key)?;
     }
     Ok(if has_json || outlook.has_hash {
         Content::Relevant(outlook.state, body)
@@ -203,8 +238,11 @@ fn content(
     })
 }
 
-fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-    let text = |value: &[u8]| document_text(value).map(<[u8]>::to_vec);
+fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Refusal> {
+    let text = |value: &[u8]| {
+        let text = capped(document_text(value)?);
+        Some(check_copy(text.len()).map_or(Body::Uncopied, |()| Body::Json(text.to_vec())))
+    };
     match keys.peek(key) {
         Ok(shown) => Ok(shown.and_then(|it| text(it.value))),
         Err(Refusal::WrongType) => Ok(None),
@@ -305,7 +343,15 @@ impl Outlook {
         let live = fields
             .iter()
             .filter(|name| !hash.is_field_expired(name, self.now));
-        let copy = |name: &&[u8]| Some((name.to_vec(), hash.value(Kind::Hash, name)?.to_vec()));
-        Some(Body::Hash(live.filter_map(copy).collect()))
+        let values: Vec<_> = live
+            .filter_map(|name| Some((name, hash.value(Kind::Hash, name)?)))
+            .collect();
+        if check_copy(values.iter().map(|(_, value)| capped(value).len()).sum()).is_err() {
+            return Some(Body::Uncopied);
+        }
+        let copies = values
+            .iter()
+            .map(|(name, value)| (name.to_vec(), capped(value).to_vec()));
+        Some(Body::Hash(copies.collect()))
     }
 }

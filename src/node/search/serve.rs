@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::protocol::search::{Authority, Epochs, Findings, Report, Task};
 use crate::protocol::seat::{Epoch, Standing};
-use crate::search::{Partitions, Request, Schema, SchemaHash, SearchError};
+use crate::search::{Partitions, Request, Schema, SchemaHash, SearchError, TagValues};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, PartitionId, WallMs};
 
@@ -197,16 +197,21 @@ impl PartialSearch {
             });
         };
         let is_cancelled = || self.has_passed(self.task.timeout_ms);
-        let found = match Request::decode(query, &index.schema) {
-            Ok(request) => {
-                let scan = lock()?.scan(&request, &partitions, &is_cancelled);
-                scan.and_then(|it| it.finish(&is_cancelled))
+        let found = if let Some(tags) = TagValues::decode(query, &index.schema) {
+            tags.list(&*lock()?, &partitions, &is_cancelled)
+        } else {
+            match Request::decode(query, &index.schema) {
+                Ok(request) => {
+                    let scan = lock()?.scan(&request, &partitions, &is_cancelled);
+                    scan.and_then(|it| it.finish(&is_cancelled))
+                        .map(|it| it.encode())
+                }
+                Err(error) => Err(error),
             }
-            Err(error) => Err(error),
         };
         Some(match found {
             Ok(partial) => Findings::Hits {
-                partial: partial.encode().into(),
+                partial: partial.into(),
             },
             Err(error) => Findings::Failed {
                 error: error.to_string(),

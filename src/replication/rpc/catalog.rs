@@ -161,4 +161,10 @@ rpcs! {
 
     /// Searches some partitions for a query, and returns the receiver's promises.
     Search "search": search::Task => search::Report, Urgent, Documents;
+    /// Builds the index of an encoded definition that is about to take effect.
+    PrepareIndex "prepare-index": Box<[u8]> => search::Preparation, Urgent, WiderSearch;
+    /// Runs FT.CURSOR, and returns its encoded reply if the receiver has the cursor.
+    UseCursor "cursor": search::CursorRequest => Option<Box<[u8]>>, Urgent, WiderSearch;
+    /// Evicts exactly these keys for a node whose indexes are full, and returns a count.
+    EvictIndexed "evict-indexed": Vec<Key> => u64, Urgent, WiderSearch;
 }

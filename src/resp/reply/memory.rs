@@ -53,8 +53,8 @@ pub(super) fn reserve_exempt(buffer: &mut Vec<u8>, more: usize) {
     }
 }
 
-/// See [`ReplyMemory::has_room`].
-pub(super) fn has_room(bytes: usize) -> bool {
+/// Whether the process has room for so many more bytes, and a copy of them. It takes system calls.
+pub(crate) fn has_room(bytes: usize) -> bool {
     MEMORY.get().is_none_or(|memory| (memory.has_room)(bytes))
 }
 

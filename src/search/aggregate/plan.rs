@@ -3,11 +3,13 @@
 //! Until the first GROUPBY, a stage may name any field of the schema, which is then loaded too.
 
 use super::expression::Expression;
-use super::group::{Grouping, Reducer};
+use super::group::Grouping;
+use super::reducer::Reducer;
 use super::{Pipeline, Stage};
 use crate::resp::Argv;
 use crate::search::SearchError;
 use crate::search::arguments::{Arguments, keyword};
+use crate::search::cursors::Paging;
 use crate::search::error::{check_limit, shown};
 use crate::search::limits::{COLUMNS_MAX, STAGES_MAX};
 use crate::search::projection::{Aliased, Conversion, KEY, Projection, Source, parse_aliased};
@@ -22,7 +24,7 @@ pub(in crate::search) struct Outline<'a> {
     loads_all: bool,
     stages: Vec<RawStage<'a>>,
     pub(in crate::search) adds_scores: bool,
-    has_cursor: bool,
+    paging: Option<Paging>,
 }
 
 enum RawStage<'a> {
@@ -66,12 +68,7 @@ impl<'a> Outline<'a> {
         while let Some(argument) = arguments.next() {
             match keyword(argument).as_str() {
                 "ADDSCORES" => outline.adds_scores = true,
-                "WITHCURSOR" => {
-                    outline.has_cursor = true;
-                    while arguments.take_keyword("COUNT") || arguments.take_keyword("MAXIDLE") {
-                        arguments.number("WITHCURSOR", f64::MAX)?;
-                    }
-                }
+                "WITHCURSOR" => outline.paging = Some(Paging::parse(arguments)?),
                 "LOAD" => outline.parse_load(arguments)?,
                 "APPLY" => {
                     let expression = arguments.value("APPLY")?;
@@ -183,7 +180,8 @@ impl<'a> Outline<'a> {
                         .iter()
                         .take_while(|it| !matches!(it, RawStage::Group { .. }));
                     let has_limit = same_rows.any(|it| matches!(it, RawStage::Limit(..)));
-                    let count = max.or((!has_limit && !self.has_cursor).then_some(DEFAULT_COUNT));
+                    let count =
+                        max.or((!has_limit && self.paging.is_none()).then_some(DEFAULT_COUNT));
                     stages.extend(count.map(|count| Stage::Limit { offset: 0, count }));
                 }
                 RawStage::Limit(offset, count) => stages.push(Stage::Limit {
@@ -195,7 +193,7 @@ impl<'a> Outline<'a> {
         let pipeline = Pipeline {
             stages,
             names: scope.current().names.clone(),
-            has_cursor: self.has_cursor,
+            paging: self.paging,
         };
         Ok((scope.loaded, pipeline))
     }
@@ -335,9 +333,8 @@ impl Scope<'_> {
             add_output(name)?;
         }
         for raw in reducers {
-            let reducer = Reducer::parse(raw.function, raw.arguments.len())?;
-            let input = raw.arguments.get(0).map(without_at);
-            let column = input.map(|name| {
+            let reducer = Reducer::parse(raw.function, raw.arguments, &mut |name| {
+                let name = without_at(name);
                 let unknown = || {
                     format!(
                         "Property `{}` not present in document or pipeline",
@@ -347,13 +344,9 @@ impl Scope<'_> {
                 self.find(name)?
                     .ok_or_else(|| SearchError::Invalid(unknown()))
             });
-            grouping.reducers.push((reducer, column.transpose()?));
-            let generated = [
-                b"__generated_alias",
-                raw.function,
-                input.unwrap_or_default(),
-            ]
-            .concat();
+            grouping.reducers.push(reducer?);
+            let arguments: Vec<_> = raw.arguments.iter().map(without_at).collect();
+            let generated = [b"__generated_alias", raw.function, &arguments.join(&b',')].concat();
             add_output(raw.name.unwrap_or(&generated.to_ascii_lowercase()))?;
         }
         self.grouped = Some(outputs);

@@ -17,6 +17,7 @@ use crate::search::pattern::Pattern;
 use crate::search::query::{Node, Word};
 use crate::search::schema::{FieldId, Flag};
 use crate::search::scorer::Scoring;
+use crate::search::shortlist::CodeScan;
 use crate::search::{Request, Scan, SearchError};
 use crate::types::ColdSort as _;
 
@@ -25,6 +26,9 @@ const ESTIMATED_TERMS_MAX: usize = 64;
 
 /// The steps of a look-up in an ordered map.
 const LOOK_UP_STEPS: usize = 32;
+
+/// A scan of codes visits all of them. For fewer than one candidate in so many, exact distances are cheaper.
+const CODES_PER_CANDIDATE_MAX: usize = 16;
 
 impl Index {
     /// Finds the candidates of a request. The result does not borrow the index, so the lock can be released.
@@ -58,11 +62,10 @@ impl Index {
         let scoring = match request.scorer {
             Some(scorer) => {
                 let counts = finder.document_counts()?;
-                let (documents, score) = (self.documents.len(), self.schema.score);
                 Some(Scoring::new(
                     scorer,
-                    score,
-                    documents,
+                    &self.schema,
+                    self.documents.len(),
                     self.total_length,
                     &counts,
                 ))
@@ -75,7 +78,12 @@ impl Index {
         let conditions = conjuncts.iter().zip(are_exact).filter(needs_row);
         let conditions: Vec<&Node> = conditions.map(|(node, _)| node).collect();
         let reads_words = conditions.iter().any(|node| node.has_words());
+        let (candidates, documents) = (rows.len() as usize, self.documents.len());
+        let blocks = |field| Some(self.field(field).codes.as_ref()?.snapshot(partitions));
+        let is_dense = candidates * CODES_PER_CANDIDATE_MAX >= documents;
         Ok(Scan {
+            codes: is_dense.then(|| CodeScan::new(request, blocks)).flatten(),
+            has_all_documents: candidates == documents,
             request,
             partitions: partitions.clone(),
             candidates: self.rows.snapshot(rows),
@@ -85,7 +93,7 @@ impl Index {
         })
     }
 
-    fn field(&self, field: FieldId) -> &FieldIndex {
+    pub(super) fn field(&self, field: FieldId) -> &FieldIndex {
         self.fields.get(field).expect("the request has this schema")
     }
 

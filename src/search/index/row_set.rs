@@ -92,6 +92,15 @@ impl RowSet {
         few.chain(self.bitmap().into_iter().flatten())
     }
 
+    /// The row at this position, modulo their number.
+    pub(super) fn pick(&self, position: u64) -> Option<RowId> {
+        let position = position.checked_rem(self.len() as u64)?;
+        match self.bitmap() {
+            Some(bitmap) => bitmap.select(position as u32),
+            None => self.few().get(position as usize).copied(),
+        }
+    }
+
     /// The lowest row.
     pub(super) fn first(&self) -> Option<RowId> {
         match self.bitmap() {

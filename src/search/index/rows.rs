@@ -1,6 +1,7 @@
 //! The rows of an index by their numbers, in copy-on-write chunks. A query shares the chunks of its candidates, and
 //! reads them after it has released the index's lock.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
@@ -15,7 +16,7 @@ const CHUNK_ROWS: usize = 128;
 
 const USED: &str = "a row's number is in no set after its removal";
 
-pub(super) type RowId = u32;
+pub(in crate::search) type RowId = u32;
 
 type Chunk = [Option<StoredRow>; CHUNK_ROWS];
 
@@ -90,8 +91,16 @@ impl Rows {
         *self.slot_mut(id) = Some(row);
     }
 
-    pub(super) fn set_state(&mut self, id: RowId, state: KeyState) {
-        self.slot_mut(id).as_mut().expect(USED).state = state;
+    pub(super) fn replace(&mut self, id: RowId, row: StoredRow, memory: &mut Memory) {
+        memory.add(row.heap_bytes());
+        memory.subtract(self.slot_mut(id).replace(row).expect(USED).heap_bytes());
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &StoredRow> {
+        self.chunks
+            .iter()
+            .flatten()
+            .flat_map(|it| it.iter().flatten())
     }
 
     pub(super) fn remove(&mut self, id: RowId, memory: &mut Memory) -> StoredRow {
@@ -111,10 +120,10 @@ impl Rows {
     }
 
     pub(super) fn snapshot(&self, ids: RoaringBitmap) -> Snapshot {
-        let mut chunks = Vec::new();
+        let mut chunks = BTreeMap::new();
         let mut rest = ids.iter();
         while let Some(id) = rest.next() {
-            chunks.push(Arc::clone(self.chunk(id)));
+            chunks.insert(chunk_position(id), Arc::clone(self.chunk(id)));
             match RowId::try_from((chunk_position(id) + 1) * CHUNK_ROWS) {
                 Ok(next_chunk) => rest.advance_to(next_chunk),
                 Err(_) => break,
@@ -127,9 +136,10 @@ impl Rows {
 /// Some rows, as they were at one time.
 #[derive(Debug)]
 pub(in crate::search) struct Snapshot {
-    ids: RoaringBitmap,
-    /// The chunks that have any of the rows, in order.
-    chunks: Vec<Arc<Chunk>>,
+    /// Its owner may remove some.
+    pub(in crate::search) ids: RoaringBitmap,
+    /// The chunks that have any of the rows, by their positions.
+    chunks: BTreeMap<usize, Arc<Chunk>>,
 }
 
 impl Snapshot {
@@ -137,13 +147,17 @@ impl Snapshot {
         self.ids.len() as usize
     }
 
+    pub(in crate::search) fn get(&self, id: RowId) -> &StoredRow {
+        row_in(self.chunks.get(&chunk_position(id)).expect(USED), id)
+    }
+
     pub(in crate::search) fn rows(&self) -> impl Iterator<Item = &StoredRow> {
-        let mut chunks = self.chunks.iter();
         let mut current: Option<(usize, &Arc<Chunk>)> = None;
         self.ids.iter().map(move |id| {
             let position = chunk_position(id);
             current.take_if(|(earlier, _)| *earlier != position);
-            let (_, chunk) = *current.get_or_insert_with(|| (position, chunks.next().expect(USED)));
+            let (_, chunk) =
+                *current.get_or_insert_with(|| (position, self.chunks.get(&position).expect(USED)));
             row_in(chunk, id)
         })
     }

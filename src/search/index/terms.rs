@@ -101,7 +101,13 @@ impl Words {
             let entry = (word.clone(), RowSet::default());
             match self.entries.get_mut(number as usize) {
                 Some(unused) => *unused = entry,
-                None => memory.change(&mut self.entries, |entries| entries.push(entry)),
+                None => memory.change(&mut self.entries, |entries| {
+                    // Doubling could take a nearly full index far over its limit.
+                    if entries.len() == entries.capacity() {
+                        entries.reserve_exact(4 + entries.len() / 8);
+                    }
+                    entries.push(entry);
+                }),
             }
             if let Some(stem) = is_stemmed.then(|| stem(word)).flatten() {
                 memory.add(Self::entry_bytes(&stem));

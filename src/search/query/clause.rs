@@ -6,7 +6,8 @@ use std::ops::Bound;
 
 use super::lexer::{self, Form, TagToken, Term};
 use super::{
-    Circle, Dialect, Knn, Node, Parameters, Query, Syntax, Tags, TextFields, VectorClause, Word,
+    Circle, Dialect, Filter, Knn, Node, Parameters, Query, Syntax, Tags, TextFields, VectorClause,
+    Word,
 };
 use crate::datatypes::brief::Brief;
 use crate::datatypes::geo::Place;
@@ -17,7 +18,7 @@ use crate::search::cells::NumberKey;
 use crate::search::error::{check_limit, shown};
 use crate::search::limits::{TOKENS_MAX, VECTOR_CLAUSES_MAX};
 use crate::search::pattern::Pattern;
-use crate::search::schema::{FieldId, FieldKind, Flag, Schema};
+use crate::search::schema::{FieldId, FieldKind, Flag, Schema, StorageOption};
 use crate::search::text::{fold_case, folded, for_each_word, stem, unescaped};
 use crate::search::vector::QueryVector;
 use crate::types::ColdSort as _;
@@ -142,9 +143,13 @@ impl<'a> Clauses<'a> {
         stem: Option<Brief>,
         fields: TextFields,
     ) -> Result<Node, SearchError> {
+        let fields = match fields.0 & self.syntax.text_fields.0 {
+            1.. if self.schema.has(StorageOption::NoFields) => TextFields::ALL,
+            named => TextFields(named),
+        };
         let words = &mut self.query.words;
         words.push(Word {
-            fields: TextFields(fields.0 & self.syntax.text_fields.0),
+            fields,
             pattern,
             stem,
         });
@@ -186,21 +191,24 @@ impl<'a> Clauses<'a> {
 
     /// Stop words are skipped, as they are in documents.
     fn phrase(&mut self, text: &[u8], fields: TextFields) -> Result<Node, SearchError> {
-        let mut words = Vec::new();
-        for_each_word(text, |word| words.push(Brief::from(word)));
         let start = self.query.words.len();
-        for word in words {
-            if !self.is_stop_word(&word) {
-                self.add_word(Pattern::Exact(word), None, fields)?;
+        for_each_word(text, |word, place| {
+            if !self.is_stop_word(word) {
+                self.add_word(Pattern::Exact(word.into()), None, fields)?;
             } else if self.syntax.dialect == Dialect::One {
-                return Err(SearchError::syntax(self.offset, &word));
+                // The token starts at its quote.
+                return Err(SearchError::syntax(self.offset + 1 + place.start, word));
             }
-        }
+            Ok(())
+        })?;
         let words = start..self.query.words.len();
         self.query.has_phrases |= words.len() > 1;
         Ok(match words.len() {
             0 => Node::Nothing,
             1 => Node::Word(start),
+            _ if self.schema.has(StorageOption::NoOffsets) => {
+                Node::And(words.map(Node::Word).collect())
+            }
             _ => Node::Phrase(words),
         })
     }
@@ -304,13 +312,29 @@ impl<'a> Clauses<'a> {
                 (bound, bound)
             }
             [longitude, latitude, radius, unit] => {
-                let circle = self.circle(longitude, latitude, radius, unit)?;
-                let field = self.field(name, Some("GEO"))?;
-                return Ok(field.map_or(Node::Nothing, |field| Node::Radius(field, circle)));
+                return self.filter(&Filter::Geo([name, longitude, latitude, radius, unit]));
             }
             _ => return Err(self.syntax_error()),
         };
         self.numbers(name, min, max)
+    }
+
+    pub(super) fn filter(&self, filter: &Filter<'_>) -> Result<Node, SearchError> {
+        match *filter {
+            Filter::Numeric([name, min, max]) => {
+                let bound = |word, end| {
+                    let invalid =
+                        |_| SearchError::Invalid(format!("Bad {end} range: {}", shown(word)));
+                    self.bound(word).map_err(invalid)
+                };
+                self.numbers(name, bound(min, "lower")?, bound(max, "upper")?)
+            }
+            Filter::Geo([name, longitude, latitude, radius, unit]) => {
+                let circle = self.circle(longitude, latitude, radius, unit)?;
+                let field = self.field(name, Some("GEO"))?;
+                Ok(field.map_or(Node::Nothing, |field| Node::Radius(field, circle)))
+            }
+        }
     }
 
     pub(super) fn comparison(

@@ -10,7 +10,7 @@
 
 use super::clause::Clauses;
 use super::lexer::{Form, Lexeme, Token, tokenize};
-use super::{Dialect, Node, Parameters, Query, Syntax, TextFields};
+use super::{Dialect, Filter, Node, Parameters, Query, Syntax, TextFields};
 use crate::search::SearchError;
 use crate::search::error::check_limit;
 use crate::search::limits::DEPTH_MAX;
@@ -24,6 +24,7 @@ pub(in crate::search) fn parse(
     schema: &Schema,
     syntax: &Syntax,
     parameters: &Parameters<'_>,
+    filters: &[Filter<'_>],
 ) -> Result<Query, SearchError> {
     let lexemes = tokenize(text, syntax.dialect)?;
     let mut parser = Parser {
@@ -51,7 +52,11 @@ pub(in crate::search) fn parse(
         }
     }
     parser.expect(Token::End)?;
-    parser.clauses.finish(root.unwrap_or(Node::Nothing))
+    let mut nodes = vec![root.unwrap_or(Node::Nothing)];
+    for filter in filters {
+        nodes.push(parser.clauses.filter(filter)?);
+    }
+    parser.clauses.finish(all(nodes).unwrap_or(Node::Nothing))
 }
 
 struct Parser<'a> {

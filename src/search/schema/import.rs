@@ -1,6 +1,8 @@
 //! Recovers a definition from Redis's reply to FT.INFO, for an import. It rebuilds the arguments of FT.CREATE, so
 //! whatever that command refuses is refused here with the same error.
 
+use std::sync::Arc;
+
 use super::{Definition, Flag, parse};
 use crate::resp::{OwnedArgv, Value};
 use crate::search::SearchError;
@@ -28,7 +30,13 @@ impl Definition {
         for attribute in flattened(member(&info, "attributes").ok_or(MALFORMED)?)? {
             push_field(attribute, &mut out)?;
         }
-        parse::definition(OwnedArgv::from_words(out.iter().map(Vec::as_slice)).argv())
+        let definition =
+            parse::definition(OwnedArgv::from_words(out.iter().map(Vec::as_slice)).argv())?;
+        let mut schema = Arc::unwrap_or_clone(definition.schema);
+        for field in schema.fields.iter_mut().filter(|it| it.is_never_folded()) {
+            field.flags.remove(&Flag::Unnormalized);
+        }
+        parse::finish(definition.name, schema, None)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Parses the arguments of FT.CREATE.
+//! Parses the arguments of FT.CREATE and FT.ALTER.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,34 +18,87 @@ use crate::search::vector::{ElementType, Metric, VectorSpace};
 /// Keeps the weighted length of a document finite.
 const WEIGHT_MAX: f64 = 1e9;
 
+const DEFINITION_BYTES: &str = "bytes in an index definition";
+
 /// The first argument is the index's name.
 pub(super) fn definition(argv: Argv<'_>) -> Result<Definition, SearchError> {
-    const WHAT: &str = "bytes in an index definition";
-    // The canonical form omits some arguments, so this early check allows more.
-    let bytes = argv
-        .iter()
-        .map(|argument| argument.len() + 1)
-        .sum::<usize>();
-    check_limit(bytes / 4, DEFINITION_BYTES_MAX, WHAT)?;
-    let mut arguments = Arguments::new(argv);
+    let (mut arguments, mut skips_existing) = (within_limit(argv)?, false);
     let name = arguments.value("FT.CREATE")?.to_vec();
-    let mut schema = index_options(&mut arguments)?;
-    while let Some(identifier) = arguments.next() {
-        let field = field(identifier, schema.key_type, &mut arguments)?;
-        add_field(&mut schema, field)?;
+    let mut schema = index_options(&mut arguments, &mut skips_existing)?;
+    add_fields(&mut schema, &mut arguments)?;
+    finish(name, schema, skips_existing.then_some(0))
+}
+
+/// The arguments are those after the index's name.
+pub(super) fn alteration(old: &Definition, argv: Argv<'_>) -> Result<Definition, SearchError> {
+    let (mut arguments, mut schema) = (within_limit(argv)?, Schema::clone(&old.schema));
+    let existing_fields = arguments
+        .take_keyword("SKIPINITIALSCAN")
+        .then_some(schema.fields.len());
+    if existing_fields.is_none() {
+        schema.cutoffs.clear();
     }
-    if schema.fields.is_empty() {
+    if !arguments.take_keyword("SCHEMA") {
+        return Err(SearchError::invalid("ALTER must be followed by SCHEMA"));
+    }
+    if !arguments.take_keyword("ADD") {
+        return Err(SearchError::invalid(
+            "Unknown action passed to ALTER SCHEMA",
+        ));
+    }
+    add_fields(&mut schema, &mut arguments)?;
+    let altered = finish(old.name.clone(), schema, existing_fields)?;
+    // In the stored form, the new field follows the options of the last one.
+    let stored = Definition::decode(&altered.encode());
+    if !stored.is_ok_and(|it| it.schema.names == altered.schema.names) {
+        return Err(SearchError::unsupported(
+            "a new field with the name of an option",
+        ));
+    }
+    Ok(altered)
+}
+
+/// The canonical form omits some arguments, so this early check allows more.
+fn within_limit(argv: Argv<'_>) -> Result<Arguments<'_>, SearchError> {
+    let bytes: usize = argv.iter().map(|argument| argument.len() + 1).sum();
+    check_limit(bytes / 4, DEFINITION_BYTES_MAX, DEFINITION_BYTES)?;
+    Ok(Arguments::new(argv))
+}
+
+fn add_fields(schema: &mut Schema, arguments: &mut Arguments<'_>) -> Result<(), SearchError> {
+    if arguments.peek().is_none() {
         return Err(SearchError::invalid("Fields arguments are missing"));
     }
+    while let Some(identifier) = arguments.next() {
+        add_field(schema, field(identifier, schema.key_type, arguments)?)?;
+    }
+    Ok(())
+}
+
+pub(super) fn finish(
+    name: Vec<u8>,
+    mut schema: Schema,
+    existing_fields: Option<usize>,
+) -> Result<Definition, SearchError> {
     schema.hash = schema.compute_hash();
-    let schema = Arc::new(schema);
-    let definition = Definition { name, schema };
-    check_limit(definition.encode().len(), DEFINITION_BYTES_MAX, WHAT)?;
+    let definition = Definition {
+        name,
+        schema: Arc::new(schema),
+        existing_fields,
+    };
+    check_limit(
+        definition.encode().len(),
+        DEFINITION_BYTES_MAX,
+        DEFINITION_BYTES,
+    )?;
     Ok(definition)
 }
 
 /// Reads up to and including SCHEMA.
-fn index_options(arguments: &mut Arguments<'_>) -> Result<Schema, SearchError> {
+fn index_options(
+    arguments: &mut Arguments<'_>,
+    skips_existing: &mut bool,
+) -> Result<Schema, SearchError> {
     let mut schema = Schema {
         key_type: KeyType::Hash,
         prefixes: Vec::new(),
@@ -55,6 +108,7 @@ fn index_options(arguments: &mut Arguments<'_>) -> Result<Schema, SearchError> {
         fields: Vec::new(),
         text_fields: Vec::new(),
         names: BTreeMap::new(),
+        cutoffs: Vec::new(),
         hash: SchemaHash(0),
     };
     loop {
@@ -73,7 +127,7 @@ fn index_options(arguments: &mut Arguments<'_>) -> Result<Schema, SearchError> {
             "SCORE" => schema.score = arguments.number("SCORE", 1.0)?,
             "LANGUAGE" => arguments.language()?,
             "INDEXALL" => _ = arguments.value("INDEXALL")?,
-            "SKIPINITIALSCAN" => {}
+            "SKIPINITIALSCAN" => *skips_existing = true,
             option @ ("FILTER" | "TEMPORARY" | "LANGUAGE_FIELD" | "SCORE_FIELD"
             | "PAYLOAD_FIELD") => return Err(SearchError::unsupported(option)),
             _ => {

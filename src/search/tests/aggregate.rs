@@ -224,8 +224,8 @@ fn a_wrong_or_unsupported_stage_is_named() {
         ("GROUPBY 0 REDUCE SUM 0", "!Bad arguments for SUM..."),
         ("GROUPBY 0 REDUCE MEDIAN 1 @n", "!No such reducer: MEDIAN"),
         (
-            "GROUPBY 0 REDUCE STDDEV 1 @n",
-            "!ERR REDUCE STDDEV is not supported",
+            "GROUPBY 0 REDUCE HLL 1 @n",
+            "!ERR REDUCE HLL is not supported",
         ),
         (
             "SORTBY 2 @n UP",

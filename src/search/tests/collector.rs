@@ -102,7 +102,11 @@ fn only_the_page_is_fetched_and_only_if_the_reply_shows_it() {
     };
     assert_eq!(
         first_step("LIMIT 30 2"),
-        Step::Fetch(vec![b"j30"[..].into(), b"j31"[..].into()])
+        Step::Fetch(
+            [b"j30", b"j31"]
+                .map(|key| vec![b"HGETALL"[..].into(), key[..].into()])
+                .into()
+        )
     );
     assert_eq!(first_step("NOCONTENT SORTBY n"), Step::Done);
     assert_eq!(first_step("LIMIT 0 0"), Step::Done);
@@ -136,7 +140,7 @@ fn a_failed_fetch_fails_the_query_and_names_the_key() {
             return error.to_string();
         }
         assert_eq!(collector.step(), Step::Done);
-        collector.finish(&never).unwrap().total.to_string()
+        collector.finish(0, &never).unwrap().total.to_string()
     });
 }
 

@@ -44,7 +44,7 @@ fn the_canonical_form_is_frozen() {
     assert_eq!(hex(&hash.to_le_bytes()), "4cbc6c6e9d568226d95e700b08c6dc3a");
     for damaged in [
         &stored[..stored.len() - 1],
-        &[b"\x02", &stored[1..]].concat(),
+        &[b"\x09", &stored[1..]].concat(),
         b"",
     ] {
         assert_eq!(
@@ -229,7 +229,7 @@ fn info_has_its_items_where_clients_expect_them() {
         ),
         (
             6..8,
-            "[attributes [[identifier $.t attribute t type TEXT WEIGHT 2 SORTABLE NOSTEM] \
+            "[attributes [[identifier $.t attribute t type TEXT WEIGHT 2 SORTABLE UNF NOSTEM] \
              [identifier $.g[*] attribute g type TAG SEPARATOR  INDEXMISSING] \
              [identifier $.n attribute $.n type NUMERIC] \
              [identifier $.v attribute v type VECTOR algorithm HNSW data_type FLOAT16 dim :3 distance_metric COSINE \
@@ -291,7 +291,7 @@ fn an_import_refuses_what_ft_create_refuses() {
                 "key_type HASH score_field __score indexes_all false",
                 "NUMERIC SORTABLE UNF",
             ),
-            "i ON HASH PREFIX 1  SCORE 1 SCHEMA f NUMERIC SORTABLE UNF",
+            "i ON HASH PREFIX 1  SCORE 1 SCHEMA f NUMERIC SORTABLE",
         ),
         (
             ("key_type HASH filter @f>1", "NUMERIC"),

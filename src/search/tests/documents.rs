@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Store, check_table, document, never, partition_for, share};
-use crate::search::{Deadline, Document, KeyState, KeyType, Row};
+use crate::search::{Deadline, Document, KeyState, Row};
 use crate::types::WallMs;
 
 const JSON_SCHEMA: &str = "ON JSON SCHEMA $.t AS t TEXT $.g AS g TAG INDEXMISSING $..name AS name TAG $.n AS n NUMERIC \
@@ -123,10 +123,18 @@ fn the_index_knows_deadlines_and_siblings_even_without_a_document() {
         state(&mut store, "b", 10, true),
     );
     store.put_with_state("a", "g=x", late);
-    let other_type = document(KeyType::Json, "{}");
-    store
-        .index
-        .update(Row::new(&store.schema, b"b", early, Some(&other_type)));
+    let other_type = Document::json(b"{}", std::iter::empty()).unwrap();
+    store.index.update(
+        Row::new(
+            &store.schema,
+            b"b",
+            early,
+            Some(&other_type),
+            None,
+            usize::MAX,
+        )
+        .unwrap(),
+    );
     assert_eq!(store.matches("*", ""), "a");
     assert_eq!(store.index.due(WallMs(9)).count(), 0);
     assert_eq!(
@@ -143,7 +151,7 @@ fn the_index_knows_deadlines_and_siblings_even_without_a_document() {
     let gone = store.next_state("b");
     store
         .index
-        .update(Row::new(&store.schema, b"b", gone, None));
+        .update(Row::new(&store.schema, b"b", gone, None, None, usize::MAX).unwrap());
     assert_eq!(
         store.index.due(WallMs(u64::MAX)).count() + store.index.keys_with_siblings().count(),
         0
@@ -213,9 +221,9 @@ fn the_memory_count_follows_the_content() {
 #[test]
 fn the_hash_of_the_indexed_values_is_frozen_and_ignores_the_others() {
     let schema = Arc::clone(&Store::new("SCHEMA a TAG b TAG", &[]).schema);
-    let hash = |document: Document<'_>| document.select(&schema).unwrap().hash();
+    let hash = |document: Document<'_>| document.select(&schema, |_| true).unwrap().hash();
     let [plain, extended, moved, emptied] =
-        ["a=x", "c=1/a=x", "b=x", "a=x/b="].map(|text| hash(document(KeyType::Hash, text)));
+        ["a=x", "c=1/a=x", "b=x", "a=x/b="].map(|text| hash(document(&schema, text)));
     let bytes = [
         &1_u64.to_le_bytes()[..],
         &1_u64.to_le_bytes(),

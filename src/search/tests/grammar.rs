@@ -110,7 +110,7 @@ fn the_dialects_group_differently() {
         ("red kettle | blue water", "a b / a b"),
         (
             "\"boils the water\"",
-            "!Syntax error at offset 0 near the / a",
+            "!Syntax error at offset 7 near the / a",
         ),
         ("@colour:red", " / !Unknown field at offset 0 near colour"),
         (
@@ -303,8 +303,6 @@ fn a_wrong_or_unsupported_option_is_named() {
     let table = [
         ("SLOP 1", "!ERR SLOP is not supported"),
         ("INORDER", "!ERR INORDER is not supported"),
-        ("highlight", "!ERR HIGHLIGHT is not supported"),
-        ("FILTER price 1 2", "!ERR FILTER is not supported"),
         ("WITHPAYLOADS", "!ERR WITHPAYLOADS is not supported"),
         ("DIALECT 3", "!ERR DIALECT 3 is not supported"),
         ("LANGUAGE german", "!ERR LANGUAGE german is not supported"),

@@ -9,10 +9,11 @@ use rand::{Rng as _, SeedableRng as _};
 use super::{PARTITIONS, Store, document, never, partition_for, share};
 use crate::resp::Protocol;
 use crate::search::evaluator::{Evaluator, WordTable};
+use crate::search::fetch::FetchPlan;
 use crate::search::meter::Meter;
 use crate::search::partial::Hit;
 use crate::search::row::Values;
-use crate::search::{Deadline, KeyState, KeyType, Request};
+use crate::search::{Deadline, KeyState, Request};
 use crate::types::{Hlc, PartitionId, WallMs};
 
 const SCHEMA: &str = "SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM WEIGHT 2 g TAG INDEXMISSING id TAG n NUMERIC p GEO \
@@ -172,7 +173,14 @@ impl History {
             .documents
             .get(&key)
             .filter(|_| random.below(3) == 0);
-        let text = unchanged.cloned().unwrap_or_else(|| random.document());
+        let mut text = random.document();
+        if let Some(old) = unchanged {
+            // The last value of a name counts, so at most one field changes.
+            text = format!(
+                "{old}/{}",
+                text.split('/').nth(random.below(9)).unwrap_or_default()
+            );
+        }
         self.store.put_with_state(&key, &text, state);
         self.states.insert(key, state);
     }
@@ -203,8 +211,11 @@ impl History {
         let mut rows = Vec::new();
         for (key, state) in self.states.iter().rev() {
             fresh.put_with_state(key, &store.documents[key], *state);
-            let document = document(KeyType::Hash, &store.documents[key]);
-            let values = Values::new(&store.schema, &document.select(&store.schema).unwrap());
+            let document = document(&store.schema, &store.documents[key]);
+            let values = Values::new(
+                &store.schema,
+                &document.select(&store.schema, |_| true).unwrap(),
+            );
             rows.extend(values.ok().map(|values| (key.as_str(), *state, values)));
         }
         let statistics = store.index.statistics(&share(0, 1));
@@ -247,7 +258,7 @@ fn agrees_with_the_evaluator(
 ) {
     let scan = store.index.scan(request, &share(0, 1), &never).unwrap();
     let found = scan.finish(&never).unwrap();
-    let mut expected = Vec::new();
+    let (mut expected, plan) = (Vec::new(), FetchPlan::new(request));
     for (key, state, values) in rows {
         let mut meter = Meter::new(u64::MAX, &never);
         let words =
@@ -268,7 +279,8 @@ fn agrees_with_the_evaluator(
             expected.push(Hit {
                 key,
                 written: state.written,
-                hash: values.content.hash,
+                hash: plan.fingerprint(&values.content),
+                values: None,
                 score,
                 distances: evaluator.distances,
                 field_key: request.field_key(&values.content),

@@ -113,9 +113,17 @@ fn a_document_with_too_much_to_index_is_a_failure() {
     let text = vec![b'x'; DOCUMENT_BYTES_MAX];
     let document = Document::hash([(&b"t"[..], &text[..])]);
     let state = store.next_state("a");
-    store
-        .index
-        .update(Row::new(&store.schema, b"a", state, Some(&document)));
+    store.index.update(
+        Row::new(
+            &store.schema,
+            b"a",
+            state,
+            Some(&document),
+            None,
+            usize::MAX,
+        )
+        .unwrap(),
+    );
     assert_eq!(store.index.statistics(&share(0, 1)).failures, 1);
 }
 
@@ -153,6 +161,7 @@ fn aggregation_is_bounded() {
 
     // Each node is within the limit, but together they are not. A LIMIT at the start makes that harmless.
     let half = || Partial {
+        carries_values: false,
         total: AGGREGATED_HITS_MAX as u64 / 2 + 1,
         hits: Vec::new(),
     };
@@ -173,10 +182,15 @@ fn the_rows_of_a_result_have_a_limit() {
     let mut collector =
         Collector::new(&request, store.partials(&request, 1).unwrap(), 100).unwrap();
     assert!(matches!(collector.step(), Step::Fetch(_)));
-    let error = collector.accept(&[store.fetch(b"a")], &never).unwrap_err();
+    let error = collector
+        .accept(
+            &[store.fetch(&[b"HGETALL"[..].into(), b"a"[..].into()])],
+            &never,
+        )
+        .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "ERR more than 100 bytes in the rows of a result"
+        "ERR more than 100 bytes in the rows of a result, which is its share of the memory"
     );
 }
 
@@ -198,7 +212,7 @@ fn each_long_part_can_be_cancelled() {
     .unwrap();
     assert_eq!(collector.step(), Step::Done);
     assert_eq!(
-        collector.finish(&|| true).unwrap_err(),
+        collector.finish(0, &|| true).unwrap_err(),
         SearchError::Cancelled
     );
 }
@@ -215,7 +229,10 @@ fn the_check_of_fetched_documents_can_be_cancelled() {
     .unwrap();
     assert!(matches!(collector.step(), Step::Fetch(_)));
     assert_eq!(
-        collector.accept(&[store.fetch(b"a")], &|| true),
+        collector.accept(
+            &[store.fetch(&[b"HGETALL"[..].into(), b"a"[..].into()])],
+            &|| true
+        ),
         Err(SearchError::Cancelled)
     );
 }

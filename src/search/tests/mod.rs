@@ -4,11 +4,14 @@ mod aggregate;
 mod collector;
 mod definitions;
 mod documents;
+mod fields;
 mod grammar;
 mod laws;
 mod limits;
+mod options;
 mod ranking;
 mod replies;
+mod vectors;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +21,8 @@ use super::{
     Collector, Definition, Document, Index, KeyState, KeyType, Partial, Partitions, Request, Row,
     Schema, SearchError, Step,
 };
+use crate::datatypes::brief::Brief;
+use crate::json;
 use crate::resp::{OwnedArgv, Protocol, Reply, Value};
 use crate::types::{Hlc, PartitionId, crc16};
 
@@ -94,9 +99,9 @@ fn check_table<T: std::fmt::Debug>(table: &[(T, &str)], run: impl Fn(&T) -> Stri
 }
 
 /// A document is JSON, or a hash in the form `name=value/name=value`.
-fn document(key_type: KeyType, text: &str) -> Document<'_> {
-    match key_type {
-        KeyType::Json => Document::json(text.as_bytes()).unwrap(),
+fn document<'a>(schema: &Schema, text: &'a str) -> Document<'a> {
+    match schema.key_type() {
+        KeyType::Json => Document::json(text.as_bytes(), schema.paths()).unwrap(),
         KeyType::Hash => Document::hash(pairs(text)),
     }
 }
@@ -144,10 +149,27 @@ impl Store {
         self.put_with_state(key, text, state);
     }
 
+    fn row(
+        &self,
+        key: &str,
+        text: &str,
+        state: KeyState,
+        bytes_max: usize,
+    ) -> Result<Row, super::Shortage> {
+        let (key, document) = (key.as_bytes(), document(&self.schema, text));
+        Row::new(
+            &self.schema,
+            key,
+            state,
+            Some(&document),
+            self.index.content(key).as_ref(),
+            bytes_max,
+        )
+    }
+
     fn put_with_state(&mut self, key: &str, text: &str, state: KeyState) {
-        let document = document(self.schema.key_type(), text);
-        let row = Row::new(&self.schema, key.as_bytes(), state, Some(&document));
-        self.index.update(row);
+        self.index
+            .update(self.row(key, text, state, usize::MAX).unwrap());
         self.documents.insert(key.to_owned(), text.to_owned());
     }
 
@@ -175,17 +197,39 @@ impl Store {
         (0..nodes).map(ask).collect()
     }
 
-    fn fetch(&self, key: &[u8]) -> Value {
+    fn fetch(&self, command: &[Brief]) -> Value {
+        let (key, names) = (&command[1], &command[2..]);
         let text = self.documents.get(str::from_utf8(key).unwrap());
         match (self.schema.key_type(), text) {
             (KeyType::Json, None) => Value::Null,
-            (KeyType::Json, Some(text)) => Value::Bulk(text.clone().into()),
+            (KeyType::Json, Some(text)) if names.is_empty() => Value::Bulk(text.clone().into()),
+            (KeyType::Json, Some(text)) => {
+                let root = json::parse(text.as_bytes()).unwrap();
+                let mut members = names.iter().map(|name| {
+                    let name = str::from_utf8(name).unwrap();
+                    let matches = json::Path::parse(name)
+                        .unwrap()
+                        .select(&root, &mut json::Budget::default());
+                    (
+                        name,
+                        matches
+                            .unwrap()
+                            .into_iter()
+                            .cloned()
+                            .collect::<json::Value>(),
+                    )
+                });
+                Value::Bulk(json::to_compact(&match names {
+                    [_] => members.next().unwrap().1,
+                    _ => members.collect(),
+                }))
+            }
             (KeyType::Hash, _) => {
                 let items = text
                     .into_iter()
                     .flat_map(|text| pairs(text))
                     .flat_map(<[_; 2]>::from);
-                Value::Array(items.map(|item| Value::Bulk(item.to_vec())).collect())
+                super::fuzz::hash_reply(&items.collect::<Vec<_>>(), names)
             }
         }
     }
@@ -200,12 +244,12 @@ impl Store {
             Collector::new(request, self.partials(request, nodes)?, RESULT_BYTES_MAX)?;
         loop {
             match collector.step() {
-                Step::Fetch(keys) => {
-                    let replies: Vec<_> = keys.iter().map(|key| self.fetch(key)).collect();
+                Step::Fetch(commands) => {
+                    let replies: Vec<_> = commands.iter().map(|it| self.fetch(it)).collect();
                     collector.accept(&replies, &never)?;
                 }
                 Step::Restart => return Ok(None),
-                Step::Done => return collector.finish(&never).map(Some),
+                Step::Done => return collector.finish(self.clock, &never).map(Some),
             }
         }
     }

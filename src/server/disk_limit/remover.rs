@@ -36,7 +36,7 @@ enum Scope {
     AllOwners,
 }
 
-pub(super) struct Remover<'a> {
+pub(in crate::server) struct Remover<'a> {
     worker: &'a Worker,
     durable: &'a Arc<DiskEngine>,
     ranking: Ranking,
@@ -45,7 +45,7 @@ pub(super) struct Remover<'a> {
 }
 
 impl<'a> Remover<'a> {
-    pub(super) fn new(worker: &'a Worker, durable: &'a Arc<DiskEngine>) -> Self {
+    pub(in crate::server) fn new(worker: &'a Worker, durable: &'a Arc<DiskEngine>) -> Self {
         Self {
             worker,
             durable,
@@ -130,6 +130,14 @@ impl<'a> Remover<'a> {
                 .await;
             }
         }
+    }
+
+    /// Evicts keys that no scan has chosen, as their coordinator.
+    pub(in crate::server) async fn evict_keys(&self, keys: Vec<Key>) {
+        let victims = keys
+            .into_iter()
+            .map(|it| StoredKey::unread(&self.worker.node, it));
+        self.evict_batch(victims.collect(), Role::Coordinator).await;
     }
 
     async fn evict_batch(&self, mut victims: Vec<StoredKey>, role: Role) {

@@ -19,9 +19,12 @@ use crate::protocol::codec::decode;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::{RepairError, writers};
 use crate::replication::ForwardedRequest;
-use crate::replication::rpc::{self, Lane, Raw, Request};
-use crate::resp::Reply;
-use crate::server::{copies, disk_limit, eviction, lost_writes, transaction, watch};
+use crate::replication::rpc::{self, Lane, Raw, Request, RpcError};
+use crate::resp::{Reply, too_long_error};
+use crate::search::Definition;
+use crate::server::{
+    copies, disk_limit, eviction, index_eviction, lost_writes, transaction, watch,
+};
 
 fn words(ask: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
     ask.words.argv().iter().collect()
@@ -166,6 +169,19 @@ impl Forwarded {
             }
             Request::Search(task) => {
                 rpc::Search::reply(&Box::pin(search::serve(node, task)).await, out);
+            }
+            Request::PrepareIndex(encoded) => {
+                let definition = Definition::decode(&encoded).map_err(|_| RpcError::Malformed)?;
+                rpc::PrepareIndex::reply(&node.prepare_index(&definition), out);
+            }
+            Request::UseCursor(request) => match node.answer_cursor(&request) {
+                Some(page) if !node.headroom().may_send(&page) => {
+                    out.error(too_long_error(page.len()));
+                }
+                reply => rpc::UseCursor::reply(&reply.map(Box::from), out),
+            },
+            Request::EvictIndexed(keys) => {
+                rpc::EvictIndexed::reply(&Box::pin(index_eviction::serve(worker, keys)).await, out);
             }
             Request::Ping(()) => rpc::Ping::reply(&(), out),
             Request::FetchMarkers(()) => rpc::FetchMarkers::reply(&node.markers(), out),

@@ -3,7 +3,9 @@
 //! A query has five steps. `rounds` asks the nodes, which search and confirm. `collect` fetches the documents of the
 //! page and checks them.
 
+mod alter;
 mod collect;
+mod cursor;
 mod rounds;
 
 use std::sync::Arc;
@@ -12,10 +14,13 @@ use std::time::Duration;
 use self::collect::{Stop, collect};
 use self::rounds::Rounds;
 use super::{Subrequests, With, settings};
-use crate::commands::{Command, SearchCall};
+use crate::commands::{Command, INDEXES_FULL, SearchCall};
+use crate::membership::Capability;
+use crate::node::Node;
+use crate::node::search::{AliasChange, NO_THREAD, spawn};
 use crate::protocol::search::Findings;
-use crate::resp::{Argv, OwnedArgv, Protocol, Value, append_request};
-use crate::search::{Definition, Request, Schema, Statistics, write_info};
+use crate::resp::{Argv, OwnedArgv, Protocol, Reply, Value, append_request};
+use crate::search::{Definition, Request, SearchError, Statistics, TagValues, write_info};
 use crate::session::{Quorum, Reads};
 
 /// A query waits this long for seats and indexes, unless its client has set a timeout. That covers a failover.
@@ -27,56 +32,85 @@ const TIMEOUT_MAX_MS: u64 = 60_000;
 /// The query for the next keys that `DROPINDEX DD` deletes. The oldest come first.
 const NEXT_KEYS: &str = "FT.SEARCH index * NOCONTENT LIMIT 0 10000 TIMEOUT 0";
 
+const CHANGED: &str = "TRYAGAIN the matching documents kept changing during the query";
+
 pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv<'_>) -> Vec<u8> {
+    let ok = |()| b"+OK\r\n".to_vec();
     let result = match SearchCall::parse(&sub.worker.node, sub.session, (command, argv)) {
-        Ok(SearchCall::Create(definition)) => create(sub, definition).await,
-        Ok(SearchCall::Query(schema, request)) => query(sub, &schema, &request).await,
+        Ok(SearchCall::Create(definition)) => create(sub, definition).await.map(ok),
+        Ok(SearchCall::Alter { old, altered }) => alter::run(sub, &old, altered).await.map(ok),
+        Ok(SearchCall::Alias(change)) => change_alias(sub, change).await.map(ok),
+        Ok(SearchCall::Query(definition, request)) => query(sub, &definition, request).await,
+        Ok(SearchCall::Cursor(definition, call)) => cursor::run(sub, &definition.name, call).await,
+        Ok(SearchCall::TagValues(definition, tags)) => tag_values(sub, &definition, &tags).await,
         Ok(SearchCall::Describe(definition)) => Ok(describe(sub, &definition).await),
         Ok(SearchCall::Drop {
             definition,
             deletes_documents,
-        }) => drop_index(sub, &definition, deletes_documents).await,
+        }) => drop_index(sub, &definition, deletes_documents)
+            .await
+            .map(ok),
         Err(error) => Err(error),
     };
     result.unwrap_or_else(|error| sub.reply(|reply| reply.error(&error)))
 }
 
-async fn create(sub: &mut Subrequests<'_>, definition: Definition) -> Result<Vec<u8>, String> {
+async fn create(sub: &mut Subrequests<'_>, definition: Definition) -> Result<(), String> {
+    let (node, hash) = (Arc::clone(&sub.worker.node), definition.schema.hash());
     // An application that creates its index at each start gets the error that it expects, even in an outage.
-    if sub
-        .worker
-        .node
+    if node
         .search
         .definitions
         .catalog()
-        .get(&definition.name)
-        .is_none()
+        .resolve(&definition.name)
+        .is_some()
     {
-        settings::require_quorum(sub).await?;
+        return Err(SearchError::IndexExists.to_string());
     }
-    let ticket = sub.worker.node.create_index(definition)?;
-    settings::await_change(sub, ticket).await?;
-    Ok(b"+OK\r\n".to_vec())
+    settings::require_quorum(sub).await?;
+    if node.search.is_full_for(hash) {
+        return Err(INDEXES_FULL.to_owned());
+    }
+    let ticket = node.create_index(with_cutoff(&node, definition)?)?;
+    settings::await_change(sub, ticket).await
+}
+
+/// Applies SKIPINITIALSCAN. The messages that spread the definition take the peers' clocks beyond its time.
+fn with_cutoff(node: &Node, definition: Definition) -> Result<Definition, String> {
+    if !node.routing().supports(Capability::WiderSearch) {
+        return Ok(definition);
+    }
+    let now = || node.keyspace.tick(node.clock.wall());
+    definition.with_cutoff(now).map_err(|it| it.to_string())
+}
+
+async fn change_alias(sub: &mut Subrequests<'_>, change: AliasChange) -> Result<(), String> {
+    settings::require_quorum(sub).await?;
+    let ticket = sub.worker.node.change_alias(change)?;
+    settings::await_change(sub, ticket).await
 }
 
 async fn drop_index(
     sub: &mut Subrequests<'_>,
     definition: &Definition,
     deletes_documents: bool,
-) -> Result<Vec<u8>, String> {
+) -> Result<(), String> {
     settings::require_quorum(sub).await?;
     if deletes_documents {
-        delete_documents(sub, &definition.schema).await?;
+        delete_documents(sub, definition).await?;
     }
     let ticket = sub.worker.node.drop_indexes(Some(&definition.name));
-    settings::await_change(sub, ticket).await?;
-    Ok(b"+OK\r\n".to_vec())
+    settings::await_change(sub, ticket).await
 }
 
 /// Deletes the documents that the index had at first. It ends even if other clients keep adding some.
-async fn delete_documents(sub: &mut Subrequests<'_>, schema: &Arc<Schema>) -> Result<(), String> {
+async fn delete_documents(
+    sub: &mut Subrequests<'_>,
+    definition: &Definition,
+) -> Result<(), String> {
     let words = OwnedArgv::from_words(NEXT_KEYS.split(' ').map(str::as_bytes));
-    let request = Arc::new(Request::search(words.argv(), schema).map_err(|it| it.to_string())?);
+    let request =
+        Arc::new(Request::search(words.argv(), &definition.schema).map_err(|it| it.to_string())?);
     let quorum = Quorum {
         reads: Some(Reads::Strict),
         ..sub.session.quorum
@@ -84,7 +118,7 @@ async fn delete_documents(sub: &mut Subrequests<'_>, schema: &Arc<Schema>) -> Re
     let sub = &mut sub.with([With::Protocol(Protocol::Resp2), With::Quorum(quorum)]);
     let (mut first_total, mut deleted) = (None, 0);
     loop {
-        let page = Value::parse_all(&query(sub, schema, &request).await?).next();
+        let page = Value::parse_all(&query(sub, definition, Arc::clone(&request)).await?).next();
         let (total, keys) = match page.as_ref().and_then(Value::as_array) {
             Some([Value::Integer(total), keys @ ..]) => (*total, keys),
             _ => return Err("ERR the keys of the index could not be listed".to_owned()),
@@ -107,25 +141,63 @@ async fn delete_documents(sub: &mut Subrequests<'_>, schema: &Arc<Schema>) -> Re
     }
 }
 
-async fn query(
-    sub: &mut Subrequests<'_>,
-    schema: &Arc<Schema>,
-    request: &Arc<Request>,
-) -> Result<Vec<u8>, String> {
-    let timeout_ms = match request.timeout_ms().or(sub.session.quorum.timeout_ms) {
+fn rounds(sub: &Subrequests<'_>, definition: &Definition, timeout_ms: Option<u64>) -> Rounds {
+    let timeout_ms = match timeout_ms.or(sub.session.quorum.timeout_ms) {
         None => DEFAULT_TIMEOUT_MS,
         Some(0) => TIMEOUT_MAX_MS,
         Some(ms) => ms.min(TIMEOUT_MAX_MS),
     };
-    let mut rounds = Rounds::new(sub, schema, Duration::from_millis(timeout_ms));
+    Rounds::new(sub, &definition.schema, Duration::from_millis(timeout_ms))
+}
+
+async fn query(
+    sub: &mut Subrequests<'_>,
+    definition: &Definition,
+    mut request: Arc<Request>,
+) -> Result<Vec<u8>, String> {
+    let mut rounds = rounds(sub, definition, request.timeout_ms());
+    if !sub.worker.node.routing().supports(Capability::WiderSearch) {
+        request = Arc::new(request.for_older_nodes().map_err(|it| it.to_string())?);
+    }
     loop {
         let found = rounds.search(request.encoded()).await?;
-        match collect(sub, (schema, request), found, rounds.deadline).await {
+        match collect(sub, &definition.name, &request, found, rounds.deadline).await {
             Ok(reply) => return Ok(reply),
             Err(Stop::Failed(error)) => return Err(error),
             Err(Stop::Retry(error)) => rounds.pause(error).await?,
+            Err(Stop::Changed) => {
+                rounds.pause(CHANGED.to_owned()).await?;
+                request = Arc::new(
+                    request
+                        .with_more_spare_hits()
+                        .map_err(|it| it.to_string())?,
+                );
+            }
         }
     }
+}
+
+async fn tag_values(
+    sub: &mut Subrequests<'_>,
+    definition: &Definition,
+    tags: &TagValues,
+) -> Result<Vec<u8>, String> {
+    // The reply has no place for a warning, so the rounds may omit nothing, as in RESP2.
+    let mut rounds = rounds(
+        &sub.with([With::Protocol(Protocol::Resp2)]),
+        definition,
+        None,
+    );
+    let (found, protocol) = (rounds.search(tags.encoded()).await?, sub.session.protocol);
+    let unite = move || async move {
+        let mut out = Vec::new();
+        TagValues::write(&found.into_results()?, &mut Reply::new(&mut out, protocol))?;
+        Ok(out)
+    };
+    let united = spawn(&sub.worker.node, unite)
+        .await
+        .map_err(|_| NO_THREAD)?;
+    united.map_err(|it: SearchError| it.to_string())
 }
 
 /// FT.INFO. Clients test with it whether an index exists, so it never fails.

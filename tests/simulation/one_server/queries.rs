@@ -41,11 +41,21 @@ const CLIENTS: usize = 4;
 
 /// By the parity of their keys.
 const INDEXES: [(&str, &str); 2] = [
-    ("hashes", "ON HASH PREFIX 1 k SCHEMA tag TAG n NUMERIC"),
+    (
+        "hashes",
+        "ON HASH PREFIX 1 k SCHEMA tag TAG n NUMERIC SORTABLE",
+    ),
     (
         "documents",
-        "ON JSON PREFIX 1 k SCHEMA $.tag AS tag TAG $.n AS n NUMERIC",
+        "ON JSON PREFIX 1 k SCHEMA $.tag AS tag TAG $.n AS n NUMERIC SORTABLE",
     ),
+];
+
+/// The options of FT.SEARCH. The first two read only rows, and the third fetches the documents.
+const FORMS: [&str; 3] = [
+    "NOCONTENT SORTBY n WITHSORTKEYS",
+    "RETURN 1 n",
+    "RETURN 2 tag n",
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +91,9 @@ struct Queries {
     /// Whether the run's faults leave the guarantee of freshness.
     is_fresh: bool,
     last_number: Cell<u64>,
+    running_flushes: Cell<usize>,
+    /// When the last flush ended.
+    flushed_ms: Cell<u64>,
     writes: RefCell<Vec<Write>>,
     answered: RefCell<Vec<Query>>,
 }
@@ -172,7 +185,12 @@ impl Queries {
             commands.push("EXEC".to_owned());
         }
         let from_ms = simulated_ms();
+        self.running_flushes.update(|it| it + usize::from(is_flush));
         let ending = self.send(node, &commands).await;
+        if is_flush {
+            self.running_flushes.update(|it| it - 1);
+            self.flushed_ms.set(simulated_ms());
+        }
         // A replaced seat can miss an ordinary key. Its DEL then writes nothing (docs/internals/seats.md).
         let may_miss = features.has_faults && !features.is_strong;
         let is_missed = |key| may_miss && has_found_nothing(&commands, &ending, &features.key(key));
@@ -196,18 +214,98 @@ impl Queries {
         self.writes.borrow_mut().extend(writes);
     }
 
+    fn has_flushed_since(&self, ms: u64) -> bool {
+        self.running_flushes.get() > 0 || self.flushed_ms.get() >= ms
+    }
+
+    /// Reads each further page of a cursor at any node. Returns all rows in the shape of FT.SEARCH.
+    async fn read_pages(&self, index: &str, mut ending: Ending) -> Ending {
+        let mut all = Vec::new();
+        while let Ending::Reply(reply) = &ending
+            && let [page, Value::Integer(cursor)] = reply.items()
+        {
+            let (total, rows) = page.items().split_first().unwrap();
+            all.extend(
+                rows.iter()
+                    .flat_map(|it| [it.items()[1].clone(), it.clone()]),
+            );
+            if rows.len() > 1 {
+                self.run
+                    .violate(REAL, format!("a page of one row is {page}"));
+            }
+            if *cursor == 0 {
+                all.insert(0, total.clone());
+                return Ending::Reply(Value::Array(all));
+            }
+            let node = self
+                .run
+                .balancer
+                .pick(&self.run.cluster, &mut self.run.dice());
+            ending = self
+                .send(node, &[format!("FT.CURSOR READ {index} {cursor}")])
+                .await;
+        }
+        ending
+    }
+
+    /// Adds a field that no document has, or changes an alias. Neither may disturb the queries.
+    async fn redefine(&self, node: u8) {
+        let (index, _) = self.run.dice().pick(&INDEXES);
+        let choice = self.run.dice().below(4);
+        let command = match choice {
+            0 => format!("FT.ALIASADD alias {index}"),
+            1 => "FT.ALIASDEL alias".to_owned(),
+            _ => format!("FT.ALTER {index} SCHEMA ADD f{} TAG", simulated_ms()),
+        };
+        self.send(node, &[command]).await;
+    }
+
+    /// Once no key changes, FT.TAGVALS through an alias must list the tags that queries find.
+    async fn check_tags(&self, index: &str) -> Result<(), String> {
+        let ask = async |command: String| {
+            let node = self
+                .run
+                .balancer
+                .pick(&self.run.cluster, &mut self.run.dice());
+            match self.send(node, std::slice::from_ref(&command)).await {
+                Ending::Reply(reply) if !reply.is_error("") => Ok(reply),
+                failure => Err(format!("{command}: {failure:?}")),
+            }
+        };
+        ask(format!("FT.ALIASUPDATE alias {index}")).await?;
+        let listed = ask("FT.TAGVALS alias tag".to_owned()).await?;
+        for tag in ["a", "b"] {
+            let found = ask(format!("FT.SEARCH {index} @tag:{{{tag}}}")).await?;
+            if listed.items().contains(&Value::Bulk(tag.into())) != (found.items().len() > 1) {
+                return Err(format!("{index} lists {listed}, and {tag} finds {found}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Like a library, it creates the index if that is missing. The error is why there is no result.
     async fn query(&self, node: u8, parity: usize) -> Result<(), String> {
         let (index, schema) = INDEXES[parity];
         let tag = self.run.dice().pick(&['a', 'b']);
-        // The first form reads only rows, and the second fetches the documents.
-        let form = self
-            .run
-            .dice()
-            .pick(&["NOCONTENT SORTBY n WITHSORTKEYS", "RETURN 1 n"]);
-        let text = format!("FT.SEARCH {index} @tag:{{{tag}}} {form} LIMIT 0 {KEYS}");
+        let choice = self.run.dice().below(FORMS.len() as u64 + 1) as usize;
+        let text = match FORMS.get(choice) {
+            Some(form) => format!("FT.SEARCH {index} @tag:{{{tag}}} {form} LIMIT 0 {KEYS}"),
+            None => {
+                format!("FT.AGGREGATE {index} @tag:{{{tag}}} LOAD 2 __key n WITHCURSOR COUNT 1")
+            }
+        };
         let from_ms = simulated_ms();
-        let reply = match self.send(node, std::slice::from_ref(&text)).await {
+        let mut ending = self.send(node, std::slice::from_ref(&text)).await;
+        if choice == FORMS.len() {
+            ending = self.read_pages(index, ending).await;
+        }
+        let reply = match ending {
+            // A flush drops the index, and with it its cursors.
+            Ending::Reply(reply)
+                if reply.is_error("Cursor not found") && self.has_flushed_since(from_ms) =>
+            {
+                return Err(reply.to_string());
+            }
             Ending::Reply(reply) if reply.is_error(&format!("{index}: no such index")) => {
                 self.send(node, &[format!("FT.CREATE {index} {schema}")])
                     .await;
@@ -264,6 +362,8 @@ impl Queries {
                 if choice < INDEXES.len() {
                     // `query` has reported a failure that is not allowed.
                     let _ = self.query(node, choice).await;
+                } else if run.dice().one_in(20) {
+                    self.redefine(node).await;
                 } else {
                     self.write(node).await;
                 }
@@ -288,6 +388,10 @@ impl Queries {
                 run.eventually(EQUAL, async || run.cluster.audit_indexes(node).await)
                     .await;
             }
+        }
+        for (index, _) in INDEXES {
+            run.eventually(EQUAL, async || self.check_tags(index).await)
+                .await;
         }
     }
 
@@ -427,6 +531,8 @@ pub(crate) fn simulate(seed: u64, variant: Variant) -> Outcome {
                 run: Run::new(cluster, (features, dice, workload), seed, log),
                 is_fresh,
                 last_number: Cell::new(0),
+                running_flushes: Cell::new(0),
+                flushed_ms: Cell::new(0),
                 writes: RefCell::default(),
                 answered: RefCell::default(),
             });

@@ -6,8 +6,10 @@
 use std::time::Instant;
 
 use super::nodes::Cluster;
-use super::sweep::{Case, FORMS, Form, REPEATS, TAG, Target, assert_complete, errors_of, insist};
-use crate::common::wire::Reply;
+use super::sweep::{
+    Case, FORMS, Form, REPEATS, TAG, Target, assert_complete, errors_of, insist, words,
+};
+use crate::common::wire::{Reply, Wire};
 
 const FILE: &str = "memory_limit.txt";
 
@@ -75,6 +77,48 @@ fn on_strong_keys_in_one_partition() {
         &["POLICY", "SET", "", "STRONG"].map(str::to_owned),
     );
     sweep(&cluster, &FORMS);
+}
+
+#[test]
+#[ignore = "second tier: large documents"]
+fn no_document_ends_a_node_that_indexes_it_also_at_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
+    // Each of the four fields would take about 100 MB.
+    let text = (0..500_000)
+        .map(|it| it.to_string())
+        .collect::<Vec<_>>()
+        .join(",");
+    let fields = (0..4)
+        .map(|it| format!("t AS t{it} TEXT"))
+        .collect::<Vec<_>>()
+        .join(" ");
+    insist(&cluster, &words(&format!("HSET large t {text}")));
+    insist(
+        &cluster,
+        &words("FT.CREATE small PREFIX 1 small SCHEMA t TEXT"),
+    );
+    insist(&cluster, &words(&format!("FT.CREATE all SCHEMA {fields}")));
+    let is_refused = |wire: &mut Wire, command: &str| {
+        let reply = wire.ask(command).unwrap();
+        matches!(reply, Reply::Error(it) if it.starts_with("OOM"))
+    };
+    for restarts in [true, false] {
+        cluster.until("the index is discarded", |it| {
+            is_refused(it, "FT.SEARCH all *")
+        });
+        insist(&cluster, &words("FT.SEARCH small *"));
+        if restarts {
+            cluster.stop(0);
+            cluster.restart(0);
+        }
+    }
+    insist(&cluster, &words("DEL large"));
+    insist(&cluster, &words("FT.SEARCH all *"));
+    assert!(is_refused(
+        &mut cluster.wire(0),
+        &format!("HSET large t {text}")
+    ));
 }
 
 #[test]

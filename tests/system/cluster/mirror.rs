@@ -148,7 +148,7 @@ fn another_cluster_gets_every_type_and_definition_and_siblings_are_named() {
     );
     run(
         from,
-        "FT.CREATE index ON JSON SCHEMA $.n AS n NUMERIC; JSON.SET document $ {\"n\":1}",
+        "FT.CREATE index ON JSON SCHEMA $.n AS n NUMERIC; FT.ALIASADD alias index; JSON.SET document $ {\"n\":1}",
     );
     run(
         from,
@@ -163,7 +163,8 @@ fn another_cluster_gets_every_type_and_definition_and_siblings_are_named() {
         log.split_once("following").unwrap().0,
         "skipped the siblings of the key \"cart\"",
     );
-    let read = "POLICY LIST; ACL LIST; FT._LIST DEFINITIONS; JSON.GET document; HPEXPIRETIME fields FIELDS 2 a b";
+    let read = "POLICY LIST; ACL LIST; FT._LIST DEFINITIONS; FT._LIST ALIASES; \
+                JSON.GET document; HPEXPIRETIME fields FIELDS 2 a b";
     assert_eq!(run(to, read), run(from, read));
 
     let mut mirror = Job::mirror(source.port, target.port, &["--overwrite"]);

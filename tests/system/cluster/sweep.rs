@@ -45,7 +45,10 @@ pub(super) fn words(command: &str) -> Words {
     let command = command.replace('@', TAG);
     let (head, tail) = command.split_once(" ...").unwrap_or((&command, ""));
     let (repeated, end) = tail.split_once(" ...").unwrap_or((tail, ""));
-    let all = format!("{head}{}{end}", repeated.repeat(REPEATS));
+    let repeated: String = (0..REPEATS)
+        .map(|it| repeated.replace('#', &it.to_string()))
+        .collect();
+    let all = format!("{head}{repeated}{end}");
     all.split(' ').map(|word| word.replace('~', " ")).collect()
 }
 
@@ -139,6 +142,7 @@ impl Form {
         };
         match self {
             Self::Script | Self::WideScript if case.command().spec.has(Flag::Noscript) => vec![],
+            Self::Exec | Self::WideExec if case.command().spec.has(Flag::NoMulti) => vec![],
             Self::Alone => vec![case.words.clone()],
             Self::Exec => exec(Vec::new()),
             Self::WideExec => exec(vec![words(&format!("INCR {other_key}"))]),

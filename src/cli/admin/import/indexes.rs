@@ -6,9 +6,11 @@
 use anyhow::bail;
 
 use super::Report;
-use super::batch::quoted;
+use super::batch::{describe, quoted};
 use super::cluster::Link;
-use crate::cli::admin::indexes::{CREATE, SEARCH_IS_OFF, UNLISTED, count};
+use crate::cli::admin::indexes::{
+    ALIAS, CREATE, LIST_ALIASES, SEARCH_IS_OFF, UNLISTED, aliases, aliases_of, count,
+};
 use crate::cli::admin::progress::note;
 use crate::cli::client::Client;
 use crate::resp::{ErrorCode, OwnedArgv, Value};
@@ -17,11 +19,13 @@ use crate::search::{Definition, SearchError};
 /// The module type under which Redis saves its definitions in an RDB file. Its format is private.
 pub(super) const MODULE_TYPE: &str = "ft_index0";
 
-/// A replicated command that creates or drops an index.
+/// A replicated command that changes an index or an alias.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IndexChange<'a> {
     /// With all words of the command.
     Create(Vec<&'a [u8]>),
+    /// The cluster's command for FT.ALTER, or for an alias.
+    Amend(Vec<&'a [u8]>),
     Drop {
         name: &'a [u8],
         /// Current servers replicate a DEL for each document instead.
@@ -36,8 +40,12 @@ impl<'a> IndexChange<'a> {
             return None;
         };
         let has = |option: &[u8]| options.iter().any(|it| it.eq_ignore_ascii_case(option));
+        let amend = |command: &'a [u8]| Some(Self::Amend([&[command, name], options].concat()));
         let deletes_documents = match command.strip_prefix(b"_").unwrap_or(command) {
             b"ft.create" | b"ft._createifnx" => return Some(Self::Create(words.to_vec())),
+            b"ft.alter" | b"ft._alterifnx" => return amend(b"FT.ALTER"),
+            b"ft.aliasadd" | b"ft._aliasaddifnx" | b"ft.aliasupdate" => return amend(ALIAS),
+            b"ft.aliasdel" | b"ft._aliasdelifx" => return amend(b"FT.ALIASDEL"),
             b"ft.dropindex" | b"ft._dropindexifx" => has(b"DD"),
             b"ft.drop" | b"ft._dropifx" => !has(b"KEEPDOCS") && !has(b"_FORCEKEEPDOCS"),
             _ => return None,
@@ -50,6 +58,7 @@ impl<'a> IndexChange<'a> {
 
     pub(super) fn apply(&self, link: &mut Link<'_>, report: &mut Report) -> anyhow::Result<()> {
         match *self {
+            Self::Amend(ref words) => amend(link, words, report),
             Self::Create(ref words) => {
                 let command = OwnedArgv::from_words(words.iter().copied());
                 let definition = Definition::parse(command.argv()).map_err(|it| it.to_string());
@@ -72,6 +81,22 @@ impl<'a> IndexChange<'a> {
             }
         }
     }
+}
+
+/// Reports a refusal, unless the cluster has the change already.
+fn amend(
+    link: &mut Link<'_>,
+    words: &[impl AsRef<[u8]>],
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
+    if let Value::Error(text) = link.call(&words)?
+        && !text.starts_with("Duplicate field")
+        && text != SearchError::NoAlias.to_string()
+    {
+        report.skip(&describe(&words), &text);
+    }
+    Ok(())
 }
 
 fn title(name: &[u8]) -> String {
@@ -102,7 +127,7 @@ fn define(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let refusal = match definition {
-        Ok(definition) => create(link, &definition)?,
+        Ok(definition) => create(link, &definition, report)?,
         Err(reason) => Some(reason),
     };
     match refusal {
@@ -113,7 +138,11 @@ fn define(
 }
 
 /// Returns why the cluster does not have this definition afterwards.
-fn create(link: &mut Link<'_>, definition: &Definition) -> anyhow::Result<Option<String>> {
+fn create(
+    link: &mut Link<'_>,
+    definition: &Definition,
+    report: &mut Report,
+) -> anyhow::Result<Option<String>> {
     let arguments = definition.arguments();
     let words = arguments.iter().map(Vec::as_slice);
     let words: Vec<&[u8]> = [CREATE].into_iter().chain(words).collect();
@@ -123,10 +152,12 @@ fn create(link: &mut Link<'_>, definition: &Definition) -> anyhow::Result<Option
         if held.is_ok_and(|it| it.arguments() == arguments) {
             return Ok(None);
         }
+        let aliases = aliases_of(&definition.name, link.call(&LIST_ALIASES)?)?;
         if let Some(error) = drop_index(link, &definition.name)? {
             return Ok(Some(error));
         }
         reply = link.call(&words)?;
+        aliases.iter().try_for_each(|it| amend(link, it, report))?;
     }
     Ok(match reply {
         Value::Error(text) if ErrorCode::of(&text) == ErrorCode::UnknownCommand => {
@@ -147,6 +178,8 @@ pub(super) fn may_exist(client: &mut Client) -> anyhow::Result<bool> {
 pub(super) struct Listing {
     /// Each name, with the definition or the reason why the cluster cannot have it.
     indexes: Vec<(Vec<u8>, Result<Definition, String>)>,
+    /// The commands that add its aliases. Only a dynamo cluster lists them.
+    aliases: Vec<Vec<Vec<u8>>>,
     /// The number that a dynamo cluster counts.
     defined: Option<u64>,
     /// Why the list is incomplete.
@@ -189,6 +222,9 @@ impl Listing {
             };
             self.indexes.push((name, definition));
         }
+        if self.defined.is_some() {
+            self.aliases = aliases(client.call(&LIST_ALIASES)?)?;
+        }
         Ok(())
     }
 
@@ -215,6 +251,8 @@ impl Listing {
         for (name, definition) in self.indexes {
             define(link, &name, definition, report)?;
         }
-        Ok(())
+        self.aliases
+            .iter()
+            .try_for_each(|it| amend(link, it, report))
     }
 }

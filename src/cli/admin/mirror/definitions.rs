@@ -20,6 +20,7 @@ enum Kind {
     Library,
     Policy,
     Index,
+    Alias,
     User,
 }
 
@@ -35,6 +36,7 @@ impl Item {
             Kind::Library => vec![b"FUNCTION", b"DELETE", &self.name],
             Kind::Policy => vec![b"POLICY", b"DEL", &self.name],
             Kind::Index => vec![b"FT.DROPINDEX", &self.name],
+            Kind::Alias => vec![b"FT.ALIASDEL", &self.name],
             Kind::User => vec![b"ACL", b"DELUSER", &self.name],
         }
     }
@@ -94,6 +96,9 @@ impl Definitions {
         for words in indexes::entries(source)? {
             add(Kind::Index, words.get(1).map(Vec::as_slice), words.clone());
         }
+        for words in indexes::aliases(source.call(&indexes::LIST_ALIASES)?)? {
+            add(Kind::Alias, words.get(1).map(Vec::as_slice), words.clone());
+        }
         if self.is_to_dynamo {
             for words in policies(&accepted(source.call(&["POLICY", "LIST"])?)?) {
                 add(Kind::Policy, words.get(2).map(Vec::as_slice), words.clone());
@@ -130,6 +135,9 @@ impl Definitions {
                 continue;
             }
             if item.kind == Kind::Index {
+                // Its aliases go with it.
+                let aliases = self.copied.iter_mut().filter(|it| it.0.kind == Kind::Alias);
+                aliases.for_each(|it| it.1.clear());
                 send(target, &item.removal())?;
             }
             let Some(reason) = send(target, &words)? else {

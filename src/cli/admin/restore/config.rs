@@ -34,6 +34,7 @@ fn items(commands: impl IntoIterator<Item = Words>) -> Items {
             [first, _, prefix, ..] if first == b"POLICY" => (Kind::Policy, prefix.clone()),
             [first, _, name, _] if first == b"CONFIG" => (Kind::Setting, name.clone()),
             [first, name, ..] if first == indexes::CREATE => (Kind::Index, name.clone()),
+            [first, name, _] if first == indexes::ALIAS => (Kind::Alias, name.clone()),
             [first, _, name, ..] if first == b"ACL" => (Kind::User, name.clone()),
             _ => return None,
         };
@@ -57,9 +58,13 @@ fn read_commands(client: &mut Client, kind: Kind) -> anyhow::Result<Vec<Words>> 
         }
         Kind::Policy => policies(&client.ask(&["POLICY", "LIST"])?),
         Kind::Setting => setting_commands(&settings::read(client)?),
-        Kind::Index => {
+        Kind::Index | Kind::Alias => {
             select_index_database(client)?;
-            indexes::entries(client)?
+            [
+                indexes::entries(client)?,
+                indexes::aliases(client.call(&indexes::LIST_ALIASES)?)?,
+            ]
+            .concat()
         }
         Kind::User => {
             let list = client.ask(&["ACL", "LIST"])?;
@@ -95,7 +100,7 @@ impl Planner<'_> {
         {
             return kept(reason);
         }
-        if *kind == Kind::Index && self.is_search_off {
+        if kind.is_of_search() && self.is_search_off {
             return State::Failed(SEARCH_IS_OFF.to_owned());
         }
         let is_missing = held
@@ -260,6 +265,7 @@ fn change(
             return Ok(State::Done(action));
         }
         (Kind::Index, _) => return change_index(client, name, &words, action),
+        (Kind::Alias, _) => return change_alias(client, name, &words, action),
         (Kind::User, Action::Remove) => vec![b"ACL", b"DELUSER", name],
         (Kind::User, _) => {
             let is_locked = |it: &Option<Words>| it.as_deref().is_some_and(users::is_locked);
@@ -280,12 +286,16 @@ fn change_index(
     action: Action,
 ) -> anyhow::Result<State> {
     select_index_database(client)?;
-    let mut reply = Value::Null;
+    let (mut reply, mut aliases) = (Value::Null, Vec::new());
     if action != Action::Create {
+        aliases = indexes::aliases_of(name, client.call(&indexes::LIST_ALIASES)?)?;
         reply = client.call(&[&b"FT.DROPINDEX"[..], name])?;
     }
     if action != Action::Remove && reply.code().is_none() {
         reply = client.call(create)?;
+        for alias in aliases.iter().filter(|_| reply.code().is_none()) {
+            client.ask(alias)?;
+        }
     }
     Ok(match reply {
         Value::Error(text) if text == SearchError::IndexExists.to_string() => {
@@ -295,6 +305,25 @@ fn change_index(
             State::Failed(SEARCH_IS_OFF.to_owned())
         }
         Value::Error(text) => State::Failed(text),
+        _ => State::Done(action),
+    })
+}
+
+fn change_alias(
+    client: &mut Client,
+    name: &[u8],
+    update: &[&[u8]],
+    action: Action,
+) -> anyhow::Result<State> {
+    select_index_database(client)?;
+    let reply = match (action, update) {
+        (Action::Remove, _) => client.call(&[&b"FT.ALIASDEL"[..], name])?,
+        (Action::Create, [.., index]) => client.call(&[&b"FT.ALIASADD"[..], name, index])?,
+        _ => client.call(update)?,
+    };
+    Ok(match reply {
+        // It may have gone with its index.
+        Value::Error(text) if text != SearchError::NoAlias.to_string() => State::Failed(text),
         _ => State::Done(action),
     })
 }

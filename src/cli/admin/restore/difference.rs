@@ -14,7 +14,14 @@ pub(super) enum Kind {
     Policy,
     Setting,
     Index,
+    Alias,
     User,
+}
+
+impl Kind {
+    pub(super) fn is_of_search(self) -> bool {
+        matches!(self, Self::Index | Self::Alias)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +101,7 @@ impl Difference {
             Kind::Policy => "policy",
             Kind::Setting => "setting",
             Kind::Index => "index",
+            Kind::Alias => "alias",
             Kind::User => "user",
         }
     }
@@ -109,7 +117,7 @@ impl Difference {
             let checksum = crc32fast::hash(code);
             return format!("{}, CRC {checksum:08x}", size(code.len() as u64));
         }
-        if self.kind == Kind::Index {
+        if self.kind.is_of_search() {
             let quoted = words
                 .iter()
                 .skip(2)

@@ -47,8 +47,8 @@ catalog! {
     CERTIFICATE_EXPIRED: Critical "certificate-expired", "Replace the file on {} and send SIGHUP. New TLS \
         connections fail until then.";
     INDEX_DISCARDED: Critical "index-discarded", "Raise search.max_memory on {} with CONFIG SET, and \
-        storage.max_memory if that is lower. Or drop the index, and create it with fewer fields or keys. The node \
-        then builds it again.";
+        storage.max_memory if that is lower. Or delete documents, or drop another index. The node builds the index \
+        again once it fits.";
     INDEX_INCOMPLETE: Critical "index-incomplete", "Check the server log, the disk and the free memory of {}. The \
         node retries every second. In a cluster, `dynamo admin drain {}` moves its queries to other nodes.";
     URL_ELSEWHERE: Critical "url-elsewhere", "Install the haproxy.cfg from beside {}, and restart HAProxy. The \

@@ -76,6 +76,35 @@ impl Ranking {
         }
     }
 
+    /// Ranks one key, on either engine. `None`: the policy does not evict it.
+    pub(in crate::node) fn rank_key(
+        self,
+        node: &Node,
+        key: &Key,
+        written: Hlc,
+        expiry: Option<WallMs>,
+    ) -> Option<u64> {
+        let id = node.keyspace.partition_of(&key.name);
+        let stored = StoredKey {
+            written,
+            expiry,
+            ..StoredKey::unread(node, key.clone())
+        };
+        if let Some(durable) = &node.durable {
+            let mut keys = vec![stored];
+            durable.rank_keys(id, &mut keys, self);
+            return keys.pop()?.rank;
+        }
+        let partition = node.keyspace.lock_unless_busy(id).ok()?;
+        let found = partition
+            .space(key.database)?
+            .table
+            .get(stored.token, &key.name)?;
+        let is_evictable = found.is(entry::COUNTED) && !node.keyspace.is_spared(&key.name);
+        self.rank(&stored, Some(found.used()))
+            .filter(|_| is_evictable)
+    }
+
     fn rank(self, key: &StoredKey, used: Option<u32>) -> Option<u64> {
         if key.key.database == Database::INTERNAL
             || self.policy.only_volatile() && key.expiry.is_none()
@@ -120,6 +149,22 @@ pub(crate) struct StoredKey {
     expiry: Option<WallMs>,
     /// The generation under which a collection's elements are stored.
     generation: Option<u64>,
+}
+
+impl StoredKey {
+    /// A key of which only the name is known.
+    pub(crate) fn unread(node: &Node, key: Key) -> Self {
+        Self {
+            token: node.keyspace.token_of(&key.name),
+            key,
+            bytes: 0,
+            rank: None,
+            is_plain: false,
+            written: Hlc(0),
+            expiry: None,
+            generation: None,
+        }
+    }
 }
 
 /// A tombstone in the tree that the node may drop.

@@ -3,6 +3,7 @@
 //! A search thread merges the hits, checks the documents and runs the stages of FT.AGGREGATE, because each can take
 //! long. The client's worker reads the documents for it, with ordinary requests.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,20 +12,23 @@ use tokio::sync::{mpsc, oneshot};
 use super::rounds::Found;
 use crate::node::Node;
 use crate::node::search::{NO_THREAD, spawn};
-use crate::protocol::search::Findings;
+use crate::node::status::headroom::check_copy;
 use crate::resp::{ErrorCode, Protocol, Reply, Value, append_request, gathered_bytes_max};
-use crate::search::{Collector, KeyType, Partial, Request, Schema, SearchError, Step};
+use crate::search::{Collector, CursorOwner, Partial, Request, SearchError, Step};
 use crate::server::subrequests::{Subrequests, With};
 
 pub(super) const CLIENT_LEFT: &str = "ERR the client has disconnected";
 
-const CHANGED: &str = "TRYAGAIN the matching documents kept changing during the query";
+/// The memory of a fetched field or value besides its text, until it is in its record.
+const ELEMENT_BYTES: usize = 160;
 
-/// Why there is no reply. Each has the error for the client.
+/// Why there is no reply. A text is the error for the client.
 pub(super) enum Stop {
     Failed(String),
     /// Another round may succeed.
     Retry(String),
+    /// The spare hits have not made up for the changed documents.
+    Changed,
 }
 
 impl From<SearchError> for Stop {
@@ -43,7 +47,8 @@ type Fetch = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 
 pub(super) async fn collect(
     sub: &mut Subrequests<'_>,
-    (schema, request): (&Schema, &Arc<Request>),
+    index: &[u8],
+    request: &Arc<Request>,
     found: Found,
     deadline: Instant,
 ) -> Result<Vec<u8>, Stop> {
@@ -51,7 +56,10 @@ pub(super) async fn collect(
     let collection = Collection {
         node: Arc::clone(&sub.worker.node),
         request: Arc::clone(request),
-        key_type: schema.key_type(),
+        owner: CursorOwner {
+            user: sub.session.handle.user_name(),
+            index: index.to_vec(),
+        },
         protocol: sub.session.protocol,
         deadline,
         fetches,
@@ -74,7 +82,7 @@ pub(super) async fn collect(
 struct Collection {
     node: Arc<Node>,
     request: Arc<Request>,
-    key_type: KeyType,
+    owner: CursorOwner,
     protocol: Protocol,
     deadline: Instant,
     fetches: mpsc::Sender<Fetch>,
@@ -82,50 +90,53 @@ struct Collection {
 
 impl Collection {
     async fn run(self, found: Found) -> Result<Vec<u8>, Stop> {
-        let decode = |findings| match findings {
-            Findings::Hits { partial } => Partial::decode(&partial, &self.request),
-            _ => Err(SearchError::Malformed("partial result")),
-        };
-        let partials = found
-            .findings
-            .into_iter()
-            .map(decode)
+        let (omitted, results) = (found.omitted, found.into_results()?.into_iter());
+        let partials = results
+            .map(|it| Partial::decode(&it, &self.request))
             .collect::<Result<_, _>>()?;
         let mut collector = Collector::new(&self.request, partials, gathered_bytes_max())?;
         let is_cancelled = || self.node.clock.now() > self.deadline;
         loop {
             match collector.step() {
                 Step::Fetch(_) if is_cancelled() => return Err(SearchError::Cancelled.into()),
-                Step::Fetch(keys) => {
-                    let replies = self.fetch(keys.iter().map(|key| &**key)).await;
-                    let replies = replies.filter(|it| it.len() == keys.len());
-                    let replies = replies.ok_or_else(|| Stop::Failed(CLIENT_LEFT.to_owned()))?;
-                    collector.accept(&replies, &is_cancelled)?;
+                Step::Fetch(commands) => {
+                    collector.accept(&self.fetch(&commands).await?, &is_cancelled)?
                 }
-                Step::Restart => return Err(Stop::Retry(CHANGED.to_owned())),
+                Step::Restart => return Err(Stop::Changed),
                 Step::Done => break,
             }
         }
-        let (answer, omitted) = (collector.finish(&is_cancelled)?, found.omitted);
+        let mut answer = collector.finish(self.node.mono_us(), &is_cancelled)?;
         let warning = (omitted > 0)
             .then(|| format!("NOQUORUM R=1 not met: the result lacks {omitted} unreachable or incomplete partitions"));
-        let mut out = Vec::new();
-        answer.write(
-            &mut Reply::new(&mut out, self.protocol),
-            warning.as_deref().as_slice(),
-        );
+        let (mut out, warning) = (Vec::new(), warning.as_deref());
+        let mut reply = Reply::new(&mut out, self.protocol);
+        match answer.take_pages(warning.as_slice()) {
+            Some(pages) => self.node.open_cursor(&self.owner, pages, &mut reply)?,
+            None => answer.write(&mut reply, warning.as_slice()),
+        }
+        drop(reply);
         Ok(out)
     }
 
-    async fn fetch(&self, keys: impl Iterator<Item = &[u8]>) -> Option<Vec<Value>> {
-        let command: &[u8] = match self.key_type {
-            KeyType::Hash => b"HGETALL",
-            KeyType::Json => b"JSON.GET",
-        };
+    async fn fetch(&self, commands: &[Vec<impl Deref<Target = [u8]>>]) -> Result<Vec<Value>, Stop> {
+        let client_left = || Stop::Failed(CLIENT_LEFT.to_owned());
         let mut requests = Vec::new();
-        keys.for_each(|key| append_request(&mut requests, [command, key].into_iter()));
+        for words in commands {
+            append_request(&mut requests, words.iter().map(|it| &**it));
+        }
         let (sender, replies) = oneshot::channel();
-        self.fetches.send((requests, sender)).await.ok()?;
-        Some(Value::parse_all(&replies.await.ok()?).collect())
+        self.fetches
+            .send((requests, sender))
+            .await
+            .map_err(|_| client_left())?;
+        let replies = replies.await.map_err(|_| client_left())?;
+        // Each element has two line ends, and takes far more than its encoding if it is short.
+        let elements = memchr::memchr_iter(b'\r', &replies).count() / 2;
+        check_copy(replies.len() + elements * ELEMENT_BYTES).map_err(|_| SearchError::NoMemory)?;
+        let values: Vec<_> = Value::parse_all(&replies).collect();
+        Some(values)
+            .filter(|it| it.len() == commands.len())
+            .ok_or_else(client_left)
     }
 }

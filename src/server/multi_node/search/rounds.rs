@@ -38,9 +38,20 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The result of a round.
 pub(super) struct Found {
-    pub(super) findings: Vec<Findings>,
+    findings: Vec<Findings>,
     /// The number of partitions that it lacks.
     pub(super) omitted: usize,
+}
+
+impl Found {
+    /// The encoded result of each node.
+    pub(super) fn into_results(self) -> Result<Vec<Box<[u8]>>, SearchError> {
+        let result = |findings| match findings {
+            Findings::Hits { partial } => Ok(partial),
+            _ => Err(SearchError::Malformed("partial result")),
+        };
+        self.findings.into_iter().map(result).collect()
+    }
 }
 
 pub(super) struct Rounds {

@@ -126,6 +126,18 @@ impl Translator {
                 let head = pairs.checked_add(1)?.checked_mul(2)?;
                 self.with_options(Owner::Key, words.split_at_checked(head)?, batch)?;
             }
+            // The option only lets Redis round the floats of arrays, to save memory.
+            (b"json.set", [_, _, _, _, options @ ..]) => {
+                let mut kept = words.to_vec();
+                if let Some(at) = options
+                    .iter()
+                    .position(|it| it.eq_ignore_ascii_case(b"FPHA"))
+                {
+                    options.get(at + 1)?;
+                    kept.drain(4 + at..6 + at);
+                }
+                batch.push(&kept);
+            }
             (b"hsetex", _) => self.with_options(Owner::Field, words.split_at_checked(2)?, batch)?,
             (b"setex" | b"psetex", [_, key, time, value]) => {
                 let at = self.deadline(Owner::Key, Unit::of(name)?.deadline(time)?);

@@ -1,0 +1,128 @@
+//! What the indexes' memory means for writers: whether they must wait, are refused, or make a cache evict.
+//!
+//! A write is acknowledged before it is indexed. So each one adds the most that it can cost to a count, which the
+//! indexer lowers when it has caught up. Writers wait while that count exceeds the room.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use tokio::sync::Notify;
+
+use super::Search;
+use crate::node::Node;
+use crate::node::status::memory_watch::room_bytes;
+use crate::search::SchemaHash;
+use crate::search::capacity::Usage;
+
+/// Above this many marks, writers pause. The indexer needs about a second for as many long texts.
+const BACKLOG_MAX: u64 = 5_000;
+
+/// A cache can stay at the limit of its process, and must still take writes.
+const PROCESS_ROOM_MIN: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Pressure {
+    /// The most that the writes since the indexer last caught up can add.
+    unindexed_bytes: AtomicU64,
+    /// Notified while a cache must evict.
+    pub(crate) has_excess: Notify,
+    /// Eviction finds no key that it may remove.
+    pub(crate) is_stuck: AtomicBool,
+
+    // Only the indexer writes the rest.
+    bytes: AtomicU64,
+    limit: AtomicU64,
+    is_behind: AtomicBool,
+    is_full: AtomicBool,
+}
+
+impl Search {
+    pub(crate) fn usage(&self) -> Usage {
+        Usage {
+            bytes: self.memory_bytes(),
+            limit: self.pressure.limit.load(Relaxed),
+        }
+    }
+
+    pub(in crate::node) fn memory_bytes(&self) -> u64 {
+        self.pressure.bytes.load(Relaxed)
+    }
+
+    /// What writes may add before the indexer has seen them.
+    pub(crate) fn allowance(&self) -> u64 {
+        self.usage()
+            .room()
+            .min(PROCESS_ROOM_MIN.max(room_bytes() / 4))
+    }
+
+    /// Whether writes of indexed keys must wait for the indexer or for eviction.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.pressure.is_behind.load(Relaxed) || self.unindexed_bytes() > self.allowance()
+    }
+
+    /// Whether the indexes are so near their memory limit that clients may add no documents.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.pressure.is_full.load(Relaxed)
+    }
+
+    /// Whether the defined indexes leave no room for one of this schema. Those without a definition make way.
+    pub(crate) fn is_full_for(&self, schema: SchemaHash) -> bool {
+        let (catalog, indexes) = (self.definitions.catalog(), self.indexes.load());
+        let others = indexes
+            .iter()
+            .filter(|it| *it.0 != schema && catalog.schemas.contains_key(it.0));
+        let bytes = others.map(|it| it.1.memory_bytes()).sum();
+        self.is_full()
+            && Usage {
+                bytes,
+                ..self.usage()
+            }
+            .is_full()
+    }
+
+    /// Counts a write that can add so many bytes to the indexes.
+    pub(crate) fn add_unindexed(&self, bytes: u64) {
+        if bytes > 0 && self.pressure.unindexed_bytes.fetch_add(bytes, Release) == 0 {
+            self.backlog.wake();
+        }
+    }
+
+    pub(super) fn unindexed_bytes(&self) -> u64 {
+        self.pressure.unindexed_bytes.load(Acquire)
+    }
+
+    /// Call this once the usage includes the writes that had counted these bytes.
+    pub(super) fn remove_unindexed(&self, bytes: u64) {
+        self.pressure.unindexed_bytes.fetch_sub(bytes, Release);
+    }
+}
+
+impl Node {
+    /// Whether its settings let it evict keys.
+    pub(crate) fn is_cache(&self) -> bool {
+        match &self.durable {
+            Some(durable) => durable.max_disk().is_some_and(|it| it.evicts),
+            None => self.keyspace.eviction.is_on(),
+        }
+    }
+
+    /// Whether eviction will make room for the indexes.
+    pub(crate) fn evicts_for_indexes(&self) -> bool {
+        self.is_cache() && !self.search.pressure.is_stuck.load(Relaxed)
+    }
+
+    pub(super) fn publish_index_usage(&self, usage: Usage) {
+        let (pressure, evicts) = (&self.search.pressure, self.evicts_for_indexes());
+        pressure.limit.store(usage.limit, Relaxed);
+        if pressure.bytes.swap(usage.bytes, Relaxed) != usage.bytes {
+            self.share_memory_with_indexes();
+        }
+        let is_behind = self.search.backlog.len() > BACKLOG_MAX || usage.is_full() && evicts;
+        pressure.is_behind.store(is_behind, Relaxed);
+        pressure.is_full.store(usage.is_full() && !evicts, Relaxed);
+        if usage.excess() > 0 && self.is_cache() {
+            pressure.has_excess.notify_one();
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Which indexes this node holds. It follows the definitions, discards what [`capacity`] names, and brings that back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::local_index::LocalIndex;
+use super::marks::{self, Prefixes};
+use super::reader::Reader;
+use super::remains::{Estimate, Obstacle, Remains};
+use crate::node::Node;
+use crate::node::keyspace::lazy_free::free;
+use crate::node::status::memory_watch::room_bytes;
+use crate::search::SchemaHash;
+use crate::search::capacity::{self, Claim, Tenure, Usage};
+use crate::types::planted::{Wrong, is_planted};
+
+/// An index outlives its last definition this long, because some clients drop and create theirs at each start.
+const UNUSED_MS: u64 = 10_000;
+
+pub(super) struct Roster {
+    node: Arc<Node>,
+    entries: BTreeMap<SchemaHash, Entry>,
+    /// The indexes that are not discarded.
+    pub(super) active: Vec<Arc<LocalIndex>>,
+}
+
+/// Times are in [`Node::mono_ms`].
+struct Entry {
+    index: Arc<LocalIndex>,
+    phase: Phase,
+    /// When it was first seen without a definition.
+    unused_since: Option<u64>,
+    /// The attempts in vain since it was last complete.
+    failures: u32,
+}
+
+enum Phase {
+    Building,
+    /// It has been complete. `settled_bytes` is what it took before the node became full.
+    Built {
+        settled_bytes: u64,
+    },
+    Discarded {
+        remains: Remains,
+        check_at: u64,
+    },
+    /// It is discarded, and is about to be built again.
+    Returning,
+}
+
+impl Roster {
+    pub(super) fn new(node: Arc<Node>) -> Self {
+        Self {
+            node,
+            entries: BTreeMap::new(),
+            active: Vec::new(),
+        }
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        Usage {
+            bytes: self.active.iter().map(|it| it.memory_bytes()).sum(),
+            limit: self.node.search_memory_limit(),
+        }
+    }
+
+    /// Creates the indexes of new schemas, builds discarded ones again if they may fit now, and drops unused ones.
+    pub(super) fn follow_definitions(&mut self) {
+        let (node, now_ms) = (Arc::clone(&self.node), self.node.mono_ms());
+        node.end_preparations(now_ms);
+        let catalog = node.search.definitions.catalog();
+        let is_due = |hash: &SchemaHash, entry: &mut Entry| {
+            let is_unused = !catalog.schemas.contains_key(hash);
+            entry.unused_since = is_unused.then(|| entry.unused_since.unwrap_or(now_ms));
+            entry
+                .unused_since
+                .is_some_and(|since| now_ms >= since + UNUSED_MS)
+        };
+        let dropped: Vec<_> = self
+            .entries
+            .extract_if(.., is_due)
+            .map(|it| it.1.index)
+            .collect();
+        let mut has_changed = !dropped.is_empty();
+        for (hash, (schema, _)) in &catalog.schemas {
+            let old = self.entries.get(hash);
+            let needs_walk = old.is_none_or(|it| match it.phase {
+                Phase::Building | Phase::Built { .. } => false,
+                Phase::Discarded { .. } => !it.index.stays_discarded(&node),
+                Phase::Returning => true,
+            });
+            if needs_walk {
+                let entry = Entry {
+                    index: Arc::new(LocalIndex::new(schema, node.keyspace.partition_count())),
+                    phase: Phase::Building,
+                    unused_since: None,
+                    failures: old.map_or(0, |it| it.failures),
+                };
+                self.entries.insert(*hash, entry);
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            let indexes = self
+                .entries
+                .iter()
+                .map(|(hash, it)| (*hash, Arc::clone(&it.index)));
+            node.search.indexes.store(Arc::new(indexes.collect()));
+            self.activate();
+            free(dropped);
+        }
+    }
+
+    /// Makes writes mark the keys of the indexes that are not discarded. This precedes the walk of a new one.
+    pub(super) fn activate(&mut self) {
+        let (node, search) = (&self.node, &self.node.search);
+        let indexes = self.entries.values().map(|it| &it.index);
+        self.active = indexes
+            .filter(|it| it.discarded().is_none())
+            .cloned()
+            .collect();
+        node.publish_index_usage(self.usage());
+        node.users.set_search_checks(!self.active.is_empty());
+        if is_planted(Wrong::WalkPrecedesHook) && self.active.iter().any(|it| it.is_walking()) {
+            return;
+        }
+        let prefixes: Prefixes = self
+            .active
+            .iter()
+            .flat_map(|it| it.schema.prefixes())
+            .collect();
+        if prefixes != **search.prefixes.load() {
+            let prefixes = Arc::new(prefixes);
+            marks::install(&node.keyspace, &search.backlog, &prefixes);
+            search.prefixes.store(prefixes);
+        }
+    }
+
+    /// Enforces the memory limit, and tells the workers which writes to hold back.
+    pub(super) fn enforce_limit(&mut self) {
+        let is_full = self.usage().is_full();
+        for entry in self.entries.values_mut() {
+            let is_settled = match entry.phase {
+                Phase::Building => !entry.index.is_walking(),
+                Phase::Built { .. } => !is_full,
+                Phase::Discarded { .. } | Phase::Returning => false,
+            };
+            if is_settled {
+                let settled_bytes = entry.index.memory_bytes();
+                (entry.phase, entry.failures) = (Phase::Built { settled_bytes }, 0);
+            }
+        }
+        while let Some(hash) = self.victim() {
+            self.discard(hash, None);
+        }
+        self.node.publish_index_usage(self.usage());
+    }
+
+    fn victim(&self) -> Option<SchemaHash> {
+        let usage = Some(self.usage()).filter(|it| it.excess() > 0)?;
+        let claims: Vec<_> = self.entries.values().map(|it| self.claim(it)).collect();
+        let position = usage.victim(&claims, self.node.evicts_for_indexes())?;
+        self.entries.keys().nth(position).copied()
+    }
+
+    fn claim(&self, entry: &Entry) -> Claim {
+        let (index, bytes) = (&entry.index, entry.index.memory_bytes());
+        let stamp = index.latest_definition(&self.node);
+        let is_inherited = entry.failures == 0
+            && self
+                .node
+                .search
+                .has_started_with(index.schema.hash(), stamp);
+        let (tenure, growth) = match entry.phase {
+            _ if stamp.is_none() => (Tenure::Unused, 0),
+            Phase::Built { settled_bytes } => {
+                (Tenure::Working, bytes.saturating_sub(settled_bytes))
+            }
+            _ if is_inherited => (Tenure::Working, 0),
+            _ => (Tenure::New, 0),
+        };
+        let defined = stamp.map_or(0, |it| it.0.0);
+        Claim {
+            tenure,
+            bytes,
+            growth,
+            defined,
+        }
+    }
+
+    /// Discards the newest of the indexes that have never been complete.
+    pub(super) fn abandon_build(&mut self) {
+        let building = self
+            .entries
+            .iter()
+            .filter(|it| matches!(it.1.phase, Phase::Building));
+        let claims = building.map(|(hash, entry)| (*hash, self.claim(entry)));
+        let newest = claims
+            .filter(|it| it.1.bytes > 0)
+            .max_by_key(|it| (it.1.tenure, it.1.defined));
+        if let Some((hash, _)) = newest {
+            self.discard(hash, None);
+        }
+    }
+
+    pub(super) fn discard(&mut self, hash: SchemaHash, obstacle: Option<Obstacle>) {
+        let entry = self.entries.get_mut(&hash).expect("the index is held");
+        let catalog = self.node.search.definitions.catalog();
+        for definition in catalog.iter().filter(|it| it.schema.hash() == hash) {
+            tracing::error!(
+                index = %definition.name.escape_ascii(),
+                bytes = entry.index.memory_bytes(),
+                has_oversized_document = obstacle.is_some(),
+                "discarded a search index until it fits into memory; see search.max_memory"
+            );
+        }
+        entry.failures += 1;
+        entry.phase = Phase::Discarded {
+            remains: Remains::new(&entry.index, obstacle),
+            check_at: self.node.mono_ms() + capacity::pause_ms(entry.failures),
+        };
+        entry.index.discard(&self.node);
+        self.activate();
+    }
+
+    /// Checks whether the discarded indexes may fit by now. Returns whether one does.
+    pub(super) async fn review(&mut self, reader: &mut Reader) -> bool {
+        let (usage, now_ms) = (self.usage(), self.node.mono_ms());
+        for entry in self
+            .entries
+            .values_mut()
+            .filter(|it| it.unused_since.is_none())
+        {
+            if let Phase::Discarded { remains, check_at } = &mut entry.phase
+                && *check_at <= now_ms
+            {
+                match remains
+                    .estimate(reader, &entry.index.schema, usage.limit)
+                    .await
+                {
+                    Estimate::Bytes(bytes)
+                        if capacity::may_fit(bytes, usage.room().min(room_bytes())) =>
+                    {
+                        entry.phase = Phase::Returning;
+                        return true;
+                    }
+                    Estimate::Failed => entry.failures += 1,
+                    Estimate::Bytes(_) | Estimate::Blocked => {}
+                }
+                *check_at = self.node.mono_ms() + capacity::pause_ms(entry.failures);
+            }
+        }
+        false
+    }
+}

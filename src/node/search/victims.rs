@@ -1,0 +1,55 @@
+//! Chooses the keys that a cache evicts for its indexes. It samples rows, so it evicts only keys that take room there.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::marks::DATABASE;
+use crate::datatypes::brief::Brief;
+use crate::env::rng;
+use crate::node::Node;
+use crate::node::storage::disk_limit::ranking::Ranking;
+use crate::protocol::transaction::Key;
+use crate::types::WallMs;
+
+/// The most victims of one round. A disk engine loads them together.
+const ROUND_KEYS: u64 = 256;
+
+/// The rows that are sampled for each victim, and at least.
+const SAMPLES: u64 = 8;
+const SAMPLES_MIN: u64 = 128;
+
+/// The keys that the policy ranks first in a sample, for about so many bytes of the indexes. It takes their locks.
+pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
+    let indexes = node.search.indexes.load_full();
+    let counts: Vec<_> = indexes
+        .values()
+        .map(|it| it.read().row_count() as u64)
+        .collect();
+    let rows = counts.iter().sum::<u64>().max(1);
+    let wanted = bytes
+        .div_ceil((node.search.memory_bytes() / rows).max(1))
+        .min(ROUND_KEYS);
+    let (ranking, mut ranked) = (Ranking::new(node), BTreeMap::new());
+    for (index, count) in indexes.values().zip(counts) {
+        let share = (SAMPLES_MIN.max(SAMPLES * wanted) * count).div_ceil(rows) as usize;
+        let sample: Vec<_> = {
+            let index = index.read();
+            let picked = (0..share).filter_map(|_| index.pick(rng::random_u64()));
+            // The policy may evict only keys with a TTL, and few may have one.
+            let expiring = index
+                .due(WallMs(u64::MAX))
+                .take(share / SAMPLES as usize + 1);
+            let expiring = expiring.map(|(key, state)| (Brief::from(key), state));
+            picked
+                .map(|it| (it.key, it.state))
+                .chain(expiring)
+                .collect()
+        };
+        for (name, state) in sample {
+            let (key, expiry) = (Key::new(DATABASE, &name), state.deadline.map(|it| it.time));
+            let rank = ranking.rank_key(node, &key, state.written, expiry);
+            ranked.extend(rank.map(|it| (Reverse(it), key)));
+        }
+    }
+    ranked.into_values().take(wanted as usize).collect()
+}
