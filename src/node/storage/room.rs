@@ -1,7 +1,7 @@
 //! Admits a long value by the free space of the disk, whatever the length of the request that makes it.
 //!
 //! A group that does not fit stays in the log's backlog, and stops all writes of the node. So a write is admitted only
-//! if it leaves the reserve free once both the log and the tree hold it.
+//! if it leaves the reserve free once it is stored.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ThreadId};
@@ -15,6 +15,12 @@ use crate::node::{Node, WriteBatch};
 
 /// The reserve covers shorter values, even one from each of a thousand connections.
 const LONG_BYTES: usize = 32 << 10;
+
+/// The log and the tree each hold a value, and the reserve grows by as much for its compaction.
+const SEAT_COPIES: usize = 3;
+
+/// A replica asks for less, so that it takes what a seat with an equal disk has admitted.
+const REPLICA_COPIES: usize = 2;
 
 /// A claim ends after this long if its command has written nothing, or only a patch.
 const CLAIM: Duration = Duration::from_secs(2);
@@ -80,7 +86,7 @@ impl DiskRoom<'_> {
     /// Checks that a value of this length may be written. The error is the reply.
     #[inline]
     pub(crate) fn check(self, bytes: usize) -> Result<(), String> {
-        if bytes < LONG_BYTES || self.fits(bytes) {
+        if bytes < LONG_BYTES || self.fits(bytes, SEAT_COPIES) {
             return Ok(());
         }
         Err(no_room(bytes))
@@ -89,19 +95,22 @@ impl DiskRoom<'_> {
     /// Whether the batch may grow further.
     #[inline]
     pub(crate) fn holds_batch(self) -> bool {
-        self.fits(0)
+        self.fits(0, SEAT_COPIES)
     }
 
     #[inline]
-    fn fits(self, bytes: usize) -> bool {
-        let needed = self.batched_bytes + 2 * bytes;
-        needed <= 2 * LARGE_GROUP_BYTES || self.engine.is_none_or(|it| it.claim_room(needed as u64))
+    fn fits(self, bytes: usize, copies: usize) -> bool {
+        let total = self.batched_bytes + bytes;
+        total <= LARGE_GROUP_BYTES
+            || self
+                .engine
+                .is_none_or(|it| it.claim_room((copies * total) as u64))
     }
 }
 
 #[cold]
 fn no_room(bytes: usize) -> String {
-    let needed = size(2 * bytes as u64);
+    let needed = size((SEAT_COPIES * bytes) as u64);
     format!(
         "MISCONF this write needs {needed} of disk space, which is not free (see storage.reserve_bytes). Nothing was \
          written"
@@ -125,7 +134,7 @@ impl Node {
 
     #[cold]
     fn fits_long_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
-        let fits = self.disk_room(write_batch).fits(bytes);
+        let fits = self.disk_room(write_batch).fits(bytes, REPLICA_COPIES);
         if !fits && let Some(durable) = &self.durable {
             durable
                 .long_values

@@ -3,6 +3,8 @@
 //! The writes of one command or EXEC in a partition arrive as an atomic batch (a *unit*). Readers of this replica see
 //! all of them or none. `docs/consistency.md` gives the limits.
 
+use std::collections::BTreeMap;
+
 use super::Served;
 use super::merge::{Merged, Operation};
 use crate::node::clients::tracking::Cause;
@@ -56,6 +58,16 @@ pub(super) struct Origin {
     pub(super) stamp: Option<Epoch>,
 }
 
+/// The length of the strings that these operations patch. Each is stored once, however many patches it gets.
+fn patched_bytes<'a>(all: impl Iterator<Item = Operation<'a>>) -> usize {
+    let patches = all.filter(|it| matches!(it.payload, Payload::Patch(_)));
+    let mut lengths = BTreeMap::new();
+    for patch in patches {
+        lengths.insert(patch.named.location(), patch.stored_bytes());
+    }
+    lengths.into_values().sum()
+}
+
 impl Served {
     /// Merges an atomic batch. If a key must be loaded first, merges nothing and returns that key.
     pub(super) fn merge_unit<'a>(
@@ -70,8 +82,7 @@ impl Served {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
-        let stored_bytes = all.clone().map(|one| one.stored_bytes()).sum();
-        if !node.fits_copy(stored_bytes, write_batch)
+        if !node.fits_copy(entries.len() + patched_bytes(all.clone()), write_batch)
             || node.may_merge(entries.len(), write_batch).is_err()
                 && !all.clone().all(|one| self.may_use_reserve(node, &one))
         {

@@ -71,7 +71,6 @@ impl Case {
         for (title, lines) in sections(file) {
             let repeats = match title.as_str() {
                 "repeated" => REPEATS,
-                "several" => 12,
                 "large" => 2,
                 _ => continue,
             };

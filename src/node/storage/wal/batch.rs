@@ -462,10 +462,10 @@ impl WriteBatch {
         self.waiting_bytes() + self.table_bytes.max(0).cast_unsigned() + self.message_bytes
     }
 
-    /// The disk space that this batch will take, and that the node's totals do not count yet.
+    /// What this batch adds to the log or to the tree, whichever is more. The node's totals do not count it yet.
     #[inline]
     pub(in crate::node) fn disk_bytes(&self) -> usize {
-        self.log.len() + self.left_out.bytes() + self.dirty_bytes.max(0).cast_unsigned()
+        (self.log.len() + self.left_out.bytes()).max(self.dirty_bytes.max(0).cast_unsigned())
     }
 
     /// Ends a pipeline batch, after the node's totals have been updated.
