@@ -193,14 +193,26 @@ async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
 #[test]
 #[ignore = "second tier: slow"]
 fn floors_wait_for_the_dots_of_an_intent_and_then_pass_them() {
-    let run = |is_killed| script(3, move |cluster| outlast_gc(cluster, is_killed));
-    assert_eq!([false, true].map(run), [(0, 0); 2]);
-    plant(Some(Wrong::DotsAreNotReserved));
-    let ((lost, _), violation) = seeded_script(1, 3, Durability::Always, |cluster| {
-        outlast_gc(cluster, false)
+    let run = |seed, is_killed| {
+        seeded_script(seed, 3, Durability::Always, move |cluster| {
+            outlast_gc(cluster, is_killed)
+        })
+    };
+    let seed = exposing_seed(Wrong::DotsAreNotReserved, |seed| {
+        let ((lost, _), violation) = run(seed, false);
+        lost > 0 && violation.is_some()
     });
+    for is_killed in [false, true] {
+        assert_eq!(run(seed, is_killed), ((0, 0), None));
+    }
+}
+
+/// The first seed that exposes a bug. Concurrent transactions share commits, so a fault does not meet every phase.
+fn exposing_seed(bug: Wrong, exposes: impl Fn(u64) -> bool) -> u64 {
+    plant(Some(bug));
+    let seed = (1..=20).find(|seed| exposes(*seed));
     plant(None);
-    assert!(lost > 0 && violation.is_some(), "{lost}, {violation:?}");
+    seed.expect("some seed exposes the bug")
 }
 
 /// Runs a transaction from node 2, and calls `fault` as soon as node 0 has merged its part. Returns the key there.
@@ -353,18 +365,21 @@ fn borrowed(commands: &[String]) -> Vec<&str> {
 
 /// The transactions must span the decision, and the injected bug must tear one of them.
 fn check_bases(loss: Loss, wrong: Wrong) {
-    let run = |is_killed| script(3, move |cluster| lose_bases(cluster, loss, is_killed));
-    for outcomes in [false, true].map(run) {
+    let run = |seed, is_killed| {
+        seeded_script(seed, 3, Durability::Always, move |cluster| {
+            lose_bases(cluster, loss, is_killed)
+        })
+    };
+    let seed = exposing_seed(wrong, |seed| run(seed, true).0.contains(&[false, true]));
+    for is_killed in [false, true] {
+        let (outcomes, violation) = run(seed, is_killed);
+        assert_eq!(violation, None);
         let is_whole = outcomes.iter().all(|[patched, set]| patched == set);
         // Without a holder, no prepare has W.
         let commits = outcomes.contains(&[true; 2]) == (loss != Loss::ExpiredEarly);
         let spans = commits && outcomes.contains(&[false; 2]);
         assert!(is_whole && spans, "{outcomes:?}");
     }
-    plant(Some(wrong));
-    let outcomes = run(true);
-    plant(None);
-    assert!(outcomes.contains(&[false, true]), "{outcomes:?}");
 }
 
 #[test]

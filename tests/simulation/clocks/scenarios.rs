@@ -1,10 +1,13 @@
 //! Which clock a node follows, with and without a majority.
 
+use std::rc::Rc;
+
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, script};
+use tokio::task::spawn_local;
 
 use super::HOUR_MS;
-use crate::scenarios::NOTICED_MS;
+use crate::scenarios::{NOTICED_MS, key_of};
 
 /// The true time at which every simulation begins.
 const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -113,4 +116,45 @@ fn a_cluster_whose_timestamps_are_ahead_starts() {
             );
         });
     }
+}
+
+/// Clients write at a seat while its machine is frozen, and as it wakes. Returns how long after the wake those writes
+/// were sent whose TTL is too short.
+fn shortened_ttls(setting: &'static str) -> Vec<i64> {
+    const FROZEN_MS: u64 = 20_000;
+    script(3, move |cluster| async move {
+        let (cluster, mut clients, mut shortened) = (Rc::new(cluster), Vec::new(), Vec::new());
+        cluster
+            .ask(0, &format!("CONFIG SET client.when_cut_off {setting}"))
+            .await;
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        let tag = key_of(&cluster, |owners| owners[0] == 0);
+        for after_ms in [-100, 40, 90, 240, 840] {
+            let (cluster, mut connection) = (Rc::clone(&cluster), cluster.connect(0));
+            let key = format!("{{{tag}}}{after_ms}");
+            connection.ask_all(&["PING"]).await;
+            clients.push(spawn_local(async move {
+                cluster
+                    .wait_ms(FROZEN_MS.saturating_add_signed(after_ms))
+                    .await;
+                let replies = connection.ask_all(&[&format!("SET {key} v EX 15")]).await;
+                cluster.wait_ms(NOTICED_MS).await;
+                (replies == ["OK"] && cluster.ask(1, &format!("GET {key}")).await != "v")
+                    .then_some(after_ms)
+            }));
+        }
+        cluster.freeze(0, FROZEN_MS).await;
+        for client in clients {
+            shortened.extend(client.await.unwrap());
+        }
+        shortened
+    })
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_seat_that_wakes_has_the_time_once_it_hears_a_peer() {
+    assert_eq!(shortened_ttls("close"), [0_i64; 0]);
+    // The backlog has the defect of a write that waits for the machine.
+    assert_eq!(shortened_ttls("error"), [-100]);
 }
