@@ -109,7 +109,7 @@ impl Chooser<'_> {
             Semantics::Local if command.spec.keys != KeySpec::None => {
                 return self.watch(command, argv);
             }
-            Semantics::Local if self.changes_pending_replies(command) => return Path::AwaitEarlier,
+            Semantics::Local if self.must_follow_pending(command) => return Path::AwaitEarlier,
             Semantics::Coverage | Semantics::NodeWide if !self.hop.is_from_peer() => {
                 return self.split();
             }
@@ -154,7 +154,7 @@ impl Chooser<'_> {
         // Session commands must run here. So must the others, for MONITOR to show them.
         let mut must_stay = has_transactions && !self.hop.is_from_peer() && node.is_monitored();
         for (command, argv) in queued(session) {
-            if self.changes_pending_replies(command) {
+            if self.must_follow_pending(command) {
                 places.partitions.clear();
                 return Path::AwaitEarlier;
             }
@@ -261,8 +261,9 @@ impl Chooser<'_> {
         names_others(command, argv) || may_block(command, argv) && self.session.may_wait()
     }
 
-    fn changes_pending_replies(&self, command: &Command) -> bool {
-        !self.pending.is_empty() && command.is(Trait::ChangesReplies)
+    /// Whether a command would change the pending replies, or show a time from before their requests.
+    fn must_follow_pending(&self, command: &Command) -> bool {
+        !self.pending.is_empty() && command.is_any([Trait::ChangesReplies, Trait::ShowsTime])
     }
 }
 

@@ -161,6 +161,17 @@ impl Division<'_> {
                     }
                 }
             }
+            // One server runs a blocked command again if its stream has expired and is created anew.
+            if exchange.blocked_ms.is_some() && self.rules.features.has_short_ttls {
+                let blocked =
+                    Part::alone(exchange.database, exchange.request.calls[0].clone(), None);
+                let parts = blocked
+                    .new_consumers()
+                    .into_iter()
+                    .flat_map(|it| it.0)
+                    .flatten();
+                steps.extend(parts.map(|part| self.step(number, part)));
+            }
         }
         steps
     }
