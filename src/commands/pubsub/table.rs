@@ -168,6 +168,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N channels asked for",
                 args: &[Arg::string("channel").maybe().many()],
                 plan: Plan::Broadcast(Broadcast::PubSub),
+                traits: &[Trait::CountsSubscribers],
                 run: inspect::pubsub_numsub,
                 ..CommandSpec::new(Group::PubSub, "2.8.0")
             },
@@ -205,6 +206,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                 complexity: "O(N), N channels asked for",
                 args: &[Arg::string("shardchannel").maybe().many()],
                 plan: Plan::Broadcast(Broadcast::PubSub),
+                traits: &[Trait::CountsShardSubscribers],
                 run: inspect::pubsub_shardnumsub,
                 ..CommandSpec::new(Group::PubSub, "7.0.0")
             },

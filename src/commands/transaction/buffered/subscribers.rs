@@ -8,15 +8,13 @@ use std::sync::Arc;
 use super::queries::look_up;
 use crate::commands::acl::channel_filter;
 use crate::commands::dispatch::Ended;
-use crate::commands::{Command, Context, Group};
+use crate::commands::{Command, Context, Trait};
 use crate::node::transaction::{Audience, Text};
 use crate::resp::{Argv, OwnedArgv, Value};
 
-const SHARD_COUNT: &str = "shardnumsub";
-
 /// Whether it is PUBSUB NUMSUB or PUBSUB SHARDNUMSUB. As a transaction's query, it goes only to the other nodes.
 pub(crate) fn counts_subscribers(command: &Command) -> bool {
-    command.spec.group == Group::PubSub && matches!(command.spec.name, "numsub" | SHARD_COUNT)
+    command.is_any([Trait::CountsSubscribers, Trait::CountsShardSubscribers])
 }
 
 fn count_here(context: &mut Context<'_>, audience: Audience) -> i64 {
@@ -53,7 +51,7 @@ pub(super) fn count(context: &mut Context<'_>, command: &Command, argv: Argv<'_>
         context.reply.raw(answer);
         return Some(Ended::Replied);
     };
-    let audience = if command.spec.name == SHARD_COUNT {
+    let audience = if command.is(Trait::CountsShardSubscribers) {
         Audience::ShardChannel
     } else {
         Audience::Channel
