@@ -160,7 +160,7 @@ impl Locks {
 
     pub(crate) fn end_retention(&self, branch: Branch) {
         self.with(branch.partition, |state| {
-            state.table.end_retention(branch.id)
+            state.table.end_retention(branch.id);
         });
     }
 

@@ -217,7 +217,7 @@ impl Replay {
             EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
             EntryKind::RECOUNT => self.counts.needs_recount = true,
             EntryKind::CLOCK_MARK => {
-                self.clock_mark = self.clock_mark.max(ClockMark::decode(bytes))
+                self.clock_mark = self.clock_mark.max(ClockMark::decode(bytes));
             }
             EntryKind::BESIDE => {}
             _ if kind >= EntryKind::OPTIONAL => {}
