@@ -224,7 +224,7 @@ async fn dispatch_peers(
             }
             _ if !established.peer_belongs => {}
             Class::Stream | Class::Bulk if node.has_heard_time() => {
-                pass_to_worker(&workers, stream, established)
+                pass_to_worker(&workers, stream, established);
             }
             Class::Stream | Class::Bulk => {
                 let (node, workers) = (Arc::clone(&node), workers.clone());

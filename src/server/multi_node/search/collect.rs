@@ -100,7 +100,7 @@ impl Collection {
             match collector.step() {
                 Step::Fetch(_) if is_cancelled() => return Err(SearchError::Cancelled.into()),
                 Step::Fetch(commands) => {
-                    collector.accept(&self.fetch(&commands).await?, &is_cancelled)?
+                    collector.accept(&self.fetch(&commands).await?, &is_cancelled)?;
                 }
                 Step::Restart => return Err(Stop::Changed),
                 Step::Done => break,
