@@ -61,7 +61,8 @@ pub fn beside(end: Option<&[u8]>, up: bool, dot: (u64, u64)) -> Position {
 ///
 /// It computes in words, because reading a word that was just written byte by byte stalls the CPU.
 #[inline]
-pub fn next_to(end_prefix: u64, up: bool, (hlc, actor): (u64, u64)) -> Option<(u64, Brief)> {
+pub fn next_to(end_prefix: u64, up: bool, dot: (u64, u64)) -> Option<(u64, Brief)> {
+    let (hlc, actor) = dot;
     let head = (end_prefix >> 56) as u8;
     let length = Some(1 + bytes_after(head)).filter(|length| *length <= INLINE_NUMBER_BYTES_MAX)?;
     // The number fills the top bytes of the word, so this is its lowest bit.
@@ -125,7 +126,8 @@ pub fn is_one(bytes: &[u8]) -> bool {
 }
 
 #[inline]
-fn finished(mut digits: Position, (hlc, actor): (u64, u64)) -> Position {
+fn finished(mut digits: Position, dot: (u64, u64)) -> Position {
+    let (hlc, actor) = dot;
     let mut end = [0; SUFFIX_BYTES];
     let [_, dot @ ..] = &mut end;
     let dot_of = (u128::from(hlc) << 64) | u128::from(actor);

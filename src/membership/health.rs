@@ -199,7 +199,7 @@ impl Health {
 mod tests {
     use super::*;
 
-    fn report(health: &mut Health, at_ms: u64, from: u128, (outages, delay_percent): (u8, u8)) {
+    fn report(health: &mut Health, at_ms: u64, from: u128, outages: u8, delay_percent: u8) {
         let report = Report {
             outages,
             delay_percent,
@@ -212,7 +212,7 @@ mod tests {
         let mut health = Health::default();
         let seconds = (1..100).filter(|second| {
             health.waited_for_disk(if is_slow(*second) { 300 } else { 200 });
-            report(&mut health, second * 1_000, 1, (0, 0));
+            report(&mut health, second * 1_000, 1, 0, 0);
             health.judge(MonoMs(second * 1_000), 2).is_some()
         });
         seconds.collect()
@@ -230,7 +230,7 @@ mod tests {
         let mut health = Health::default();
         health.waited_for_cpu(60_000);
         for second in 60..70 {
-            report(&mut health, second * 1_000, 1, (0, 0));
+            report(&mut health, second * 1_000, 1, 0, 0);
             assert_eq!(health.judge(MonoMs(second * 1_000), 2), None);
         }
     }
@@ -242,7 +242,7 @@ mod tests {
             (1..30).find_map(|second| {
                 health.waited_for_cpu(800);
                 for (from, percent) in (0..).zip(peer_percents) {
-                    report(&mut health, second * 1_000, from, (0, *percent));
+                    report(&mut health, second * 1_000, from, 0, *percent);
                 }
                 health.judge(MonoMs(second * 1_000), peer_percents.len())
             })
@@ -259,7 +259,7 @@ mod tests {
         let verdict = |at_ms: u64, outages: &[u8], peers: usize| {
             let mut health = Health::default();
             for (from, outages) in (0..).zip(outages) {
-                report(&mut health, at_ms, from, (*outages, 0));
+                report(&mut health, at_ms, from, *outages, 0);
             }
             health.judge(MonoMs(at_ms), peers)
         };

@@ -19,7 +19,8 @@ const LEASE_MS: u64 = 15_000;
 pub(crate) type Writer = (NodeId, u64);
 
 /// The bytes of a writer on the wire.
-pub(crate) fn encode_writer((node, client): Writer) -> impl Iterator<Item = u8> {
+pub(crate) fn encode_writer(writer: Writer) -> impl Iterator<Item = u8> {
+    let (node, client) = writer;
     node.0.to_le_bytes().into_iter().chain(client.to_le_bytes())
 }
 

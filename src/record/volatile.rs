@@ -67,6 +67,6 @@ impl Collection {
     /// Replaces the deadline of an emptied collection with the mark. `gone` gets the deadline's dots.
     pub(crate) fn mark_volatile(&mut self, mint: Mint, gone: impl FnMut(Dot)) {
         self.put_deadline(None, COVERS_NOTHING, mint, gone);
-        self.backdate((Kind::Deadline, b""), STAMP);
+        self.backdate(Kind::Deadline, b"", STAMP);
     }
 }

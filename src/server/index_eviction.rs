@@ -103,13 +103,7 @@ pub(super) async fn serve(worker: &Worker, mut keys: Vec<Key>) -> u64 {
             {
                 let write_batch = &mut *worker.write_batch.borrow_mut();
                 for key in &keys {
-                    evict_stored(
-                        node,
-                        write_batch,
-                        (&routing, &quorum),
-                        key,
-                        Role::Coordinator,
-                    );
+                    evict_stored(node, write_batch, &routing, &quorum, key, Role::Coordinator);
                 }
                 worker.add_sums(write_batch);
             }

@@ -66,10 +66,11 @@ pub struct RecordKey<'a> {
 /// hashes collide.
 pub fn append_record_key(
     out: &mut Vec<u8>,
-    (partition, database, token): (PartitionId, Database, Token),
+    location: (PartitionId, Database, Token),
     key: &[u8],
     hash_key: &[u8; 16],
 ) {
+    let (partition, database, token) = location;
     append_place(out, partition, database, token);
     append_name(out, key, hash_key);
 }
@@ -145,10 +146,11 @@ pub struct CellName<'a> {
 /// Appends a cell's suffix to the name of its key.
 pub fn append_cell_name(
     out: &mut Vec<u8>,
-    (generation, kind, place): (u64, u8, u64),
+    position: (u64, u8, u64),
     element: &[u8],
     hash_key: &[u8; 16],
 ) {
+    let (generation, kind, place) = position;
     out.extend_from_slice(&generation.to_be_bytes());
     out.push(kind);
     out.extend_from_slice(&place.to_be_bytes());
@@ -176,7 +178,8 @@ pub fn cells_range(name: &[u8], generation: u64) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// The position in a key's score index of the members that have this score and start with `begin`.
-pub fn score_name(name: &[u8], (generation, score): (u64, u64), begin: &[u8]) -> Vec<u8> {
+pub fn score_name(name: &[u8], position: (u64, u64), begin: &[u8]) -> Vec<u8> {
+    let (generation, score) = position;
     let (generation, score) = (generation.to_be_bytes(), score.to_be_bytes());
     [name, &generation, &[BY_SCORE], &score, begin].concat()
 }
@@ -185,9 +188,10 @@ pub fn score_name(name: &[u8], (generation, score): (u64, u64), begin: &[u8]) ->
 pub fn score_entry(
     name: &[u8],
     place: (u64, u64),
-    (member, begin): (&[u8], &[u8]),
+    names: (&[u8], &[u8]),
     hash_key: &[u8; 16],
 ) -> (Vec<u8>, Vec<u8>) {
+    let (member, begin) = names;
     let mut name = score_name(name, place, begin);
     if begin.len() == member.len() {
         return (name, Vec::new());
@@ -212,11 +216,9 @@ pub fn generation_of(rest: &[u8]) -> Option<u64> {
 }
 
 /// The range of the cells of one kind between two places, both included.
-pub fn places_range(
-    name: &[u8],
-    (generation, kind): (u64, u8),
-    (from, to): (u64, u64),
-) -> (Vec<u8>, Vec<u8>) {
+pub fn places_range(name: &[u8], section: (u64, u8), places: (u64, u64)) -> (Vec<u8>, Vec<u8>) {
+    let (generation, kind) = section;
+    let (from, to) = places;
     let with = |kind: u8, place: u64| {
         let (generation, place) = (generation.to_be_bytes(), place.to_be_bytes());
         [name, &generation, &[kind], &place].concat()

@@ -67,7 +67,7 @@ pub(crate) fn add_cold_keys(
         return;
     };
     for key in command.keys(argv).filter(|key| runs_here(command, key)) {
-        batch.add((database, key), command.spec.cells.of(argv));
+        batch.add(database, key, command.spec.cells.of(argv));
     }
 }
 

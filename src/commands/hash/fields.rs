@@ -21,7 +21,7 @@ fn put_pairs(
     let key = args.bytes()?;
     let only = argv.get(2).zip(argv.get(3)).filter(|_| argv.len() == 4);
     let keys = &mut context.keys;
-    let effect = only.and_then(|(field, value)| keys.put_element(key, (Kind::Hash, field), value));
+    let effect = only.and_then(|(field, value)| keys.put_element(key, Kind::Hash, field, value));
     let mut new = i64::from(effect == Some(PutEffect::Added));
     if effect.is_none() {
         let mut change = keys.change(key, Kind::Hash)?;

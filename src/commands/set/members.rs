@@ -14,7 +14,7 @@ pub(super) fn sadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = args.bytes()?;
     let before = BeforeWrite::of(&mut context.keys, key);
     let only = argv.get(2).filter(|_| argv.len() == 3);
-    let effect = only.and_then(|it| context.keys.put_element(key, (Kind::Set, it), b""));
+    let effect = only.and_then(|it| context.keys.put_element(key, Kind::Set, it, b""));
     let mut new = i64::from(effect == Some(PutEffect::Added));
     if effect.is_none() {
         let mut change = context.keys.change(key, Kind::Set)?;

@@ -83,7 +83,7 @@ pub(super) fn reach_of_group(asking: Asking<'_>) -> Result<Reach, CommandError> 
     let [_, name, _] = names(asking.argv);
     reach(asking, |stream| {
         stream.require_members()?;
-        stream.require_matching((name, Id::ZERO), usize::MAX, |_, _| true)
+        stream.require_matching(name, Id::ZERO, usize::MAX, |_, _| true)
     })
 }
 

@@ -171,12 +171,10 @@ pub(super) fn reach_of_xpending(asking: Asking<'_>) -> Result<Reach, CommandErro
     reach(asking, |stream| match filter {
         None => stream.require_ends(group),
         // The time is unknown here, so no entry counts as idle.
-        Some(filter) => {
-            stream.require_matching((group, filter.range.0), filter.count, |key, one| {
-                key.id > filter.range.1
-                    || filter.idle_ms <= 0 && filter.consumer.is_none_or(|it| one.belongs_to(it))
-            })
-        }
+        Some(filter) => stream.require_matching(group, filter.range.0, filter.count, |key, one| {
+            key.id > filter.range.1
+                || filter.idle_ms <= 0 && filter.consumer.is_none_or(|it| one.belongs_to(it))
+        }),
     })
 }
 

@@ -231,7 +231,7 @@ impl<'a> Request<'a> {
             }
             (Some(group), Some(Position::Behind(id))) => {
                 let first = id.next().unwrap_or(id);
-                stream.require_matching((name, first), count, |_, it| it.belongs_to(consumer))?;
+                stream.require_matching(name, first, count, |_, it| it.belongs_to(consumer))?;
                 history(stream, (name, &group), (consumer, id), count).map(drop)
             }
             _ => Ok(()),
@@ -408,7 +408,7 @@ impl GroupRead<'_, '_, '_> {
         }
         // A read with a count of 0 has not shown that the gaps in the group's delivered ranges are empty.
         if count > 0 {
-            group.deliver(stream, (&entries, count), is_gapless)?;
+            group.deliver(stream, &entries, count, is_gapless)?;
         }
         let is_fresh = |seen_ms: u64| self.now_ms < seen_ms.saturating_add(SEEN_INTERVAL_MS);
         let is_quiet = is_retry

@@ -100,7 +100,7 @@ impl Options {
         if has_condition || self.increment || score.to_bits() == (-0.0_f64).to_bits() {
             return None;
         }
-        let effect = keys.put_element(key, (Kind::SortedSet, member), &score.to_le_bytes())?;
+        let effect = keys.put_element(key, Kind::SortedSet, member, &score.to_le_bytes())?;
         Some(match effect {
             PutEffect::Added => Put::New(score),
             PutEffect::Changed => Put::Changed(score),

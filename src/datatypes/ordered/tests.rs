@@ -54,7 +54,7 @@ fn check(set: &Ordered<Word>, model: &[Word]) {
     assert_eq!((set.first(), set.last()), (model.first(), model.last()));
 }
 
-fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, (add, number, value): (bool, u32, u32)) {
+fn apply(set: &mut Ordered<Word>, model: &mut Vec<Word>, add: bool, number: u32, value: u32) {
     let new = word(number, value);
     let key = |w: &Word| (w.prefix, w.name.clone());
     let place = model.binary_search_by_key(&key(&new), key);
@@ -91,7 +91,8 @@ proptest! {
         (prop::bool::weighted(0.6), 0u32..900, any::<u32>()), 0..1500)) {
         let (mut set, mut model) = (Ordered::default(), Vec::new());
         for step in steps {
-            apply(&mut set, &mut model, step);
+            let (add, number, value) = step;
+apply(&mut set, &mut model, add, number, value);
         }
         check(&set, &model);
     }
@@ -134,15 +135,15 @@ fn the_set_grows_and_shrinks_from_either_end() {
             (0..20_000).rev().collect()
         };
         for &number in &numbers {
-            apply(&mut set, &mut model, (true, number, number));
+            apply(&mut set, &mut model, true, number, number);
         }
         check(&set, &model);
         for &number in &numbers[..19_990] {
-            apply(&mut set, &mut model, (false, number, 0));
+            apply(&mut set, &mut model, false, number, 0);
         }
         check(&set, &model);
         for &number in &numbers {
-            apply(&mut set, &mut model, (false, number, 0));
+            apply(&mut set, &mut model, false, number, 0);
         }
         assert!(set.is_empty());
     }
@@ -211,7 +212,9 @@ fn snapshots_are_unaffected_by_later_splits_and_joins() {
         apply(
             &mut set,
             &mut model,
-            (step < 10_000, step * 7_919 % 10_000, step),
+            step < 10_000,
+            step * 7_919 % 10_000,
+            step,
         );
         if step.is_multiple_of(3_000) {
             snapshots.push((set.snapshot(), model.clone()));

@@ -119,7 +119,7 @@ impl Frozen {
             let tree: Pairs = Box::new(std::iter::empty());
             spaces.push_back(FrozenSpace {
                 database,
-                preimages: Some(Preimages::attach(space, (id, database), durable, budget)),
+                preimages: Some(Preimages::attach(space, id, database, durable, budget)),
                 images: Images::new(),
                 tree: tree.peekable(),
                 stored: None,

@@ -190,13 +190,13 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         );
         let is_native = |dot: Dot| dot.actor == me || floor.get(dot.actor).is_some();
         let check = |saved: &Cell, mut ours: Cell, history: &History| {
-            if saved.has_run_hidden_by(&ours.versions, (history, &*floor)) {
+            if saved.has_run_hidden_by(&ours.versions, history, &*floor) {
                 return Err(FOLDED.to_owned());
             }
             // A cluster folds only the runs of its own actors, so another cluster's sum includes none of ours.
             ours.versions.retain(|it| is_native(it.dot));
             if !saved.versions.iter().any(|it| is_native(it.dot))
-                && ours.has_run_hidden_by(&saved.versions, (theirs.history(), Floor::NONE))
+                && ours.has_run_hidden_by(&saved.versions, theirs.history(), Floor::NONE)
             {
                 return Err(FOLDED_IN_BACKUP.to_owned());
             }

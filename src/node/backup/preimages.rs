@@ -142,7 +142,8 @@ impl Preimages {
     /// Freezes a space, in constant time.
     pub(super) fn attach(
         space: &mut Space,
-        (partition, database): (PartitionId, Database),
+        partition: PartitionId,
+        database: Database,
         durable: Option<Arc<DiskEngine>>,
         budget: Arc<Budget>,
     ) -> Arc<Mutex<Self>> {
@@ -280,9 +281,15 @@ mod tests {
         let mut fixture = Fixture::new(1, false);
         (0..KEYS).for_each(|n| fixture.set(&format!("k{n}"), "old", None));
         let keyspace = Arc::clone(&fixture.keyspace);
-        let place @ (id, database) = (PartitionId(0), Database(0));
+        let (id, database) = (PartitionId(0), Database(0));
         let budget = Arc::new(Budget::new(i64::MAX));
-        let frozen = Preimages::attach(keyspace.lock(id).space_mut(database), place, None, budget);
+        let frozen = Preimages::attach(
+            keyspace.lock(id).space_mut(database),
+            id,
+            database,
+            None,
+            budget,
+        );
         for step in 0.. {
             let before = frozen.lock().images.len();
             let is_sealed = keyspace.lock(id).space_mut(database).continue_sealing();

@@ -334,7 +334,8 @@ mod tests {
         }
     }
 
-    fn merge(facts: &mut Facts, time: u64, (name, value): FactUpdate) {
+    fn merge(facts: &mut Facts, time: u64, update: FactUpdate) {
+        let (name, value) = update;
         let stamp = (Hlc(time), NodeId(1));
         facts.merge_fact(name, Fact { stamp, value });
     }

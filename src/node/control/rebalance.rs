@@ -92,7 +92,8 @@ impl Transfers {
     }
 
     /// Records the end of a transfer, and queues its result `how` for the rebalance state machine.
-    pub fn ended(&self, (partition, with): (PartitionId, NodeId), how: Input) {
+    pub fn ended(&self, transfer: (PartitionId, NodeId), how: Input) {
+        let (partition, with) = transfer;
         let mut running = self.running.lock();
         running.remove(&(partition, with));
         self.is_running.store(!running.is_empty(), Relaxed);

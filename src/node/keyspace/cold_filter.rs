@@ -117,7 +117,8 @@ impl ColdFilter {
     /// Adds a key of a partition that has about `keys` keys.
     pub(in crate::node) fn add(
         &mut self,
-        (database, token): (Database, Token),
+        database: Database,
+        token: Token,
         keys: u64,
         budget: Budget<'_>,
     ) {
@@ -189,7 +190,7 @@ mod tests {
             let tokens: Vec<Token> = (0..5_000).map(|_| Token(random.bits())).collect();
             let mut filter = ColdFilter::empty();
             for (keys, token) in (0..).zip(&tokens) {
-                filter.add((FIRST, *token), keys, budget);
+                filter.add(FIRST, *token, keys, budget);
             }
             assert!(!tokens.iter().any(|token| filter.excludes(FIRST, *token)));
             let others = tokens.iter().filter(|t| filter.excludes(Database(1), **t));
@@ -212,7 +213,7 @@ mod tests {
         filter.end_scan();
         assert!(!filter.excludes(FIRST, Token(1)), "no scan was begun");
         filter.begin_scan(320, budget);
-        filter.add((FIRST, Token(2)), 320, budget);
+        filter.add(FIRST, Token(2), 320, budget);
         assert!(!filter.excludes(FIRST, Token(1)));
         filter.end_scan();
         assert!(filter.excludes(FIRST, Token(1)) && !filter.excludes(FIRST, Token(2)));

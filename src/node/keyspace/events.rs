@@ -98,10 +98,11 @@ impl Events {
     /// The PUBLISH commands of an event: none, one or two.
     pub(crate) fn messages(
         &self,
-        (class, name): EventKind,
+        kind: EventKind,
         database: Database,
         key: &[u8],
     ) -> Vec<OwnedArgv> {
+        let (class, name) = kind;
         let name = name.as_bytes();
         let forms = [('K', "keyspace", key, name), ('E', "keyevent", name, key)];
         let wanted = forms

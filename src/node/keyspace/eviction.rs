@@ -59,7 +59,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn of(idle: u64, (id, database): (PartitionId, Database), space: &Space, slot: &Slot) -> Self {
+    fn of(idle: u64, id: PartitionId, database: Database, space: &Space, slot: &Slot) -> Self {
         let elements = space
             .standing_for(&slot.entry)
             .map_or(0, Collection::settled_bytes);
@@ -108,8 +108,9 @@ pub fn evict_until(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
-    (bound, most): (u64, usize),
+    limits: (u64, usize),
 ) -> Room {
+    let (bound, most) = limits;
     let policy = keyspace.eviction.policy();
     let (mut evicted, mut failures, mut is_crowded) = (0, 0, false);
     loop {
@@ -190,10 +191,11 @@ fn evict_one(
     Search::new(keyspace, reach)
         .anywhere(sampler)
         .is_some_and(|chosen| {
-            let key = (chosen.database, chosen.token, &*chosen.key);
+            let (database, token, key) = (chosen.database, chosen.token, &*chosen.key);
             let partition = keyspace.lock_unless_busy(chosen.id);
-            partition
-                .is_ok_and(|mut partition| drop_key(keyspace, &mut partition, write_batch, key))
+            partition.is_ok_and(|mut partition| {
+                drop_key(keyspace, &mut partition, write_batch, database, token, key)
+            })
         })
 }
 
@@ -251,7 +253,7 @@ impl<'k> Search<'k> {
                         .as_ref()
                         .is_some_and(|it| it.contains(self.keyspace, id, slot.entry.key()))
                 {
-                    self.best = Some(Candidate::of(idle, (id, database), space, slot));
+                    self.best = Some(Candidate::of(idle, id, database, space, slot));
                 }
             };
             sample(self.keyspace, space, sampler, self.reach, &mut offer);
@@ -358,7 +360,9 @@ pub fn drop_overdue(keyspace: &Keyspace, write_batch: &mut WriteBatch, overdue: 
         keyspace,
         &mut partition,
         write_batch,
-        (overdue.database, token, &overdue.key),
+        overdue.database,
+        token,
+        &overdue.key,
     );
 }
 
@@ -367,7 +371,9 @@ fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,
     write_batch: &mut WriteBatch,
-    (database, token, key): (Database, Token, &[u8]),
+    database: Database,
+    token: Token,
+    key: &[u8],
 ) -> bool {
     let space = partition.space_mut(database);
     let found = space.table.get(token, key);

@@ -98,10 +98,11 @@ impl Keyspace {
     /// Runs a prefetch inside a key's collection, unless its partition is locked.
     pub fn prefetch_within(
         &self,
-        (database, place): (Database, Place),
+        location: (Database, Place),
         key: &[u8],
         visit: impl FnOnce(&Collection),
     ) {
+        let (database, place) = location;
         let partition = self.try_lock(place.partition);
         if let Some(space) = partition
             .as_ref()

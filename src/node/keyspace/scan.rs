@@ -307,7 +307,7 @@ impl Scanner<'_, '_> {
                     {
                         continue;
                     }
-                    let kind = select.in_table((keyspace, space), &slot.entry, now);
+                    let kind = select.in_table(keyspace, space, &slot.entry, now);
                     // An entry that is not selected still hides its older record in the tree.
                     if kind.is_some() || !complete {
                         known.push((slot.token, slot.entry.key().to_vec(), kind));
@@ -357,7 +357,7 @@ impl Scanner<'_, '_> {
                     .sample_page(choice)
                     .filter(|slot| {
                         Select::Live
-                            .in_table((keyspace, space), &slot.entry, now)
+                            .in_table(keyspace, space, &slot.entry, now)
                             .is_some()
                     })
                     .collect();

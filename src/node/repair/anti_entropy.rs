@@ -335,7 +335,8 @@ impl crate::node::Keyspace {
     /// The digest of a key, if its leaf still has this hash. `None` also if the key is cold, or a long script holds it.
     pub(crate) fn digest_in_leaf(
         &self,
-        (database, place): (Database, Place),
+        database: Database,
+        place: Place,
         key: &[u8],
         hash: u64,
         actors: &[Actor],

@@ -61,8 +61,9 @@ impl Keyspace {
         database: Database,
         place: Place,
         key: &[u8],
-        (of, former): (&History, &Floor),
+        seen: (&History, &Floor),
     ) -> bool {
+        let (of, former) = seen;
         let heard = self
             .lock(place.partition)
             .heard(database, place, key, self.element_key());
@@ -181,8 +182,9 @@ impl Locked<'_> {
         &mut self,
         place: Place,
         key: &[u8],
-        (base, delta): (&History, Delta),
+        based_delta: (&History, Delta),
     ) -> Result<Option<Absorbed>, NotAbsorbed> {
+        let (base, delta) = based_delta;
         if !SyncView(self).heard(place, key).includes(base) {
             return Ok(None);
         }

@@ -200,7 +200,7 @@ fn copy_at(locked: &Locked<'_>, place: Place, key: &[u8]) -> KeyCopy {
     let partition = locked.partition(place.partition);
     let copy = locked
         .keyspace
-        .copy_in(partition, (locked.database, place), key);
+        .copy_in(partition, locked.database, place, key);
     copy.unwrap_or_default()
 }
 
@@ -208,7 +208,7 @@ impl Keyspace {
     /// This node's copy of a key; `None`: it is not in the table.
     pub fn witnessed(&self, database: Database, key: &[u8]) -> Option<KeyCopy> {
         let place = self.place(key);
-        self.copy_in(&self.lock(place.partition), (database, place), key)
+        self.copy_in(&self.lock(place.partition), database, place, key)
     }
 
     /// Reports the dots that joining `to` will add to a floor.
@@ -238,7 +238,8 @@ impl Keyspace {
     fn copy_in(
         &self,
         partition: &Partition,
-        (database, place): (Database, Place),
+        database: Database,
+        place: Place,
         key: &[u8],
     ) -> Option<KeyCopy> {
         let mut counted = 0;

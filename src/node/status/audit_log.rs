@@ -182,7 +182,7 @@ mod tests {
     use crate::types::Database;
 
     /// Offers a thousand lines, and returns how many were written.
-    fn flood(log: &AuditLog, kind: Kind, (user, command): (&str, &str), now_ms: u64) -> usize {
+    fn flood(log: &AuditLog, kind: Kind, user: &str, command: &str, now_ms: u64) -> usize {
         let is_written = |number: &u32| {
             let entry = AuditEntry {
                 user: user.to_owned(),
@@ -205,16 +205,19 @@ mod tests {
 
     #[test]
     fn a_flood_is_limited_and_counted_and_hides_no_other_kind() {
-        let (log, source) = (AuditLog::default(), ("", "AUTH"));
-        let written = Kind::ALL.map(|kind| flood(&log, kind, source, 5));
+        let log = AuditLog::default();
+        let written = Kind::ALL.map(|kind| flood(&log, kind, "", "AUTH", 5));
         assert_eq!(written, [1_000, 20, 20, 20]);
-        assert_eq!(flood(&log, Kind::FailedLogin, source, WINDOW_MS + 4), 0);
+        assert_eq!(flood(&log, Kind::FailedLogin, "", "AUTH", WINDOW_MS + 4), 0);
         let has = |text: &str| log.recent(0).iter().any(|(_, it)| it == text);
         log.report_omitted(WINDOW_MS + 4);
         assert!(!has("refused: 980 more"));
         log.report_omitted(WINDOW_MS + 5);
         assert!(has("refused: 980 more") && has("login failed: 1980 more"));
-        assert_eq!(flood(&log, Kind::FailedLogin, source, WINDOW_MS + 5), 20);
+        assert_eq!(
+            flood(&log, Kind::FailedLogin, "", "AUTH", WINDOW_MS + 5),
+            20
+        );
         assert!(has("Change by an unknown user at here:  AUTH 5 999"));
         assert_eq!(log.recent(0).len(), CHANGES_KEPT + 3 * OTHERS_KEPT);
     }
@@ -230,7 +233,7 @@ mod tests {
             ("", "A"),
             ("", "B"),
         ];
-        let written = sources.map(|source| flood(&log, Kind::Refusal, source, 5));
+        let written = sources.map(|(user, command)| flood(&log, Kind::Refusal, user, command, 5));
         assert_eq!(written, [20, 20, 20, 20, 0]);
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct Readings(VecDeque<Reading>);
 
 impl Readings {
     /// Takes a reading if a new interval has begun.
-    fn tick(&mut self, (wall_ms, mono_ms): (u64, u64), read: impl FnOnce() -> Counters) {
+    fn tick(&mut self, wall_ms: u64, mono_ms: u64, read: impl FnOnce() -> Counters) {
         let start_ms = wall_ms - wall_ms % INTERVAL_MS;
         if self.0.back().is_some_and(|last| last.start_ms == start_ms) {
             return;
@@ -100,8 +100,11 @@ impl Readings {
 
 /// Housekeeping calls this at each step.
 pub(crate) fn record_traffic(node: &Node) {
-    let now = (node.clock.wall().0, node.mono_ms());
-    node.stats.history.lock().tick(now, || Counters::of(node));
+    let (wall_ms, mono_ms) = (node.clock.wall().0, node.mono_ms());
+    node.stats
+        .history
+        .lock()
+        .tick(wall_ms, mono_ms, || Counters::of(node));
 }
 
 #[cfg(test)]
@@ -116,13 +119,13 @@ mod tests {
         };
         let mut readings = Readings::default();
         for second in 0..=7_200 {
-            readings.tick((second * 1_000, second * 1_000), || at(second));
+            readings.tick(second * 1_000, second * 1_000, || at(second));
         }
         let hour = readings.intervals(7_205_000, &at(7_205));
         let brief = |it: &(u64, u64, Counters)| (it.0, it.1, it.2.conflicts[0]);
         assert_eq!(brief(&hour[0]), (HOUR_MS, INTERVAL_MS, 30));
         assert_eq!(brief(&hour[120]), (2 * HOUR_MS, 5_000, 5));
-        readings.tick((HOUR_MS + INTERVAL_MS, 7_206_000), || at(7_206));
+        readings.tick(HOUR_MS + INTERVAL_MS, 7_206_000, || at(7_206));
         assert_eq!(readings.intervals(7_206_000, &at(7_206)).len(), 2);
     }
 }

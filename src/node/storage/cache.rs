@@ -222,7 +222,7 @@ impl DiskEngine {
             let is_stored = victim.is_stored;
             inject!(Wrong::FilterMissesEvictions, is_stored = false);
             if is_stored {
-                partition.cold.add((database, token), keys, budget);
+                partition.cold.add(database, token, keys, budget);
             }
             let space = partition.space_mut(database);
             if is_observed && let Some(deadline) = next_deadline(space, token, &victim.key) {

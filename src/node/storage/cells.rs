@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
+use super::load::loader::TreeReader;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Cells;
 use crate::node::status::headroom::Meter;
@@ -29,7 +30,8 @@ pub(super) fn head_change(collection: &Collection, name: &[u8], key: &[u8]) -> C
 
 /// The tree entry for a changed cell of the collection with this name and generation.
 pub(super) fn cell_change(
-    (name, generation): (&[u8], u64),
+    name: &[u8],
+    generation: u64,
     changed: &Changed,
     name_key: &[u8; 16],
 ) -> Change {
@@ -66,7 +68,8 @@ pub(super) fn sort_cells(cells: &mut [Changed], name_key: &[u8; 16]) {
 
 /// The tree entry for a change to a collection's score index.
 pub(super) fn index_change(
-    (name, generation): (&[u8], u64),
+    name: &[u8],
+    generation: u64,
     entry: &Indexed,
     name_key: &[u8; 16],
 ) -> Change {
@@ -92,10 +95,12 @@ pub(in crate::node) struct DecodeContext<'m> {
 
 /// Reads the header and the `wanted` cells of a large collection, or any other key in full. Blocks.
 pub(super) fn read_some(
-    tree: &dyn Tree,
-    (name, key): (&[u8], &[u8]),
-    (wanted, name_key): (&Cells, &[u8; 16]),
-    (marker, serial): (&Floor, u64),
+    TreeReader { tree, name_key }: TreeReader<'_>,
+    name: &[u8],
+    key: &[u8],
+    wanted: &Cells,
+    marker: &Floor,
+    serial: u64,
     decoding: DecodeContext<'_>,
 ) -> Result<Option<Found>, TreeError> {
     let (head, element_key) = match look(tree, name, key)? {
@@ -108,7 +113,7 @@ pub(super) fn read_some(
     let Some(mut collection) = alone else {
         return gather(tree, name, head, decoding).map(Some);
     };
-    for (of, bytes) in read_cells(tree, (name, &collection), wanted, name_key)? {
+    for (of, bytes) in read_cells(tree, name, &collection, wanted, name_key)? {
         learn(&mut collection, &of, bytes.as_deref(), decoding.actors)?;
     }
     Ok(Some(Found::Collection(Box::new(collection))))
@@ -120,7 +125,8 @@ pub(super) type Read = ((Kind, Box<[u8]>), Option<Vec<u8>>);
 /// Reads some cells of a collection. Blocks.
 pub(super) fn read_cells(
     tree: &dyn Tree,
-    (name, collection): (&[u8], &Collection),
+    name: &[u8],
+    collection: &Collection,
     wanted: &Cells,
     name_key: &[u8; 16],
 ) -> Result<Vec<Read>, TreeError> {
@@ -145,10 +151,11 @@ pub(super) fn read_cells(
 /// Puts a cell that was read into its collection.
 pub(super) fn learn(
     collection: &mut Collection,
-    (kind, name): &(Kind, Box<[u8]>),
+    element: &(Kind, Box<[u8]>),
     bytes: Option<&[u8]>,
     actors: &ActorTable,
 ) -> Result<(), TreeError> {
+    let (kind, name) = element;
     collection
         .learn((*kind, name), bytes, actors)
         .map_err(unknown)
@@ -176,20 +183,20 @@ enum Looked {
 
 fn look(tree: &dyn Tree, name: &[u8], key: &[u8]) -> Result<Looked, TreeError> {
     match tree.get(name)? {
-        Some(value) => classify((name, key), &value),
+        Some(value) => classify(name, key, &value),
         None => Ok(Looked::Nothing),
     }
 }
 
 /// The key's record, if this value from the LSM tree is an intact one and not the header of a collection.
-pub(super) fn whole_record(named: (&[u8], &[u8]), value: &[u8]) -> Option<Vec<u8>> {
-    match classify(named, value) {
+pub(super) fn whole_record(name: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    match classify(name, key, value) {
         Ok(Looked::Record(bytes)) => Some(bytes),
         Ok(Looked::Head(_) | Looked::Nothing) | Err(_) => None,
     }
 }
 
-fn classify((name, key): (&[u8], &[u8]), value: &[u8]) -> Result<Looked, TreeError> {
+fn classify(name: &[u8], key: &[u8], value: &[u8]) -> Result<Looked, TreeError> {
     let parsed = parse_record_key(name).and_then(|parsed| parse_record_value(parsed.name, value));
     let (found, bytes) = parsed.ok_or_else(|| unknown(CodecError::Unknown))?;
     if found != key {

@@ -148,7 +148,8 @@ struct Compared {
 }
 
 impl Compared {
-    fn has(&self, (partition, place): Key) -> bool {
+    fn has(&self, key: Key) -> bool {
+        let (partition, place) = key;
         let leaves = self.repaired.get(&partition);
         leaves.is_some_and(|leaves| leaves.has(place))
     }

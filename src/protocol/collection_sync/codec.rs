@@ -120,11 +120,12 @@ fn ended<T>(reader: &Reader<'_>, whole: T) -> Result<T, BadCells> {
 
 /// Appends a question about a key.
 pub fn encode_question(
-    (database, key): (Database, &[u8]),
+    subject: (Database, &[u8]),
     question: Question,
     actors: &[Actor],
     out: &mut Vec<u8>,
 ) {
+    let (database, key) = subject;
     let what = match question {
         Question::Look => 1,
         Question::Compare { .. } => 2,

@@ -109,10 +109,11 @@ impl Sender {
     /// last request.
     pub fn step(
         &mut self,
-        (heard, ours): (&History, &Collection),
+        copies: (&History, &Collection),
         actors: &[Actor],
         answer: Option<Answer>,
     ) -> Step {
+        let (heard, ours) = copies;
         // The copy was evicted or released. Its missing elements would look removed.
         if !heard.includes(&self.heard) {
             return Step::GivenUp;

@@ -251,9 +251,10 @@ impl HintBook {
     pub fn get(
         &mut self,
         owner: NodeId,
-        (partition, database, token): (PartitionId, Database, Token),
+        location: (PartitionId, Database, Token),
         key: &Bytes,
     ) -> Option<&Hint> {
+        let (partition, database, token) = location;
         let id = self.names.get(&Name {
             owner,
             partition,

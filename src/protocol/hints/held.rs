@@ -32,7 +32,8 @@ impl Name {
     }
 
     /// The lowest name at a location.
-    pub(super) fn first((owner, partition, database, token): HintPlace) -> Self {
+    pub(super) fn first(place: HintPlace) -> Self {
+        let (owner, partition, database, token) = place;
         Self {
             owner,
             partition,

@@ -288,12 +288,8 @@ impl Blocks {
     }
 
     /// Appends a note, and returns its position and size.
-    fn push(
-        &mut self,
-        (partition, database, token): Place,
-        step: u64,
-        key: &[u8],
-    ) -> (Position, u64) {
+    fn push(&mut self, place: Place, step: u64, key: &[u8]) -> (Position, u64) {
+        let (partition, database, token) = place;
         const LONGEST_HEAD: usize = 13 + 10;
         let is_full = |block: &Arc<Vec<u8>>| block.len() + LONGEST_HEAD + key.len() > BLOCK_BYTES;
         if self.blocks.back().is_none_or(is_full) {
@@ -399,6 +395,7 @@ fn varint_length(value: u64) -> usize {
 
 /// Tokens are already keyed hashes. Mixing in the database separates equal keys of different
 /// databases.
-fn hash((_, database, token): Place) -> u64 {
+fn hash(place: Place) -> u64 {
+    let (_, database, token) = place;
     token.0 ^ u64::from(database.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

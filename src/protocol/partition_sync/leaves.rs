@@ -131,7 +131,8 @@ impl Leaves {
     /// The first `count` leaves of the set in a range, and the end of the part of the range that they cover.
     pub(crate) fn first_leaves(
         &self,
-        (from, to): (Place, Option<Place>),
+        from: Place,
+        to: Option<Place>,
         count: usize,
     ) -> (Vec<LeafId>, Option<Place>) {
         let mut found = Vec::new();
@@ -278,7 +279,7 @@ mod tests {
         }
         let mut inside = start(0, 4);
         inside.token.0 += 1;
-        let first = |range, count| leaves.first_leaves(range, count);
+        let first = |(from, to), count| leaves.first_leaves(from, to, count);
         assert_eq!(first((Place::FIRST, None), 4), (all.to_vec(), None));
         assert_eq!(
             first((inside, None), 2),

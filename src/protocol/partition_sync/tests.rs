@@ -203,7 +203,8 @@ fn run(
     before: &[(bool, u32, u32)],
     during: &[(bool, u32, u32)],
     items: (usize, usize),
-    (losses, hashed): (u64, bool),
+    losses: u64,
+    hashed: bool,
     bug: Bug,
 ) -> Result<(), String> {
     let mut world = World {
@@ -267,9 +268,9 @@ proptest! {
     #[test]
     fn both_sides_end_with_all_earlier_writes(
         before in writes(), during in writes(),
-        items in (1..9usize, 1..9usize), losses in any::<(u64, bool)>(),
+        items in (1..9usize, 1..9usize), (losses, hashed) in any::<(u64, bool)>(),
     ) {
-        prop_assert_eq!(run(&before, &during, items, losses, Bug::None), Ok(()));
+        prop_assert_eq!(run(&before, &during, items, losses, hashed, Bug::None), Ok(()));
     }
 
     #[test]
@@ -292,9 +293,9 @@ proptest! {
 #[test]
 fn the_model_catches_injected_bugs() {
     let many: Vec<_> = (0..60).map(|n| (n % 3 == 0, n, n % 5)).collect();
-    assert_eq!(run(&many, &[], (4, 3), (0, true), Bug::None), Ok(()));
+    assert_eq!(run(&many, &[], (4, 3), 0, true, Bug::None), Ok(()));
     for bug in [Bug::SkipsTheRest, Bug::SendsNothing, Bug::SeesNothing] {
-        assert!(run(&many, &[], (4, 3), (0, true), bug).is_err(), "{bug:?}");
+        assert!(run(&many, &[], (4, 3), 0, true, bug).is_err(), "{bug:?}");
     }
 }
 

@@ -254,10 +254,12 @@ pub(super) fn history_to_send<'h>(clock: &'h History, history: &'h History) -> &
 pub fn encode_put(
     collection: &Collection,
     history: &History,
-    (kind, name): (Kind, &[u8]),
-    (dot, value): (Dot, &[u8]),
+    element: (Kind, &[u8]),
+    version: (Dot, &[u8]),
     out: &mut Vec<u8>,
 ) {
+    let (kind, name) = element;
+    let (dot, value) = version;
     head(false, history_to_send(collection.clock(), history), 1, out);
     cell_head(kind, name, 1, out);
     general::encode_put_version(dot, None, value, out);
@@ -275,7 +277,8 @@ pub(crate) struct Written {
 pub(crate) fn encode_written(
     collection: &Collection,
     history: &History,
-    (kind, cells): (Kind, &[(&[u8], &Written)]),
+    kind: Kind,
+    cells: &[(&[u8], &Written)],
     out: &mut Vec<u8>,
 ) {
     let history = history_to_send(collection.clock(), history);

@@ -261,10 +261,11 @@ impl Collection {
     /// number that identifies this copy and seeds its random sampling.
     pub fn from_excerpt(
         bytes: &[u8],
-        (dot, actors): (Dot, &ActorTable),
+        origin: (Dot, &ActorTable),
         serial: u64,
         element_key: ElementKey,
     ) -> Result<Self, CodecError> {
+        let (dot, actors) = origin;
         let (kind, reader) = &mut begin(bytes)?;
         let (kind, count) = (*kind, reader.varint()?);
         let mut head = Head {
@@ -285,7 +286,7 @@ impl Collection {
             .toggle(Dot::new(dot.actor, Hlc(u64::MAX)));
         let made = Self::from_head_alone(head, Floor::NONE, serial, element_key);
         let mut made = made.ok_or(CodecError::Unknown)?;
-        made.learn_items(kind, reader.rest(), (dot, actors))?;
+        made.learn_items(kind, reader.rest(), dot, actors)?;
         Ok(made)
     }
 
@@ -294,7 +295,8 @@ impl Collection {
         &mut self,
         kind: Kind,
         items: &[u8],
-        (dot, actors): (Dot, &ActorTable),
+        dot: Dot,
+        actors: &ActorTable,
     ) -> Result<(), CodecError> {
         let reader = &mut Reader::new(items);
         while !reader.is_empty() {

@@ -357,7 +357,7 @@ impl Collection {
         let prefix = self.prefix(kind, name);
         match Element::from_versions(kind, prefix, name, versions, actors) {
             Some(element) => {
-                self.place((kind, false), element, |_| {});
+                self.place(kind, false, element, |_| {});
             }
             None => {
                 self.take(kind, name, |_| {});

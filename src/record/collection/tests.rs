@@ -75,12 +75,7 @@ const KINDS: [Kind; 4] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet];
 
 /// Picks one of a few element names. In a list, picks an existing position or a new one, between two elements or at an
 /// end.
-fn element(
-    collection: &Collection,
-    kind: Kind,
-    (hlc, actor): (u64, u32),
-    rng: &mut Rng,
-) -> Vec<u8> {
+fn element(collection: &Collection, kind: Kind, hlc: u64, actor: u32, rng: &mut Rng) -> Vec<u8> {
     if kind != Kind::List {
         return format!("element-{}", rng.below(3)).into_bytes();
     }
@@ -136,11 +131,11 @@ impl Run {
         let kind = KINDS[rng.below(4) as usize];
         let mut shared = None;
         for _ in 0..=rng.below(3) {
-            let next = (self.hlc + 1, at as u32);
-            let name = element(&self.replicas[at].collection, kind, next, rng);
+            let next = self.hlc + 1;
+            let name = element(&self.replicas[at].collection, kind, next, at as u32, rng);
             let mut gone = Vec::new();
             if matches!(kind, Kind::Hash | Kind::SortedSet) && rng.below(3) == 0 {
-                self.increment(at, (kind, &name), rng, (&mut history, &mut done));
+                self.increment(at, kind, &name, rng, &mut history, &mut done);
                 names.insert((kind, name));
                 continue;
             }
@@ -219,9 +214,11 @@ impl Run {
     fn increment(
         &mut self,
         at: usize,
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         rng: &mut Rng,
-        (history, done): (&mut History, &mut Executed),
+        history: &mut History,
+        done: &mut Executed,
     ) {
         let mint = self.mint(at);
         let collection = &mut self.replicas[at].collection;

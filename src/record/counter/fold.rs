@@ -124,9 +124,7 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
     let count = runs.iter().take_while(|it| retired.covers(it.dot)).count();
     // A cut is the index of the carrier. Try the largest fold first.
     let mut cuts = (1..count.saturating_sub(SPARED)).rev();
-    let Some(carrier) =
-        cuts.find_map(|cut| carrier_of(kind, versions, runs.split_at(cut), retired))
-    else {
+    let Some(carrier) = cuts.find_map(|cut| carrier_of(kind, versions, &runs, cut, retired)) else {
         return;
     };
     debug_assert!(
@@ -143,9 +141,11 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
 fn carrier_of(
     kind: Kind,
     versions: &[Version],
-    (folded, kept): (&[&Version], &[&Version]),
+    runs: &[&Version],
+    cut: usize,
     retired: &Floor,
 ) -> Option<Version> {
+    let (folded, kept) = runs.split_at(cut);
     let (last_folded, carrier) = (folded.last()?.dot, *kept.first()?);
     let entries = || folded.iter().flat_map(|it| it.counts.seen.iter());
     // Two tags of one intent must stay together.
@@ -252,7 +252,8 @@ impl Cell {
     pub(crate) fn has_run_hidden_by(
         &self,
         ours: &[Version],
-        (history, floor): (&History, &Floor),
+        history: &History,
+        floor: &Floor,
     ) -> bool {
         let until = last_mark(ours).map(|mark| mark.hlc);
         let mut runs = self.versions.iter().filter(|it| it.counts.run.is_some());

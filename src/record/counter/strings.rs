@@ -62,7 +62,7 @@ impl Record {
         settled: &Floor,
         actors: &ActorTable,
     ) {
-        self.increment_with(mint, to, begins, (settled, IntentTags::NONE), actors);
+        self.increment_with(mint, to, begins, settled, IntentTags::NONE, actors);
     }
 
     /// Like [`Self::increment`], with intent tags.
@@ -71,7 +71,8 @@ impl Record {
         mint: Mint,
         to: i64,
         begins: bool,
-        (settled, tags): (&Floor, IntentTags<'_>),
+        settled: &Floor,
+        tags: IntentTags<'_>,
         actors: &ActorTable,
     ) {
         self.cover(mint);

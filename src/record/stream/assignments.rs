@@ -198,7 +198,8 @@ impl<'c> Stream<'c> {
     }
 
     /// The stale entries of a group. Without concurrent writes, its acknowledged spans hold no stored entry.
-    pub(crate) fn stale(self, (name, group): (&[u8], &Group)) -> Vec<(EntryKey, Pending)> {
+    pub(crate) fn stale(self, named: (&[u8], &Group)) -> Vec<(EntryKey, Pending)> {
+        let (name, group) = named;
         let (mut stale, shared) = (Vec::new(), name::within(PENDING, name).len());
         for span in group.acknowledged.as_slice() {
             let first = name::pending(name, EntryKey::first(span.first));
@@ -246,7 +247,8 @@ impl<'c> Stream<'c> {
     }
 
     /// The IDs of the first and the last pending entry of a group.
-    pub(crate) fn pending_ends(self, (name, group): (&[u8], &Group)) -> [Option<Id>; 2] {
+    pub(crate) fn pending_ends(self, named: (&[u8], &Group)) -> [Option<Id>; 2] {
+        let (name, group) = named;
         let mut behind = name::pending(name, EntryKey::last(Id::MAX));
         behind.push(0);
         let ranks = self.rank(&name::within(PENDING, name))..self.rank(&behind);
@@ -295,9 +297,10 @@ impl<'c> Stream<'c> {
     /// The pending entries of a consumer.
     pub(crate) fn assigned(
         self,
-        (name, group): (&[u8], &Group),
+        named: (&[u8], &Group),
         consumer: &[u8],
     ) -> Vec<(EntryKey, Pending)> {
+        let (name, group) = named;
         let names = self.assigned_names(&name::consumer(name, consumer));
         let stored = names.iter().map(|it| {
             let value = self.value(it).expect("the index has only stored entries");

@@ -48,7 +48,8 @@ impl Group {
     /// Whether the group has skipped this entry, or has delivered it and got its acknowledgement.
     pub(crate) fn is_done_with(
         &self,
-        (stream, name): (Stream<'_>, &[u8]),
+        stream: Stream<'_>,
+        name: &[u8],
         key: EntryKey,
         is_gapless: bool,
     ) -> bool {
@@ -87,7 +88,8 @@ impl Group {
     pub(crate) fn deliver(
         &mut self,
         stream: Stream<'_>,
-        (entries, count): (&[Entry], usize),
+        entries: &[Entry],
+        count: usize,
         is_gapless: bool,
     ) -> Read<()> {
         let (progress, least) = (Progress::of(stream)?, next_id(self.start));

@@ -55,14 +55,15 @@ impl Stream<'_> {
             return Ok(());
         }
         groups.iter().try_for_each(|(group, _)| {
-            self.require_matching((group, first), 1, |key, _| key.id > last)
+            self.require_matching(group, first, 1, |key, _| key.id > last)
         })
     }
 
     /// Requires a group's pending entries from an ID on, until `count` of them match.
     pub(crate) fn require_matching(
         self,
-        (group, first): (&[u8], Id),
+        group: &[u8],
+        first: Id,
         count: usize,
         matches: impl Fn(EntryKey, &Pending) -> bool,
     ) -> Read<()> {

@@ -158,7 +158,8 @@ impl<'c> Stream<'c> {
 
     /// The ranks of the consecutive loaded entries between two IDs, starting at `first`, or at `last` if `is_back`.
     /// Also returns the place at which loading must continue, if the range is incomplete.
-    fn loaded(self, (first, last): (Id, Id), is_back: bool) -> (Range<usize>, Option<u64>) {
+    fn loaded(self, ids: (Id, Id), is_back: bool) -> (Range<usize>, Option<u64>) {
+        let (first, last) = ids;
         let (low, high) = (name::place_of_entry(first), name::place_of_entry(last));
         let start = if is_back { high | STEP } else { low & !STEP };
         let Some((from, to)) = self.0.known_around(KIND, start) else {
@@ -345,9 +346,10 @@ impl<'c> Stream<'c> {
     /// The pending entries of a group, from an ID on.
     pub(crate) fn pending<'g>(
         self,
-        (name, group): (&[u8], &'g Group),
+        named: (&[u8], &'g Group),
         first: Id,
     ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c, 'g> {
+        let (name, group) = named;
         let all = self.stored_pending(name, first);
         all.filter(|(key, _)| !group.has_acknowledged(*key))
     }

@@ -136,13 +136,8 @@ fn an_intent_that_two_seats_applied_counts_once_wherever_the_fold_ends() {
                 },
             );
             let mint = node.mint(hlc);
-            node.record.increment_with(
-                mint,
-                105,
-                false,
-                (Floor::NONE, tags),
-                &ActorTable::default(),
-            );
+            node.record
+                .increment_with(mint, 105, false, Floor::NONE, tags, &ActorTable::default());
             node.actor = ActorIndex(100);
         }
         cluster.restart_and_add(20..20 + later);
@@ -181,7 +176,6 @@ fn a_restore_can_tell_folded_runs_from_unknown_ones_below_the_mark() {
     cluster.nodes[1].add(25, 1);
     cluster.nodes[2].add(5, 1);
     let [ours, later, earlier] = cluster.nodes.map(|it| it.record);
-    let seen = (ours.history(), Floor::NONE);
-    assert!(!later.cells()[0].has_run_hidden_by(ours.siblings(), seen));
-    assert!(earlier.cells()[0].has_run_hidden_by(ours.siblings(), seen));
+    assert!(!later.cells()[0].has_run_hidden_by(ours.siblings(), ours.history(), Floor::NONE));
+    assert!(earlier.cells()[0].has_run_hidden_by(ours.siblings(), ours.history(), Floor::NONE));
 }

@@ -72,7 +72,7 @@ impl RepairDriver {
         let Some((leaves, (with, partition))) = leaves.zip(pair) else {
             return Ok(stretch);
         };
-        let (first, to) = leaves.first_leaves((stretch.from, stretch.to), NARROWED_LEAVES_MAX);
+        let (first, to) = leaves.first_leaves(stretch.from, stretch.to, NARROWED_LEAVES_MAX);
         let call = rpc::Subleaves::call(&(partition, first.clone()));
         self.repair.note_compared(call.body_bytes());
         let theirs = self.worker.call(with, &call).await?.0;

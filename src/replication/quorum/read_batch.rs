@@ -329,8 +329,8 @@ impl ReadBatch {
 
 /// The digest of the copy that a read has shown, if this node still has that copy.
 fn digest_as_read(plane: &DataPlane, leaf: &Leaf, name: &[u8]) -> Option<u64> {
-    let (keyspace, location) = (&plane.node.keyspace, (leaf.database, leaf.place));
-    keyspace.digest_in_leaf(location, name, leaf.hash, &plane.actors)
+    let keyspace = &plane.node.keyspace;
+    keyspace.digest_in_leaf(leaf.database, leaf.place, name, leaf.hash, &plane.actors)
 }
 
 /// What the batches of one worker share.

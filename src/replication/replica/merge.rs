@@ -289,7 +289,7 @@ impl Served {
                     Payload::Record(_) | Payload::Patch(_) => None,
                 };
                 let cell = cell.map(|(kind, name, _)| (kind, name));
-                batch.add((one.named.database, one.named.key), cell);
+                batch.add(one.named.database, one.named.key, cell);
                 end = one.number.saturating_add(1);
             }
             end

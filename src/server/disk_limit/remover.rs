@@ -155,7 +155,7 @@ impl<'a> Remover<'a> {
             let id = node.keyspace.partition_of(&key.name);
             let has_moved = table.0.seats.promised(id) != before.seats.promised(id);
             has_moved && mergeable.contains(key)
-                || evict_stored(node, write_batch, table, key, role)
+                || evict_stored(node, write_batch, table.0, table.1, key, role)
         })
         .await;
     }

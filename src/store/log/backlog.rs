@@ -41,7 +41,8 @@ impl<F: DiskFile> Backlog<F> {
     pub(super) fn push(
         &mut self,
         file: &F,
-        (segment, offset): (u64, u64),
+        segment: u64,
+        offset: u64,
         parts: [&[u8]; 2],
     ) -> io::Result<()> {
         let queued: usize = self.tails.iter().map(|tail| tail.bytes.len()).sum();

@@ -113,7 +113,7 @@ pub fn append_record(
     record: &[u8],
 ) {
     out.reserve(key.len() + record.len() + 34);
-    append_place(out, flags, partition, database, token);
+    append_place(out, flags, (partition, database, token));
     append_bytes(out, key);
     append_bytes(out, record);
 }
@@ -122,11 +122,11 @@ pub fn append_record(
 pub fn append_record_head(
     out: &mut Vec<u8>,
     flags: u8,
-    (partition, database, token): (PartitionId, Database, Token),
+    location: (PartitionId, Database, Token),
     key: &[u8],
     record_len: usize,
 ) {
-    append_place(out, flags, partition, database, token);
+    append_place(out, flags, location);
     append_bytes(out, key);
     append_varint(out, record_len as u64);
 }
@@ -135,11 +135,11 @@ pub fn append_record_head(
 pub fn append_record_parts(
     out: &mut Vec<u8>,
     flags: u8,
-    (partition, database, token): (PartitionId, Database, Token),
+    location: (PartitionId, Database, Token),
     key: &[&[u8]],
     record: &[&[u8]],
 ) {
-    append_place(out, flags, partition, database, token);
+    append_place(out, flags, location);
     for parts in [key, record] {
         append_varint(out, parts.iter().map(|part| part.len() as u64).sum());
         for part in parts {
@@ -154,11 +154,11 @@ pub fn append_record_parts(
 pub fn append_record_with(
     out: &mut Vec<u8>,
     flags: u8,
-    (partition, database, token): (PartitionId, Database, Token),
+    location: (PartitionId, Database, Token),
     key: &[u8],
     write: impl FnOnce(&mut Vec<u8>),
 ) {
-    append_place(out, flags, partition, database, token);
+    append_place(out, flags, location);
     append_bytes(out, key);
     let place = out.len();
     out.push(0);
@@ -190,10 +190,11 @@ pub fn append_delta(
 pub(crate) fn append_delta_head(
     out: &mut Vec<u8>,
     flags: u8,
-    (partition, database, token): (PartitionId, Database, Token),
+    location: (PartitionId, Database, Token),
     key: &[u8],
     delta_len: usize,
 ) {
+    let (partition, database, token) = location;
     let key_length = varint(key.len() as u64);
     let length = 11 + key_length.len() + key.len() + delta_len;
     out.extend_from_slice(&[EntryKind::DELTA.0, flags]);
@@ -225,13 +226,8 @@ pub(crate) fn append_opaque_head(out: &mut Vec<u8>, kind: EntryKind, length: usi
 }
 
 #[inline]
-fn append_place(
-    out: &mut Vec<u8>,
-    flags: u8,
-    partition: PartitionId,
-    database: Database,
-    token: Token,
-) {
+fn append_place(out: &mut Vec<u8>, flags: u8, location: (PartitionId, Database, Token)) {
+    let (partition, database, token) = location;
     let [low, high] = partition.0.to_le_bytes();
     let mut place = [0; 13];
     let [kind, marks, first, second, number, rest @ ..] = &mut place;

@@ -198,9 +198,8 @@ impl<D: Disk> Log<D> {
     /// Writes at the end of the segment in use, which is at `offset`, or adds to the backlog.
     fn write(&mut self, offset: u64, parts: [&[u8]; 2]) -> Result<(), LogError> {
         let (file, at) = (&self.current.file, self.position());
-        let place = (at.segment, offset);
         let result = match &mut self.backlog {
-            Some(backlog) => backlog.push(file, place, parts),
+            Some(backlog) => backlog.push(file, at.segment, offset, parts),
             None => match file.append(parts) {
                 Err(error) if is_out_of_room(&error) => {
                     // A segment without its header does not count yet.
@@ -208,7 +207,7 @@ impl<D: Disk> Log<D> {
                     let backlog = self
                         .backlog
                         .insert(Backlog::after(Synced { segment, ..at }));
-                    backlog.push(file, place, parts)
+                    backlog.push(file, at.segment, offset, parts)
                 }
                 result => result,
             },

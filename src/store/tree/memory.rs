@@ -124,7 +124,8 @@ impl MemoryTree {
     }
 }
 
-fn apply(map: &mut Map, (key, value): Change) {
+fn apply(map: &mut Map, change: Change) {
+    let (key, value) = change;
     match value {
         Some(value) => {
             map.insert(key, value);

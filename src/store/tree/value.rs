@@ -32,7 +32,8 @@ impl Value {
     }
 
     /// Wraps the value of a change, without copying it.
-    pub(crate) fn wrap((key, value): Change) -> ValueChange {
+    pub(crate) fn wrap(change: Change) -> ValueChange {
+        let (key, value) = change;
         (key, value.map(Buffer::Owned).map(Self))
     }
 

@@ -40,8 +40,10 @@ impl IncrementalDeletes {
     /// so that an abandoned scan can be found.
     pub(in crate::node::keyspace) fn is_delete_scanned(
         &self,
-        (database, key): (Database, &[u8]),
-        (ours, arrival): (&mut Collection, &Arrival),
+        database: Database,
+        key: &[u8],
+        ours: &mut Collection,
+        arrival: &Arrival,
         now: WallMs,
     ) -> bool {
         if !ours.has_sieve() {
@@ -107,9 +109,10 @@ impl Locked<'_> {
     /// Runs `try_it`. If that returns `None`, finishes the key's scan without releasing the lock, and tries once more.
     pub fn at_once<T>(
         &mut self,
-        (place, key): (Place, &[u8]),
+        located_key: (Place, &[u8]),
         mut try_it: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<T> {
+        let (place, key) = located_key;
         let (keyspace, now) = (self.keyspace, self.now);
         let key_ref = place.in_database(self.database).with_key(key);
         let ours = collection(self.partition_mut(place.partition), key_ref);

@@ -46,7 +46,8 @@ impl Locked<'_> {
     pub(crate) fn put_element(
         &mut self,
         key: &[u8],
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         value: &[u8],
     ) -> Option<PutEffect> {
         let mut settled = self.begin_single(key)?;
@@ -173,7 +174,7 @@ mod tests {
     }
 
     /// Returns whether a fast path has made the write.
-    fn write(locked: &mut Locked<'_>, kind: Kind, (name, value): (u8, u8), is_fast: bool) -> bool {
+    fn write(locked: &mut Locked<'_>, kind: Kind, name: u8, value: u8, is_fast: bool) -> bool {
         let (is_last, name) = (name % 2 == 0, &[b'm', name]);
         let bytes = vec![
             b'a' + value % 2;
@@ -200,7 +201,7 @@ mod tests {
                     Some(_) => PutEffect::Changed,
                     None => PutEffect::Added,
                 };
-                let effect = value.with_bytes(|it| locked.put_element(b"k", (kind, name), it));
+                let effect = value.with_bytes(|it| locked.put_element(b"k", kind, name, it));
                 effect.inspect(|it| assert_eq!(*it, expected)).is_some()
             };
         if !is_done {
@@ -217,7 +218,7 @@ mod tests {
         let now = fixture.now;
         match step {
             Step::Write { name, value } => {
-                return fixture.run(|locked| write(locked, kind, (name, value), is_fast));
+                return fixture.run(|locked| write(locked, kind, name, value, is_fast));
             }
             Step::Remove { name } => fixture.run(|locked| {
                 locked.change(b"k", kind).unwrap().remove(&[b'm', name]);
@@ -255,7 +256,7 @@ mod tests {
             .filter(|_| kind == Kind::List)
         {
             for name in 0..200 {
-                fixture.run(|locked| write(locked, kind, (name, 0), false));
+                fixture.run(|locked| write(locked, kind, name, 0, false));
             }
         }
         let state = |fixture: &mut Fixture| {
@@ -317,9 +318,9 @@ mod tests {
     fn a_key_of_another_type_is_left_to_the_general_path() {
         let mut fixture = Fixture::new(1, true);
         fixture.run(|locked| {
-            write(locked, Kind::Set, (0, 0), false);
-            assert_eq!(locked.put_element(b"k", (Kind::Hash, b"m\0"), b""), None);
-            (0..200).for_each(|name| assert!(!write(locked, Kind::Set, (name, 0), false)));
+            write(locked, Kind::Set, 0, 0, false);
+            assert_eq!(locked.put_element(b"k", Kind::Hash, b"m\0", b""), None);
+            (0..200).for_each(|name| assert!(!write(locked, Kind::Set, name, 0, false)));
             assert_eq!(locked.push_element(b"k", b"v", true), None);
         });
     }

@@ -85,7 +85,8 @@ impl Collections {
 
     /// Returns a lent collection to its slot. A packed one is only a copy, and is dropped.
     #[inline]
-    pub(in crate::node) fn restore(&mut self, (number, collection): Lent) {
+    pub(in crate::node) fn restore(&mut self, lent: Lent) {
+        let (number, collection) = lent;
         if let Some(number) = number {
             self.give_back(number, collection);
         }

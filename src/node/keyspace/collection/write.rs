@@ -170,9 +170,9 @@ impl Change<'_, '_> {
         let count = self.changed.len();
         let is_kept = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
         let kept = is_kept.then(|| value.clone());
-        let (stood, created) = collection.put_dated((kind, element), value, mint, settled, gone);
+        let (stood, created) = collection.put_dated(kind, element, value, mint, settled, gone);
         if let Some(stamp) = locked.backdated {
-            collection.backdate((kind, element), stamp);
+            collection.backdate(kind, element, stamp);
         } else if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
             let dot = mint.dot;
             self.written.push(Written {

@@ -303,9 +303,15 @@ impl<'a> Evictor<'a> {
             Verdict::Declined if !self.overflows() => false,
             Verdict::Declined | Verdict::Unknown => {
                 keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
-                    let key = (key.database, token, &*key.name);
                     !is_seat(&self.node.routing(), id)
-                        && drop_key(keyspace, &mut partition, self.write_batch, key)
+                        && drop_key(
+                            keyspace,
+                            &mut partition,
+                            self.write_batch,
+                            key.database,
+                            token,
+                            &key.name,
+                        )
                 })
             }
         }
@@ -350,12 +356,11 @@ impl<'a> Evictor<'a> {
         evict_everywhere(
             self.node,
             self.write_batch,
-            (
-                &self.routing,
-                self.quorum
-                    .get_or_init(|| RemovalQuorum::confirmed(self.node)),
-            ),
-            (victim.database, &*victim.key),
+            &self.routing,
+            self.quorum
+                .get_or_init(|| RemovalQuorum::confirmed(self.node)),
+            victim.database,
+            &*victim.key,
         )
     }
 
@@ -460,7 +465,8 @@ impl Role {
 pub(crate) fn evict_stored(
     node: &Node,
     write_batch: &mut WriteBatch,
-    (routing, quorum): (&Arc<RoutingTable>, &RemovalQuorum),
+    routing: &Arc<RoutingTable>,
+    quorum: &RemovalQuorum,
     key: &Key,
     role: Role,
 ) -> bool {
@@ -468,12 +474,7 @@ pub(crate) fn evict_stored(
     // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
     let was_deferring = write_batch.defer(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
-        && evict_everywhere(
-            node,
-            write_batch,
-            (routing, quorum),
-            (key.database, &*key.name),
-        );
+        && evict_everywhere(node, write_batch, routing, quorum, key.database, &*key.name);
     write_batch.defer(was_deferring);
     is_evicted
 }
@@ -481,8 +482,10 @@ pub(crate) fn evict_stored(
 fn evict_everywhere(
     node: &Node,
     write_batch: &mut WriteBatch,
-    (routing, quorum): (&Arc<RoutingTable>, &RemovalQuorum),
-    (database, key): (Database, &[u8]),
+    routing: &Arc<RoutingTable>,
+    quorum: &RemovalQuorum,
+    database: Database,
+    key: &[u8],
 ) -> bool {
     let keyspace = &node.keyspace;
     if !quorum.allows(keyspace, key) {
@@ -547,7 +550,7 @@ impl Search<'_> {
         if let Some(idle) = super::rate(keyspace, space, slot, sampler)
             && self.best.as_ref().is_none_or(|best| idle >= best.idle)
         {
-            self.best = Some(Candidate::of(idle, (id, key.database), space, slot));
+            self.best = Some(Candidate::of(idle, id, key.database, space, slot));
         }
         Ok(())
     }

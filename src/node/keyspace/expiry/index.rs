@@ -38,7 +38,8 @@ pub struct Deadlines {
 
 impl Deadlines {
     /// Notes a deadline.
-    pub fn insert(&mut self, deadline @ (at, token): (WallMs, Token)) {
+    pub fn insert(&mut self, deadline: (WallMs, Token)) {
+        let (at, token) = deadline;
         if self.len >= self.buckets.len() * BUCKET_ENTRIES {
             self.grow();
         }
@@ -60,7 +61,8 @@ impl Deadlines {
     }
 
     /// Takes a deadline out, if it is there.
-    pub fn remove(&mut self, deadline @ (at, token): &(WallMs, Token)) {
+    pub fn remove(&mut self, deadline: &(WallMs, Token)) {
+        let (at, token) = deadline;
         let number = self.bucket_of(*token);
         let Some(bucket) = self.buckets.get_mut(number) else {
             return;

@@ -19,9 +19,10 @@ impl Locked<'_> {
     pub fn put_excerpt(
         &mut self,
         key: &[u8],
-        (excerpt, serial): (&[u8], u64),
+        numbered: (&[u8], u64),
         expiry: Option<WallMs>,
     ) -> Result<(), Refusal> {
+        let (excerpt, serial) = numbered;
         let (keyspace, place) = (self.keyspace, self.place(key));
         let dot = Dot::new(keyspace.actor(), COPIED_AT);
         let actors = keyspace.actors.read().clone();
@@ -59,7 +60,7 @@ impl Locked<'_> {
         let excerpt = self.tree_mut(key).ok_or(CodecError::Unknown)?;
         let kind = excerpt.kinds().next().ok_or(CodecError::Unknown)?;
         let dot = Dot::new(keyspace.actor(), COPIED_AT);
-        excerpt.learn_items(kind, items, (dot, &keyspace.actors.read()))
+        excerpt.learn_items(kind, items, dot, &keyspace.actors.read())
     }
 
     /// Gives the excerpt of a key all elements that it lacks, from the collection in the state of the excerpt.

@@ -25,7 +25,7 @@ use crate::version::{Floor, History};
 impl Locked<'_> {
     /// Merges another node's delta into the local copy. The key's partition must be locked.
     pub fn absorb_delta(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
-        let of = (incoming.place, incoming.key);
+        let Incoming { place, key, .. } = *incoming;
         if Filling::is_long(incoming.record)
             && let Some(absorbed) = self.take_filling(incoming)
         {
@@ -33,7 +33,7 @@ impl Locked<'_> {
         }
         let name = |actor| translate(actor, incoming.actors).ok();
         if let Some(puts) = &Puts::read(incoming.record, name)
-            && self.take_puts(of, puts)
+            && self.take_puts(place, key, puts)
         {
             return Ok(Absorbed::Changed { hidden: false });
         }
@@ -43,7 +43,7 @@ impl Locked<'_> {
         {
             delta.supersede_ttl_of(&record::decode(stored)?);
         }
-        self.take_delta(of, delta)
+        self.take_delta((place, key), delta)
     }
 
     /// Whether [`Self::absorb_delta`] would report the key as cold. Nothing is merged.
@@ -100,7 +100,8 @@ impl Locked<'_> {
         };
         (are_new && !Collection::is_needed_for(&ours) && !arrival.omits_ttl_of(&ours)).then(|| {
             self.merge_arrival(
-                (place, key),
+                place,
+                key,
                 arrival.into(),
                 Some(elements),
                 Shape::Delta(&encoded),
@@ -125,11 +126,9 @@ impl Locked<'_> {
         match (space.collections.get_mut(number), theirs.map(Arrival::from)) {
             (Some(ours), Some(arrival)) if !arrival.replaces(ours, &floor) => {
                 if ours.needs_sieve(&arrival) {
-                    return !keyspace.incremental_deletes.is_delete_scanned(
-                        (database, key),
-                        (ours, &arrival),
-                        now,
-                    );
+                    return !keyspace
+                        .incremental_deletes
+                        .is_delete_scanned(database, key, ours, &arrival, now);
                 }
                 self.first_cold(std::iter::once(key)).is_some()
             }
@@ -139,7 +138,7 @@ impl Locked<'_> {
 
     /// Merges the most common delta: new values for a resident collection or a missing key. Returns false, and changes
     /// nothing, if the general merge is needed.
-    fn take_puts(&mut self, (place, key): (Place, &[u8]), puts: &Puts<'_>) -> bool {
+    fn take_puts(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
         let covers = |floor: &Floor| {
             !floor.is_empty() && puts.elements.iter().any(|put| floor.covers(put.dot))
         };
@@ -148,7 +147,7 @@ impl Locked<'_> {
         {
             return false;
         }
-        if puts.are_overwrites() && self.take_overwrites((place, key), puts) {
+        if puts.are_overwrites() && self.take_overwrites(place, key, puts) {
             return true;
         }
         let (database, me) = (self.database, self.keyspace.actor());
@@ -191,7 +190,7 @@ impl Locked<'_> {
 
     /// Merges new values for the fields of a packed hash, without opening it. Returns false, and changes nothing, if
     /// [`Puts::overwrite`] does not apply.
-    fn take_overwrites(&mut self, (place, key): (Place, &[u8]), puts: &Puts<'_>) -> bool {
+    fn take_overwrites(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
         let (database, used, now) = (self.database, self.used, self.now);
         let (token, me) = (place.token, self.keyspace.actor());
         let (partition, write_batch) = self.partition_and_write_batch(place.partition);
@@ -240,9 +239,10 @@ impl Locked<'_> {
     /// Merges a decoded delta that already uses local actor indexes.
     pub fn take_delta(
         &mut self,
-        (place, key): (Place, &[u8]),
+        located_key: (Place, &[u8]),
         delta: Delta,
     ) -> Result<Absorbed, NotAbsorbed> {
+        let (place, key) = located_key;
         let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
         if self.lacks_cells_at((place, key), names) {
             return Ok(Absorbed::Cold);
@@ -252,7 +252,7 @@ impl Locked<'_> {
             encoded.reserve(256);
             delta.encode(&mut encoded);
         }
-        self.merge_arrival((place, key), delta.into(), None, Shape::Delta(&encoded))
+        self.merge_arrival(place, key, delta.into(), None, Shape::Delta(&encoded))
     }
 
     /// Merges a full record into a partly loaded collection. That needs a full load, unless the record supersedes every
@@ -290,14 +290,15 @@ impl Locked<'_> {
         theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
-        self.merge_arrival((place, key), theirs.into(), None, Shape::Record(&encoded))
+        self.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
     /// `fill` has further elements of a delta, which are new to a key that has none.
     fn merge_arrival(
         &mut self,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         mut arrival: Arrival,
         fill: Option<Fill>,
         shape: Shape<'_>,
@@ -353,8 +354,10 @@ impl Locked<'_> {
             let is_filled = fill.is_some_and(|fill| collection.fill(fill));
             collection.merge(&floor, arrival, Floor::NONE, &actors) || is_filled
         } else if incremental_deletes.is_delete_scanned(
-            (database, key),
-            (&mut collection, &arrival),
+            database,
+            key,
+            &mut collection,
+            &arrival,
             now,
         ) {
             collection.merge_sifted(&floor, (arrival, generation), &actors, end)

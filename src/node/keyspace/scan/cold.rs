@@ -112,7 +112,7 @@ impl<'a> ColdScan<'a> {
                 }
             };
         }
-        select.in_tree(keyspace, (key, &*bytes), self.now)
+        select.in_tree(keyspace, key, &*bytes, self.now)
     }
 
     /// The type of the undecided key, if this cell shows that it exists.

@@ -35,7 +35,8 @@ impl Select<'_> {
     /// The type of a memtable entry, if it is selected.
     pub(super) fn in_table(
         self,
-        (keyspace, space): (&Keyspace, &Space),
+        keyspace: &Keyspace,
+        space: &Space,
         found: &Entry,
         now: WallMs,
     ) -> Option<Kind> {
@@ -47,7 +48,7 @@ impl Select<'_> {
             return None;
         }
         if !matches!(record::peek(bytes), Ok(Peek::Collection(_) | Peek::Packed)) {
-            return self.of_record(keyspace, (key, bytes), now);
+            return self.of_record(keyspace, key, bytes, now);
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
         match self {
@@ -67,14 +68,15 @@ impl Select<'_> {
     pub(super) fn in_tree(
         self,
         keyspace: &Keyspace,
-        (key, bytes): (&[u8], &[u8]),
+        key: &[u8],
+        bytes: &[u8],
         now: WallMs,
     ) -> Option<Kind> {
         if !self.admits(key) {
             return None;
         }
         if !Head::is(bytes) {
-            return self.of_record(keyspace, (key, bytes), now);
+            return self.of_record(keyspace, key, bytes, now);
         }
         let Ok(head) = Head::decode(bytes) else {
             return self.of_undecodable();
@@ -130,12 +132,7 @@ impl Select<'_> {
         }
     }
 
-    fn of_record(
-        self,
-        keyspace: &Keyspace,
-        (key, bytes): (&[u8], &[u8]),
-        now: WallMs,
-    ) -> Option<Kind> {
+    fn of_record(self, keyspace: &Keyspace, key: &[u8], bytes: &[u8], now: WallMs) -> Option<Kind> {
         let Ok(peeked) = record::peek(bytes) else {
             return self.of_undecodable();
         };
@@ -197,7 +194,7 @@ mod tests {
     #[test]
     fn a_key_in_a_later_format_is_listed() {
         let fixture = Fixture::new(1, false);
-        let kind = Select::Live.in_tree(&fixture.keyspace, (b"k", &[4, 0, 0]), WallMs(1));
+        let kind = Select::Live.in_tree(&fixture.keyspace, b"k", &[4, 0, 0], WallMs(1));
         assert_eq!(kind, Some(Kind::String));
     }
 }

@@ -51,9 +51,7 @@ impl Space {
             let partial = self.standing_for(found).filter(|it| it.is_partial());
             found.is(entry::COUNTED)
                 && !partial.is_some_and(|it| it.is_ruled_in_part(&keyspace.actors.read()))
-                && Select::Live
-                    .in_table((keyspace, self), found, now)
-                    .is_none()
+                && Select::Live.in_table(keyspace, self, found, now).is_none()
         })
     }
 }

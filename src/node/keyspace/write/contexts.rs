@@ -27,7 +27,7 @@ impl Locked<'_> {
         let collection = self.tree_at(place, key);
         if let Some(seen) = collection.filter(|one| one.is_all_seen_by(context)) {
             let clock = seen.clock().clone();
-            return Ok(self.write_over_all((place, key), (clock, context), value, expiry));
+            return Ok(self.write_over_all(place, key, clock, context, value, expiry));
         }
         let mut record = self.record(key)?;
         if record.has_runs_beyond(context) {
@@ -63,8 +63,10 @@ impl Locked<'_> {
     /// The fast path for a context that covers a whole collection. It visits no element.
     fn write_over_all(
         &mut self,
-        (place, key): (Place, &[u8]),
-        (mut clock, context): (History, &History),
+        place: Place,
+        key: &[u8],
+        mut clock: History,
+        context: &History,
         value: Option<&[u8]>,
         expiry: Option<WallMs>,
     ) -> (Record, Dot) {
@@ -103,7 +105,7 @@ impl Locked<'_> {
         let ours = space.collections.get_mut(number)?;
         if !keyspace
             .incremental_deletes
-            .is_delete_scanned((database, key), (ours, &arrival), now)
+            .is_delete_scanned(database, key, ours, &arrival, now)
         {
             return None;
         }

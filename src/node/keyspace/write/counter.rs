@@ -207,7 +207,7 @@ impl Locked<'_> {
             new: tag,
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
         };
-        record.increment_with(mint, total, begins, (settled, tags), &actors);
+        record.increment_with(mint, total, begins, settled, tags, &actors);
         if siblings > 1 {
             record.drop_shadowed(mint.dot, &actors);
         }

@@ -238,7 +238,7 @@ fn a_difference_in_a_large_partition_costs_a_few_digests() {
         absorb(ours, key, Hlc(1 << 40));
         leaves.insert(Database(0), leaf_of(ours.keyspace.token_of(key.as_bytes())));
     }
-    let (ids, _) = leaves.first_leaves((Stretch::ALL.from, None), NARROWED_LEAVES_MAX);
+    let (ids, _) = leaves.first_leaves(Stretch::ALL.from, None, NARROWED_LEAVES_MAX);
     let hashes = [&*ours, &*theirs].map(|it| it.keyspace.subleaf_hashes(id, &ids).expect("built"));
     let narrowed = Leaves::narrowed(&ids, &hashes[0], &hashes[1]).expect("both have hashes");
     let actors = ours.keyspace.actors.read().entries().to_vec();

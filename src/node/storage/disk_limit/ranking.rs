@@ -254,7 +254,9 @@ impl DiskEngine {
                         return ControlFlow::Break(());
                     }
                     let stored = parse_record_value(place.name, value);
-                    match stored.and_then(|it| self.classify(place.database, place.token, it)) {
+                    let classify =
+                        |(key, bytes)| self.classify(place.database, place.token, key, bytes);
+                    match stored.and_then(classify) {
                         Some(Stored::Live(key)) => page.keys.push(key),
                         Some(Stored::Dead(key, dead)) => {
                             let rank = rules.risk(&key, &dead).map(Risk::rank);
@@ -320,7 +322,8 @@ impl DiskEngine {
         &self,
         database: Database,
         token: Token,
-        (key, bytes): (&[u8], &[u8]),
+        key: &[u8],
+        bytes: &[u8],
     ) -> Option<Stored> {
         let Some(left) = surviving_flushdb(&self.keyspace, database, bytes) else {
             return Some(Stored::Flushed);

@@ -312,15 +312,15 @@ impl Taken {
         } = self;
         cells.cold_sort_by(|one, other| one.name.cmp(&other.name));
         for taken in &mut cells {
-            let of = (&*taken.name, taken.generation);
+            let change = |entry| index_change(&taken.name, taken.generation, &entry, &name_key);
             let indexed = std::mem::take(&mut taken.indexed).into_iter();
-            changes.extend(indexed.map(|entry| index_change(of, &entry, &name_key)));
+            changes.extend(indexed.map(change));
         }
         let cells = cells.into_iter().flat_map(move |mut taken| {
             sort_cells(&mut taken.changed, &name_key);
             let (name, generation) = (taken.name, taken.generation);
             let changed = taken.changed.into_iter();
-            changed.map(move |cell| cell_change((&name, generation), &cell, &name_key))
+            changed.map(move |cell| cell_change(&name, generation, &cell, &name_key))
         });
         (changes, cells)
     }

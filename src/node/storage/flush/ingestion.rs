@@ -24,8 +24,10 @@ const LARGE_RECORDS_WAIT: Duration = Duration::from_secs(3);
 
 /// A flush under way.
 pub(in crate::node::storage) struct Flush {
-    /// The last log segment that it covers, and the clock when that was sealed.
-    sealed: (u64, Hlc),
+    /// The last log segment that it covers.
+    sealed: u64,
+    /// The hybrid time when that segment was sealed.
+    sealed_at: Hlc,
     metadata: Metadata,
     pub(in crate::node::storage) collected: Collected,
     /// The keys of the partitions that were released before it began.
@@ -78,7 +80,8 @@ impl DiskEngine {
         applier.pending.fetch_sub(taken, Ordering::Release);
         let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
         let flush = Flush {
-            sealed: (segment, self.keyspace.clock.last()),
+            sealed: segment,
+            sealed_at: self.keyspace.clock.last(),
             metadata: Metadata {
                 counts,
                 needs_recount,
@@ -95,7 +98,7 @@ impl DiskEngine {
             .epoch
             .store(flush.collected.epoch, Ordering::Release);
         if is_planted(Wrong::SegmentGoesEarly) {
-            self.put_meta(flush.sealed, flush.metadata.clone(), true)?;
+            self.put_meta(flush.sealed, flush.sealed_at, flush.metadata.clone(), true)?;
             let unlinked = self.unlink_through(segment);
             unlinked.map_err(|error| error.to_string())?;
         }
@@ -115,11 +118,11 @@ impl DiskEngine {
 
     /// Records in the tree how far it covers the log, and deletes those segments.
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
-        let (applier, (sealed, _)) = (&self.applier, flush.sealed);
+        let (applier, sealed) = (&self.applier, flush.sealed);
         // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
         let has_changes = flush.collected.dirty_bytes != 0 || !applier.emptied.lock().is_empty();
         let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
-        self.put_meta(flush.sealed, flush.metadata, sweep)?;
+        self.put_meta(flush.sealed, flush.sealed_at, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
         assert_eq!(
             applier.epoch.load(Ordering::Acquire),
@@ -183,7 +186,8 @@ impl DiskEngine {
 
     fn put_meta(
         &self,
-        (sealed, last): (u64, Hlc),
+        sealed: u64,
+        last: Hlc,
         metadata: Metadata,
         sweep: bool,
     ) -> Result<(), String> {

@@ -23,7 +23,8 @@ struct Block {
 }
 
 impl Retained {
-    pub(in crate::node::storage) fn push(&mut self, (key, value): &ValueChange) {
+    pub(in crate::node::storage) fn push(&mut self, change: &ValueChange) {
+        let (key, value) = change;
         let (copied, shared): (Option<&[u8]>, _) = match value {
             Some(value) if value.is_shared() => (None, Some(value)),
             _ => (value.as_ref().map(Value::as_ref), None),

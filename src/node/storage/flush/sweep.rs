@@ -24,12 +24,10 @@ use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::gc::Floors;
 use crate::record;
 use crate::record::collection::stored::Head;
-use crate::store::key::{
-    RecordKey, generation_of, parse_record_key, parse_record_value, partition_range,
-};
+use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError};
-use crate::types::{KeyLocation, PartitionId};
+use crate::types::{KeyLocation, KeyRef, PartitionId};
 use crate::version::Floor;
 
 /// The records in a step that finds nothing. There are up to ten steps a second.
@@ -275,7 +273,7 @@ impl DiskEngine {
         let visited = self
             .tree
             .visit(&from.unwrap_or(first), Some(&end), &mut |name, value| {
-                self.meet(&mut heads, met, dead_cells, (name, value));
+                self.meet(&mut heads, met, dead_cells, name, value);
                 met.records += 1;
                 met.bytes += name.len() + value.len();
                 if met.is_full() || self.dirty_bytes() > met.dirty_max {
@@ -357,7 +355,8 @@ impl DiskEngine {
         heads: &mut Heads<'_>,
         met: &mut StepFindings,
         dead_cells: &mut DeadCells,
-        (name, value): (&[u8], &[u8]),
+        name: &[u8],
+        value: &[u8],
     ) {
         let Some(place) = parse_record_key(name) else {
             return;
@@ -374,34 +373,29 @@ impl DiskEngine {
         let Some((key, bytes)) = parse_record_value(place.name, value) else {
             return;
         };
+        let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
         match surviving_flushdb(&self.keyspace, place.database, bytes) {
             // The cells of a collection follow in a later scan.
             None => {
-                let is_dropped = self.drop_key(
-                    met,
-                    &mut self.keyspace.lock(place.partition),
-                    (&place, key),
-                    None,
-                );
+                let is_dropped =
+                    self.drop_key(met, &mut self.keyspace.lock(place.partition), key_ref, None);
                 self.applier
                     .swept
                     .fetch_add(is_dropped.into(), Ordering::Relaxed);
             }
-            Some(_) if Head::is(bytes) => self.meet_head(met, (&place, key), bytes),
-            Some(left) => self.meet_record(met, (&place, key), &left),
+            Some(_) if Head::is(bytes) => self.meet_head(met, key_ref, bytes),
+            Some(left) => self.meet_record(met, key_ref, &left),
         }
     }
 
     /// Loads a key after its `expiry`, so that active expiry finds it. A later scan checks that it is gone.
-    fn load_expired(
-        &self,
-        met: &mut StepFindings,
-        (place, key): (&RecordKey<'_>, &[u8]),
-        expiry: Event,
-    ) {
-        if self.loader.load_header(&self.keyspace, place.database, key) {
+    fn load_expired(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, expiry: Event) {
+        if self
+            .loader
+            .load_header(&self.keyspace, key_ref.database, key_ref.key)
+        {
             met.finds += 1;
-        } else if is_dirty(&self.keyspace.lock(place.partition), (place, key)) {
+        } else if is_dirty(&self.keyspace.lock(key_ref.partition), key_ref) {
             return met.agenda.add(Event::NextFlush);
         }
         met.agenda.add(expiry);
@@ -413,35 +407,35 @@ impl DiskEngine {
         &self,
         met: &mut StepFindings,
         partition: &mut Partition,
-        (place, key): (&RecordKey<'_>, &[u8]),
+        key_ref: KeyRef<'_>,
         hashed: Option<&[u8]>,
     ) -> bool {
         met.agenda.add(Event::NextFlush);
         // The next flush replaces a dirty key, and deletes a released partition.
-        if partition.given_up.is_some() || is_dirty(partition, (place, key)) {
+        if partition.given_up.is_some() || is_dirty(partition, key_ref) {
             return false;
         }
         // The Merkle trees of a complete partition have only what its memtable has.
         let hashed = hashed.filter(|_| !partition.complete);
-        let space = partition.space_mut(place.database);
+        let space = partition.space_mut(key_ref.database);
         // A version in the memtable is at least as new. It may be evicted before GC finds it there.
-        if space.table.get(place.token, key).is_some() {
+        if space.table.get(key_ref.token, key_ref.key).is_some() {
             met.agenda.add(Event::NextScan);
             return false;
         }
         if let Some(record) = hashed {
-            space.hashes.toggle(place.token, record);
+            space.hashes.toggle(key_ref.token, record);
         }
-        let marker = Entry::marker(key, entry::ABSENT | entry::DIRTY);
+        let marker = Entry::marker(key_ref.key, entry::ABSENT | entry::DIRTY);
         let bytes = marker.bytes() as isize;
-        space.table.insert(place.token, marker);
+        space.table.insert(key_ref.token, marker);
         self.keyspace.add_sums(bytes, bytes);
         met.finds += 1;
         true
     }
 
     /// Loads a collection that has expired, or has an expired field.
-    fn meet_head(&self, met: &mut StepFindings, named: (&RecordKey<'_>, &[u8]), bytes: &[u8]) {
+    fn meet_head(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
         let Ok(head) = Head::decode(bytes) else {
             return;
         };
@@ -449,7 +443,7 @@ impl DiskEngine {
         let field = head.field_deadlines.map(|it| Event::FieldExpires(it.first));
         for expiry in whole.map(Event::CollectionExpires).into_iter().chain(field) {
             if met.present.has_come(expiry, &[]) {
-                self.load_expired(met, named, expiry);
+                self.load_expired(met, key_ref, expiry);
             } else {
                 met.agenda.add(expiry);
             }
@@ -457,12 +451,7 @@ impl DiskEngine {
     }
 
     /// Drops a tombstone that the floors cover, and loads an expired string.
-    fn meet_record(
-        &self,
-        met: &mut StepFindings,
-        named @ (place, key): (&RecordKey<'_>, &[u8]),
-        bytes: &[u8],
-    ) {
+    fn meet_record(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
         match Event::of_record(bytes) {
             Some(event) if met.present.has_come(event, &[]) => {}
             later => return met.agenda.extend(later),
@@ -474,30 +463,29 @@ impl DiskEngine {
         if decoded.has_value() && decoded.is_dead(now) {
             return self.load_expired(
                 met,
-                named,
+                key_ref,
                 Event::StringExpires(decoded.last_expiry().unwrap_or(now)),
             );
         }
         if decoded.has_value() {
             return met.agenda.add(Event::string_expires(decoded.last_expiry()));
         }
-        let mut partition = self.keyspace.lock(place.partition);
+        let mut partition = self.keyspace.lock(key_ref.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
-        let kept = met.kept.get(&place.partition).unwrap_or(Floor::NONE);
+        let kept = met.kept.get(&key_ref.partition).unwrap_or(Floor::NONE);
         let has_ended = floors.has_ended_everywhere(&decoded, now);
         if has_ended && goes(&partition.floor) && goes(kept) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
-            let hashed = surviving_flushdb(&self.keyspace, place.database, bytes);
-            let is_dropped = self.drop_key(met, &mut partition, named, hashed.as_deref());
+            let hashed = surviving_flushdb(&self.keyspace, key_ref.database, bytes);
+            let is_dropped = self.drop_key(met, &mut partition, key_ref, hashed.as_deref());
             if is_dropped {
                 let new_batch = || self.keyspace.write_batch(true);
-                let location = KeyLocation::new(place.partition, place.database, place.token);
                 let write_batch = met.forgotten.get_or_insert_with(new_batch);
-                copies::collected(location.with_key(key), &decoded);
-                write_batch.forgotten(location.with_key(key), &decoded);
+                copies::collected(key_ref, &decoded);
+                write_batch.forgotten(key_ref, &decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
             }
             return;
@@ -514,10 +502,10 @@ impl DiskEngine {
 }
 
 /// Whether the memtable has a version of the key that the next flush will store.
-fn is_dirty(partition: &Partition, (place, key): (&RecordKey<'_>, &[u8])) -> bool {
+fn is_dirty(partition: &Partition, key_ref: KeyRef<'_>) -> bool {
     let found = partition
-        .space(place.database)
-        .and_then(|it| it.table.get(place.token, key));
+        .space(key_ref.database)
+        .and_then(|it| it.table.get(key_ref.token, key_ref.key));
     found.is_some_and(|it| it.is(entry::DIRTY))
 }
 
@@ -571,8 +559,9 @@ impl DiskEngine {
     pub(in crate::node::storage) fn resume_visit(&self, name: &[u8], value: &[u8]) {
         let place = parse_record_key(name).expect("the key of a record");
         let (key, bytes) = parse_record_value(place.name, value).expect("a record");
+        let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
         let mut met = StepFindings::new(self, u64::MAX);
-        self.meet_record(&mut met, (&place, key), bytes);
+        self.meet_record(&mut met, key_ref, bytes);
         if let Some(write_batch) = met.forgotten {
             self.append_unsynced(write_batch);
         }

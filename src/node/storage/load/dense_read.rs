@@ -46,7 +46,7 @@ pub(super) fn scan(
     // After an error, the point reads report which keys are unreadable.
     let _ = tree.visit(&from, Some(&to), &mut |name, value| {
         if let Some(read) = wanted.remove(name) {
-            match whole_record((name, &read.target.key), value) {
+            match whole_record(name, &read.target.key, value) {
                 Some(record) => found.push((read, record)),
                 None => left.push(read),
             }

@@ -65,8 +65,8 @@ impl DiskEngine {
             return None;
         };
         let (keys, budget) = (partition.keys(), self.filter_budget());
-        for key in found {
-            partition.cold.add(key, keys, budget);
+        for (database, token) in found {
+            partition.cold.add(database, token, keys, budget);
         }
         if next.is_none() {
             partition.cold.end_scan();

@@ -94,7 +94,8 @@ impl<'k> LoadBatch<'k> {
     /// head and these elements are read. The caller holds no partition's lock.
     pub(crate) fn add<'c>(
         &mut self,
-        (database, key): (Database, &[u8]),
+        database: Database,
+        key: &[u8],
         cells: impl IntoIterator<Item = (Kind, &'c [u8])>,
     ) {
         if self.is_full() {
@@ -179,8 +180,8 @@ impl DiskEngine {
     ) -> usize {
         let (mut batch, mut checked) = (LoadBatch::new(&self.keyspace), 0);
         batch.may_scan = true;
-        for key in keys.take(ITEMS_MAX) {
-            batch.add(key, []);
+        for (database, key) in keys.take(ITEMS_MAX) {
+            batch.add(database, key, []);
             checked += 1;
         }
         self.loader.load_batch(&self.keyspace, batch).await;

@@ -106,8 +106,8 @@ impl Loads {
 /// The LSM tree, with the secret that shortens the names of long keys in it.
 #[derive(Clone, Copy)]
 pub(in crate::node::storage) struct TreeReader<'t> {
-    pub(super) tree: &'t dyn Tree,
-    pub(super) name_key: &'t [u8; 16],
+    pub(in crate::node::storage) tree: &'t dyn Tree,
+    pub(in crate::node::storage) name_key: &'t [u8; 16],
 }
 
 /// How much of a key to read.

@@ -49,13 +49,14 @@ impl More {
     /// Reads the cells that `lack` describes. Blocks.
     pub(in crate::node::storage) fn read(
         TreeReader { tree, name_key }: TreeReader<'_>,
-        (name, key): (&[u8], &[u8]),
+        name: &[u8],
+        key: &[u8],
         target: PartialTarget,
         lack: Lack,
         decoding: DecodeContext<'_>,
     ) -> Result<Self, TreeError> {
         let empty = Collection::new(History::default(), target.generation, *decoding.element_key);
-        if let Some(part) = Part::read(tree, (name, &empty), lack, name_key)? {
+        if let Some(part) = Part::read(tree, name, &empty, lack, name_key)? {
             return Ok(Self::Part(part));
         }
         Ok(match cells::read(tree, name, key, decoding)? {

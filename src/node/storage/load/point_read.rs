@@ -149,7 +149,7 @@ impl Loads {
         };
         let read = match extent {
             Extent::More(target, lack) => {
-                let read = More::read(reader, (&name, key), target, lack, decoding);
+                let read = More::read(reader, &name, key, target, lack, decoding);
                 return read.map_or_else(
                     |error| {
                         tracing::error!(%error, "failed to read collection elements from the LSM tree");
@@ -161,14 +161,7 @@ impl Loads {
             }
             Extent::Cells(wanted, serial) => {
                 let marker = keyspace.flushed_by(database, Floor::clone);
-                let names = (name.as_slice(), key);
-                cells::read_some(
-                    tree,
-                    names,
-                    (&wanted, name_key),
-                    (&marker, serial),
-                    decoding,
-                )
+                cells::read_some(reader, &name, key, &wanted, &marker, serial, decoding)
             }
             Extent::Whole => cells::read(tree, &name, key, decoding),
         };
@@ -269,7 +262,7 @@ pub(super) fn install_found(
                 return Some(cold_packed(keyspace, key, &collection));
             }
             if !collection.is_plain() {
-                return Some(cold_collection(keyspace, space, (token, key), collection));
+                return Some(cold_collection(keyspace, space, token, key, collection));
             }
             let left = collection.into_plain().unflushed(marker)?;
             Some(in_place_of_collection(keyspace, space, key, &left))
@@ -332,7 +325,8 @@ fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entr
 fn cold_collection(
     keyspace: &Keyspace,
     space: &mut Space,
-    (token, key): (Token, &[u8]),
+    token: Token,
+    key: &[u8],
     mut collection: Box<Collection>,
 ) -> Entry {
     let deadline = collection.deadline(|| keyspace.actors.read().clone());

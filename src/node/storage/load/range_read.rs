@@ -21,10 +21,6 @@ const NO_COPY: u64 = 0;
 /// For [`LoadMeter`]: what was read will be copied once more, into the collection.
 const ONE_COPY: u64 = 1;
 
-/// What locates a collection's cells: the name of its key in the tree, and the collection, which has the generation and
-/// computes the places.
-type StoredCollection<'n> = (&'n [u8], &'n Collection);
-
 /// The cells that were read.
 pub(in crate::node::storage) enum Part {
     /// Cells read by name. If there are marks, the cells include every member between them.
@@ -36,25 +32,29 @@ pub(in crate::node::storage) enum Part {
 impl Part {
     /// Reads the cells that `lack` describes. Returns `None` if it asks for the whole collection. Blocks.
     ///
+    /// `name` is the key's name in the tree. `collection` has the generation, and computes the cells' places.
     /// `name_key` is the hash key with which long names are shortened in the tree.
     pub(in crate::node::storage) fn read(
         tree: &dyn Tree,
-        stored: StoredCollection<'_>,
+        name: &[u8],
+        collection: &Collection,
         lack: Lack,
         name_key: &[u8; 16],
     ) -> Result<Option<Self>, TreeError> {
         let (names, marks) = match lack {
             Lack::All => return Ok(None),
-            Lack::Stretch(lacking) => return read_stretch(tree, stored, lacking).map(Some),
+            Lack::Stretch(lacking) => {
+                return read_stretch(tree, name, collection, lacking).map(Some);
+            }
             Lack::Cells(names) => (names, None),
             Lack::Scores(span) => {
                 let mut names = Vec::new();
                 let take = |score, member: &[u8]| names.push((indexed_kind(score), member.into()));
-                let marks = read_scores(tree, stored, span, take)?;
+                let marks = read_scores(tree, name, collection, span, take)?;
                 (names, Some(marks))
             }
         };
-        let cells = read_cells(tree, stored, &names, name_key)?;
+        let cells = read_cells(tree, name, collection, &names, name_key)?;
         Ok(Some(Self::Cells(cells, marks)))
     }
 
@@ -85,7 +85,8 @@ impl Part {
 /// which every member was read.
 fn read_scores(
     tree: &dyn Tree,
-    (name, collection): StoredCollection<'_>,
+    name: &[u8],
+    collection: &Collection,
     span: Span,
     mut take: impl FnMut(u64, &[u8]),
 ) -> Result<(Mark, Mark), TreeError> {
@@ -129,7 +130,8 @@ fn read_scores(
 /// Reads the requested number of cells, rounded up so that no step is split. Blocks.
 fn read_stretch(
     tree: &dyn Tree,
-    (name, collection): StoredCollection<'_>,
+    name: &[u8],
+    collection: &Collection,
     lacking: Lacking,
 ) -> Result<Part, TreeError> {
     let kind = lacking.kind;

@@ -50,9 +50,8 @@ pub(in crate::node::storage) fn decode_u64(bytes: &[u8]) -> Option<u64> {
 }
 
 /// The metadata key for the hints of one owner and token.
-pub(in crate::node::storage) fn hint_name(
-    (owner, partition, database, token): HintPlace,
-) -> Vec<u8> {
+pub(in crate::node::storage) fn hint_name(place: HintPlace) -> Vec<u8> {
+    let (owner, partition, database, token) = place;
     let mut name = HINTS.to_vec();
     name.extend_from_slice(&owner.0.to_be_bytes());
     name.extend_from_slice(&partition.0.to_be_bytes());

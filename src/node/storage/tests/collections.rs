@@ -517,7 +517,7 @@ fn a_small_collection_of_cells_is_packed_by_its_next_write() {
     append_record_key(&mut name, named, b"s", name_key);
     let mut changes = vec![head_change(&set, &name, b"s")];
     let cells = set.take_changed().into_iter();
-    changes.extend(cells.map(|cell| cell_change((&name, 7), &cell, name_key)));
+    changes.extend(cells.map(|cell| cell_change(&name, 7, &cell, name_key)));
     changes.sort();
     let ingested = store.durable.tree().ingest(&mut changes.into_iter());
     ingested.expect("the tree takes them");

@@ -137,7 +137,7 @@ fn a_batch_stops_reading_ahead_once_it_has_loaded_much() {
     store.flush_and_evict();
     let mut batch = LoadBatch::new(&store.keyspace);
     for key in &keys {
-        batch.add((Database(0), key.as_bytes()), []);
+        batch.add(Database(0), key.as_bytes(), []);
     }
     let load = store.durable.loader.load_batch(&store.keyspace, batch);
     store.runtime.block_on(load);

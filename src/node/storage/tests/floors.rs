@@ -234,7 +234,8 @@ const MEMBER: Saved = (Kind::Set, "member-9", "");
 
 impl Store {
     /// Merges a backup's record of a key, which the actors `by` wrote in this order.
-    fn restore(&self, key: &str, (kind, element, value): Saved, by: &[Actor]) {
+    fn restore(&self, key: &str, saved: Saved, by: &[Actor]) {
+        let (kind, element, value) = saved;
         let (mut record, mut actors) = (Record::default(), Vec::new());
         for (place, by) in (0..).zip(by) {
             let (index, is_new) = self.keyspace.actors.lock().intern(*by);

@@ -89,7 +89,8 @@ fn hear_marker(store: &Store, marker: Floor) {
 /// Writes a key, runs `later`, and then delivers a marker that covers only the first write. Passes the record from
 /// `later` to `check`.
 fn hears_late(
-    (old, course): ((Kind, &'static str), Course),
+    old: (Kind, &'static str),
+    course: Course,
     later: impl Fn(&Store) -> Record,
     check: impl Fn(&Store, &Record),
 ) {
@@ -143,13 +144,13 @@ fn cases() -> impl Iterator<Item = ((Kind, &'static str), Course)> {
 
 #[test]
 fn a_sibling_written_after_flushdb_survives() {
-    for case in cases() {
+    for case @ (old, course) in cases() {
         let later = |store: &Store| {
             let sibling = written(store, 8, Kind::String, "");
             hear(store, &sibling);
             sibling
         };
-        hears_late(case, later, |store, sibling| {
+        hears_late(old, course, later, |store, sibling| {
             let later: Vec<Dot> = sibling.dots().collect();
             assert_eq!(dots(store), later, "{case:?}");
         });
@@ -159,7 +160,7 @@ fn a_sibling_written_after_flushdb_survives() {
 #[test]
 #[ignore = "second tier: slow"]
 fn a_member_removed_after_flushdb_stays_removed() {
-    for case in cases() {
+    for case @ (old, course) in cases() {
         let later = |store: &Store| {
             let added = written(store, 8, Kind::Set, "new");
             hear(store, &added);
@@ -170,7 +171,7 @@ fn a_member_removed_after_flushdb_stays_removed() {
             removed.expect("is taken");
             added
         };
-        hears_late(case, later, |store, added| {
+        hears_late(old, course, later, |store, added| {
             hear(store, added);
             assert_eq!(dots(store), [], "{case:?}");
         });

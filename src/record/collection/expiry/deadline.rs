@@ -44,7 +44,7 @@ impl Collection {
         gone: impl FnMut(Dot),
     ) {
         self.take_deadline(gone);
-        let version = version((expiry, mint.dot.hlc), seen, mint.dot);
+        let version = version(expiry, mint.dot.hlc, seen, mint.dot);
         self.set_single(Kind::Deadline, SmallVec::from_iter([version]));
         self.cover(mint);
     }
@@ -111,7 +111,7 @@ impl Collection {
         versions.retain(|it| joined_from(it, me).is_none());
         let mut seen = vec![FORMAT];
         put_actor(&mut seen, me, &[covered(joined)], actors);
-        versions.extend(shown.map(|shown| version(shown, seen.into(), mint.dot)));
+        versions.extend(shown.map(|(expiry, stamp)| version(expiry, stamp, seen.into(), mint.dot)));
         versions.sort_by_key(Version::order);
         self.set_single(Kind::Deadline, versions);
         self.cover(mint);
@@ -288,7 +288,7 @@ fn put_actor(out: &mut Vec<u8>, actor: ActorIndex, intervals: &[Interval], actor
     }
 }
 
-fn version((expiry, stamp): (Option<WallMs>, Hlc), seen: Bytes, dot: Dot) -> Version {
+fn version(expiry: Option<WallMs>, stamp: Hlc, seen: Bytes, dot: Dot) -> Version {
     Version {
         dot,
         stamp,

@@ -65,7 +65,8 @@ impl Collection {
     /// another node concurrently makes the same kind of write, or removes the runs.
     pub(crate) fn retime_field(
         &mut self,
-        (field, at): (&[u8], Option<WallMs>),
+        field: &[u8],
+        at: Option<WallMs>,
         mint: Mint,
         actors: &ActorTable,
         known: impl FnMut(Dot),

@@ -136,7 +136,7 @@ impl Collection {
         }
         for (kind, name) in names {
             if let Some(element) = self.element(*kind, name) {
-                copy.place((*kind, false), element.clone(), |_| {});
+                copy.place(*kind, false, element.clone(), |_| {});
             }
         }
         let left_out = |kind| (kind, (self.count(kind) - copy.count(kind)) as u64);
@@ -231,10 +231,11 @@ impl Collection {
     /// known, because the state in memory may be newer.
     pub fn learn(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        element: (Kind, &[u8]),
         bytes: Option<&[u8]>,
         actors: &ActorTable,
     ) -> Result<(), CodecError> {
+        let (kind, name) = element;
         if self.knows(kind, name) {
             return Ok(());
         }

@@ -52,11 +52,8 @@ const END: Mark = Mark::of_score(PENDING_PLACE + 1);
 impl Counted {
     /// Ends the range of places that answers a request before it runs into elements that are only counted, unless the
     /// request is for all elements.
-    pub(in crate::record::collection) fn limit(
-        self,
-        asked: &Lacking,
-        (from, to): Places,
-    ) -> Places {
+    pub(in crate::record::collection) fn limit(self, asked: &Lacking, places: Places) -> Places {
+        let (from, to) = places;
         if self.pending.is_none() {
             return (from, to);
         }

@@ -175,7 +175,7 @@ impl Sections<'_> {
         if self.kind == Kind::List {
             return self
                 .collection
-                .lacking_from(Kind::List, (start.score, false), cells);
+                .lacking_from(Kind::List, start.score, false, cells);
         }
         self.lacking_members(Span::between(start, Mark::END).limited(false, cells), cells)
     }
@@ -189,9 +189,7 @@ impl Sections<'_> {
             } else {
                 start.score.checked_sub(1)?
             };
-            return self
-                .collection
-                .lacking_from(Kind::List, (place, true), cells);
+            return self.collection.lacking_from(Kind::List, place, true, cells);
         }
         self.lacking_members(
             Span::between(Mark::FIRST, start).limited(true, cells),

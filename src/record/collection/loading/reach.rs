@@ -105,7 +105,8 @@ impl LoadedRanges {
         self.0.iter().copied()
     }
 
-    fn add(&mut self, kind: Kind, (mut from, mut to): Places) {
+    fn add(&mut self, kind: Kind, places: Places) {
+        let (mut from, mut to) = places;
         self.0.retain(|(of, (first, last))| {
             let touches =
                 *of == kind && *first <= to.saturating_add(1) && from <= last.saturating_add(1);
@@ -132,15 +133,13 @@ impl Collection {
                 let front = self.lacking_front(kind, front);
                 front.or_else(|| self.lacking_back(kind, back))
             }
-            Reach::First(kind, cells) => self.lacking_from(kind, (0, false), cells),
+            Reach::First(kind, cells) => self.lacking_from(kind, 0, false, cells),
             Reach::Ranks(kind, ranks) => self.lacking_ranks(kind, ranks),
             Reach::RankOf(member) => self.lacking_rank_of(member),
             Reach::Count(span) => self.lacking_count(span),
             // A scan step can proceed with fewer cells than it asked for.
             Reach::From(kind, place, _) if self.is_known_at(kind, place) => None,
-            Reach::From(kind, place, cells) => {
-                self.lacking_from(kind, (place, false), cells.max(1))
-            }
+            Reach::From(kind, place, cells) => self.lacking_from(kind, place, false, cells.max(1)),
             Reach::Scores(spans) => spans.into_iter().find_map(|span| self.lacking_scores(span)),
             Reach::Draws(kind, draws) => self.lacking_draws(kind, draws),
             Reach::Lacked(lacks) => lacks
@@ -173,7 +172,7 @@ impl Collection {
                 cells.retain(|(kind, name)| !self.knows(*kind, name));
                 (!cells.is_empty()).then_some(Lack::Cells(cells))
             }
-            Lack::Stretch(of) => self.lacking_from(of.kind, (of.place, of.is_back), of.cells),
+            Lack::Stretch(of) => self.lacking_from(of.kind, of.place, of.is_back, of.cells),
             // Only a split excerpt can get pending entries by range, and it asks only for those that it lacks.
             Lack::Scores(span) if self.count(Kind::Stream) > 0 => {
                 self.unloaded_pending().map(|_| Lack::Scores(span))
@@ -192,7 +191,8 @@ impl Collection {
     pub(super) fn lacking_from(
         &self,
         kind: Kind,
-        (place, is_back): (u64, bool),
+        place: u64,
+        is_back: bool,
         cells: usize,
     ) -> Option<Lack> {
         let rest = self.rest.as_ref().filter(|rest| rest.count(kind) > 0)?;
@@ -235,10 +235,11 @@ impl Collection {
     /// Adds all cells that the disk has in a range of places. Ignores cells that are already known, which may be newer.
     pub fn learn_stretch(
         &mut self,
-        (kind, places): (Kind, Places),
+        stretch: (Kind, Places),
         cells: &[(Box<[u8]>, Vec<u8>)],
         actors: &ActorTable,
     ) -> Result<(), CodecError> {
+        let (kind, places) = stretch;
         for (name, bytes) in cells {
             self.learn((kind, name), Some(bytes), actors)?;
         }

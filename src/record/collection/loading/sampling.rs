@@ -46,11 +46,11 @@ impl Collection {
     pub(super) fn lacking_draws(&self, kind: Kind, draws: usize) -> Option<Lack> {
         let deck = &self.rest.as_ref()?.deck;
         let (next, cells) = (deck.next(), draws.saturating_add(deck.passed));
-        self.lacking_from(kind, (next, false), cells).or_else(|| {
+        self.lacking_from(kind, next, false, cells).or_else(|| {
             // The deck wraps around after the last place.
             let behind =
                 self.loaded_count(kind) - self.elements_before(kind, |place, _| place < next);
-            self.lacking_from(kind, (0, false), cells.saturating_sub(behind))
+            self.lacking_from(kind, 0, false, cells.saturating_sub(behind))
         })
     }
 

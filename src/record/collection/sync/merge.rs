@@ -94,7 +94,7 @@ impl Collection {
             cells.sort_by_cached_key(|cell| (cell.kind, self.prefix(cell.kind, &cell.element)));
         }
         for cell in cells {
-            if self.try_replace(&cell, in_order, (here, there)) {
+            if self.try_replace(&cell, in_order, here, there) {
                 changed = true;
                 continue;
             }
@@ -135,7 +135,7 @@ impl Collection {
 
     /// The fast path of the merge: one new value whose sender had seen the local version replaces that version. In any
     /// other case, returns false and changes nothing.
-    fn try_replace(&mut self, cell: &Cell, is_last: bool, (here, there): (Side, Side)) -> bool {
+    fn try_replace(&mut self, cell: &Cell, is_last: bool, here: Side, there: Side) -> bool {
         let (kind, name) = (cell.kind, &*cell.element);
         let [new] = cell.versions.as_slice() else {
             return false;
@@ -151,7 +151,7 @@ impl Collection {
             Created::At(created),
             Value::from_bytes(kind, value),
         );
-        let put = self.put_plain((kind, name), is_last, version, |old| there.covers(old));
+        let put = self.put_plain(kind, name, is_last, version, |old| there.covers(old));
         put.is_ok()
     }
 

@@ -144,8 +144,11 @@ impl Collection {
             let value = Value::from_bytes(puts.kind, put.value);
             let version = (put.dot, Created::At(put.created), value);
             let goes = |old| puts.history.covers(old);
-            let cell = (puts.kind, put.name);
-            if self.clock.covers(put.dot) || self.put_plain(cell, false, version, goes).is_err() {
+            if self.clock.covers(put.dot) {
+                return false;
+            }
+            let stored = self.put_plain(puts.kind, put.name, false, version, goes);
+            if stored.is_err() {
                 return false;
             }
         }

@@ -43,8 +43,9 @@ impl Collection {
     pub(in crate::record::collection) fn ranks_between(
         &self,
         kind: Kind,
-        (from, to): Places,
+        places: Places,
     ) -> Range<usize> {
+        let (from, to) = places;
         let first = self.elements_before(kind, |place, _| place < from);
         first..self.elements_before(kind, |place, _| place <= to)
     }

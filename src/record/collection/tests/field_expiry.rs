@@ -36,7 +36,7 @@ fn field_ttls_are_written_as_the_fixture_has_them() {
         &actors,
         drop,
     );
-    hash.retime_field((b"n", Some(WallMs(2_000))), mint(3), &actors, drop);
+    hash.retime_field(b"n", Some(WallMs(2_000)), mint(3), &actors, drop);
     hash.increment(
         (Kind::Hash, b"n"),
         &number(b"5"),

@@ -39,7 +39,7 @@ impl Writers {
 
 /// Deletes from a replica that has both writes that the deleter saw and concurrent ones. Returns whether the result
 /// equals the ordinary merge, and whether it started a new generation.
-fn sifted(seed: u64, (seen, unseen): (usize, usize), tracks_changes: bool) -> (bool, bool) {
+fn sifted(seed: u64, seen: usize, unseen: usize, tracks_changes: bool) -> (bool, bool) {
     let (rng, table) = (Rng(seed), actors());
     let mut writers = Writers { rng, hlc: 0 };
     let mut theirs = writers.written(0, seen);
@@ -91,18 +91,18 @@ fn sifted(seed: u64, (seen, unseen): (usize, usize), tracks_changes: bool) -> (b
 #[ignore = "second tier: slow"]
 fn an_incremental_delete_equals_the_ordinary_merge() {
     for seed in 1..=8 {
-        for (writes, is_new) in [
+        for ((seen, unseen), is_new) in [
             ((9_000, 10), true),
             ((9_000, 3_000), true),
             ((300, 9_000), false),
         ] {
             assert_eq!(
-                sifted(seed, writes, true),
+                sifted(seed, seen, unseen, true),
                 (true, is_new),
-                "{seed} {writes:?}"
+                "{seed} {seen} {unseen}"
             );
             assert!(
-                !sifted(seed, writes, false).0,
+                !sifted(seed, seen, unseen, false).0,
                 "a scan that misses changes must give a wrong result"
             );
         }

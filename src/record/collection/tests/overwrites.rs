@@ -17,7 +17,7 @@ fn packed_record(collection: &mut Collection) -> Option<Vec<u8>> {
 }
 
 /// Changes up to four fields at one replica, and returns the delta. Most changes are overwrites.
-fn write(hash: &mut Collection, (at, hlc): (u64, &mut u64), fields: u64, rng: &mut Rng) -> Vec<u8> {
+fn write(hash: &mut Collection, at: u64, hlc: &mut u64, fields: u64, rng: &mut Rng) -> Vec<u8> {
     let numbers: BTreeSet<u64> = (0..=rng.below(4)).map(|_| rng.below(fields)).collect();
     let names = numbers.iter().map(|number| format!("f{number:02}"));
     let mut cells: Vec<(Kind, String)> = names.map(|name| (Kind::Hash, name)).collect();
@@ -97,7 +97,8 @@ fn an_overwritten_record_equals_that_of_the_general_merge() {
                 }
                 deltas.push(write(
                     &mut hashes[seat as usize],
-                    (seat, &mut hlc),
+                    seat,
+                    &mut hlc,
                     fields,
                     rng,
                 ));

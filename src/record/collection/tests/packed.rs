@@ -96,7 +96,7 @@ impl Twins {
                 let end = tree.end_position(is_last);
                 position::beside(end.as_ref().map(|(_, end)| &**end), is_last, dot).to_vec()
             }
-            (Kind::List, _) => element(tree, kind, (self.hlc, at as u32), rng),
+            (Kind::List, _) => element(tree, kind, self.hlc, at as u32, rng),
             (_, 0) => vec![b'n'; 64 + rng.below(2) as usize],
             (_, number) => number.to_string().into_bytes(),
         }

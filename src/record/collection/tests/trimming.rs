@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Increments an element, which also folds its runs, or removes it.
-    fn write(&mut self, node: usize, (kind, name): (Kind, &[u8]), time: u32, removes: bool) {
+    fn write(&mut self, node: usize, kind: Kind, name: &[u8], time: u32, removes: bool) {
         let (collection, actor, floor) = &mut self.nodes[node];
         let mint = mint(collection.clock(), *actor, Hlc(time.into()), true);
         let mut history = History::from_iter([(*actor, mint.interval())]);
@@ -131,7 +131,7 @@ fn compare(seed: u64, bug: Option<Omission>) -> Result<[usize; 2], u32> {
                     cluster.sent.push(backup);
                     return cluster.restored(old, node);
                 }
-                _ => cluster.write(node, (kind, name.as_slice()), time, step < 60),
+                _ => cluster.write(node, kind, name.as_slice(), time, step < 60),
             }
             cluster.nodes[node].0.record().into_parts().1
         });

@@ -33,13 +33,15 @@ impl Collection {
         settled: impl FnOnce() -> Floor,
         gone: impl FnMut(Dot),
     ) -> Stood {
-        self.put_dated(cell, value, mint, settled, gone).0
+        let (kind, name) = cell;
+        self.put_dated(kind, name, value, mint, settled, gone).0
     }
 
     /// Like [`Self::put`], and also returns the element's creation time.
     pub(crate) fn put_dated(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         value: Value,
         mint: Mint,
         settled: impl FnOnce() -> Floor,
@@ -55,16 +57,16 @@ impl Collection {
         } else {
             Created::At(mint.dot.hlc)
         };
-        let value = match self.put_plain((kind, name), false, (mint.dot, created, value), goes) {
+        let value = match self.put_plain(kind, name, false, (mint.dot, created, value), goes) {
             Ok(dated) => return dated,
             Err(value) => value,
         };
         let created = created.resolve(order::created(&self.versions(kind, name)), mint.dot.hlc);
         let element = Element::new(self.prefix(kind, name), name.into(), mint.dot, value);
         let element = element.created_at(created);
-        let stood = match self.place((kind, false), element, gone) {
+        let stood = match self.place(kind, false, element, gone) {
             Some(old) if old.is_counted() => {
-                self.add_overwrite_notes((kind, name), &old.versions(), mint, &settled());
+                self.add_overwrite_notes(kind, name, &old.versions(), mint, &settled());
                 Stood::Counter
             }
             Some(_) => Stood::Value,
@@ -76,7 +78,7 @@ impl Collection {
     /// Sets the `lww` stamp of an element or TTL that was just written. The write must not yet have reached the commit
     /// log or another node.
     #[cold]
-    pub(crate) fn backdate(&mut self, (kind, name): (Kind, &[u8]), stamp: Hlc) {
+    pub(crate) fn backdate(&mut self, kind: Kind, name: &[u8], stamp: Hlc) {
         let mut versions = self.versions(kind, name);
         for version in &mut versions {
             version.stamp = stamp;
@@ -90,11 +92,13 @@ impl Collection {
     #[inline]
     pub(in crate::record::collection) fn put_plain(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         is_last: bool,
-        (dot, created, value): (Dot, Created, Value),
+        version: (Dot, Created, Value),
         goes: impl FnOnce(Dot) -> bool,
     ) -> Result<(Stood, Hlc), Value> {
+        let (dot, created, value) = version;
         if self.stays_packed(kind)
             && let Some(Small { packed, .. }) = &mut self.small
         {
@@ -172,17 +176,19 @@ impl Collection {
 
     /// Writes an element that probably sorts last, as when copying another collection in order. Returns whether the
     /// element is new.
-    pub fn push(&mut self, (kind, name): (Kind, &[u8]), value: Value, mint: Mint) -> bool {
+    pub fn push(&mut self, element: (Kind, &[u8]), value: Value, mint: Mint) -> bool {
+        let (kind, name) = element;
         let prefix = self.prefix(kind, name);
         let element = Element::new(prefix, Brief::from(name), mint.dot, value);
         self.clock.insert(mint.dot.actor, mint.interval());
-        self.place((kind, true), element, |_| {}).is_none()
+        self.place(kind, true, element, |_| {}).is_none()
     }
 
     /// Inserts an element, and returns the one that it replaces.
     pub(in crate::record::collection) fn place(
         &mut self,
-        (kind, is_last): (Kind, bool),
+        kind: Kind,
+        is_last: bool,
         element: Element,
         gone: impl FnMut(Dot),
     ) -> Option<Element> {

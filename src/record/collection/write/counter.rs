@@ -27,7 +27,8 @@ impl Collection {
     /// Adds notes on other actors' runs to a value that has just replaced a counter.
     pub(super) fn add_overwrite_notes(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         old: &[Version],
         by: Mint,
         floor: &Floor,
@@ -67,13 +68,14 @@ impl Collection {
     /// Like [`Self::increment`], for a node of a cluster.
     pub(crate) fn increment_with(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        element: (Kind, &[u8]),
         to: &Value,
         mint: Mint,
         rules: RunRules<'_>,
         actors: &ActorTable,
         known: impl FnMut(Dot),
     ) {
+        let (kind, name) = element;
         self.cover(mint);
         let before = self.versions(kind, name);
         let mut versions = before.clone();

@@ -90,7 +90,8 @@ impl Collection {
     #[inline]
     pub(crate) fn mint_element(
         &mut self,
-        (kind, name): (Kind, &[u8]),
+        kind: Kind,
+        name: &[u8],
         value: Value,
         mint: Mint,
     ) -> Element {

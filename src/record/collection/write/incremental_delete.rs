@@ -106,7 +106,7 @@ impl IncrementalDelete {
             ScanResult::Survivors(survivors) if seen == 0 => {
                 // The scan goes in order, so hint that the element sorts last. Nobody needs the dots that it replaces.
                 let is_last = true;
-                survivors.place((kind, is_last), element.clone(), |_| {});
+                survivors.place(kind, is_last, element.clone(), |_| {});
             }
             ScanResult::Survivors(survivors) if seen < element.dots().count() => {
                 let mut versions = element.versions();
@@ -181,10 +181,11 @@ impl Collection {
     pub fn merge_sifted(
         &mut self,
         floor: &Floor,
-        (mut arrival, generation): (Arrival, u64),
+        delete: (Arrival, u64),
         actors: &ActorTable,
         free: impl FnOnce(Self),
     ) -> bool {
+        let (mut arrival, generation) = delete;
         let Some(mut sieve) = self.notes.sieve.take() else {
             return self.merge(floor, arrival, Floor::NONE, actors);
         };

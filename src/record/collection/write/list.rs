@@ -9,13 +9,8 @@ use crate::version::Mint;
 impl Collection {
     /// Pushes a new list element. Its position must follow all others if `is_last`, and otherwise precede them.
     #[inline]
-    pub fn push_beyond(
-        &mut self,
-        (prefix, position): (u64, Brief),
-        value: Brief,
-        mint: Mint,
-        is_last: bool,
-    ) {
+    pub fn push_beyond(&mut self, place: (u64, Brief), value: Brief, mint: Mint, is_last: bool) {
+        let (prefix, position) = place;
         self.clock.insert(mint.dot.actor, mint.interval());
         self.digest.toggle(mint.dot);
         if self.stays_packed(Kind::List)

@@ -32,7 +32,7 @@ impl Locked<'_> {
         let space = self.partition(place.partition).space(self.database)?;
         let mine = space.table.get(place.token, key)?.is(entry::MINE);
         let extend = self.may_extend(place, key, mine);
-        Some(self.writer_of((place, stream), owner, extend))
+        Some(self.writer_of(place, stream, owner, extend))
     }
 
     /// The owner ID of this process's runs. It is greater than the IDs that are reserved for runs without an owner.
@@ -66,7 +66,8 @@ impl Locked<'_> {
     /// `extend` means that this node has not dropped the key since it last wrote it.
     pub(in crate::node) fn writer_of(
         &self,
-        (place, stream): (Place, &Collection),
+        place: Place,
+        stream: &Collection,
         owner: u64,
         extend: bool,
     ) -> Writer {

@@ -31,10 +31,10 @@ impl<'a> Locked<'a> {
     pub fn change<'c>(&'c mut self, key: &'c [u8], kind: Kind) -> Result<Change<'c, 'a>, Refusal> {
         let taken = self.open_for_write(key, kind)?;
         if taken.live.is_some() {
-            return Ok(Change::of(self, (key, kind), taken));
+            return Ok(Change::of(self, key, kind, taken));
         }
         let expired = taken.expired;
-        let mut change = Change::of(self, (key, kind), taken);
+        let mut change = Change::of(self, key, kind, taken);
         change.begin(expired)?;
         Ok(change)
     }
@@ -98,13 +98,13 @@ impl<'a> Locked<'a> {
             }
             return Ok(None);
         }
-        Ok(Some(Change::of(self, (key, kind), taken)))
+        Ok(Some(Change::of(self, key, kind, taken)))
     }
 }
 
 impl<'c, 'a> Change<'c, 'a> {
     #[inline]
-    fn of(locked: &'c mut Locked<'a>, (key, kind): (&'c [u8], Kind), taken: Taken) -> Self {
+    fn of(locked: &'c mut Locked<'a>, key: &'c [u8], kind: Kind, taken: Taken) -> Self {
         let (number, collection) = taken.live.unzip();
         Self {
             place: taken.place,

@@ -17,7 +17,7 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         collection.put_deadline(expiry, seen, mint, |dot| history.insert_dot(dot));
         if let Some(stamp) = self.locked.backdated {
-            self.parts().0.backdate((Kind::Deadline, b""), stamp);
+            self.parts().0.backdate(Kind::Deadline, b"", stamp);
         }
         self.single.push(Kind::Deadline);
     }

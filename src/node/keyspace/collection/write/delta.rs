@@ -38,7 +38,7 @@ impl Change<'_, '_> {
                 return false;
             }
         }
-        delta::encode_written(collection, &self.history, (self.kind, &cells), out);
+        delta::encode_written(collection, &self.history, self.kind, &cells, out);
         true
     }
 

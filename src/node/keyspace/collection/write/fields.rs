@@ -53,7 +53,7 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         // The delta's history must cover the field's old dots, so that replicas replace those versions.
         let add_to_history = |dot| history.insert_dot(dot);
-        collection.retime_field((field, at), mint, &keyspace.actors.read(), add_to_history);
+        collection.retime_field(field, at, mint, &keyspace.actors.read(), add_to_history);
         // A transaction records the change in its draft. Any other write lists the field for its delta.
         match &mut self.locked.stage.draft {
             Some(draft) => draft.retimed(self.locked.database, self.key, field),

@@ -27,7 +27,7 @@ impl Change<'_, '_> {
         }
         for (name, value) in elements {
             let mint = self.mint();
-            fill.push(self.parts().0.mint_element((kind, name), value, mint));
+            fill.push(self.parts().0.mint_element(kind, name, value, mint));
         }
         self.parts().0.fill(fill);
         self.is_filled = true;

@@ -25,7 +25,7 @@ impl Change<'_, '_> {
         }
         let owner = self.locked.stream_owner();
         self.locked
-            .writer_of((self.place, self.collection()), owner, self.extend)
+            .writer_of(self.place, self.collection(), owner, self.extend)
     }
 
     /// Chooses a random number for a new run. Later commands of the same transaction continue that run.

@@ -31,12 +31,8 @@ pub(super) fn content(bytes: &[u8]) -> Content<impl FnOnce(&mut [u8])> {
 }
 
 /// Returns a borrowed collection to the memtable, as a plain record if it has no elements left.
-pub(super) fn put_back(
-    space: &mut Space,
-    key_ref: KeyRef<'_>,
-    (number, mut collection): Lent,
-    actors: &ActorTable,
-) {
+pub(super) fn put_back(space: &mut Space, key_ref: KeyRef<'_>, lent: Lent, actors: &ActorTable) {
+    let (number, mut collection) = lent;
     let KeyRef {
         database,
         token,

@@ -10,6 +10,7 @@ use super::{Replay, space_of};
 use crate::node::keyspace::collection::slab::serial;
 use crate::node::keyspace::partition::Cells;
 use crate::node::storage::cells::{self, DecodeContext, Found, learn, read_cells};
+use crate::node::storage::load::loader::TreeReader;
 use crate::record::collection::Arrival;
 use crate::record::{self, Collection};
 use crate::store::key::record_key;
@@ -62,9 +63,12 @@ impl Replay {
     pub(super) fn in_tree(&self, location: KeyLocation, key: &[u8]) -> Option<Found> {
         let (name, none) = (self.name_of(location, key), Cells::new());
         let read = retry_read(|| {
-            let since = (self.marker(location.database), serial());
-            let wanted = (&none, &self.name_key);
-            cells::read_some(&*self.tree, (&name, key), wanted, since, self.decoding())
+            let reader = TreeReader {
+                tree: &*self.tree,
+                name_key: &self.name_key,
+            };
+            let (marker, decoding) = (self.marker(location.database), self.decoding());
+            cells::read_some(reader, &name, key, &none, marker, serial(), decoding)
         });
         read.unwrap_or_else(|error| {
             self.give_up(error);
@@ -97,8 +101,8 @@ impl Replay {
             let lacking: Cells = lacking
                 .map(|cell| (cell.kind, cell.element.as_ref().into()))
                 .collect();
-            let stored = (name.as_slice(), &*collection);
-            let read = retry_read(|| read_cells(&*self.tree, stored, &lacking, &self.name_key));
+            let read =
+                retry_read(|| read_cells(&*self.tree, &name, collection, &lacking, &self.name_key));
             read.and_then(|cells| {
                 let mut cells = cells.iter();
                 cells.try_for_each(|(cell, bytes)| {

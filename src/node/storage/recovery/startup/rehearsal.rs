@@ -54,7 +54,8 @@ impl Holder<'_> {
         Ok(left.unwrap_or_default().into_parts().1)
     }
 
-    fn record(&self, (database, token, key): &Name) -> Result<Record, Box<dyn Error>> {
+    fn record(&self, name: &Name) -> Result<Record, Box<dyn Error>> {
+        let (database, token, key) = name;
         let element_key = self.engine.keyspace.element_key();
         let stored = || {
             if !self.reads_tree {

@@ -100,7 +100,7 @@ impl Puts<'_> {
             }
             replaced.push([old.dot, put.dot]);
             let uncopied = elements.get(copied..item.at().end)?;
-            append_replaced((&base, &item, old), put, uncopied, buffer);
+            append_replaced(&base, &item, old, put, uncopied, buffer);
             copied = item.at().end;
         }
         let mut clock = opened.clock.clone();
@@ -133,7 +133,9 @@ impl Puts<'_> {
 /// Appends `uncopied`, which ends with `item`, and replaces that item by `put`. `old` is the item's stamps.
 #[inline]
 fn append_replaced(
-    (base, item, old): (&Base, &Item<'_>, Stamps),
+    base: &Base,
+    item: &Item<'_>,
+    old: Stamps,
     put: &PutElement<'_>,
     uncopied: &[u8],
     out: &mut Vec<u8>,
