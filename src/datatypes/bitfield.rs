@@ -303,7 +303,8 @@ impl FieldType {
     fn read(self, value: &[u8], offset: u64) -> i64 {
         let start = (offset >> 3) as usize;
         let mut window = [0_u8; 16];
-        let there = value.get(start..).unwrap_or_default();
+        // Bits beyond the end of the string read as zero.
+        let (_, there) = value.split_at(start.min(value.len()));
         window
             .iter_mut()
             .zip(there)
@@ -324,8 +325,7 @@ impl FieldType {
         let ones = (1_u128 << self.width) - 1;
         let mask = (ones << shift).to_be_bytes();
         let bits = ((u128::from(number as u64) & ones) << shift).to_be_bytes();
-        let place = value.get_mut(start..).unwrap_or_default();
-        for ((byte, mask), bits) in place.iter_mut().zip(mask).zip(bits) {
+        for ((byte, mask), bits) in value.iter_mut().skip(start).zip(mask).zip(bits) {
             *byte = *byte & !mask | bits;
         }
     }

@@ -146,8 +146,7 @@ pub fn set(byte: u8, offset: u64, on: bool) -> (u8, bool) {
 
 /// How many bits are set, in the whole value or in a part of it.
 pub fn count(value: &[u8], range: Option<Range>) -> u64 {
-    Window::of_count(value.len(), range)
-        .map_or(0, |it| it.count(value.get(it.bytes()).unwrap_or_default()))
+    Window::of_count(value.len(), range).map_or(0, |it| it.count(it.cut(value)))
 }
 
 /// The offset of the first bit that is `wanted`, or -1.
@@ -155,9 +154,7 @@ pub fn count(value: &[u8], range: Option<Range>) -> u64 {
 /// If a range without an end has no clear bit, the result is the first offset past the string. An empty string has no
 /// bits at all. A missing key counts as all zeros, so the caller must reply 0 for a clear bit.
 pub fn position(value: &[u8], wanted: bool, range: Option<Range>) -> i64 {
-    Window::of_position(value.len(), range).map_or(-1, |it| {
-        it.position(value.get(it.bytes()).unwrap_or_default(), wanted)
-    })
+    Window::of_position(value.len(), range).map_or(-1, |it| it.position(it.cut(value), wanted))
 }
 
 /// The bits that BITCOUNT or BITPOS reads. There is at least one.
@@ -200,6 +197,11 @@ impl Window {
     /// The bytes of the string that the other methods need.
     pub(crate) fn bytes(self) -> std::ops::Range<usize> {
         (self.first >> 3) as usize..(self.last >> 3) as usize + 1
+    }
+
+    /// Those bytes of the string for whose length the window was made.
+    fn cut(self, value: &[u8]) -> &[u8] {
+        value.get(self.bytes()).expect("clamped to the string")
     }
 
     pub(crate) fn count(self, bytes: &[u8]) -> u64 {
@@ -318,10 +320,9 @@ fn count_word(word: u64) -> u64 {
 /// Counts the set bits from `first` to `last`: counts entire bytes, then subtracts the excess at both ends.
 fn count_between(value: &[u8], first: u64, last: u64) -> u64 {
     let (first_byte, last_byte) = ((first >> 3) as usize, (last >> 3) as usize);
-    let bytes = value.get(first_byte..=last_byte).unwrap_or_default();
-    let (Some(head), Some(tail)) = (bytes.first(), bytes.last()) else {
-        return 0;
-    };
+    let bytes = value.get(first_byte..=last_byte);
+    let bytes = bytes.expect("the caller has read the window");
+    let (head, tail) = bytes.first().zip(bytes.last()).expect("a window has a bit");
     let before = head & !(0xff >> (first & 7));
     let behind = tail & (0x7f >> (last & 7));
     count_bytes(bytes) - count_word(before.into()) - count_word(behind.into())
@@ -350,7 +351,7 @@ fn find(value: &[u8], wanted: bool, first: u64, last: u64) -> Option<u64> {
 fn skip_plain(bytes: &[u8], plain: u8) -> usize {
     let (words, _) = bytes.as_chunks::<8>();
     let words = words.iter().take_while(|word| **word == [plain; 8]).count() * 8;
-    let rest = bytes.get(words..).unwrap_or_default();
+    let (_, rest) = bytes.split_at(words);
     words + rest.iter().take_while(|byte| **byte == plain).count()
 }
 

@@ -21,7 +21,7 @@ pub struct Brief(Form);
 
 #[derive(Clone)]
 enum Form {
-    /// The length, and the zero-padded bytes.
+    /// The length, which is at most `INLINE_MAX`, and the zero-padded bytes.
     Inline(u8, [u8; INLINE_MAX]),
     /// Shared between clones.
     Shared(Arc<[u8]>),
@@ -52,7 +52,7 @@ impl Brief {
     #[inline]
     pub fn fetch(&self) {
         if !matches!(self.0, Form::Inline(..)) {
-            fetch_all(self.get(..1).unwrap_or_default());
+            fetch_all(self.split_at(self.len().min(1)).0);
         }
     }
 
@@ -93,7 +93,7 @@ impl Deref for Brief {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Form::Inline(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            Form::Inline(len, bytes) => bytes.split_at(usize::from(*len)).0,
             Form::Shared(bytes) => bytes,
             Form::Unshared(bytes) => bytes,
         }

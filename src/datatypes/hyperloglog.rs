@@ -114,7 +114,7 @@ impl HyperLogLog {
     }
 
     fn raise_dense(&mut self, index: usize, value: u8) -> bool {
-        let registers = self.bytes.get_mut(HEADER..).unwrap_or_default();
+        let registers = self.bytes.get_mut(HEADER..).expect("a sketch has a header");
         let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
         let both = word(registers, byte);
         if (both >> shift & 0x3f) as u8 >= value {
@@ -183,7 +183,7 @@ impl Registers {
     /// Merges an encoded `HyperLogLog` into the union.
     pub fn unite(&mut self, value: &[u8]) -> Result<(), SketchError> {
         let form = form(value)?;
-        let packed = value.get(HEADER..).unwrap_or_default();
+        let packed = value.get(HEADER..).expect("`form` has checked the header");
         if form == SPARSE {
             return sparse::unite(packed, &mut self.values);
         }

@@ -184,7 +184,7 @@ impl<T: Item> Ordered<T> {
                 }
                 Node::Inner(inner) => {
                     let at = inner.separators.count(&before);
-                    let passed = inner.children.get(..at).unwrap_or_default();
+                    let (passed, _) = inner.children.split_at(at);
                     rank += passed.iter().map(Node::len).sum::<usize>();
                     match inner.children.get(at) {
                         Some(child) => node = child,

@@ -144,6 +144,7 @@ fn bytes_after(head: u8) -> usize {
 /// Writes the number of `position`, plus or minus one.
 fn step(position: &[u8], up: bool, number: &mut Position) {
     let head = position.first().copied().unwrap_or(ZERO);
+    // A position from a peer may be too short for its number. It then counts as zero.
     number.extend_from_slice(position.get(..=bytes_after(head)).unwrap_or(&[ZERO]));
     let (wraps_at, wraps_to) = if up { (u8::MAX, 0) } else { (0, u8::MAX) };
     for byte in number.iter_mut().skip(1).rev() {

@@ -32,9 +32,8 @@ pub enum StringError {
 /// As in Redis, an `end` before the start of the string is clamped to the first byte, unless `start` is also negative
 /// and greater than `end`.
 pub fn get_range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    value
-        .get(byte_range(value.len(), start, end))
-        .unwrap_or_default()
+    let range = byte_range(value.len(), start, end);
+    value.get(range).expect("clamped to the string")
 }
 
 /// The offsets of [`get_range`] in a string of this length.

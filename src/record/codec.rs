@@ -245,7 +245,7 @@ pub fn simple_len(simple: &Simple<'_>) -> usize {
 pub fn encode_simple(simple: &Simple<'_>, out: &mut Vec<u8>) {
     out.reserve(simple_len(simple));
     let (head, used) = simple_head(simple);
-    out.extend_from_slice(head.get(..used).unwrap_or_default());
+    out.extend_from_slice(head.split_at(used).0);
     out.extend_from_slice(simple.value.unwrap_or_default());
 }
 
@@ -259,7 +259,7 @@ pub fn write_simple(simple: &Simple<'_>, out: &mut [u8]) -> bool {
     let Some((into_head, into_value)) = out.split_at_mut_checked(used) else {
         return false;
     };
-    into_head.copy_from_slice(head.get(..used).unwrap_or_default());
+    into_head.copy_from_slice(head.split_at(used).0);
     into_value.copy_from_slice(simple.value.unwrap_or_default());
     true
 }

@@ -237,7 +237,7 @@ impl<'a> Patch<'a> {
         let mut record = Vec::with_capacity(self.head.len() + self.value_len);
         record.extend_from_slice(self.head);
         let kept = value.len().min(self.value_len);
-        record.extend_from_slice(value.get(..kept).unwrap_or_default());
+        record.extend_from_slice(value.split_at(kept).0);
         record.resize(self.head.len() + self.value_len, 0);
         write_within(record.split_at_mut(self.head.len()).1, &self.pieces());
         record

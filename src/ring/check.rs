@@ -178,7 +178,13 @@ impl Layout {
     }
 
     fn check_partition(&self, partition: PartitionId, zones: &Zones, found: &mut Vec<Violation>) {
-        let places = self.owner_indexes(partition);
+        // The table may be too short, which `owner_indexes` rules out.
+        let end = (usize::from(partition.0) + 1) * usize::from(self.replicas);
+        let places = if end <= self.owners.len() {
+            self.owner_indexes(partition)
+        } else {
+            &[]
+        };
         if places.len() != self.replicas() {
             found.push(Violation::Replicas {
                 partition,

@@ -37,7 +37,8 @@ pub struct Layout {
     pub(super) members: Box<[Member]>,
     /// The number of entries per partition in `owners`.
     pub(super) replicas: u16,
-    /// The owners of partition 0, first owner first, then those of partition 1, and so on.
+    /// The owners of partition 0, first owner first, then those of partition 1, and so on. There are `partitions *
+    /// replicas` entries, each an index into `members`.
     pub(super) owners: Box<[u16]>,
     pub(super) hash: [u8; 16],
 }
@@ -175,11 +176,15 @@ impl Layout {
         (0..self.partitions).map(PartitionId)
     }
 
-    /// The owners of a partition, as indexes into the member list.
+    /// The owners of a partition, as indexes into the member list. A peer can name a partition that does not exist. It
+    /// has no owners.
     pub(super) fn owner_indexes(&self, partition: PartitionId) -> &[u16] {
+        if partition.0 >= self.partitions {
+            return &[];
+        }
         let width = usize::from(self.replicas);
-        let from = usize::from(partition.0) * width;
-        self.owners.get(from..from + width).unwrap_or_default()
+        let (_, rest) = self.owners.split_at(usize::from(partition.0) * width);
+        rest.split_at(width).0
     }
 
     /// The index of a node in the member list.

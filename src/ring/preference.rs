@@ -88,7 +88,7 @@ impl Fallback {
 /// `n` is the layout's [`Layout::replicas`]. The result is shorter if fewer nodes are reachable,
 /// and never repeats a node.
 pub fn reachable(preference: &[NodeId], n: usize, is_up: impl Fn(NodeId) -> bool) -> Targets {
-    let (owners, fallbacks) = preference.split_at_checked(n).unwrap_or((preference, &[]));
+    let (owners, fallbacks) = preference.split_at(n.min(preference.len()));
     let mut targets = Targets::new();
     let mut absent: SmallVec<[NodeId; 4]> = SmallVec::new();
     for owner in owners {

@@ -155,7 +155,7 @@ impl History {
             .spans
             .partition_point(|span| (span.actor, span.from) <= (actor, above(to)));
         let mut merged = Span { actor, from, to };
-        for span in self.spans.get(start..end).unwrap_or_default() {
+        for span in self.spans.get(start..end).expect("the spans are sorted") {
             merged.from = merged.from.min(span.from);
             merged.to = merged.to.max(span.to);
         }

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
             let byte = *self.rest.get(place).ok_or(WireError::Truncated)?;
             value |= u64::from(byte & 0x7f) << (7 * place);
             if byte < 0x80 {
-                self.rest = self.rest.get(place + 1..).unwrap_or_default();
+                self.rest = self.rest.split_at(place + 1).1;
                 // The tenth byte can hold only one bit. A final zero byte is an overlong encoding.
                 let is_canonical =
                     (byte > 0 || place == 0) && (place < VARINT_BYTES - 1 || byte == 1);

@@ -58,7 +58,7 @@ pub(super) fn write(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
             return false;
         }
         write_run(out, *value, len);
-        registers = registers.get(len..).unwrap_or_default();
+        registers = registers.split_at(len).1;
     }
     out.len() <= BYTES_MAX
 }

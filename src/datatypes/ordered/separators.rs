@@ -48,7 +48,8 @@ impl Separators {
     /// rarely cached.
     #[cold]
     fn by_name(&self, less: usize, prefix: u64, name: &[u8]) -> usize {
-        let names = self.names.get(less..self.with(prefix)).unwrap_or_default();
+        let names = self.names.get(less..self.with(prefix));
+        let names = names.expect("the prefixes are sorted, and each has a name");
         less + names.partition_point(|one| **one <= *name)
     }
 

@@ -107,7 +107,7 @@ apply(&mut set, &mut model, add, number, value);
             set.insert(word.clone());
         }
         let to = (from + count).min(model.len());
-        let slice = model.get(from..to).unwrap_or_default();
+        let slice = &model[from.min(to)..to];
         prop_assert!(set.range(from..from + count).eq(slice.iter()));
         let (mut range, mut expected) = (set.range(from..from + count), slice.iter());
         for front in ends {

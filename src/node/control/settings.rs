@@ -388,7 +388,7 @@ impl Node {
 fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
     let mut policies = Policies::default();
     for (name, value) in facts.with_prefix(POLICY) {
-        let prefix = name.get(POLICY.len()..).unwrap_or_default();
+        let (_, prefix) = name.split_at(POLICY.len());
         let text = String::from_utf8_lossy(value);
         let conflict = held.get(prefix).unwrap_or_default().conflict;
         policies.set_text(prefix, &text, conflict);

@@ -125,11 +125,15 @@ impl OmittedRecords {
     pub(in crate::node) fn parts<'a>(&'a self, entries: &'a [u8]) -> Vec<&'a [u8]> {
         let (mut parts, mut from) = (Vec::<&[u8]>::new(), 0);
         for (at, record) in &self.0 {
-            parts.push(entries.get(from..*at).unwrap_or_default());
+            parts.push(
+                entries
+                    .get(from..*at)
+                    .expect("ascending offsets into the entries"),
+            );
             parts.push(record);
             from = *at;
         }
-        parts.push(entries.get(from..).unwrap_or_default());
+        parts.push(entries.split_at(from).1);
         parts
     }
 

@@ -126,12 +126,9 @@ fn overlay<T: AsRef<[u8]>>(pieces: &Sparse<T>, at: usize, out: &mut [u8]) -> usi
 
 /// Copies the bytes whose offsets lie in both slices, and returns their number.
 fn copy_overlap(from_at: usize, from: &[u8], to_at: usize, to: &mut [u8]) -> usize {
-    let from = from
-        .get(to_at.saturating_sub(from_at)..)
-        .unwrap_or_default();
-    let to = to
-        .get_mut(from_at.saturating_sub(to_at)..)
-        .unwrap_or_default();
+    // If the two do not overlap, one of them becomes empty.
+    let (_, from) = from.split_at(to_at.saturating_sub(from_at).min(from.len()));
+    let (_, to) = to.split_at_mut(from_at.saturating_sub(to_at).min(to.len()));
     let count = from.len().min(to.len());
     to.split_at_mut(count)
         .0

@@ -64,7 +64,7 @@ pub(super) fn orphans_partitions(world: &World<'_>, read: LayoutId) -> bool {
 /// node reads.
 pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>> {
     let is_read = |place: usize| {
-        let from = world.layouts.get(place..).unwrap_or_default();
+        let (_, from) = world.layouts.split_at(place);
         let number = from.first().map_or(0, |layout| layout.number());
         let by = |node: NodeId, owns_here: bool| match world.progress.get(&node) {
             _ if node == me => reads <= number,
@@ -82,7 +82,7 @@ pub(super) fn live(world: &World<'_>, me: NodeId, reads: u64) -> Vec<Arc<Layout>
     let places = 0..world.layouts.len();
     let last = world.layouts.len().saturating_sub(1);
     let oldest = places.clone().find(|place| is_read(*place)).unwrap_or(last);
-    world.layouts.get(oldest..).unwrap_or_default().to_vec()
+    world.layouts.split_at(oldest).1.to_vec()
 }
 
 /// The initial progress of a starting node, or `None` if it cannot take part yet.

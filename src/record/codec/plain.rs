@@ -98,7 +98,7 @@ impl Plain<'_> {
     pub fn begin(&self, out: &mut Vec<u8>) {
         if self.is_simple() {
             let (head, used) = simple_head(&self.version);
-            out.extend_from_slice(head.get(..used).unwrap_or_default());
+            out.extend_from_slice(head.split_at(used).0);
         } else {
             general::begin_plain(self, out);
         }

@@ -236,7 +236,7 @@ impl Disk for SimDisk {
         let bytes = &inode.live;
         let start = bytes.len().min(offset as usize);
         let end = bytes.len().min(start.saturating_add(length));
-        let mut read = bytes.get(start..end).unwrap_or_default().to_vec();
+        let mut read = bytes.get(start..end).expect("clamped above").to_vec();
         if let Some(from) = inode.unreadable
             && let Some(lost) = read.get_mut(from.saturating_sub(start)..)
         {
@@ -310,13 +310,12 @@ impl SimFile {
         state.written_bytes += kept as u64;
         let inode = state.inodes.entry(self.inode).or_default();
         let start = offset.map_or(inode.live.len(), |offset| offset as usize);
-        let kept = bytes.get(..kept).unwrap_or_default();
+        let (kept, _) = bytes.split_at(kept);
         if inode.live.len() < start + kept.len() {
             inode.live.resize(start + kept.len(), 0);
         }
-        if let Some(place) = inode.live.get_mut(start..start + kept.len()) {
-            place.copy_from_slice(kept);
-        }
+        let place = inode.live.get_mut(start..start + kept.len());
+        place.expect("resized above").copy_from_slice(kept);
         fault.map_or(Ok(()), |fault| Err(error_of(fault)))
     }
 }

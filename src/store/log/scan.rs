@@ -134,7 +134,8 @@ pub(super) fn scan_segment(
 
 fn walk(bytes: &[u8], salt: u32, scan: &mut Scan, visit: &mut dyn FnMut(&Group<'_>)) -> End {
     loop {
-        let rest = bytes.get(scan.good..).unwrap_or_default();
+        // `good` advances only over a header or a group that was parsed from these bytes.
+        let (_, rest) = bytes.split_at(scan.good);
         if rest.is_empty() {
             return End::Open;
         }

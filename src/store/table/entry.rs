@@ -222,7 +222,7 @@ impl Entry {
     #[inline]
     pub fn key(&self) -> &[u8] {
         let (from, to) = self.key_range();
-        self.head().get(from..to).unwrap_or_default()
+        self.head().get(from..to).expect("the head holds the key")
     }
 
     /// The encoded record; empty for a marker.
@@ -232,7 +232,7 @@ impl Entry {
             return &separate.record;
         }
         let (_, from) = self.key_range();
-        self.head().get(from..).unwrap_or_default()
+        self.head().split_at(from).1
     }
 
     /// The record's buffer, if it has a separate one. Callers can clone it to keep the record without copying.
@@ -262,7 +262,7 @@ impl Entry {
             (Form::Inline(bytes), Content::Written(record_len, fill))
                 if bytes.len() == from + record_len =>
             {
-                return fill(bytes.get_mut(from..).unwrap_or_default());
+                return fill(bytes.split_at_mut(from).1);
             }
             (_, content) => content,
         };

@@ -151,8 +151,9 @@ impl Deadlines {
     /// Prefetches the bucket of a token, without its entries.
     #[inline]
     pub(in crate::node::keyspace) fn fetch_bucket(&self, token: Token) {
-        let number = self.bucket_of(token);
-        fetch_all(self.buckets.get(number..=number).unwrap_or_default());
+        if let Some(bucket) = self.buckets.get(self.bucket_of(token)) {
+            fetch_all(std::slice::from_ref(bucket));
+        }
     }
 
     /// Prefetches the entries of that bucket.

@@ -32,9 +32,10 @@ impl StringView<'_> {
 
     /// The bytes of a range, as far as the string reaches.
     pub(crate) fn read(&mut self, range: Range<usize>) -> Cow<'_, [u8]> {
-        let range = range.start.min(self.len())..range.end.min(self.len());
+        let end = range.end.min(self.len());
+        let range = range.start.min(end)..end;
         match self {
-            Self::Stored(value) => Cow::Borrowed(value.get(range).unwrap_or_default()),
+            Self::Stored(value) => Cow::Borrowed(value.get(range).expect("clamped above")),
             Self::Excerpt(excerpt) => Cow::Owned(excerpt.read(range)),
         }
     }

@@ -536,9 +536,7 @@ impl<'t> Heads<'t> {
         let Some(parsed) = parse_record_key(cell) else {
             return true;
         };
-        let Some(name) = cell.get(..cell.len() - parsed.rest.len()) else {
-            return true;
-        };
+        let (name, _) = cell.split_at(cell.len() - parsed.rest.len());
         if self.last.0 != name {
             match self.tree.get(name) {
                 Ok(Some(value)) => self.note(name, &value),

@@ -95,8 +95,8 @@ fn read_scores(
     let (mut count, mut last, mut stop) = (0, None, None);
     let (mut meter, mut memory_check) = (LoadMeter::new(NO_COPY), Ok(()));
     let mut visit = |entry: &[u8], value: &[u8]| {
-        let rest = entry.get(name.len()..).unwrap_or_default();
-        let Some((score, member)) = parse_score_entry(rest, value) else {
+        let rest = entry.strip_prefix(name);
+        let Some((score, member)) = rest.and_then(|it| parse_score_entry(it, value)) else {
             return ControlFlow::Continue(());
         };
         let mark = Mark::before(score, member);

@@ -502,6 +502,7 @@ impl WriteBatch {
             self.log = Vec::new();
         }
         self.log.clear();
+        self.left_out = OmittedRecords::default();
         (self.entries, self.waited) = (0, 0);
         self.changes.clear();
     }

@@ -107,8 +107,8 @@ pub(super) fn torn(inode: &Inode, rng: &mut u64) -> Vec<u8> {
         .take_while(|(a, b)| a == b)
         .count();
     let kept = same + draw(rng, (inode.live.len() - same) as u64 + 1) as usize;
-    let mut bytes = inode.live.get(..kept).unwrap_or_default().to_vec();
-    bytes.extend_from_slice(inode.durable.get(kept..).unwrap_or_default());
+    let mut bytes = inode.live.split_at(kept).0.to_vec();
+    bytes.extend(inode.durable.iter().skip(kept));
     if draw(rng, 3) == 0 && same == inode.durable.len() {
         let zeros = draw(rng, (kept - same) as u64 + 1) as usize;
         bytes.truncate(kept - zeros);
