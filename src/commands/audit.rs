@@ -232,7 +232,13 @@ impl ScriptRefusals {
         if self.entries.is_empty() {
             return;
         }
-        let calls = context.keys.stage.draft.as_mut().map(|it| &mut it.calls);
+        let calls = context
+            .keys
+            .stage
+            .command
+            .draft
+            .as_mut()
+            .map(|it| &mut it.calls);
         match calls.and_then(|all| all.iter_mut().rfind(|it| !it.is_from_script)) {
             Some(script) => script.refusals = self.entries,
             None => log_refusals(context.node, &self.entries),

@@ -35,7 +35,7 @@ impl Context<'_> {
     /// optimistic read counts too, because it may be discarded.
     pub fn is_on_copies(&self) -> bool {
         !std::ptr::eq(self.keys.keyspace(), &raw const *self.node.keyspace)
-            || self.keys.stage.draft.is_some()
+            || self.keys.runs_on_copies()
     }
 
     /// Replies with `count` or OK. With a `ticket`, the reply waits until the cluster-wide change is persisted.

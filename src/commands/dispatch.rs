@@ -124,7 +124,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         let start = out.len();
         let ended = self.tracked(session, placed, out);
         self.stage.ahead.clear();
-        self.stage.pushes.clear();
+        self.stage.command.pushes.clear();
         self.stage.reset_route();
         if !matches!(ended, Ended::Load(..) | Ended::Hold | Ended::Again) {
             session.script_search = ScriptSearch::Idle;
@@ -487,7 +487,7 @@ fn run_timed(
     let failed = outcome.is_err();
     let ended = match outcome {
         Ok(Flow::Done) => {
-            if context.session.again && context.keys.stage.draft.is_none() {
+            if context.session.again && !context.keys.runs_on_copies() {
                 blocking::leave_wait_queues(command, context, argv);
             }
             Ended::Replied
@@ -511,7 +511,7 @@ fn run_timed(
             let text = error.to_string();
             // A transaction reports its commands once it has committed.
             let is_counted = std::mem::take(&mut context.session.is_error_counted);
-            if context.keys.stage.draft.is_none() && !is_counted {
+            if !context.keys.runs_on_copies() && !is_counted {
                 context.node.stats.error(&text);
             }
             context.reply.truncate(before);

@@ -141,7 +141,7 @@ impl Growth {
         }
         if command.publishes {
             let is_sent = !is_on_copies && !context.node.routing().alone;
-            context.keys.stage.message_bytes +=
+            context.keys.stage.command.message_bytes +=
                 argv.span() * if is_sent { BATCH_COPIES } else { 1 };
         }
         let free_bytes = if adds {

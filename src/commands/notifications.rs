@@ -33,7 +33,7 @@ impl Context<'_> {
 
     #[inline]
     pub(crate) fn notify_in(&mut self, database: Database, kind: EventKind, key: &[u8]) {
-        if let Some(events) = &mut self.keys.stage.events {
+        if let Some(events) = &mut self.keys.stage.command.events {
             events.push(Event::new(kind, database, key));
         }
     }
@@ -41,7 +41,7 @@ impl Context<'_> {
     /// Emits `new` for an existing key that RENAME, COPY or RESTORE is about to replace, because Redis deletes it
     /// first.
     pub(crate) fn notify_replacing(&mut self, key: &[u8]) {
-        if self.keys.stage.events.is_some() && self.keys.exists(key) != Ok(false) {
+        if self.keys.stage.command.events.is_some() && self.keys.exists(key) != Ok(false) {
             self.notify(NEW, key);
         }
     }
@@ -49,7 +49,7 @@ impl Context<'_> {
     /// Emits the events of a string that was just written. Its TTL may come from a policy, or have passed already.
     #[inline]
     pub(crate) fn notify_set(&mut self, key: &[u8], keeps_ttl: bool) {
-        if self.keys.stage.events.is_some()
+        if self.keys.stage.command.events.is_some()
             && let Some(expiry) = self.keys.expiry_of(key).unwrap_or(Some(None))
         {
             self.notify(('$', "set"), key);
@@ -85,9 +85,9 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
         .map(|key| inspect_before(&mut context.keys, key))
         .collect();
     let writes = context.keys.stage.writes;
-    context.keys.stage.events = Some(Vec::new());
+    context.keys.stage.command.events = Some(Vec::new());
     let outcome = (command.run)(context, argv);
-    let emitted = context.keys.stage.events.take().unwrap_or_default();
+    let emitted = context.keys.stage.command.events.take().unwrap_or_default();
     match outcome {
         Ok(Flow::Done) => note_misses(context, command, &keys),
         // XREADGROUP creates its consumer before it blocks.
@@ -122,7 +122,7 @@ fn inspect_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a 
     let selected = std::mem::replace(&mut locked.database, database);
     let existed = locked.exists(name).unwrap_or(true);
     // For a transaction, only the seat knows whether the expiry has been published.
-    let was_unreaped = !existed && locked.stage.draft.is_none() && locked.is_unreaped(name);
+    let was_unreaped = !existed && !locked.runs_on_copies() && locked.is_unreaped(name);
     let by_fields = was_unreaped && locked.has_only_expired_fields(name);
     locked.database = selected;
     Key {

@@ -184,7 +184,7 @@ impl Scratch {
             return Ok(None);
         }
         drop(context);
-        if write_batch.has_stopped_script {
+        if write_batch.command.has_stopped_script {
             return Ok(Some(Made {
                 reply,
                 touched: Vec::new(),

@@ -60,6 +60,7 @@ pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;
 pub use repair::rebuild::RebuildState;
 pub use storage::wal::barrier::Moment;
+pub(crate) use storage::wal::batch::Shape;
 pub use storage::wal::batch::WriteBatch;
 pub use storage::wal::commit::{Committed, LOG_FAILED};
 

@@ -5,10 +5,11 @@ use crate::datatypes::ordered::{Item, Ordered};
 use crate::node::control::heartbeats::Heartbeats;
 use crate::node::keyspace::Keyspace;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Node, Place, Policy};
+use crate::node::{Node, Place, Policy, Shape, WriteBatch};
 use crate::record::{Collection, Kind};
 use crate::replication::DataPlane;
-use crate::types::{Actor, Database, Hlc};
+use crate::store::log::EntryKind;
+use crate::types::{Actor, Database, Hlc, KeyLocation, PartitionId, Token};
 
 #[doc(hidden)]
 impl Node {
@@ -18,6 +19,40 @@ impl Node {
 
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
         self.enqueue_policy(prefix, policy)
+    }
+}
+
+#[doc(hidden)]
+impl WriteBatch {
+    #[expect(clippy::too_many_arguments, reason = "released")]
+    pub fn record(
+        &mut self,
+        partition: PartitionId,
+        database: Database,
+        token: Token,
+        key: &[u8],
+        record: &[u8],
+        change: i8,
+        at: Hlc,
+    ) {
+        let key = KeyLocation::new(partition, database, token).with_key(key);
+        self.add_record(key, record, change, at);
+    }
+
+    pub fn shaped(
+        &mut self,
+        location: (PartitionId, Database, Token),
+        key: &[u8],
+        shape: Shape<'_>,
+        change: i8,
+        at: Hlc,
+    ) {
+        let key = KeyLocation::new(location.0, location.1, location.2).with_key(key);
+        self.add(key, shape, change, at);
+    }
+
+    pub fn own(&mut self, kind: EntryKind, bytes: &[u8]) {
+        self.add_opaque(kind, bytes);
     }
 }
 

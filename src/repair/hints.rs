@@ -196,7 +196,7 @@ impl HandoffDriver {
     }
 
     fn log(&self, kind: EntryKind, bytes: &[u8]) {
-        self.worker.write_batch.borrow_mut().own(kind, bytes);
+        self.worker.write_batch.borrow_mut().add_opaque(kind, bytes);
     }
 
     /// Reports finished and failed deliveries to the state machines, and collects their effects.

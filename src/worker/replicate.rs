@@ -196,7 +196,10 @@ mod tests {
         worker.send_piece(worker.node.clock.now());
         assert!(!is_wanted());
         worker.write_batch.borrow_mut().logged = true;
-        worker.write_batch.borrow_mut().own(EntryKind::MISSED, &[]);
+        worker
+            .write_batch
+            .borrow_mut()
+            .add_opaque(EntryKind::MISSED, &[]);
         worker.send_piece(worker.node.clock.now());
         assert!(is_wanted());
     }

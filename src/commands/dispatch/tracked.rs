@@ -72,7 +72,7 @@ pub(super) fn track_read(context: &Context<'_>, call: (&Command, Argv<'_>), was_
     }
     if call.0.spec.has(Flag::Readonly) {
         remember(context.node, context.session, call, false);
-    } else if context.keys.stage.draft.is_some() {
+    } else if context.keys.runs_on_copies() {
         note_write(context.session, call);
     }
 }

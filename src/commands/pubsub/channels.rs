@@ -207,7 +207,7 @@ pub(in crate::commands) fn send(context: &mut Context<'_>, argv: Argv<'_>) -> us
         // The node is about to exit, and has no client left.
         return 0;
     };
-    context.keys.stage.pushes.extend(published.push);
+    context.keys.stage.command.pushes.extend(published.push);
     published.receivers
 }
 

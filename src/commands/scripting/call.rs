@@ -204,7 +204,7 @@ impl Calls<'_, '_> {
     /// Counts an error in INFO. Skips it in a transaction, which reports its errors after the commit, and if the script
     /// is restarting or was stopped.
     fn count_error(&self, text: &str) {
-        if self.context.keys.stage.draft.is_none()
+        if !self.context.keys.runs_on_copies()
             && self.cold.is_none()
             && self.watchdog.verdict().is_none()
         {
@@ -248,7 +248,7 @@ impl Calls<'_, '_> {
         self.context.reply.truncate(from);
         // A transaction runs no audited command, but answers with an error in its place.
         if let Err(text) = &value
-            && self.context.keys.stage.draft.is_some()
+            && self.context.keys.runs_on_copies()
         {
             self.note_refusal(texts.argv(), text);
         }
@@ -281,7 +281,7 @@ impl Calls<'_, '_> {
             return Err(CommandError::text(text));
         }
         self.context.keys.database = self.context.session.database;
-        let is_buffered = self.context.keys.stage.draft.is_some();
+        let is_buffered = self.context.keys.runs_on_copies();
         if self.cold.is_some() {
             return Err(CommandError::text(RESTARTING));
         }

@@ -249,11 +249,7 @@ fn admitted(
     }
     let mut flags = said.unwrap_or_default();
     flags.only_reads |= only_reads;
-    if said.is_some()
-        && !flags.only_reads
-        && !flags.allows_oom
-        && context.keys.stage.draft.is_none()
-    {
+    if said.is_some() && !flags.only_reads && !flags.allows_oom && !context.keys.runs_on_copies() {
         context
             .node
             .may_write_in_script(true, context.keys.stage)
@@ -270,7 +266,7 @@ fn run(
 ) -> Outcome {
     let (node, name) = (context.node, program.id());
     let flags = admitted(context, program, only_reads)?;
-    context.keys.stage.is_in_script = true;
+    context.keys.stage.command.is_in_script = true;
     let (database, in_exec) = (context.session.database, context.session.in_exec);
     // Commands do not block inside a script.
     context.session.in_exec = true;
@@ -303,7 +299,7 @@ fn run(
     let run = |engine: &mut Engine| execute(engine, &calls, program, argv.from(3));
     let ran = watchdog.watch(|| call::serve(&calls, || engine::with(run)));
     let calls = calls.into_inner();
-    calls.context.keys.stage.is_in_script = false;
+    calls.context.keys.stage.command.is_in_script = false;
     let session = &mut *calls.context.session;
     (session.database, session.in_exec) = (database, in_exec);
     session.script_since_us = None;
@@ -335,7 +331,7 @@ fn run(
             }
         }
     };
-    calls.context.keys.stage.has_stopped_script = calls.context.is_on_copies();
+    calls.context.keys.stage.command.has_stopped_script = calls.context.is_on_copies();
     Err(error)
 }
 

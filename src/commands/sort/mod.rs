@@ -68,7 +68,7 @@ pub(super) fn first_cold(keys: &mut Locked<'_>, command: &Command, argv: Argv<'_
 /// The first key among the arguments that must be loaded.
 fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> Option<&'a [u8]> {
     let mut sort = Sort::read(argv, stores).ok()?;
-    sort.is_in_script = keys.stage.is_in_script;
+    sort.is_in_script = keys.stage.command.is_in_script;
     let reach = |collection: &Collection| match collection.kinds().next() {
         None | Some(Kind::Hash | Kind::Stream) => Reach::Head,
         Some(kind) => match sort.ranks(kind, collection.count(kind)) {
@@ -89,7 +89,7 @@ fn elements(
     keys: &mut Locked<'_>,
     sort: &mut Sort<'_>,
 ) -> Result<(Option<Kind>, Vec<Text>), Refusal> {
-    sort.is_in_script = keys.stage.is_in_script;
+    sort.is_in_script = keys.stage.command.is_in_script;
     let (key, kind) = (sort.key, keys.kind(sort.key)?);
     let mut within = |kind, len| sort.take_ranks(kind, len).unwrap_or(0..len);
     let elements = match kind {

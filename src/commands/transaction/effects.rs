@@ -48,7 +48,7 @@ pub(crate) fn apply_effects<'e, 'a, T>(
         context.keys.now = effect.time(then, now);
         let (name, silent_writes) = (
             select(&mut context.keys, &effect.key),
-            context.keys.stage.silent_writes,
+            context.keys.stage.command.silent_writes,
         );
         // A replayed command may only read.
         let replaces_expired = !effect.existed && !effect.replays();
@@ -59,7 +59,7 @@ pub(crate) fn apply_effects<'e, 'a, T>(
         for operation in &effect.operations {
             if *operation == Operation::Touch
                 && effect.puts()
-                && context.keys.stage.silent_writes == silent_writes
+                && context.keys.stage.command.silent_writes == silent_writes
             {
                 // The put has changed a member, which is visible enough.
                 continue;

@@ -44,10 +44,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         portable: &Portable<'_>,
         actors: &[ActorIndex],
     ) -> Result<Restored, String> {
-        debug_assert!(
-            self.keys.stage.draft.is_none(),
-            "a merge into a copy is lost"
-        );
+        debug_assert!(!self.keys.runs_on_copies(), "a merge into a copy is lost");
         let (place, key, saved) = (self.place, self.key, self.localized(portable)?);
         if self.would_expire_later_writes(&saved)? {
             return Ok(Restored::Known);
@@ -55,7 +52,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         self.check_folds(&saved.record)?;
         let (unchanged, before) = (self.why_unchanged(&saved), self.digest());
         // Restored versions keep their dots, even if a sibling shadows them.
-        self.keys.stage.exact(true);
+        self.keys.stage.set_exact(true);
         let absorbed = if self.is_addition(&saved.record) {
             let (history, cells) = saved.record.into_parts();
             self.keys.take_delta((place, key), Delta { history, cells })
@@ -68,7 +65,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
                 actors,
             })
         };
-        self.keys.stage.exact(false);
+        self.keys.stage.set_exact(false);
         match absorbed.map_err(|error| format!("ERR {error}"))? {
             Absorbed::Cold => Err("TRYAGAIN the key is not loaded; nothing was written".to_owned()),
             // A value that has only added to the key's history is not restored.

@@ -124,7 +124,7 @@ impl Locked<'_> {
     /// Queues an event of a write. That of a dry run waits for the merge, because its transaction may abort.
     pub(in crate::node) fn note_event(&mut self, kind: EventKind, key: &[u8]) {
         let events = &self.keyspace.events;
-        match &mut self.stage.captured {
+        match &mut self.stage.command.captured {
             Some(captured) if events.is_on() => {
                 captured.events.push(Event::new(kind, self.database, key));
             }

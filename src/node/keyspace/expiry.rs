@@ -287,15 +287,8 @@ fn reap(
     }
     let minted = keyspace.clock.last();
     let change = -i8::from(is_gone);
-    write_batch.record(
-        at.id,
-        at.database,
-        at.token,
-        at.key,
-        &encoded,
-        change,
-        minted,
-    );
+    let key_ref = KeyLocation::new(at.id, at.database, at.token).with_key(at.key);
+    write_batch.add_record(key_ref, &encoded, change, minted);
     if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.change_count(at.token, -1);
@@ -470,7 +463,7 @@ pub(super) fn forget_one(
     space.hashes.toggle(token, gone.record());
     write_batch.table_bytes -= gone.bytes() as isize;
     if write_batch.logged {
-        write_batch.forgotten(key_ref, &decoded);
+        write_batch.add_collected(key_ref, &decoded);
         // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
             write_batch.dirty_bytes -= gone.bytes() as isize;

@@ -135,6 +135,12 @@ impl<'a> Locked<'a> {
         tick(self.keyspace, self.now, self.pinned.as_mut())
     }
 
+    /// Whether the keys are a transaction's copies, so that a write changes nothing until the transaction commits.
+    #[inline]
+    pub(crate) fn runs_on_copies(&self) -> bool {
+        self.stage.command.draft.is_some()
+    }
+
     /// The underlying keyspace.
     pub fn keyspace(&self) -> &'a Keyspace {
         self.keyspace
@@ -213,12 +219,12 @@ impl<'a> Locked<'a> {
 
     /// The cluster-wide ID of an actor.
     pub(in crate::node) fn name_of(&mut self, actor: ActorIndex) -> u64 {
-        match self.stage.minted_by {
+        match self.stage.scratch.minted_by {
             Some((known, name)) if known == actor => name,
             _ => {
                 let name = self.keyspace.actors.read().actor(actor);
                 let name = name.map_or(0, |actor| actor.0);
-                self.stage.minted_by = Some((actor, name));
+                self.stage.scratch.minted_by = Some((actor, name));
                 name
             }
         }

@@ -8,7 +8,7 @@
 //! - `write`, `collection`, `merge`: local writes and replicated writes.
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
 //! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
-//! - `events`: keyspace notifications.
+//! - `command_state`, `events`: the running command's modes and side effects, and keyspace notifications.
 //! - `actors`, `hlc`, `policy`, `merge_policy`: actors, the clock, conflict policies and their merge functions.
 //! - `prefetch`, `large_values`: optimisations.
 
@@ -16,6 +16,7 @@ pub(super) mod actors;
 pub(super) mod blocked;
 pub(super) mod cold_filter;
 pub mod collection;
+pub(super) mod command_state;
 pub(crate) mod events;
 pub mod eviction;
 pub mod expiry;

@@ -88,7 +88,7 @@ impl BeforeWrite {
     /// Call this before a write that may change nothing.
     #[inline]
     pub(crate) fn of(locked: &mut Locked<'_>, key: &[u8]) -> Self {
-        let is_observed = locked.stage.draft.is_some() || alias(locked, key).is_some();
+        let is_observed = locked.runs_on_copies() || alias(locked, key).is_some();
         Self {
             fingerprint: is_observed.then(|| locked.fingerprint(key)),
             notices: locked.stage.notices.mark(),
@@ -98,13 +98,13 @@ impl BeforeWrite {
     /// Hides the write from WATCH and tracking clients, because it has changed nothing visible.
     #[inline]
     pub(crate) fn changed_nothing(self, locked: &mut Locked<'_>, key: &[u8]) {
-        if let Some(captured) = &mut locked.stage.captured {
+        if let Some(captured) = &mut locked.stage.command.captured {
             captured.silence_last();
         }
         locked.stage.notices.withdraw(self.notices);
-        locked.stage.silent_writes += 1;
+        locked.stage.command.silent_writes += 1;
         match self.fingerprint {
-            Some(shown) if locked.stage.draft.is_some() => Copies(locked).silence(key, shown),
+            Some(shown) if locked.runs_on_copies() => Copies(locked).silence(key, shown),
             Some(shown) => set_alias(locked, key, shown),
             None => {}
         }

@@ -118,7 +118,7 @@ impl Locked<'_> {
             sums.siblings_created
                 .fetch_add((after - before.max(1)) as u64, Relaxed);
             // The merge of an intent sends the event, and its dry run does not.
-            if self.stage.captured.is_none() {
+            if self.stage.command.captured.is_none() {
                 self.keyspace.events.note(SIBLINGS, self.database, key);
             }
             sums.siblings_max.fetch_max(after as u64, Relaxed);
@@ -188,7 +188,13 @@ impl Locked<'_> {
     ) -> Result<(), Refusal> {
         let place = self.place(key);
         // A write that keeps the stamp changes only the expiry time.
-        if let Some(draft) = self.stage.draft.as_mut().filter(|_| stamp.is_none()) {
+        if let Some(draft) = self
+            .stage
+            .command
+            .draft
+            .as_mut()
+            .filter(|_| stamp.is_none())
+        {
             draft.replaced(self.database, key);
         }
         let stamp = stamp.or(self.backdated);

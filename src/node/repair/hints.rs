@@ -140,7 +140,7 @@ impl Handoff {
                 let mut bytes = Vec::new();
                 encode_entry(&entry, &mut bytes);
                 if !is_planted(Wrong::HintCountsAtOnce) {
-                    write_batch.own(EntryKind::HINT, &bytes);
+                    write_batch.add_opaque(EntryKind::HINT, &bytes);
                 }
                 true
             }
@@ -163,7 +163,7 @@ impl Handoff {
             for entry in machines.missed.note(owner.id, place, &one.key) {
                 bytes.clear();
                 missed_keys::encode_entry(&entry, &mut bytes);
-                write_batch.own(EntryKind::MISSED, &bytes);
+                write_batch.add_opaque(EntryKind::MISSED, &bytes);
                 machines.missed_changed = true;
             }
         }
@@ -180,7 +180,7 @@ impl Handoff {
         let mut bytes = Vec::new();
         let entry = machines.missed.note_partition(owner, partition);
         missed_keys::encode_entry(&entry, &mut bytes);
-        write_batch.own(EntryKind::MISSED, &bytes);
+        write_batch.add_opaque(EntryKind::MISSED, &bytes);
         machines.missed_changed = true;
     }
 

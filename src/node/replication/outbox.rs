@@ -1,7 +1,11 @@
 //! The operations that a worker has queued for replicas.
 //!
-//! Each peer has a batch, which is sent with the worker's next group. Operations are encoded as log entries and
-//! numbered consecutively. They are queued under the partition's lock, so those of one key are sent in order.
+//! An *operation* is a record, a delta or a hint, encoded as a log entry. Each peer has a [`Batch`] of them, which is
+//! sent with the worker's next group. They are numbered consecutively, so one number acknowledges many. They are queued
+//! under the partition's lock, so those of one key are sent in order.
+//!
+//! [`Fanout`] gives a write to every other owner in one of three ways: directly, as a hint to a fallback node, or as a
+//! key in the owner's missed list.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -14,8 +18,8 @@ use super::shared_entries::{LargeEntry, SharedEntries};
 use crate::node::AHEAD_BYTES;
 use crate::node::keyspace::Place;
 use crate::store::log::{
-    EntryKind, append_delta, append_delta_head, append_opaque, append_opaque_head, append_record,
-    append_record_head,
+    EntryKind, append_delta_head, append_delta_of, append_opaque, append_opaque_head,
+    append_record_head, append_record_of,
 };
 use crate::types::{Database, KeyRef, PartitionId, Token, Writes};
 
@@ -44,6 +48,7 @@ const NEXT_BYTES: usize = 16 << 10;
 pub struct Batch {
     /// The encoded log entries, with a placeholder for each large one.
     ops: Vec<u8>,
+    /// The large entries, in the order of their placeholders.
     large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
@@ -68,11 +73,12 @@ impl Batch {
     }
 
     /// Queues a large record by reference, without copying it.
-    fn share(&mut self, flags: u8, named: KeyRef<'_>, record: &Bytes) {
-        let place = (named.partition, named.database, named.token);
-        let (from, mut head) = (self.ops.len(), Vec::new());
-        append_record_head(&mut head, flags, place, named.key, record.len());
-        append(&mut self.ops, flags, named, &[]);
+    fn share(&mut self, flags: u8, key_ref: KeyRef<'_>, record: &Bytes) {
+        let place = key_ref.location().into_tuple();
+        let from = self.ops.len();
+        let mut head = Vec::new();
+        append_record_head(&mut head, flags, place, key_ref.key, record.len());
+        append_record_of(&mut self.ops, flags, key_ref, &[]);
         self.large.push(LargeEntry {
             placeholder: from..self.ops.len(),
             head: head.into(),
@@ -81,11 +87,12 @@ impl Batch {
     }
 
     /// Like [`Self::share`], for a delta.
-    fn share_delta(&mut self, flags: u8, named: KeyRef<'_>, delta: &Bytes) {
-        let place = (named.partition, named.database, named.token);
-        let (from, mut head) = (self.ops.len(), Vec::new());
-        append_delta_head(&mut head, flags, place, named.key, delta.len());
-        append_delta(&mut self.ops, flags, place, named.key, &[]);
+    fn share_delta(&mut self, flags: u8, key_ref: KeyRef<'_>, delta: &Bytes) {
+        let place = key_ref.location().into_tuple();
+        let from = self.ops.len();
+        let mut head = Vec::new();
+        append_delta_head(&mut head, flags, place, key_ref.key, delta.len());
+        append_delta_of(&mut self.ops, flags, key_ref, &[]);
         self.large.push(LargeEntry {
             placeholder: from..self.ops.len(),
             head: head.into(),
@@ -162,6 +169,13 @@ pub struct Touched {
     pub count: u32,
 }
 
+/// The role of the node that gets an operation.
+enum Receiver {
+    Owner,
+    /// It keeps the operation as a hint for an unreachable owner, and has no copy of the key.
+    Fallback,
+}
+
 /// A worker's outgoing operations for all peers.
 #[derive(Debug)]
 pub struct Fanout {
@@ -226,7 +240,7 @@ impl Fanout {
 
     /// The operations for one node.
     pub fn batch(&mut self, to: NodeIndex) -> &mut Batch {
-        batch(&mut self.batches, to)
+        batch_for(&mut self.batches, to)
     }
 
     /// The queued bytes for all nodes.
@@ -237,87 +251,94 @@ impl Fanout {
     }
 
     /// Queues a record for one node, as a repair.
-    pub fn repair(&mut self, to: NodeIndex, named: KeyRef<'_>, record: &[u8]) {
-        let batch = batch(&mut self.batches, to);
-        append(&mut batch.ops, PASSED_ON, named, record);
-        batch.repair_bytes += named.key.len() + record.len();
-        count(batch, to, &mut self.filled);
+    pub fn repair(&mut self, to: NodeIndex, key_ref: KeyRef<'_>, record: &[u8]) {
+        let batch = batch_for(&mut self.batches, to);
+        append_record_of(&mut batch.ops, PASSED_ON, key_ref, record);
+        batch.repair_bytes += key_ref.key.len() + record.len();
+        count_operation(batch, to, &mut self.filled);
     }
 
     /// Like [`Self::repair`], without copying the record.
-    pub fn repair_shared(&mut self, to: NodeIndex, named: KeyRef<'_>, record: &Bytes) {
-        let batch = batch(&mut self.batches, to);
-        batch.share(PASSED_ON, named, record);
-        batch.repair_bytes += named.key.len() + record.len();
-        count(batch, to, &mut self.filled);
+    pub fn repair_shared(&mut self, to: NodeIndex, key_ref: KeyRef<'_>, record: &Bytes) {
+        let batch = batch_for(&mut self.batches, to);
+        batch.share(PASSED_ON, key_ref, record);
+        batch.repair_bytes += key_ref.key.len() + record.len();
+        count_operation(batch, to, &mut self.filled);
     }
 
     /// Like [`Self::repair`], for a delta.
-    pub fn repair_delta(&mut self, to: NodeIndex, named: KeyRef<'_>, delta: &[u8]) {
-        let place = (named.partition, named.database, named.token);
-        let batch = batch(&mut self.batches, to);
-        append_delta(&mut batch.ops, PASSED_ON, place, named.key, delta);
-        batch.repair_bytes += named.key.len() + delta.len();
-        count(batch, to, &mut self.filled);
+    pub fn repair_delta(&mut self, to: NodeIndex, key_ref: KeyRef<'_>, delta: &[u8]) {
+        let batch = batch_for(&mut self.batches, to);
+        append_delta_of(&mut batch.ops, PASSED_ON, key_ref, delta);
+        batch.repair_bytes += key_ref.key.len() + delta.len();
+        count_operation(batch, to, &mut self.filled);
     }
 
     /// Queues a record for all targets of its partition.
     #[inline]
-    pub(in crate::node) fn record(&mut self, named: KeyRef<'_>, record: &[u8]) {
-        self.spread(named, record.len(), |batch, flags, _| {
-            append(&mut batch.ops, flags, named, record);
+    pub(in crate::node) fn queue_record(&mut self, key_ref: KeyRef<'_>, record: &[u8]) {
+        self.queue(key_ref, record.len(), |batch, flags, _| {
+            append_record_of(&mut batch.ops, flags, key_ref, record);
         });
     }
 
     /// Queues the patch for owners, which have its base version, and the full record for fallbacks.
-    pub(in crate::node) fn patch(&mut self, named: KeyRef<'_>, patch: &[u8], record: &[u8]) {
-        let place = (named.partition, named.database, named.token);
-        self.spread(named, patch.len(), |batch, flags, is_owner| {
-            if is_owner {
-                append_delta(&mut batch.ops, flags, place, named.key, patch);
-            } else {
-                append(&mut batch.ops, flags, named, record);
-            }
-        });
+    pub(in crate::node) fn queue_patch(
+        &mut self,
+        key_ref: KeyRef<'_>,
+        patch: &[u8],
+        record: &[u8],
+    ) {
+        self.queue(
+            key_ref,
+            patch.len(),
+            |batch, flags, receiver| match receiver {
+                Receiver::Owner => append_delta_of(&mut batch.ops, flags, key_ref, patch),
+                Receiver::Fallback => append_record_of(&mut batch.ops, flags, key_ref, record),
+            },
+        );
     }
 
-    /// Like [`Self::record`], without copying the record.
-    pub(in crate::node) fn shared(&mut self, named: KeyRef<'_>, record: &Bytes) {
-        self.spread(named, record.len(), |batch, flags, _| {
-            batch.share(flags, named, record);
+    /// Like [`Self::queue_record`], without copying the record.
+    pub(in crate::node) fn queue_shared(&mut self, key_ref: KeyRef<'_>, record: &Bytes) {
+        self.queue(key_ref, record.len(), |batch, flags, _| {
+            batch.share(flags, key_ref, record);
         });
     }
 
     /// Queues a delta for all targets of its partition.
-    pub(in crate::node) fn delta(&mut self, named: KeyRef<'_>, delta: &[u8]) {
+    pub(in crate::node) fn queue_delta(&mut self, key_ref: KeyRef<'_>, delta: &[u8]) {
         if delta.len() > AHEAD_BYTES {
-            return self.large_delta(named, delta);
+            return self.queue_large_delta(key_ref, delta);
         }
-        let place = (named.partition, named.database, named.token);
-        self.spread(named, delta.len(), |batch, flags, _| {
-            append_delta(&mut batch.ops, flags, place, named.key, delta);
+        self.queue(key_ref, delta.len(), |batch, flags, _| {
+            append_delta_of(&mut batch.ops, flags, key_ref, delta);
         });
     }
 
     /// All targets and their frames share one copy.
     #[cold]
-    fn large_delta(&mut self, named: KeyRef<'_>, delta: &[u8]) {
+    fn queue_large_delta(&mut self, key_ref: KeyRef<'_>, delta: &[u8]) {
         let shared = LazyCell::new(|| Bytes::copy_from_slice(delta));
-        self.spread(named, delta.len(), |batch, flags, _| {
-            batch.share_delta(flags, named, &shared);
+        self.queue(key_ref, delta.len(), |batch, flags, _| {
+            batch.share_delta(flags, key_ref, &shared);
         });
     }
 
     /// Queues one operation for every target of its partition, as a hint if the target is a fallback. Records the key
-    /// as missed for unreachable owners without a fallback. `put` encodes the operation, given its flags and whether
-    /// the target is an owner.
+    /// as missed for unreachable owners without a fallback. `encode` appends the operation with the given flags.
     #[inline]
-    fn spread(&mut self, named: KeyRef<'_>, bytes: usize, put: impl Fn(&mut Batch, u8, bool)) {
+    fn queue(
+        &mut self,
+        key_ref: KeyRef<'_>,
+        bytes: usize,
+        encode: impl Fn(&mut Batch, u8, Receiver),
+    ) {
         if !self.on {
             return;
         }
         if self.defers {
-            return self.defer(named, bytes);
+            return self.defer(key_ref, bytes);
         }
         let mut flags = match self.writes {
             Writes::Local => ZONE_LOCAL | EXACT,
@@ -325,61 +346,54 @@ impl Fanout {
             Writes::Global => 0,
         };
         match self.touched.last_mut() {
-            Some(last) if last.partition == named.partition => {
+            Some(last) if last.partition == key_ref.partition => {
                 last.count += 1;
                 flags |= UNITED;
             }
             _ => self.touched.push(Touched {
-                partition: named.partition,
+                partition: key_ref.partition,
                 count: 1,
             }),
         }
-        let Self {
-            view: routing,
-            batches,
-            filled,
-            missed,
-            writes,
-            congested,
-            ..
-        } = self;
-        let route = routing.route_for(*writes, named.partition);
+        let route = self.view.route_for(self.writes, key_ref.partition);
         for target in &route.targets {
-            let stands_for = target.stands_for.and_then(|owner| routing.node(owner));
-            let batch = batch(batches, target.to);
+            let stands_for = target.stands_for.and_then(|owner| self.view.node(owner));
+            let batch = batch_for(&mut self.batches, target.to);
             match stands_for {
-                None => put(batch, flags, true),
+                None => encode(batch, flags, Receiver::Owner),
                 Some(owner) => {
                     let mut hint = Batch::default();
                     hint.ops.extend_from_slice(&owner.id.0.to_le_bytes());
-                    put(&mut hint, 0, false);
+                    encode(&mut hint, 0, Receiver::Fallback);
                     batch.add_hint(hint);
                 }
             }
-            count(batch, target.to, filled);
+            count_operation(batch, target.to, &mut self.filled);
         }
+        // A local write also goes to the owners in other zones, but does not wait for them.
+        let congested = &self.congested;
         for &owner in route.remote.iter().filter(|it| !congested.contains(it)) {
-            let batch = batch(batches, owner);
-            put(batch, flags, true);
-            count(batch, owner, filled);
+            let batch = batch_for(&mut self.batches, owner);
+            encode(batch, flags, Receiver::Owner);
+            count_operation(batch, owner, &mut self.filled);
         }
         let skipped = route.remote.iter().filter(|it| congested.contains(it));
         for owner in route.missed.iter().chain(skipped) {
-            missed.push(named.missed_by(*owner, bytes));
+            self.missed.push(key_ref.missed_by(*owner, bytes));
         }
     }
 
     #[cold]
-    fn defer(&mut self, named: KeyRef<'_>, bytes: usize) {
-        let owners = self.view.route(named.partition).keepers();
+    fn defer(&mut self, key_ref: KeyRef<'_>, bytes: usize) {
+        let owners = self.view.route(key_ref.partition).keepers();
         let others = owners.filter(|it| *it != NodeIndex::ME);
         self.missed
-            .extend(others.map(|owner| named.missed_by(owner, bytes)));
+            .extend(others.map(|owner| key_ref.missed_by(owner, bytes)));
     }
 }
 
 #[inline]
-fn batch(batches: &mut Vec<Batch>, to: NodeIndex) -> &mut Batch {
+fn batch_for(batches: &mut Vec<Batch>, to: NodeIndex) -> &mut Batch {
     let place = usize::from(to.0);
     if place >= batches.len() {
         batches.resize_with(place + 1, Batch::default);
@@ -391,23 +405,12 @@ fn batch(batches: &mut Vec<Batch>, to: NodeIndex) -> &mut Batch {
 
 /// Counts an operation that was added to a node's batch.
 #[inline]
-fn count(batch: &mut Batch, to: NodeIndex, filled: &mut Vec<NodeIndex>) {
+fn count_operation(batch: &mut Batch, to: NodeIndex, filled: &mut Vec<NodeIndex>) {
     if batch.is_empty() {
         filled.push(to);
     }
     batch.count += 1;
     batch.last += 1;
-}
-
-#[inline]
-fn append(out: &mut Vec<u8>, flags: u8, named: KeyRef<'_>, record: &[u8]) {
-    let KeyRef {
-        partition,
-        database,
-        token,
-        key,
-    } = named;
-    append_record(out, flags, partition, database, token, key, record);
 }
 
 #[cfg(test)]
@@ -417,23 +420,24 @@ mod tests {
     #[test]
     fn a_shared_record_encodes_like_a_copied_one() {
         let record = Bytes::from(vec![7; 300]);
-        let named = KeyRef {
+        let key_ref = KeyRef {
             partition: PartitionId(1),
             database: Database(0),
             token: Token(2),
             key: b"key",
         };
-        let entries = |put: &dyn Fn(&mut Batch)| {
+        let entries = |encode: &dyn Fn(&mut Batch)| {
             let (mut batch, mut hint) = (Batch::default(), Batch::default());
-            append(&mut batch.ops, 0, named, b"small");
-            put(&mut batch);
+            append_record_of(&mut batch.ops, 0, key_ref, b"small");
+            encode(&mut batch);
             hint.ops.extend_from_slice(&[9; 16]);
-            put(&mut hint);
+            encode(&mut hint);
             batch.add_hint(hint);
             (batch.len(), batch.take_shared().1)
         };
-        let (length, copied) = entries(&|batch| append(&mut batch.ops, EXACT, named, &record));
-        let (shared_length, shared) = entries(&|batch| batch.share(EXACT, named, &record));
+        let (length, copied) =
+            entries(&|batch| append_record_of(&mut batch.ops, EXACT, key_ref, &record));
+        let (shared_length, shared) = entries(&|batch| batch.share(EXACT, key_ref, &record));
         assert_eq!([shared_length, shared.bytes()], [length; 2]);
         let omitted: Vec<usize> = shared.placeholders().map(|(_, bytes)| bytes).collect();
         assert_eq!(omitted, [0, 300, 300]);
@@ -446,16 +450,15 @@ mod tests {
     #[test]
     fn a_shared_delta_encodes_like_a_copied_one() {
         let delta = Bytes::from(vec![7; 300]);
-        let named = KeyRef {
+        let key_ref = KeyRef {
             partition: PartitionId(1),
             database: Database(0),
             token: Token(2),
             key: b"key",
         };
-        let place = (named.partition, named.database, named.token);
         let (mut batch, mut copied) = (Batch::default(), Vec::new());
-        batch.share_delta(EXACT, named, &delta);
-        append_delta(&mut copied, EXACT, place, named.key, &delta);
+        batch.share_delta(EXACT, key_ref, &delta);
+        append_delta_of(&mut copied, EXACT, key_ref, &delta);
         let shared = batch.take_shared().1;
         let omitted: Vec<usize> = shared.placeholders().map(|(_, bytes)| bytes).collect();
         assert_eq!(omitted, [300]);

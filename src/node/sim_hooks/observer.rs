@@ -121,7 +121,7 @@ pub(in crate::node) fn committed(id: TransactionId, key: &Key) {
 /// A key is about to change.
 #[inline]
 pub(in crate::node) fn changing(locked: &Locked<'_>, place: Place, key: &[u8]) {
-    if is_observing() && locked.stage.is_writing() {
+    if is_observing() && locked.stage.is_replicating() {
         note_unloaded(locked, place, key);
         tell_change(locked, key, Change::Writing(copy_at(locked, place, key)));
     }
@@ -133,7 +133,7 @@ pub(in crate::node) fn changed(locked: &Locked<'_>, place: Place, key: &[u8]) {
     if is_observing() {
         let written = locked
             .stage
-            .is_writing()
+            .is_replicating()
             .then(|| copy_at(locked, place, key));
         tell_change(locked, key, written.map_or(Change::Merged, Change::Written));
     }

@@ -61,7 +61,10 @@ pub(super) fn apply(
             keys.set_expiry(key, *expiry)?;
         }
         Operation::Patch { pieces, expiry } => {
-            let (deadline, captured) = (Deadline::exactly(*expiry), keys.stage.captured.as_ref());
+            let (deadline, captured) = (
+                Deadline::exactly(*expiry),
+                keys.stage.command.captured.as_ref(),
+            );
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;
             } else {

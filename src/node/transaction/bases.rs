@@ -117,7 +117,7 @@ fn save_bases(keys: &mut Locked<'_>, place: Place, key: &[u8], has_seen: &dyn Fn
         return;
     }
     // A dry run changes only copies.
-    if keys.stage.captured.is_some() {
+    if keys.stage.command.captured.is_some() {
         return;
     }
     let database = keys.database;
@@ -169,19 +169,21 @@ fn change_ledger(
     at: PartitionId,
     change: impl FnOnce(Ledger<'_, '_>) -> Result<(), Refusal>,
 ) {
-    let (was_replicating, was_deferring) =
-        (keys.stage.set_replicating(true), keys.stage.defer(true));
+    let (was_replicating, was_deferring) = (
+        keys.stage.set_replicating(true),
+        keys.stage.set_deferring(true),
+    );
     if let Err(refusal) = change(Ledger::new(keys, at)) {
         tracing::error!(%refusal, "failed to update the saved strings of a transaction");
     }
-    keys.stage.defer(was_deferring);
+    keys.stage.set_deferring(was_deferring);
     keys.stage.set_replicating(was_replicating);
     keys.forget_places();
 }
 
 /// Follows a new intent with an empty patch of each base, which only a holder acknowledges.
 pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
-    keys.stage.exact(true);
+    keys.stage.set_exact(true);
     for (key, patch) in deltas.patches() {
         let name = select(keys, key);
         let place = keys.place(name);
@@ -196,10 +198,10 @@ pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
         };
         if let Some(fanout) = &mut keys.stage.fanout {
             let empty = Patch::between(base.dot(), &base.hollow, base.length, &[]);
-            fanout.delta(named, &empty);
+            fanout.queue_delta(named, &empty);
         }
     }
-    keys.stage.exact(false);
+    keys.stage.set_exact(false);
 }
 
 /// Loads all ledgers that have entries, before a starting node merges anything.

@@ -329,7 +329,7 @@ impl Copies<'_, '_> {
         keyspace.adopt_policies(real);
         let mut write_batch = WriteBatch::sampling(Sampler::seeded(seed));
         // List positions end in their writer's name, which must differ between nodes.
-        write_batch.minted_by = Some((actor, own_actor(real).0));
+        write_batch.scratch.minted_by = Some((actor, own_actor(real).0));
         (keyspace, write_batch)
     }
 
@@ -384,12 +384,12 @@ impl Copies<'_, '_> {
     fn unrecorded<T>(&mut self, change: impl FnOnce(&mut Draft, &mut Locked<'_>) -> T) -> T {
         let keys = &mut *self.0;
         let (database, writes) = (keys.database, keys.stage.writes);
-        let mut draft = keys.stage.draft.take().unwrap_or_default();
+        let mut draft = keys.stage.command.draft.take().unwrap_or_default();
         let before = keys.stage.table_bytes;
         let result = change(&mut draft, keys);
         let copied = (keys.stage.table_bytes - before).max(0);
         draft.sources.count(copied.cast_unsigned());
-        keys.stage.draft = Some(draft);
+        keys.stage.command.draft = Some(draft);
         (keys.database, keys.stage.writes) = (database, writes);
         keys.forget_places();
         result
@@ -483,7 +483,7 @@ impl Copies<'_, '_> {
 
     /// Ends the run: the draft, and its effects in order.
     pub(crate) fn finish(self) -> (Box<Draft>, Vec<Effect>) {
-        let mut draft = self.0.stage.draft.take().unwrap_or_default();
+        let mut draft = self.0.stage.command.draft.take().unwrap_or_default();
         let mut effects = std::mem::take(&mut draft.effects);
         for (key, tracked) in &mut draft.keys {
             draft.sources.check_string(key);

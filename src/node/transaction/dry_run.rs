@@ -24,7 +24,7 @@ use crate::protocol::transaction::{Key, LockId, TransactionId};
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Patch, Record};
 use crate::store::table::{Content, Entry, entry};
-use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token, WallMs};
+use crate::types::{Actor, ActorIndex, Database, Hlc, KeyRef, PartitionId, WallMs};
 
 /// An intent lists an actor table up to this length whole, which is cheaper than finding the actors that it uses.
 const FEW_ACTORS: usize = 8;
@@ -46,18 +46,12 @@ pub(in crate::node) struct Captured {
 
 impl Captured {
     #[cold]
-    pub(in crate::node) fn push(
-        &mut self,
-        database: Database,
-        token: Token,
-        key: &[u8],
-        shape: Shape<'_>,
-        at: Hlc,
-    ) {
+    pub(in crate::node) fn push(&mut self, key: KeyRef<'_>, shape: Shape<'_>, at: Hlc) {
         let (Shape::Delta(bytes) | Shape::Record(bytes)) = shape;
+        let (_, database, token) = key.location().into_tuple();
         self.keys.insert(LockId { database, token }, at);
         self.writes.push(Write {
-            key: Key::new(database, key),
+            key: Key::new(database, key.key),
             is_delta: matches!(shape, Shape::Delta(_)),
             is_silent: false,
             bytes: bytes.into(),
@@ -116,8 +110,11 @@ impl DryRun {
             }
         }
         keys.now = now;
-        debug_assert!(keys.stage.captured.is_none(), "dry runs do not nest");
-        keys.stage.captured = Some(captured);
+        debug_assert!(
+            keys.stage.command.captured.is_none(),
+            "dry runs do not nest"
+        );
+        keys.stage.command.captured = Some(captured);
         let mut run = Self {
             partition,
             began: keys.tick(),
@@ -141,7 +138,7 @@ impl DryRun {
         replies: Replies,
     ) -> Deltas {
         self.swap(keys);
-        let mut captured = *keys.stage.captured.take().unwrap_or_default();
+        let mut captured = *keys.stage.command.captured.take().unwrap_or_default();
         for write in &mut captured.writes {
             if let Some(hollowed) = captured.hollowed.get(&write.key) {
                 hollowed.complete(keys, write, epoch.is_some());

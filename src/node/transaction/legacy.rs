@@ -63,12 +63,12 @@ impl Applier for LegacyApplier {
         operation: &Operation,
     ) -> Result<(), Refusal> {
         // Clients may have written since the prepare, so a version that turns out to be shadowed must not be restamped.
-        keys.stage.exact(true);
+        keys.stage.set_exact(true);
         let applied = match &self.late {
             Some(history) => self.apply_late(keys, key, operation, history),
             None => apply(keys, key, operation, Some(self.resolution.tag)),
         };
-        keys.stage.exact(false);
+        keys.stage.set_exact(false);
         applied
     }
 }

@@ -14,8 +14,8 @@ use crate::protocol::transaction::deltas::{Deltas, Write};
 use crate::protocol::transaction::{Branch, Key};
 use crate::record::{CodecError, Patch};
 use crate::store::table::entry;
+use crate::types::ActorIndex;
 use crate::types::planted::has_injected_bug;
-use crate::types::{ActorIndex, KeyRef};
 
 /// A greater actor index can only come from a damaged intent.
 const ACTOR_INDEX_MAX: u64 = 1 << 24;
@@ -78,11 +78,11 @@ pub(crate) fn merge_deltas(
     // As after any local write, the next one may extend its interval, unless a later write may have been dropped.
     let is_mine = reservation.is_some_and(|it| held.last_dropped <= Some(it.prepared));
     // A restamp would give a write a second dot.
-    keys.stage.exact(true);
+    keys.stage.set_exact(true);
     for write in &deltas.writes {
         replicate(keys, write, is_mine);
     }
-    keys.stage.exact(false);
+    keys.stage.set_exact(false);
     Ok(())
 }
 
@@ -166,20 +166,15 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     {
         found.change_state(entry::MINE, 0);
     }
-    let named = KeyRef {
-        partition: place.partition,
-        database,
-        token: place.token,
-        key,
-    };
+    let key_ref = place.in_database(database).with_key(key);
     let Some(fanout) = keys.stage.fanout.as_mut().filter(|it| it.on) else {
         return;
     };
     let long_string = if write.is_delta {
-        fanout.delta(named, &write.bytes);
+        fanout.queue_delta(key_ref, &write.bytes);
         Patch::decode(&write.bytes).ok().map(|patch| patch.made)
     } else {
-        fanout.record(named, &write.bytes);
+        fanout.queue_record(key_ref, &write.bytes);
         let long = Some(&*write.bytes).filter(|it| it.len() >= LONG_BYTES);
         long.and_then(Outline::of).map(|it| it.dot())
     };

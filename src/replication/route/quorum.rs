@@ -113,7 +113,7 @@ impl Router<'_> {
         w: Option<u8>,
         dw: Option<u8>,
     ) {
-        let needs_registration = !keys.stage.pushes.is_empty() && self.push_messages(keys);
+        let needs_registration = !keys.stage.command.pushes.is_empty() && self.push_messages(keys);
         if let Some(deadline_us) = self.hop.deadline_us {
             self.plane.restamps.limit(deadline_us);
         }
@@ -164,7 +164,7 @@ impl Router<'_> {
     #[inline(never)]
     fn push_messages(&mut self, keys: &mut Locked<'_>) -> bool {
         let writes = self.command.places.writes();
-        for push in keys.stage.pushes.drain(..) {
+        for push in keys.stage.command.pushes.drain(..) {
             self.plane
                 .push_awaited(&push, writes, self.pending, |to, number, pending| {
                     pending.told.push((to, number));

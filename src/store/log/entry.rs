@@ -3,7 +3,7 @@
 
 use smallvec::SmallVec;
 
-use crate::types::{Database, PartitionId, Token};
+use crate::types::{Database, KeyRef, PartitionId, Token};
 
 /// The type of an entry. Unknown kinds decode as opaque bytes, but replay may skip only those from
 /// [`EntryKind::OPTIONAL`] on.
@@ -116,6 +116,19 @@ pub fn append_record(
     append_place(out, flags, (partition, database, token));
     append_bytes(out, key);
     append_bytes(out, record);
+}
+
+/// Like [`append_record`], for a key that has its location.
+#[inline]
+pub(crate) fn append_record_of(out: &mut Vec<u8>, flags: u8, key: KeyRef<'_>, record: &[u8]) {
+    let (partition, database, token) = key.location().into_tuple();
+    append_record(out, flags, partition, database, token, key.key, record);
+}
+
+/// Like [`append_delta`], for a key that has its location.
+#[inline]
+pub(crate) fn append_delta_of(out: &mut Vec<u8>, flags: u8, key: KeyRef<'_>, delta: &[u8]) {
+    append_delta(out, flags, key.location().into_tuple(), key.key, delta);
 }
 
 /// Like [`append_record`], but stops after the record's length. The caller adds the record later.

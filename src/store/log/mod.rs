@@ -37,7 +37,7 @@ pub use entry::{
     APPEARED, Body, DeltaRef, Entries, EntryKind, EntryRef, MalformedEntry, VANISHED, append_delta,
     append_opaque, append_record, append_record_head, append_record_parts, append_record_with,
 };
-pub(crate) use entry::{append_delta_head, append_opaque_head};
+pub(crate) use entry::{append_delta_head, append_delta_of, append_opaque_head, append_record_of};
 pub use format::{MAX_GROUP_BYTES, VERSION};
 pub(crate) use pieces::pieces_of;
 pub use pieces::{Pieces, pieces};

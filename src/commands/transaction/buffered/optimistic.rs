@@ -119,7 +119,7 @@ impl Job {
                 published: std::mem::take(&mut write_batch.published),
                 ..Executed::default()
             };
-            if std::mem::take(&mut write_batch.has_stopped_script) {
+            if std::mem::take(&mut write_batch.command.has_stopped_script) {
                 one.forget_script();
             }
             executed.push(one);

@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
             // After an interrupted command, the later ones run all the same, to show what they lack.
             if let Some(mut executed) = executed {
                 executed.reply = replies.keep(executed.reply);
-                if self.write_batch.has_stopped_script {
+                if self.write_batch.command.has_stopped_script {
                     return Err(EarlyEnd::Stopped(Box::new(StoppedScript {
                         job: index,
                         command: position,

@@ -15,7 +15,7 @@ use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::{Shape, WriteBatch};
 use crate::record::{self, Collection, Record};
 use crate::store::table::{Content, Entry, entry};
-use crate::types::{Database, Hlc, WallMs};
+use crate::types::{Database, Hlc, KeyRef, WallMs};
 
 /// The parameters for storing a changed collection.
 pub(in crate::node) struct Settled<'k> {
@@ -106,7 +106,12 @@ impl Locked<'_> {
     }
 }
 
-impl Settled<'_> {
+impl<'k> Settled<'k> {
+    #[inline]
+    pub(super) fn key_ref(&self) -> KeyRef<'k> {
+        self.place.in_database(self.database).with_key(self.key)
+    }
+
     /// Stores the collection, as a plain record if it has no elements, and adds the change to the write batch.
     pub(in crate::node) fn settle(
         &self,
@@ -115,10 +120,7 @@ impl Settled<'_> {
         mut collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
-        let Place {
-            partition: id,
-            token,
-        } = self.place;
+        let token = self.place.token;
         let space = partition.space_mut(self.database);
         space.will_change(token, self.key);
         collection.forget_survivors();
@@ -132,13 +134,7 @@ impl Settled<'_> {
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
             let change = self.settle_in_place(space, write_batch, (number, collection), shape);
             space.count_write(token, change);
-            return write_batch.shaped(
-                (id, self.database, token),
-                self.key,
-                shape,
-                change,
-                self.last,
-            );
+            return write_batch.add(self.key_ref(), shape, change, self.last);
         }
         let live = collection.has_value();
         let logged = write_batch.logged;
@@ -203,8 +199,7 @@ impl Settled<'_> {
         if let Some(at) = deadline {
             space.expiring.insert((at, token));
         }
-        let at = (id, self.database, token);
-        write_batch.shaped(at, self.key, shape, change, self.last);
+        write_batch.add(self.key_ref(), shape, change, self.last);
         space.count_write(token, change);
         if !live {
             space.dead.push(self.last, token);
@@ -219,7 +214,7 @@ impl Settled<'_> {
         collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
-        let mut record = std::mem::take(&mut write_batch.packed);
+        let mut record = std::mem::take(&mut write_batch.scratch.packed);
         record.clear();
         collection.encode_packed(self.deadline, &mut record);
         // Most writes compute the old Merkle digest when they open a packed record. 0 means that it is unknown.
@@ -234,7 +229,7 @@ impl Settled<'_> {
             (&record, [old_digest, new_digest]),
             shape,
         );
-        write_batch.packed = record;
+        write_batch.scratch.packed = record;
     }
 
     /// Stores a packed record, with the Merkle digests of the old and the new one if they are known.
@@ -257,14 +252,13 @@ impl Settled<'_> {
             mine: self.mine,
         };
         let content = Content::Written(record.len(), |to: &mut [u8]| to.copy_from_slice(record));
-        let at = (self.place.partition, self.database, self.place.token);
         write.install(
             space,
             write_batch,
             (content, entry::COLLECTION),
             digests,
             |write_batch, _, change| {
-                write_batch.shaped(at, self.key, shape, change, self.last);
+                write_batch.add(self.key_ref(), shape, change, self.last);
             },
         );
     }

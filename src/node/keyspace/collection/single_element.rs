@@ -23,7 +23,10 @@ impl Locked<'_> {
         if is_planted(Wrong::ClockBeforeCells) || is_planted(Wrong::PlacesGoByTime) {
             return None;
         }
-        if self.stage.draft.is_some() || self.stage.captured.is_some() || self.backdated.is_some() {
+        if self.runs_on_copies()
+            || self.stage.command.captured.is_some()
+            || self.backdated.is_some()
+        {
             return None;
         }
         let place = self.place(key);
@@ -66,9 +69,9 @@ impl Locked<'_> {
         if !found.is(entry::MINE) || space.waiting.has_waiters(key) {
             return None;
         }
-        write_batch.packed.clear();
-        let applied = put.apply(found.record(), tick, &mut write_batch.packed)?;
-        let mut buffer = std::mem::take(&mut write_batch.packed);
+        write_batch.scratch.packed.clear();
+        let applied = put.apply(found.record(), tick, &mut write_batch.scratch.packed)?;
+        let mut buffer = std::mem::take(&mut write_batch.scratch.packed);
         let length = buffer.len();
         if write_batch.has_consumer() {
             let (put, interval) = (applied.put, applied.interval);
@@ -85,12 +88,11 @@ impl Locked<'_> {
             space.hashes.toggle(token, record);
             found.set_record(length, |to| to.copy_from_slice(record));
             space.newest = space.newest.max(settled.last);
-            let at = (place.partition, settled.database, token);
-            write_batch.shaped(at, key, Shape::Delta(delta), 0, settled.last);
+            write_batch.add(settled.key_ref(), Shape::Delta(delta), 0, settled.last);
         } else {
             settled.install_packed(space, write_batch, (record, [None; 2]), Shape::Delta(delta));
         }
-        write_batch.packed = buffer;
+        write_batch.scratch.packed = buffer;
         observer::changed(self, place, key);
         Some(applied.effect)
     }
@@ -128,7 +130,7 @@ impl Locked<'_> {
         settled.is_noted = is_noted(found, settled.used, write_batch.logged);
         (settled.number, settled.last) = (Some(number), mint.dot.hlc);
         let mut list = space.collections.lend(number)?;
-        let mut delta = write_batch.take_delta_buffer();
+        let mut delta = write_batch.scratch.take_delta();
         if write_batch.has_consumer() {
             let put = PutElement::new(&next.1, mint.dot, value);
             put.encode_delta(Kind::List, mint.interval(), None, &mut delta);
@@ -136,7 +138,7 @@ impl Locked<'_> {
         list.push_beyond(next, Brief::from(value), mint, is_last);
         let length = list.count(Kind::List);
         settled.settle(partition, write_batch, list, Shape::Delta(&delta));
-        write_batch.keep_delta_buffer(delta);
+        write_batch.scratch.keep_delta(delta);
         observer::changed(self, place, key);
         Some(length)
     }

@@ -194,7 +194,7 @@ impl Change<'_, '_> {
         to: &Value,
         tag: Option<IntentTag>,
     ) {
-        if let Some(draft) = &mut self.locked.stage.draft {
+        if let Some(draft) = &mut self.locked.stage.command.draft {
             let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
             let before = collection.element(self.kind, element).map(Element::value);
             draft.incremented(self.locked.database, self.key, self.kind, element, before);
@@ -222,7 +222,7 @@ impl Change<'_, '_> {
         };
         collection.increment_with((kind, element), to, mint, rules, &actors, known);
         drop(actors);
-        if self.locked.stage.draft.is_none() {
+        if !self.locked.runs_on_copies() {
             self.note(element);
         }
     }
@@ -324,7 +324,7 @@ impl Change<'_, '_> {
             return self.space().collections.restore(lent);
         }
         let keyspace = self.locked.keyspace;
-        let bytes = if let Some(draft) = &mut self.locked.stage.draft {
+        let bytes = if let Some(draft) = &mut self.locked.stage.command.draft {
             if self.is_filled {
                 draft.filled(self.locked.database, self.key);
             }
@@ -350,7 +350,7 @@ impl Change<'_, '_> {
         };
         let (partition, write_batch) = self.locked.partition_and_write_batch(self.place.partition);
         settled.settle(partition, write_batch, collection, Shape::Delta(&bytes));
-        write_batch.keep_delta_buffer(bytes);
+        write_batch.scratch.keep_delta(bytes);
         observer::changed(self.locked, self.place, self.key);
     }
 }

@@ -25,7 +25,7 @@ impl Locked<'_> {
         let fanout = self.stage.fanout.as_ref();
         self.stage.logged
             && fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks))
-            && self.stage.draft.is_none()
+            && !self.runs_on_copies()
             && !keyspace.floors.is_alone()
             && !policy.strong
             && policy.ttl_seconds.is_none()

@@ -472,10 +472,10 @@ pub(crate) fn evict_stored(
 ) -> bool {
     let id = node.keyspace.partition_of(&key.name);
     // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
-    let was_deferring = write_batch.defer(!Role::Coordinator.may_evict(routing, id));
+    let was_deferring = write_batch.set_deferring(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
         && evict_everywhere(node, write_batch, routing, quorum, key.database, &*key.name);
-    write_batch.defer(was_deferring);
+    write_batch.set_deferring(was_deferring);
     is_evicted
 }
 

@@ -82,7 +82,15 @@ impl Locked<'_> {
         &mut self,
         key: &[u8],
     ) -> Option<(&mut StringExcerpt, Option<WallMs>)> {
-        if self.stage.draft.as_ref()?.sources.strings.is_empty() {
+        if self
+            .stage
+            .command
+            .draft
+            .as_ref()?
+            .sources
+            .strings
+            .is_empty()
+        {
             return None;
         }
         let expiry = self
@@ -90,7 +98,7 @@ impl Locked<'_> {
             .ok()?
             .filter(|it| it.value == StringExcerpt::PLACEHOLDER)?
             .expiry;
-        let strings = &mut self.stage.draft.as_mut()?.sources.strings;
+        let strings = &mut self.stage.command.draft.as_mut()?.sources.strings;
         let excerpt = strings.get_mut(&Key::new(self.database, key))?;
         (!excerpt.is_replaced).then_some((excerpt, expiry))
     }

@@ -200,9 +200,9 @@ impl Locked<'_> {
         else {
             return false;
         };
-        let mut buffer = std::mem::take(&mut write_batch.packed);
+        let mut buffer = std::mem::take(&mut write_batch.scratch.packed);
         let Some(merged) = puts.overwrite(found.record(), &mut buffer) else {
-            write_batch.packed = buffer;
+            write_batch.scratch.packed = buffer;
             return false;
         };
         let settled = Settled {
@@ -230,7 +230,7 @@ impl Locked<'_> {
         let record = (merged.record, digests);
         settled.install_packed(space, write_batch, record, Shape::Delta(&delta));
         drop(merged);
-        write_batch.packed = buffer;
+        write_batch.scratch.packed = buffer;
         observer::changed(self, place, key);
         self.detect_rollback(place, ours, puts.history.top(me));
         true
@@ -372,10 +372,10 @@ impl Locked<'_> {
         }
         if let Some(dead) = &stale_ttl {
             self.stage
-                .forgotten(place.in_database(database).with_key(key), dead);
+                .add_collected(place.in_database(database).with_key(key), dead);
         }
         if is_beside {
-            self.stage.own(EntryKind::BESIDE, &[]);
+            self.stage.add_opaque(EntryKind::BESIDE, &[]);
         }
         self.trim_clock(place.partition, &mut collection);
         self.settle((place, key, number), collection, (last, mine), shape);

@@ -54,9 +54,9 @@ impl Locked<'_> {
         record.backdate(mint.dot, self.backdated);
         self.note_siblings(key, before, after);
         Trimmer::at(self, place).trim(&mut record, &seen);
-        self.stage.exact(true);
+        self.stage.set_exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.exact(false);
+        self.stage.set_exact(false);
         Ok((record, mint.dot))
     }
 
@@ -79,9 +79,9 @@ impl Locked<'_> {
             None => record.cover(mint),
         }
         record.backdate(mint.dot, self.backdated);
-        self.stage.exact(true);
+        self.stage.set_exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.exact(false);
+        self.stage.set_exact(false);
         (record, mint.dot)
     }
 
@@ -126,11 +126,11 @@ impl Locked<'_> {
         let mut ours = space.collections.lend(number)?;
         let end = |gone| space.drop_generation(key, gone);
         ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);
-        self.stage.own(EntryKind::BESIDE, &[]);
-        self.stage.exact(true);
+        self.stage.add_opaque(EntryKind::BESIDE, &[]);
+        self.stage.set_exact(true);
         let (at, shape) = ((place, key, Some(number)), Shape::Record(&encoded));
         self.settle(at, ours, (mint.dot.hlc, true), shape);
-        self.stage.exact(false);
+        self.stage.set_exact(false);
         Some(mint.dot)
     }
 
@@ -154,9 +154,9 @@ impl Locked<'_> {
         observer::has_seen(self, key, context);
         record.delete_kind(context, mint, kind);
         Trimmer::at(self, place).trim(&mut record, &seen);
-        self.stage.exact(true);
+        self.stage.set_exact(true);
         self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.exact(false);
+        self.stage.set_exact(false);
         Ok(())
     }
 }

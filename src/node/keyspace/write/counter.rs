@@ -58,7 +58,7 @@ impl Locked<'_> {
         key: &[u8],
         sum: impl FnOnce(&[u8]) -> Result<i64, E>,
     ) -> Result<i64, E> {
-        if self.stage.draft.is_some() {
+        if self.runs_on_copies() {
             self.note_increment(key);
         }
         let place = self.place(key);
@@ -186,7 +186,7 @@ impl Locked<'_> {
             .keyspace
             .merge_function(key, &record, self.now)
             .is_some();
-        if is_merged && let Some(draft) = &mut self.stage.draft {
+        if is_merged && let Some(draft) = &mut self.stage.command.draft {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.replaced(self.database, key);
         }

@@ -79,7 +79,7 @@ impl Write<'_> {
             (content, 0),
             [None; 2],
             |write_batch, entry, change| {
-                self.note(write_batch, entry, change);
+                self.add_to_batch(write_batch, entry, change);
             },
         );
     }
@@ -154,18 +154,14 @@ impl Write<'_> {
         self.index(space, change, keeps_expiry);
     }
 
-    /// Adds the record to the write batch.
+    /// Adds the entry's full record to the write batch.
     #[inline]
-    fn note(&self, write_batch: &mut WriteBatch, entry: &Entry, change: i8) {
-        let (Place { partition, token }, database) = (self.place, self.database);
-        if let Some(record) = entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
-            let key_ref = self.place.in_database(database).with_key(self.key);
-            return write_batch.shared(key_ref, record, change, self.hlc);
+    fn add_to_batch(&self, write_batch: &mut WriteBatch, entry: &Entry, change: i8) {
+        let key_ref = self.place.in_database(self.database).with_key(self.key);
+        match entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
+            Some(record) => write_batch.add_shared(key_ref, record, change, self.hlc),
+            None => write_batch.add_record(key_ref, entry.record(), change, self.hlc),
         }
-        let record = entry.record();
-        write_batch.record(
-            partition, database, token, self.key, record, change, self.hlc,
-        );
     }
 
     /// Updates the key count, the expiry index and the queue of tombstones.

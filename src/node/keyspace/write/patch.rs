@@ -189,7 +189,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         };
         if !pieces.is_empty() {
             hollow.version.stamp = self.locked.backdated.unwrap_or(mint.dot.hlc);
-            if let Some(draft) = &mut self.locked.stage.draft {
+            if let Some(draft) = &mut self.locked.stage.command.draft {
                 draft.replaced(self.locked.database, self.key);
             }
         }

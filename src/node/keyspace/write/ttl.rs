@@ -20,7 +20,7 @@ impl Locked<'_> {
     /// EXPIRE, PERSIST, GETEX: writes a version with a new expiry time, and the same value and LWW timestamp.
     pub fn set_expiry(&mut self, key: &[u8], expiry: Option<WallMs>) -> Result<bool, Refusal> {
         if let Some(at) = expiry
-            && self.stage.draft.is_none()
+            && !self.runs_on_copies()
             && self.expire_counter(key, at)?
         {
             return Ok(true);
@@ -43,7 +43,7 @@ impl Locked<'_> {
                 return Ok(false);
             };
             if record.is_counted() {
-                if self.stage.draft.is_some() {
+                if self.runs_on_copies() {
                     // An increment of 0 tells the seat the merged value, so that it resolves the siblings in the same way.
                     self.note_increment(key);
                 }

@@ -485,7 +485,7 @@ impl DiskEngine {
                 let new_batch = || self.keyspace.write_batch(true);
                 let write_batch = met.forgotten.get_or_insert_with(new_batch);
                 copies::collected(key_ref, &decoded);
-                write_batch.forgotten(key_ref, &decoded);
+                write_batch.add_collected(key_ref, &decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
             }
             return;

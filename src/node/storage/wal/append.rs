@@ -21,12 +21,12 @@ impl DiskEngine {
     pub async fn commit(&self, write_batch: &mut WriteBatch) -> Committed {
         let sequence = match self.append(write_batch) {
             Ok(sequence) => {
-                write_batch.logged_group();
+                write_batch.end_group();
                 sequence
             }
             Err(LogError::Full(_)) => {
                 // The group is in the backlog, so every entry that depends on it is logged after it.
-                write_batch.logged_group();
+                write_batch.end_group();
                 return Committed::No;
             }
             Err(error) => {
@@ -57,7 +57,7 @@ impl DiskEngine {
             return;
         }
         match self.append(&mut write_batch) {
-            Ok(_) | Err(LogError::Full(_)) => write_batch.logged_group(),
+            Ok(_) | Err(LogError::Full(_)) => write_batch.end_group(),
             Err(error) => self.fail(&error.to_string()),
         }
     }

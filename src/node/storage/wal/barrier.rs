@@ -177,10 +177,10 @@ mod tests {
         assert_eq!(moment.at, fixture.keyspace.clock.last());
         assert!(moment.groups > before.groups && !moment.is_logged());
         let mut other = fixture.keyspace.write_batch(true);
-        other.own(crate::store::log::EntryKind::HINT, b"h");
-        other.logged_group();
+        other.add_opaque(crate::store::log::EntryKind::HINT, b"h");
+        other.end_group();
         assert!(!moment.is_logged(), "another worker's group says nothing");
-        fixture.write_batch.logged_group();
+        fixture.write_batch.end_group();
         fixture.write_batch.clear();
         fixture.set("k", "w", None);
         // The moment does not wait for the next group.
@@ -191,7 +191,7 @@ mod tests {
     fn a_dropped_open_group_never_counts_as_logged() {
         let fixture = Fixture::new(4, true);
         let mut lost = fixture.keyspace.write_batch(true);
-        lost.own(crate::store::log::EntryKind::HINT, b"h");
+        lost.add_opaque(crate::store::log::EntryKind::HINT, b"h");
         drop(lost);
         for _ in 0..3 {
             drop(fixture.keyspace.write_batch(true));

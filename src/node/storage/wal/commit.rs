@@ -291,7 +291,7 @@ impl Node {
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
         }
-        write_batch.is_full = self.make_room_for(length, write_batch) == Room::Full;
+        write_batch.command.found_no_room = self.make_room_for(length, write_batch) == Room::Full;
         has_room(denyoom, write_batch)
     }
 
@@ -445,7 +445,7 @@ impl Node {
 }
 
 fn has_room(denyoom: bool, write_batch: &WriteBatch) -> Result<(), &'static str> {
-    if denyoom && write_batch.is_full {
+    if denyoom && write_batch.command.found_no_room {
         return Err("OOM command not allowed when used memory > 'maxmemory'.");
     }
     Ok(())

@@ -15,7 +15,7 @@ impl Change<'_, '_> {
         if !self.has_consumer {
             return Vec::new();
         }
-        let mut bytes = self.locked.stage.take_delta_buffer();
+        let mut bytes = self.locked.stage.scratch.take_delta();
         bytes.reserve(128 + 64 * self.changed.len().min(FEW));
         if !self.is_filled && self.encode_written(collection, &mut bytes) {
             debug_assert_eq!(bytes, self.looked_up(collection, Vec::new()));

@@ -37,7 +37,7 @@ impl Change<'_, '_> {
     /// Tells a transaction's draft that a field has left its place in the order.
     #[inline]
     pub(super) fn displace(&mut self, field: &[u8]) {
-        if let Some(draft) = &mut self.locked.stage.draft {
+        if let Some(draft) = &mut self.locked.stage.command.draft {
             draft.displaced(self.locked.database, self.key, field);
         }
     }
@@ -55,7 +55,7 @@ impl Change<'_, '_> {
         let add_to_history = |dot| history.insert_dot(dot);
         collection.retime_field(field, at, mint, &keyspace.actors.read(), add_to_history);
         // A transaction records the change in its draft. Any other write lists the field for its delta.
-        match &mut self.locked.stage.draft {
+        match &mut self.locked.stage.command.draft {
             Some(draft) => draft.retimed(self.locked.database, self.key, field),
             None => self.note(field),
         }

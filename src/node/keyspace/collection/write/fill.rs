@@ -22,7 +22,7 @@ impl Change<'_, '_> {
         }
         let (kind, mut fill) = (self.kind, Fill::new(self.kind, elements.len()));
         // A dry run keeps only the delta.
-        if self.locked.stage.captured.is_some() {
+        if self.locked.stage.command.captured.is_some() {
             fill.omit_scores();
         }
         for (name, value) in elements {

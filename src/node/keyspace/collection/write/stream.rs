@@ -42,7 +42,7 @@ impl Change<'_, '_> {
     /// Inside a transaction, the command runs on a copy of the stream. The transaction's write set (its *draft*) then
     /// keeps the writer that the seat has reported. `None`: the command runs on the real stream.
     fn transaction_writer(&mut self) -> Option<&mut Writer> {
-        let draft = self.locked.stage.draft.as_mut()?;
+        let draft = self.locked.stage.command.draft.as_mut()?;
         Some(draft.writer(self.locked.database, self.key))
     }
 }
