@@ -156,7 +156,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             }
             return Err(self.refuse_at_entry(session, (command, argv), &error, out));
         }
-        if (session.handle.is_cluster_client || self.node.isolation.disconnects(&session.handle))
+        if (session.handle.is_cluster_client
+            || self.node.steering.isolation.disconnects(&session.handle))
             && let Some(diversion) = cluster::redirect(self.node, session, (command, argv))
         {
             return Err(match diversion {

@@ -76,7 +76,8 @@ fn known_name(node: &Node, argv: Argv<'_>) -> Result<String, CommandError> {
 /// The master of a name and its replicas, for a client that will connect to them.
 fn serving<'v>(context: &Context<'_>, sentinels: Sentinels<'v>, name: &str) -> Vec<&'v NodeInfo> {
     let node = context.node;
-    node.isolation
+    node.steering
+        .isolation
         .note_sentinel_client(context.session.handle.peer.ip(), false);
     sentinels.serving(node, name)
 }
@@ -87,7 +88,11 @@ fn address(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         && context.session.handle.id == 0
         && let Ok(host) = String::from_utf8_lossy(argv.get(2).unwrap_or_default()).parse()
     {
-        context.node.isolation.note_sentinel_client(host, true);
+        context
+            .node
+            .steering
+            .isolation
+            .note_sentinel_client(host, true);
         context.reply.null_array();
         return Ok(Flow::Done);
     }

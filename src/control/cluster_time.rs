@@ -83,7 +83,7 @@ impl Control {
                 "this node's time has moved to agree with the members' clocks"
             );
             node.others.forget_clocks();
-            node.catch_up_with_wall();
+            node.time().catch_up_with_wall();
         }
         if trust_before != Trust::Confirmed {
             self.update_doubt(usize::from(routing.widest));
@@ -98,7 +98,7 @@ impl Control {
     fn update_doubt(&mut self, replicas: usize) {
         let (node, trust) = (&self.node, self.time.trust());
         if trust == Trust::Confirmed {
-            node.end_doubt();
+            node.time().end_doubt();
             if !node.keyspace.has_earlier_lease() {
                 // Only the time can stand for the promises that this node has forgotten.
                 self.step_seats(Input::Rebuilt);
@@ -114,7 +114,7 @@ impl Control {
             && 1 + self.up.len() >= replicas
             && node.routing().has_layout()
         {
-            node.write_despite_doubt();
+            node.time().write_despite_doubt();
         }
     }
 }

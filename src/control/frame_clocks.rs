@@ -29,10 +29,10 @@ pub(super) fn extensions(node: &Node) -> Vec<(u64, [u8; 8])> {
         .doubt()
         .map_or(MACHINE, |_| UNCONFIRMED_MACHINE);
     let all = [
-        (TIME, Some(node.certain_time().0)),
+        (TIME, Some(node.time().certain().0)),
         (UPTIME, ClientLease(node).is_on().then(|| node.mono_us())),
         (machine_tag, Some(node.clock.machine_wall().0)),
-        (EPOCH, node.epoch_time_to_send().map(|it| it.0)),
+        (EPOCH, node.time().epoch_time_to_send().map(|it| it.0)),
     ];
     let present = all
         .into_iter()

@@ -312,7 +312,7 @@ async fn heard(
             if !node.observe(frame.header.hlc) {
                 return false;
             }
-            node.observe_epoch(clocks.epoch.unwrap_or_default());
+            node.time().observe_epoch(clocks.epoch.unwrap_or_default());
             if kind == FrameKind::PROBE && is_responsive(node) {
                 // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
                 let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();

@@ -173,10 +173,10 @@ impl Control {
         // A new number makes everything derived from the table be re-evaluated.
         next.number += 1;
         let (alone, next) = (next.alone, Arc::new(next));
-        self.node.zone_lag.adopt(&next);
+        self.node.replication.zone_lag.adopt(&next);
         let (events, now_ms) = (&self.node.stats.events, self.node.mono_ms());
         events.lock().note(before, &next, now_ms);
-        self.node.handovers.note(before, &next, now.0);
+        self.node.steering.handovers.note(before, &next, now.0);
         let has_other_seats = next.has_other_seats(before);
         if has_other_seats {
             // For client-side caching: the new seats have confirmed none of this node's earlier reads.
@@ -202,7 +202,7 @@ impl Control {
         {
             keyspace.seat_losses.fetch_add(1, Relaxed);
         }
-        self.node.write_quorums.note(&self.node);
+        self.node.replication.write_quorums.note(&self.node);
         self.node.view.store(Arc::clone(&next));
         if next.layout != before.layout {
             // Invalidate all client-side caches. A client may have read a stale copy that this node now gives away, and

@@ -24,7 +24,7 @@ use crate::types::{Actor, Hlc, NodeId, Writes};
 
 impl Control {
     fn hlc(&self) -> Hlc {
-        self.node.next_epoch_time()
+        self.node.time().next_epoch_time()
     }
 
     /// The seat machine of the cluster, or that of the zone if it has started.
@@ -131,7 +131,7 @@ impl Control {
         let (mut acts, mut zone_acts) = (Vec::new(), Vec::new());
         for input in inputs {
             // Data frames do not carry the clock of epochs.
-            self.node.observe_epoch(input.latest_epoch().hlc);
+            self.node.time().observe_epoch(input.latest_epoch().hlc);
             zone_acts.extend(self.step_zone_seats(&input));
             let (now, hlc) = (self.now(), self.hlc());
             self.seating.step(now, hlc, input, &mut acts);

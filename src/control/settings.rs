@@ -11,6 +11,7 @@ use crate::membership::{Change, Input, Key, LifecycleInput, Namespace};
 use crate::node::clients::functions::PART_PREFIX;
 use crate::node::control::activation::active_fact;
 use crate::node::control::settings::{DATABASES, FactUpdate, StampedUpdate, database_count};
+use crate::node::search::learn_indexes;
 use crate::protocol::rebalance::PROGRESS_PREFIX;
 use crate::types::{Database, Hlc};
 
@@ -135,7 +136,7 @@ impl Control {
             match namespace {
                 Namespace::Users => self.node.edit_users(acl::catalog()).learn(state.facts()),
                 Namespace::Functions => self.node.functions.learn(state.facts()),
-                Namespace::Indexes => self.node.learn_indexes(state.facts()),
+                Namespace::Indexes => learn_indexes(&self.node, state.facts()),
                 Namespace::Policies | Namespace::Settings => {
                     self.node.learn(state.facts(), summary);
                 }

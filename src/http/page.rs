@@ -80,7 +80,7 @@ fn process(node: &Node, page: &mut Page) {
 }
 
 fn search(node: &Node, page: &mut Page) {
-    let report = node.search_report();
+    let report = node.indexes().report();
     all(
         page,
         &[

@@ -8,10 +8,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::clients::functions::Functions;
-use super::clients::isolation::Isolation;
-use super::clients::lease::LeaseState;
-use super::clients::one_address::Following;
-use super::clients::slot_map::Handovers;
 use super::clients::trimmed_blocks::TrimmedBlocks;
 use super::control::fault_injection::Faults;
 use super::control::heartbeats::Heartbeats;
@@ -81,16 +77,12 @@ impl Node {
                 Identity::of(Path::new(&config.node.data_dir), config.cluster.partitions)?
             }
         };
-        Self::open_as(
-            &identity,
-            config,
-            clock,
-            Part {
-                founds,
-                alone: true,
-                has_copies: false,
-            },
-        )
+        let part = Part {
+            founds,
+            alone: true,
+            has_copies: false,
+        };
+        Self::open_as(&identity, config, clock, part)
     }
 
     /// Opens the data of a node with the given identity.
@@ -112,14 +104,8 @@ impl Node {
         part: Part,
         storage: impl FnOnce(&Path) -> Result<Storage, OpenError>,
     ) -> Result<Arc<Self>, BootError> {
-        Self::open_with(
-            identity,
-            config,
-            clock,
-            ClockAtStart::Trusted,
-            part,
-            storage,
-        )
+        let at_start = ClockAtStart::Trusted;
+        Self::open_with(identity, config, clock, at_start, part, storage)
     }
 
     /// Like [`Self::open_on`], for a node that may doubt its clock.
@@ -157,7 +143,11 @@ impl Node {
         // The memory engine persists nothing, not even a loss marker.
         let has_disk = durable.is_some();
         let transactions = super::transaction::Transactions::new(keyspace.partition_count());
-        let zone_lag = ZoneLag::open(has_disk.then_some(directory), &keyspace.handoff, started);
+        let replication = super::replication::ReplicationState {
+            zone_lag: ZoneLag::open(has_disk.then_some(directory), &keyspace.handoff, started),
+            write_quorums: WriteQuorums::default(),
+            receipts: super::replication::receipts::Receipts::default(),
+        };
         let node = Arc::new(Self {
             id: identity.node,
             cluster: identity.cluster,
@@ -185,23 +175,15 @@ impl Node {
             clients: Clients::default(),
             pubsub: PubSub::default(),
             messages: super::clients::message_bus::MessageBus::new(identity.node),
-            channel_pins: super::clients::channel_pins::ChannelPins::default(),
-            message_order: super::clients::message_order::MessageOrder::default(),
-            blocked: super::clients::blocked_calls::BlockedCalls::default(),
+            observers: super::clients::Observers::default(),
+            steering: super::clients::Steering::default(),
+            replication,
             stats: Stats::default(),
             repairs: super::repair::anti_entropy::status::Repairs::default(),
             wholeness: RebuildState::new(has_disk.then(|| directory.to_owned())),
-            zone_lag,
-            write_quorums: WriteQuorums::default(),
             monitors: Monitors::default(),
-            receipts: super::replication::receipts::Receipts::default(),
             users: super::clients::users::Users::new(config.client.disabled_commands.clone()),
             guesses: Guesses::default(),
-            handovers: Handovers::default(),
-            isolation: Isolation::default(),
-            following: Following::default(),
-            client_lease: LeaseState::default(),
-            writes_at_flush: parking_lot::Mutex::default(),
             trimmed_blocks: TrimmedBlocks::default(),
             functions: Functions::default(),
             search: super::search::Search::new(identity.partitions),

@@ -26,7 +26,7 @@ pub mod storage;
 pub(crate) mod transaction;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
 use arc_swap::{ArcSwap, Guard};
@@ -74,6 +74,7 @@ use control::fault_injection::Faults;
 use control::heartbeats::Heartbeats;
 use control::rebalance::Transfers;
 use control::settings::Facts;
+use keyspace::hlc::NodeTime;
 use repair::anti_entropy::status::Repairs;
 use repair::throttle::Pacing;
 use replication::routing_table::RoutingTable;
@@ -91,126 +92,124 @@ pub use crate::released_paths::node::*;
 /// The version of Redis whose behaviour we follow: clients switch on features by it.
 pub const REDIS_VERSION: &str = "7.4.0";
 
-/// One node.
+/// One node. Its public fields are released, so they cannot move into the parts that they serve.
 #[derive(Debug)]
 pub struct Node {
+    // Identity, time and settings.
     /// The node's permanent ID.
     pub id: NodeId,
     /// The cluster that it belongs to.
     pub cluster: ClusterId,
+    founded: Founded,
+    /// Random, hex: INFO's `run_id`.
+    pub run_id: String,
+    /// The source of time.
+    pub clock: Clock,
+    /// When the node started.
+    pub started: WallMs,
+    /// The origin of [`Self::mono_ms`].
+    began: Instant,
+    /// Settings; CONFIG SET swaps in a new snapshot.
+    pub config: ArcSwap<Config>,
+    /// Serializes read-modify-write updates of the settings and policies.
+    pub changing: parking_lot::Mutex<()>,
+    /// Changes of cluster settings, queued for the control task.
+    pub facts: Facts,
+
+    // Data.
     /// All keys.
     pub keyspace: Arc<Keyspace>,
     /// The disk engine, or `None` with the memory engine.
     pub durable: Option<Arc<DiskEngine>>,
-    founded: Founded,
-    began: Instant,
+    /// Locks and counters of transactions across partitions.
+    pub(crate) transactions: transaction::Transactions,
+    /// The search indexes and their definitions.
+    pub(crate) search: search::Search,
+    /// Partitions that are read for backups.
+    pub backups: backup::Backups,
+    /// Snapshots of the whole cluster.
+    pub(crate) snapshots: backup::ClusterSnapshots,
+
+    // The cluster.
+    /// The current routing table. Read it with `Node::routing`. The field keeps its released name.
+    pub view: ArcSwap<RoutingTable>,
+    /// Notified when the routing table changes. The field keeps its released name.
+    pub viewed: Notify,
     /// The released name of [`Self::heartbeats`].
     #[doc(hidden)]
     pub pulses: Heartbeats,
     /// The observed state of peers.
     pub others: Others,
-    /// Partitions that are read for backups.
-    pub backups: backup::Backups,
-    /// Snapshots of the whole cluster.
-    pub(crate) snapshots: backup::ClusterSnapshots,
-    /// Links cut on purpose, in demonstrations and tests.
-    pub faults: Faults,
-    /// The current routing table. Read it with `Node::routing`. The field keeps its released name.
-    pub view: ArcSwap<RoutingTable>,
-    /// Notified when the routing table changes. The field keeps its released name.
-    pub viewed: Notify,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,
-    /// Changes of cluster settings, queued for the control task.
-    pub facts: Facts,
-    /// The throttle for background work.
-    pub pacing: Pacing,
+    pub(crate) replication: replication::ReplicationState,
     /// The progress of partition transfers.
     pub transfers: Transfers,
-    /// The queue of operator requests.
-    pub desk: Desk,
-    /// The node has handed over its seats, and can be stopped.
-    pub drained: std::sync::atomic::AtomicBool,
-    /// Settings; CONFIG SET swaps in a new snapshot.
-    pub config: ArcSwap<Config>,
-    /// Serializes read-modify-write updates of the settings and policies.
-    pub changing: parking_lot::Mutex<()>,
-    /// The source of time.
-    pub clock: Clock,
-    /// When the node started.
-    pub started: WallMs,
-    /// Random, hex: INFO's `run_id`.
-    pub run_id: String,
-    /// The connected clients.
-    pub clients: Clients,
-    /// Pub/sub subscriptions.
-    pub pubsub: PubSub,
-    /// Published messages on their way between nodes.
-    pub(crate) messages: clients::message_bus::MessageBus,
-    pub(crate) channel_pins: clients::channel_pins::ChannelPins,
-    pub(crate) message_order: clients::message_order::MessageOrder,
-    pub(crate) blocked: clients::blocked_calls::BlockedCalls,
     /// Anti-entropy counters and repair requests.
     pub repairs: Repairs,
     /// The released name of [`Self::rebuild_state`].
     #[doc(hidden)]
     pub wholeness: RebuildState,
-    /// How far other zones are behind this node.
-    pub(crate) zone_lag: replication::zone_lag::ZoneLag,
-    /// The earlier values of W, for WAIT.
-    pub(crate) write_quorums: replication::write_quorums::WriteQuorums,
-    /// Counters for INFO and /metrics.
-    pub stats: Stats,
-    /// Connections in MONITOR.
-    pub monitors: Monitors,
-    /// The rate limiter for failed AUTH attempts.
-    pub guesses: Guesses,
+    /// The throttle for background work.
+    pub pacing: Pacing,
+    /// The queue of operator requests.
+    pub desk: Desk,
+    /// Links cut on purpose, in demonstrations and tests.
+    pub faults: Faults,
+
+    // Clients.
+    /// The connected clients.
+    pub clients: Clients,
     /// ACL users.
     pub(crate) users: clients::users::Users,
-    /// The last flush that was noticed, and the write commands that had run by then.
-    pub(crate) writes_at_flush: parking_lot::Mutex<(WallMs, u64)>,
-    /// Slots that have just moved to other nodes.
-    pub(crate) handovers: clients::slot_map::Handovers,
-    /// Whether clients should leave this node.
-    pub(crate) isolation: clients::isolation::Isolation,
-    pub(crate) following: clients::one_address::Following,
-    /// Which connections may still run requests.
-    pub(crate) client_lease: clients::lease::LeaseState,
-    /// SLOWLOG.
-    pub slowlog: SlowLog,
-    /// LATENCY.
-    pub latency: Events,
+    /// The rate limiter for failed AUTH attempts.
+    pub guesses: Guesses,
+    pub(crate) steering: clients::Steering,
+    pub(crate) observers: clients::Observers,
+    /// Clients that left while their writes were held.
+    pub(crate) departures: clients::departures::Departures,
+    /// Pub/sub subscriptions.
+    pub pubsub: PubSub,
+    /// Published messages on their way between nodes.
+    pub(crate) messages: clients::message_bus::MessageBus,
+    /// Connections in MONITOR.
+    pub monitors: Monitors,
     /// The script cache, for EVALSHA.
     pub scripts: clients::script_cache::Scripts,
-    /// For trims with `~`.
-    pub(crate) trimmed_blocks: clients::trimmed_blocks::TrimmedBlocks,
     /// The function libraries, for FCALL.
     pub(crate) functions: clients::functions::Functions,
-    /// The search indexes and their definitions.
-    pub(crate) search: search::Search,
-    /// Locks and counters of transactions across partitions.
-    pub(crate) transactions: transaction::Transactions,
-    /// The replies to forwarded writes of which this node has a copy.
-    pub(crate) receipts: replication::receipts::Receipts,
+    /// For trims with `~`.
+    pub(crate) trimmed_blocks: clients::trimmed_blocks::TrimmedBlocks,
+    /// When CLIENT PAUSE ends, in [`Node::mono_ms`], or 0 without a pause. See also `paused_all`.
+    pub paused_until: AtomicU64,
+    /// CLIENT PAUSE holds reads too.
+    pub paused_all: AtomicBool,
+
+    // Statistics.
+    /// Counters for INFO and /metrics.
+    pub stats: Stats,
+    /// SLOWLOG.
+    pub slowlog: SlowLog,
+    /// `slowlog.slower_than_us` is so low that every command must be checked.
+    pub slowlog_all: AtomicBool,
+    /// LATENCY.
+    pub latency: Events,
+
+    // Shutdown.
+    /// The node has handed over its seats, and can be stopped.
+    pub drained: AtomicBool,
     /// Notified to request a shutdown.
     pub stopping: Notify,
     /// The node is stopping.
-    pub draining: std::sync::atomic::AtomicBool,
+    pub draining: AtomicBool,
     /// The next step of a shutdown: each connection closes after its next reply.
-    pub closing: std::sync::atomic::AtomicBool,
+    pub closing: AtomicBool,
     /// The last step of a shutdown: no more forwarded commands are run. Each task that serves a peer holds a receiver
     /// until the peer disconnects.
     pub parting: tokio::sync::watch::Sender<bool>,
     /// Wakes the peer connections once `parting` is set. The watch channel would wake them in a random order, which a
     /// simulation cannot replay.
     pub(crate) farewell: Notify,
-    /// `slowlog.slower_than_us` is so low that every command must be checked.
-    pub slowlog_all: std::sync::atomic::AtomicBool,
-    /// When CLIENT PAUSE ends, in [`Node::mono_ms`], or 0 without a pause. See also `paused_all`.
-    pub paused_until: AtomicU64,
-    /// CLIENT PAUSE holds reads too.
-    pub paused_all: std::sync::atomic::AtomicBool,
-    pub(crate) departures: clients::departures::Departures,
 }
 
 impl Node {
@@ -248,18 +247,21 @@ impl Node {
         self.clock.now().duration_since(self.began).as_micros() as u64
     }
 
-    /// Write commands that have run here since the last flush. Housekeeping calls this too, to notice a flush in time.
-    pub(crate) fn writes_since_flush(&self) -> u64 {
-        let writes = self.stats.sum(|worker| &worker.ran_writes);
-        let flushed = self
-            .durable
-            .as_ref()
-            .map_or(WallMs(0), |it| it.last_drain());
-        let seen = &mut *self.writes_at_flush.lock();
-        if seen.0 != flushed {
-            *seen = (flushed, writes);
-        }
-        writes.saturating_sub(seen.1)
+    /// The operations on this node's hybrid time that also need its wall clock or its disk.
+    #[inline]
+    pub(crate) fn time(&self) -> NodeTime<'_> {
+        NodeTime(self)
+    }
+
+    /// The operations on this node's search indexes.
+    pub(crate) fn indexes(&self) -> search::Indexes<'_> {
+        search::Indexes(self)
+    }
+
+    /// Stops the node.
+    pub fn shut_down(&self, _no_save: bool) {
+        self.stopping.notify_waiters();
+        self.stopping.notify_one();
     }
 
     /// The cluster's fixed parameters, which a joining node needs.

@@ -87,7 +87,8 @@ impl RepairDriver {
                     if all {
                         self.gc.rising.borrow_mut().repairs(with, partition);
                         self.note_progress(with, [partition], Progress::Syncing);
-                        node.zone_lag
+                        node.replication
+                            .zone_lag
                             .compared(with, &[partition], Progress::Syncing);
                     }
                     self.step(partition_sync::Input::Differs {
@@ -104,7 +105,9 @@ impl RepairDriver {
                 } => {
                     self.gc.rising.borrow_mut().compared(with, &equal);
                     self.note_progress(with, equal.iter().copied(), Progress::Equal);
-                    node.zone_lag.compared(with, &equal, Progress::Equal);
+                    node.replication
+                        .zone_lag
+                        .compared(with, &equal, Progress::Equal);
                     node.repairs.comparisons.fetch_add(1, Relaxed);
                     let differences = &node.repairs.differences;
                     differences.fetch_add(leaves as u64, Relaxed);

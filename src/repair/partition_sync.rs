@@ -365,6 +365,7 @@ impl RepairDriver {
         self.note_progress(with, [partition], progress);
         self.worker
             .node
+            .replication
             .zone_lag
             .compared(with, &[partition], progress);
     }

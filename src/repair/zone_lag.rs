@@ -53,7 +53,13 @@ impl ZoneLagDriver {
 
     fn save(&mut self, node: &Node, routing: &RoutingTable) {
         let is_free = self.saving.as_ref().is_none_or(JoinHandle::is_finished);
-        let Some(file) = node.zone_lag.file.as_deref().filter(|_| is_free) else {
+        let Some(file) = node
+            .replication
+            .zone_lag
+            .file
+            .as_deref()
+            .filter(|_| is_free)
+        else {
             return;
         };
         let at = node.clock.wall();
@@ -76,7 +82,7 @@ impl ZoneLagDriver {
 /// Moves the unverified partitions to the missed lists. Without comparisons, nothing else would deliver the writes that
 /// were in flight when the node stopped.
 fn sync_unverified(worker: &Worker, routing: &RoutingTable) {
-    let (node, pairs) = (&worker.node, worker.node.zone_lag.unverified());
+    let (node, pairs) = (&worker.node, worker.node.replication.zone_lag.unverified());
     if pairs.is_empty() {
         return;
     }
@@ -88,7 +94,9 @@ fn sync_unverified(worker: &Worker, routing: &RoutingTable) {
             .map(|it| (peer, Backlog { bytes: 0, ..*it }));
         handoff.account(age.into_iter());
         // The missed list accounts for the lag from now on, so the partition is no longer unverified.
-        node.zone_lag.compared(peer, &[partition], Progress::Equal);
+        node.replication
+            .zone_lag
+            .compared(peer, &[partition], Progress::Equal);
     }
     worker.want_fan_out();
 }

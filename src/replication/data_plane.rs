@@ -383,7 +383,7 @@ impl DataPlane {
             || write_batch.fanout.as_deref().is_some_and(has_operations)
             || self.restamps.is_due()
             || !self.refused.is_empty()
-            || self.node.zone_lag.is_measured()
+            || self.node.replication.zone_lag.is_measured()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
     }
 
@@ -403,8 +403,8 @@ impl DataPlane {
                 return false;
             };
             link.flush(header, now_us);
-            if node.zone_lag.is_measured() {
-                link.update_gauge(now_us, || node.zone_lag.register(*to));
+            if node.replication.zone_lag.is_measured() {
+                link.update_gauge(now_us, || node.replication.zone_lag.register(*to));
             }
             let speaks = !link.out.is_empty();
             if speaks {

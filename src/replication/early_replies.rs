@@ -85,7 +85,7 @@ impl DataPlane {
         }
         let mut logged = std::mem::take(&mut self.early.logged);
         logged.retain(|&(seat, id)| {
-            if let Some(reply) = self.node.receipts.take_early(id) {
+            if let Some(reply) = self.node.replication.receipts.take_early(id) {
                 self.link(seat)
                     .answered(id.number, Answered::Reply(reply.into_vec().into()));
             }

@@ -36,7 +36,7 @@ impl DataPlane {
     pub fn end(&mut self, write_batch: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(write_batch);
         let node = Arc::clone(&self.node);
-        let now = node.certain_time();
+        let now = node.time().certain();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
         let (grace_for_split_ms, keeps_fields) = if self.ignores_splits() {
@@ -122,8 +122,12 @@ impl DataPlane {
         if !routing.is_local(&node.keyspace, &one.key, None) {
             return grace_ms;
         }
-        node.zone_lag.wants_arrivals.notify_one();
-        let received_until_ms = node.zone_lag.received_until_ms.load(Ordering::Relaxed);
+        node.replication.zone_lag.wants_arrivals.notify_one();
+        let received_until_ms = node
+            .replication
+            .zone_lag
+            .received_until_ms
+            .load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
         if routing.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {

@@ -12,13 +12,13 @@ use crate::protocol::zone_lag::Backlog;
 impl DataPlane {
     /// Updates a link's gauge after an acknowledgement. After a refusal, the next flush does that.
     pub(super) fn measure_acknowledged(&mut self, from: NodeIndex) {
-        if !self.node.zone_lag.is_measured() {
+        if !self.node.replication.zone_lag.is_measured() {
             return;
         }
         if self.refused.is_empty() {
             let node = Arc::clone(&self.node);
             self.link(from)
-                .update_gauge(node.mono_us(), || node.zone_lag.register(from));
+                .update_gauge(node.mono_us(), || node.replication.zone_lag.register(from));
         } else {
             // An idle worker would not flush.
             self.wants_group |= self.view.has_sites();
@@ -28,7 +28,7 @@ impl DataPlane {
     /// Records the age and size of writes that have just been noted as missed. The first `fresh` were never queued on a
     /// link. The others are as old as their link's gauge says.
     pub(super) fn measure_missed(&self, noted: &[Missed], fresh: usize) {
-        if !self.node.zone_lag.is_measured() {
+        if !self.node.replication.zone_lag.is_measured() {
             return;
         }
         let now = self.node.clock.wall();

@@ -27,7 +27,10 @@ fn steady_ms(node: &Node, peer: &NodeInfo) -> u64 {
 pub(super) fn report(node: &Node) -> Report {
     let routing = node.routing();
     // The missed lists come last, because the other two move their entries there.
-    let (unverified, in_flight) = (node.zone_lag.unverified_peers(), node.zone_lag.in_flight());
+    let (unverified, in_flight) = (
+        node.replication.zone_lag.unverified_peers(),
+        node.replication.zone_lag.in_flight(),
+    );
     let (owed, now_us) = (node.keyspace.handoff.backlogs(), node.mono_us());
     let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
     let peers = others.filter(|(_, it)| it.linked).map(|(index, known)| {
@@ -113,7 +116,7 @@ impl CopyCounter {
 pub(super) async fn track_arrivals(worker: Rc<Worker>) {
     let node = &worker.node;
     loop {
-        node.zone_lag.wants_arrivals.notified().await;
+        node.replication.zone_lag.wants_arrivals.notified().await;
         sleep(ARRIVALS_INTERVAL).await;
         let (asked, routing) = (node.clock.wall(), node.shared_routing());
         let deadline = node.clock.now() + Duration::from_millis(routing.request_timeout_ms);
@@ -128,7 +131,10 @@ pub(super) async fn track_arrivals(worker: Rc<Worker>) {
         });
         if let Some(lag_us) = lag_us {
             let until_ms = asked.0.saturating_sub(lag_us / 1_000);
-            node.zone_lag.received_until_ms.store(until_ms, Relaxed);
+            node.replication
+                .zone_lag
+                .received_until_ms
+                .store(until_ms, Relaxed);
         }
     }
 }

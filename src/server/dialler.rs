@@ -62,7 +62,7 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
             None => path::connect(&worker.node, (id, &address), purpose).await,
         };
         if dialled.is_ok() {
-            worker.node.until_time_is_heard().await;
+            worker.node.time().until_heard().await;
         }
         match dialled {
             Ok(dialled) if !worker.node.observe(dialled.established.peer_hlc) => {}

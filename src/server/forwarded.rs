@@ -353,6 +353,7 @@ impl Forwarded {
             let now = worker.node.keyspace.clock.last();
             worker
                 .node
+                .replication
                 .receipts
                 .last_relayed
                 .fetch_max(now.0, Ordering::Relaxed);

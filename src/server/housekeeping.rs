@@ -192,7 +192,7 @@ impl Age {
             return Hlc(u64::MAX);
         }
         let length = period_ms(&node.config.load());
-        let (last, wall) = (node.keyspace.clock.last(), node.certain_time().0);
+        let (last, wall) = (node.keyspace.clock.last(), node.time().certain().0);
         let period = wall / length;
         if self.period != period {
             self.period = period;
@@ -214,7 +214,7 @@ fn ended(node: &Node) -> u64 {
         return u64::MAX;
     }
     let length = period_ms(&node.config.load());
-    let period = node.certain_time().0 / length;
+    let period = node.time().certain().0 / length;
     period.saturating_sub(PERIODS - 1) * length
 }
 
@@ -260,7 +260,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             lets_go = calm.let_go(&node);
         }
         node.look_at_clients();
-        node.writes_since_flush();
+        node.stats.track_flush(node.durable.as_deref());
         record_traffic(&node);
         node.clients.follow_lines();
         watch_isolation(&node);
@@ -303,7 +303,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         let before = floors.until.swap(until.0, Ordering::Relaxed);
         // Always collect at the end of a period, so that all owners do it at the same moment.
         let looks = looks || before != until.0;
-        forgets = tidy(&worker, node.certain_time(), forgets || looks).await;
+        forgets = tidy(&worker, node.time().certain(), forgets || looks).await;
         super::transaction::expire_strong_keys(&worker);
     }
 }
@@ -437,7 +437,7 @@ async fn reap(worker: &Worker, now: WallMs) -> usize {
 /// Tells the other members which hosts have Sentinel clients. The host takes the place of the name in an address query,
 /// which needs no capability: an earlier release ignores an unknown name.
 fn announce_sentinel_clients(worker: &Worker) {
-    for host in worker.node.isolation.take_news() {
+    for host in worker.node.steering.isolation.take_news() {
         let host = host.to_string();
         let query = OwnedArgv::from_words(
             ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", host.as_str()].map(str::as_bytes),

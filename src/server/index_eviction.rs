@@ -44,7 +44,7 @@ pub(super) async fn evict(worker: Rc<Worker>) {
             if round(&worker).await > 0 {
                 set_stuck(false);
                 // The usage must show these evictions, or the next round would repeat them.
-                node.await_indexer().await;
+                node.indexes().await_indexer().await;
                 evicted_ms = node.mono_ms();
             } else {
                 set_stuck(node.mono_ms() >= evicted_ms + STUCK_MS);

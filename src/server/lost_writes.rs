@@ -193,6 +193,7 @@ impl Search<'_> {
         let actor = self
             .worker
             .node
+            .replication
             .receipts
             .actor_at(self.seat_id, self.sent_us);
         let finding = match (reply, actor) {

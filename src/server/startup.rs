@@ -223,13 +223,13 @@ async fn dispatch_peers(
                 task::local("control peer", run);
             }
             _ if !established.peer_belongs => {}
-            Class::Stream | Class::Bulk if node.has_heard_time() => {
+            Class::Stream | Class::Bulk if node.time().is_heard() => {
                 pass_to_worker(&workers, stream, established);
             }
             Class::Stream | Class::Bulk => {
                 let (node, workers) = (Arc::clone(&node), workers.clone());
                 task::local("early peer", async move {
-                    node.until_time_is_heard().await;
+                    node.time().until_heard().await;
                     pass_to_worker(&workers, stream, established);
                 });
             }

@@ -27,7 +27,8 @@ pub(super) fn cut_replies(
     let fault = closing_fault(node, client);
     let withheld = Withheld {
         refusals: fault.is_some(),
-        transient_refusals: fault.is_some() || has_waited && node.isolation.closes_silently(client),
+        transient_refusals: fault.is_some()
+            || has_waited && node.steering.isolation.closes_silently(client),
         unknown_outcomes: fault == Some(Fault::Own)
             || has_waited && node.config.load().client.closes_on_unknown_outcome,
     };

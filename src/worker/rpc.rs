@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
 use super::Worker;
+use crate::node::keyspace::eviction::quorum::Evidence;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::PendingReplies;
 use crate::replication::rpc::{Call, Ping, Response, RpcError, decode_reply};
@@ -90,9 +91,9 @@ impl Worker {
 
     /// Pings the peers for the quorum of eviction and expiry, unless that has just been done.
     pub(crate) async fn renew_contact(&self) {
-        if self.node.needs_contact() {
+        if Evidence::needs_contact(&self.node) {
             let peers = self.ping_peers().await;
-            self.node.note_contact(peers);
+            Evidence::note_contact(&self.node, peers);
         }
     }
 

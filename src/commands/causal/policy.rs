@@ -108,7 +108,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         // A new stamp would restart the activation that the client wants to wait for.
         return Ok(context.once_kept(None, None));
     }
-    context.node.write_quorums.note(context.node);
+    context.node.replication.write_quorums.note(context.node);
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
     let ticket = context.node.enqueue_policy_text(prefix, text);
@@ -124,7 +124,7 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     }
     check_change(context, prefix, &policies)?;
-    context.node.write_quorums.note(context.node);
+    context.node.replication.write_quorums.note(context.node);
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
     let ticket = context.node.enqueue_policy(prefix, None);

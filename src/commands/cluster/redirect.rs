@@ -35,10 +35,10 @@ pub(in crate::commands) fn redirect(
         return moved.err().map(Diversion::Refuse);
     }
     let slot = slot_without_quorum(node, &routing, session, (command, argv));
-    if node.isolation.closes_silently(&session.handle) {
+    if node.steering.isolation.closes_silently(&session.handle) {
         // A client that reconnects sends PING first. PONG would make it choose this node, and fail a second time.
         let needs_others = slot.is_some() || command.is(Trait::ChecksHealth);
-        if !node.isolation.is_lasting() {
+        if !node.steering.isolation.is_lasting() {
             return needs_others.then_some(Diversion::Wait);
         }
         // Publishers and subscribers would miss the clients that have moved to the other nodes.
@@ -89,7 +89,7 @@ fn redirect_to_primary(
         || session.quorum_once.unwrap_or(session.quorum).writes == Some(Writes::Local)
             && routing.condition(primary).is_in_other_zone
         || slots.any(|other| other != slot)
-        || node.handovers.is_recent(partition, node.mono_ms())
+        || node.steering.handovers.is_recent(partition, node.mono_ms())
     {
         return Ok(());
     }

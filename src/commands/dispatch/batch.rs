@@ -163,7 +163,7 @@ fn may_batch(node: &Node, session: &Session) -> bool {
         && !session.is_reported
         && !session.handle.is_cluster_client
         && (session.queue.is_none() || session.watched.is_empty())
-        && !node.isolation.disconnects(&session.handle)
+        && !node.steering.isolation.disconnects(&session.handle)
         && node.routing().has_transactions()
 }
 

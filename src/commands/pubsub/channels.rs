@@ -94,7 +94,8 @@ pub(in crate::commands) fn begin_change<'n>(
             .map(|it| Box::from(&**it))
             .collect()
     };
-    node.channel_pins
+    node.observers
+        .channel_pins
         .begin_change(session.handle.id, names, node.mono_ms())
 }
 

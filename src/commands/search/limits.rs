@@ -128,7 +128,7 @@ impl IndexGrowth {
         let (usage, (command, argv)) = (node.search.usage(), call);
         self.bound += GROWTH_FACTOR * argv.span() as u64;
         // A cache makes room, so it refuses only what could never fit.
-        let room = if node.evicts_for_indexes() {
+        let room = if node.indexes().can_evict() {
             usage.limit / 2
         } else {
             usage.room()

@@ -226,7 +226,7 @@ fn persistence(context: &mut Context<'_>, out: &mut String) {
     fields!(out, "Persistence",
         "loading" => 0,
         "async_loading" => 0,
-        "rdb_changes_since_last_save" => node.writes_since_flush(),
+        "rdb_changes_since_last_save" => node.stats.track_flush(node.durable.as_deref()),
         "rdb_bgsave_in_progress" => 0,
         "rdb_last_save_time" => last,
         "rdb_last_bgsave_status" => if failed { "err" } else { "ok" },
@@ -341,7 +341,7 @@ fn modules(context: &mut Context<'_>, out: &mut String) {
 }
 
 fn search_fields(context: &Context<'_>, out: &mut String) {
-    let (report, search) = (context.node.search_report(), &context.node.search);
+    let (report, search) = (context.node.indexes().report(), &context.node.search);
     lines!(out,
         "search_indexes" => report.definitions,
         "search_indexes_building" => report.building,

@@ -128,7 +128,7 @@ fn flush(context: &mut Context<'_>, argv: Argv<'_>, database: Option<Database>) 
         .map_err(CommandError::text)?;
     // As in Redis, the search indexes go with database 0.
     let drops_indexes = database.is_none_or(|it| it == Database(0)) && !context.is_on_copies();
-    let ticket = drops_indexes.then(|| context.node.drop_indexes(None));
+    let ticket = drops_indexes.then(|| context.node.indexes().remove(None));
     Ok(context.once_kept(ticket.flatten(), None))
 }
 

@@ -315,7 +315,7 @@ impl Workspace {
         (node, stats): (&Node, &WorkerStats),
         jobs: impl Iterator<Item = &'j Job> + Clone,
     ) -> Result<Trial, String> {
-        let (arrivals, seed) = (node.blocked.arrivals(), self.again.random_seed);
+        let (arrivals, seed) = (node.observers.blocked.arrivals(), self.again.random_seed);
         let may_touch = node.routing().supports(Capability::ExactCommits);
         inject!(Wrong::NetEffectHidesWrites, may_touch = false);
         let mut run = Run::new(node, stats, &mut self.again, self.replica.as_ref());
@@ -324,7 +324,8 @@ impl Workspace {
         draft.audiences.clone_from(&self.audiences);
         draft.may_touch = may_touch;
         draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
-        draft.ready = (self.serves_blocked && !node.blocked.is_empty()).then(ReadyKeys::default);
+        draft.ready =
+            (self.serves_blocked && !node.observers.blocked.is_empty()).then(ReadyKeys::default);
         let (mut results, mut stopped, mut servings) = (Vec::new(), None, Servings::default());
         for (index, job) in jobs.enumerate() {
             let has_failed = has_watch_failed(&mut run.lock(), &self.snapshots, job);

@@ -120,7 +120,7 @@ impl<'n> Restorer<'n> {
         for copy in &copies {
             self.check_capabilities(copy)?;
             // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
-            let _ = self.node.advance_clock_to(copy.latest());
+            let _ = self.node.time().advance_to(copy.latest());
         }
         let copies: Vec<_> = copies
             .into_iter()
@@ -153,7 +153,7 @@ impl<'n> Restorer<'n> {
         let portable = parsed(saved)?;
         self.node.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.
-        let reached = self.node.advance_clock_to(portable.latest());
+        let reached = self.node.time().advance_to(portable.latest());
         reached.map_err(|_| FUTURE_TIMESTAMP.to_owned())?;
         Ok(portable)
     }

@@ -30,7 +30,12 @@ const YIELD_POLL: Duration = Duration::from_millis(1);
 /// Waits until no client wants to change its subscription to these channels. Returns whether it had to wait.
 pub(crate) async fn yield_to_subscribers(node: &Node, channels: &BTreeSet<Text>) -> bool {
     let (limit_ms, mut has_waited) = (node.mono_ms() + YIELD_MAX_MS, false);
-    while node.channel_pins.has_waiter(channels, node.mono_ms()) && node.mono_ms() < limit_ms {
+    while node
+        .observers
+        .channel_pins
+        .has_waiter(channels, node.mono_ms())
+        && node.mono_ms() < limit_ms
+    {
         has_waited = true;
         sleep(YIELD_POLL).await;
     }

@@ -101,22 +101,25 @@ pub(crate) enum Fault {
 /// The fault for which this client's failed requests close its connection, if there is one.
 #[inline]
 pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault> {
-    if !node.isolation.closes.load(Relaxed) {
+    if !node.steering.isolation.closes.load(Relaxed) {
         return None;
     }
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-    let fault = match node.isolation.fault(rerouted_ms, node.mono_ms())? {
+    let fault = match node.steering.isolation.fault(rerouted_ms, node.mono_ms())? {
         // The routing table is newer than the last observation.
         Fault::Failover if is_cut_off(&node.routing()) => Fault::Own,
         fault => fault,
     };
-    node.isolation.closes_silently(client).then_some(fault)
+    node.steering
+        .isolation
+        .closes_silently(client)
+        .then_some(fault)
 }
 
 /// Whether this node has stalled or been cut off at or after this time of its monotonic clock.
 pub(crate) fn has_failed_since(node: &Node, since_ms: u64) -> bool {
-    node.isolation.own_fault_ms.load(Relaxed) >= since_ms
-        || node.isolation.has_stalled(node.mono_ms())
+    node.steering.isolation.own_fault_ms.load(Relaxed) >= since_ms
+        || node.steering.isolation.has_stalled(node.mono_ms())
         || is_cut_off(&node.routing())
 }
 
@@ -262,9 +265,9 @@ impl Isolation {
 /// Publishers go with them, or an application's request to catch up would be lost here.
 pub(crate) fn watch_isolation(node: &Node) {
     let closes = node.config.load().client.closes_when_cut_off;
-    node.isolation.closes.store(closes, Relaxed);
+    node.steering.isolation.closes.store(closes, Relaxed);
     let is_cut_off = is_cut_off(&node.routing());
-    let begins_to_last = node.isolation.observe(is_cut_off, node.mono_ms());
+    let begins_to_last = node.steering.isolation.observe(is_cut_off, node.mono_ms());
     ClientLease(node).watch(closes);
     if !begins_to_last {
         return;
@@ -273,7 +276,7 @@ pub(crate) fn watch_isolation(node: &Node) {
         tracing::warn!("cut off from the other members; closing the clients that need them");
     }
     for client in node.clients.all() {
-        let can_move = client.is_cluster_client || node.isolation.disconnects(&client);
+        let can_move = client.is_cluster_client || node.steering.isolation.disconnects(&client);
         let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
         if can_move && (waits || Bus(node).is_publisher(client.id)) {
             client.kill();

@@ -37,13 +37,13 @@ pub(crate) struct ClientLease<'a>(pub(crate) &'a Node);
 impl ClientLease<'_> {
     #[inline]
     pub(crate) fn is_on(self) -> bool {
-        self.0.client_lease.is_on.load(Relaxed)
+        self.0.steering.client_lease.is_on.load(Relaxed)
     }
 
     /// Whether this client's requests need the lease.
     #[inline]
     pub(crate) fn applies_to(self, client: &ClientHandle) -> bool {
-        self.is_on() && self.0.isolation.closes_silently(client)
+        self.is_on() && self.0.steering.isolation.closes_silently(client)
     }
 
     /// Whether a request of this client may begin or run again.
@@ -56,7 +56,7 @@ impl ClientLease<'_> {
 
     /// The generation at this time, which the caller has just read.
     pub(crate) fn generation(self, now_us: u64) -> u64 {
-        let state = &self.0.client_lease;
+        let state = &self.0.steering.client_lease;
         // After a stall, a worker can run before the next observation does.
         if now_us >= state.valid_until_us.load(Acquire) {
             self.observe();
@@ -67,7 +67,7 @@ impl ClientLease<'_> {
     /// Gives a new connection its generation.
     pub(crate) fn admit(self, client: &ClientHandle) {
         let generation = self.generation(self.0.mono_us());
-        let is_doubtful = self.0.client_lease.is_in_quarantine.load(Acquire);
+        let is_doubtful = self.0.steering.client_lease.is_in_quarantine.load(Acquire);
         let generation = if is_doubtful {
             NO_GENERATION
         } else {
@@ -78,7 +78,7 @@ impl ClientLease<'_> {
 
     /// Runs periodically. It follows the setting, and closes idle connections without a lease once new ones get one.
     pub(super) fn watch(self, closes: bool) {
-        let (node, state) = (self.0, &self.0.client_lease);
+        let (node, state) = (self.0, &self.0.steering.client_lease);
         let is_wanted = closes && !node.routing().alone;
         inject!(Wrong::AbandonedRequestRuns, is_wanted = false);
         if is_wanted != self.is_on() {
@@ -106,7 +106,9 @@ impl ClientLease<'_> {
 
     fn health(self, now_us: u64) -> Health {
         let is_cut_off = is_cut_off(&self.0.routing());
-        if is_cut_off && self.0.isolation.is_lasting() || self.0.stats.waits_for_disk(now_us) {
+        if is_cut_off && self.0.steering.isolation.is_lasting()
+            || self.0.stats.waits_for_disk(now_us)
+        {
             Health::Failing
         } else if is_cut_off {
             Health::CutOff
@@ -138,7 +140,7 @@ impl ClientLease<'_> {
         if !self.is_on() {
             return;
         }
-        let (node, state) = (self.0, &self.0.client_lease);
+        let (node, state) = (self.0, &self.0.steering.client_lease);
         let mut locked = state.lease.lock();
         let Some(lease) = locked.as_mut() else {
             return;
@@ -148,7 +150,7 @@ impl ClientLease<'_> {
         let is_in_quarantine = lease.is_in_quarantine();
         let was_in_quarantine = state.is_in_quarantine.swap(is_in_quarantine, Release);
         if state.generation.load(Relaxed) != lease.generation() {
-            node.isolation.note_own_fault(node.mono_ms());
+            node.steering.isolation.note_own_fault(node.mono_ms());
             state.generation.store(lease.generation(), Release);
         }
         state.valid_until_us.store(lease.valid_until_us(), Release);

@@ -184,7 +184,7 @@ impl Bus<'_> {
         let (policies, mut keys) = (self.0.keyspace.policies.load(), keys.into_iter().peekable());
         let is_strong = keys.peek().is_some() && keys.all(|key| policies.is_strong(key));
         if is_strong
-            && let Some(began_ms) = self.0.isolation.outage_began_ms(self.0.mono_ms())
+            && let Some(began_ms) = self.0.steering.isolation.outage_began_ms(self.0.mono_ms())
             && self.registration_quorum(&self.0.routing()) > 0
         {
             self.report_earlier_doubt(began_ms);
@@ -212,7 +212,7 @@ impl Bus<'_> {
     /// How many peers must know of a message before this node acknowledges it. With this node, they are at least half
     /// of the members that hold data. It is 0 if a smaller group may serve clients.
     pub(crate) fn registration_quorum(self, routing: &RoutingTable) -> u8 {
-        let is_on = self.0.isolation.closes()
+        let is_on = self.0.steering.isolation.closes()
             && routing.supports(Capability::Registration)
             && routing.w > 1
             && routing.zone.is_none();
@@ -228,7 +228,7 @@ impl Bus<'_> {
 
     /// Keeps this node registered until the client leaves.
     pub(crate) fn add_publisher(self, client: u64) {
-        if self.0.isolation.closes() {
+        if self.0.steering.isolation.closes() {
             self.with(|state, now_us, _| state.registration.renew(Some(client), now_us));
         }
     }

@@ -34,3 +34,23 @@ pub(crate) mod slot_map;
 pub(crate) mod tracking;
 pub(crate) mod trimmed_blocks;
 pub(crate) mod users;
+
+/// The subscribers and blocked clients that a commit depends on (`docs/internals/transactions.md#observers`).
+#[derive(Debug, Default)]
+pub(crate) struct Observers {
+    pub(crate) channel_pins: channel_pins::ChannelPins,
+    pub(crate) message_order: message_order::MessageOrder,
+    pub(crate) blocked: blocked_calls::BlockedCalls,
+}
+
+/// What decides whether a client stays on this node or is sent to another (`docs/internals/clients.md`).
+#[derive(Debug, Default)]
+pub(crate) struct Steering {
+    /// Slots that have just moved to other nodes.
+    pub(crate) handovers: slot_map::Handovers,
+    /// Whether clients should leave this node.
+    pub(crate) isolation: isolation::Isolation,
+    following: one_address::Following,
+    /// Which connections may still run requests.
+    client_lease: lease::LeaseState,
+}

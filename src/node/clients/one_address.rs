@@ -124,19 +124,20 @@ impl Default for Following {
 
 /// Runs periodically. Each connection first gets the replies to the requests that have begun.
 pub(crate) fn follow_seat(node: &Node) {
-    if !node.isolation.closes() {
+    if !node.steering.isolation.closes() {
         return;
     }
     let seat = find_seat(node, &node.routing());
     let generation = ClientLease(node).generation(node.mono_us());
     let has_moved = node
+        .steering
         .following
         .0
         .lock()
         .observe(seat, generation, node.mono_ms());
     if has_moved {
         let mut clients = node.clients.all();
-        clients.retain(|it| node.isolation.closes_silently(it));
+        clients.retain(|it| node.steering.isolation.closes_silently(it));
         if !clients.is_empty() {
             tracing::info!(
                 clients = clients.len(),

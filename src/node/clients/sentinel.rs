@@ -166,7 +166,7 @@ pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &Routi
         let is_for = |client: &ClientHandle| config.is_tls_port(client.local.port()) == has_tls;
         for (channel, message) in next.events(name, &before.ranked(name), &next.ranked(name)) {
             // Without Sentinel clients, the events of replicas would only disturb subscribers of `*`.
-            if channel == SWITCH || node.isolation.has_sentinel_clients() {
+            if channel == SWITCH || node.steering.isolation.has_sentinel_clients() {
                 node.pubsub
                     .publish_if(channel.as_bytes(), message.as_bytes(), is_for);
             }

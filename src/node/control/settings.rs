@@ -366,7 +366,7 @@ impl Node {
             }
         }
         if policies != *current {
-            self.write_quorums.note(self);
+            self.replication.write_quorums.note(self);
             self.keyspace.policies.store(Arc::new(policies));
             if let Err(error) = self.keep_policies() {
                 tracing::error!(

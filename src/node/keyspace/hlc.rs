@@ -1,12 +1,16 @@
-//! The hybrid logical clock (HLC).
+//! The hybrid logical clock (HLC), which gives every write its time.
 //!
-//! All threads share one monotonic atomic. It never passes the ceiling that is leased on disk. A restart begins above
-//! all stored writes, regardless of the wall clock.
+//! A hybrid time is the wall-clock millisecond, shifted left by 16 bits, plus a counter. It exceeds every time that
+//! this node has assigned or received. All threads share it in one atomic.
+//!
+//! No time may be used twice, even if the wall clock steps back across a restart. So the node stores a *ceiling* on
+//! disk ahead of use, which is called a *lease*, and the clock never passes it. A restart begins above all stored
+//! writes, regardless of the wall clock.
 
 pub(in crate::node) mod doubt;
 mod epochs;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -28,11 +32,14 @@ const SKEW_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The latest hybrid time assigned or seen, and its limit.
 #[derive(Debug)]
 pub struct HybridClock {
+    /// The latest time assigned or received. It never falls, and stays below the ceiling.
     last: OwnCacheLine,
-    /// The durable ceiling, less the room below it.
+    /// The durable ceiling, less `ROOM_MS`. It never falls.
     limit: AtomicU64,
     /// How far the clock follows wall time: up to `limit`, or less while that time is in doubt.
     wall_limit: AtomicU64,
+    /// `Some` until the peers have confirmed this node's wall clock. `wall_limit` and `awaits_write` are derived from
+    /// it, and change only under this lock.
     doubt: Mutex<Option<Doubt>>,
     /// The time is in doubt, and no client has written yet.
     awaits_write: AtomicBool,
@@ -57,7 +64,9 @@ const PINNED_MS: u64 = 5;
 /// has assigned in the locked partitions, and causal histories, hash trees and watermarks never span partitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pinned {
+    /// The command's latest timestamp.
     last: Hlc,
+    /// The command follows the clock up to this time.
     limit: Hlc,
 }
 
@@ -101,16 +110,12 @@ impl HybridClock {
     /// A new hybrid time, greater than every one before.
     #[inline]
     pub fn tick(&self, wall: WallMs) -> Hlc {
-        let limit = Hlc(self.wall_limit.load(Ordering::Relaxed));
-        let mut last = self.last.0.load(Ordering::Relaxed);
+        let limit = Hlc(self.wall_limit.load(Relaxed));
+        let OwnCacheLine(shared) = &self.last;
+        let mut last = shared.load(Relaxed);
         loop {
             let next = next_hlc(Hlc(last), wall, limit);
-            match self.last.0.compare_exchange_weak(
-                last,
-                next.0,
-                Ordering::Relaxed,
-                Ordering::Relaxed,
-            ) {
+            match shared.compare_exchange_weak(last, next.0, Relaxed, Relaxed) {
                 Ok(_) => return next,
                 Err(seen) => last = seen,
             }
@@ -124,18 +129,18 @@ impl HybridClock {
         if is_planted(Wrong::TimesStayAtHome) {
             return true;
         }
-        if remote.0 > self.last.0.load(Ordering::Relaxed) {
-            if remote.0 > self.limit.load(Ordering::Relaxed) {
+        if remote.0 > self.last.0.load(Relaxed) {
+            if remote.0 > self.limit.load(Relaxed) {
                 return false;
             }
-            self.last.0.fetch_max(remote.0, Ordering::Relaxed);
+            self.last.0.fetch_max(remote.0, Relaxed);
         }
         true
     }
 
     /// The latest timestamp assigned or received.
     pub fn last(&self) -> Hlc {
-        Hlc(self.last.0.load(Ordering::Relaxed))
+        Hlc(self.last.0.load(Relaxed))
     }
 
     /// The next ceiling to lease, if the clock is near the current one.
@@ -145,13 +150,14 @@ impl HybridClock {
 
     /// The durable ceiling.
     pub fn ceiling(&self) -> Hlc {
-        Hlc(self.limit.load(Ordering::Relaxed) + (ROOM_MS << 16))
+        Hlc(self.limit.load(Relaxed) + (ROOM_MS << 16))
     }
 
     /// Raises the limit, once a lease up to `ceiling` is durable.
     pub fn granted(&self, ceiling: Hlc) {
         let limit = ceiling.0.saturating_sub(ROOM_MS << 16);
-        self.limit.fetch_max(limit, Ordering::Relaxed);
+        self.limit.fetch_max(limit, Relaxed);
+        // This recomputes `wall_limit`.
         self.change_doubt(|same| same);
     }
 }
@@ -162,38 +168,7 @@ impl Node {
     #[inline]
     #[must_use]
     pub fn observe(&self, remote: Hlc) -> bool {
-        self.keyspace.clock.observe(remote) || self.observe_beyond_lease(remote)
-    }
-
-    #[cold]
-    fn observe_beyond_lease(&self, remote: Hlc) -> bool {
-        let reached = self.advance_clock_to(remote);
-        if let Err(error) = reached {
-            tracing::error!(%error, "refusing a peer: its clock or this node's clock is or was wrong");
-        }
-        reached.is_ok()
-    }
-
-    /// Advances the clock to `time`. Later promises must exceed it even after a restart, so this first extends
-    /// the lease if necessary, and blocks on the disk.
-    pub(in crate::node) fn advance_clock_to(&self, time: Hlc) -> Result<(), SkewTooLarge> {
-        let clock = &self.keyspace.clock;
-        if clock.observe(time) {
-            return Ok(());
-        }
-        observed(clock.last(), time, self.clock.wall(), SKEW_MAX_MS)?;
-        match &self.durable {
-            Some(durable) => durable.lease_for(lease_above(time), time),
-            None => clock.granted(lease_above(time)),
-        }
-        // This fails if the log has failed or the disk is full. The node then accepts no writes.
-        clock.observe(time);
-        Ok(())
-    }
-
-    /// Whether hybrid time is so far ahead that a peer with the right time refuses this node.
-    pub(in crate::node) fn is_too_far_ahead(&self) -> bool {
-        self.keyspace.clock.last().wall().0 > self.clock.wall().0 + SKEW_MAX_MS
+        self.keyspace.clock.observe(remote) || self.time().observe_beyond_lease(remote)
     }
 
     /// Renews the memory engine's lease. It is not persisted, and only decides when a peer's time is checked for skew.
@@ -203,6 +178,48 @@ impl Node {
         {
             self.keyspace.clock.granted(ceiling);
         }
+    }
+}
+
+/// A node's hybrid clock, together with the wall clock that it follows and the disk that holds its lease.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeTime<'n>(pub(in crate::node) &'n Node);
+
+impl<'n> NodeTime<'n> {
+    #[inline]
+    fn hybrid(self) -> &'n HybridClock {
+        &self.0.keyspace.clock
+    }
+
+    #[cold]
+    fn observe_beyond_lease(self, remote: Hlc) -> bool {
+        let reached = self.advance_to(remote);
+        if let Err(error) = reached {
+            tracing::error!(%error, "refusing a peer: its clock or this node's clock is or was wrong");
+        }
+        reached.is_ok()
+    }
+
+    /// Advances the clock to `time`. Later promises must exceed it even after a restart, so this first extends
+    /// the lease if necessary, and blocks on the disk.
+    pub(in crate::node) fn advance_to(self, time: Hlc) -> Result<(), SkewTooLarge> {
+        let clock = self.hybrid();
+        if clock.observe(time) {
+            return Ok(());
+        }
+        observed(clock.last(), time, self.0.clock.wall(), SKEW_MAX_MS)?;
+        match &self.0.durable {
+            Some(durable) => durable.lease_for(lease_above(time), time),
+            None => clock.granted(lease_above(time)),
+        }
+        // This fails if the log has failed or the disk is full. The node then accepts no writes.
+        clock.observe(time);
+        Ok(())
+    }
+
+    /// Whether hybrid time is so far ahead that a peer with the right time refuses this node.
+    pub(in crate::node) fn is_too_far_ahead(self) -> bool {
+        self.hybrid().last().wall().0 > self.0.clock.wall().0 + SKEW_MAX_MS
     }
 }
 

@@ -271,44 +271,6 @@ impl Locked<'_> {
         Ok(Absorbed::Changed { hidden })
     }
 
-    /// Detects a rollback. `ours` and `theirs` are this actor's latest dots in the local and the received record.
-    ///
-    /// If the peer has a later one, and the record was never dropped here, this process has lost state, for example in
-    /// a restored VM snapshot. Its gapless histories could supersede writes that are still live elsewhere, so it needs
-    /// a new actor (counterexample F1).
-    pub(in crate::node) fn detect_rollback(
-        &self,
-        place: Place,
-        ours: Option<Hlc>,
-        theirs: Option<Hlc>,
-    ) {
-        let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
-            return;
-        };
-        if is_planted(Wrong::ActorIsReused) {
-            return;
-        }
-        let dot = Dot::new(self.keyspace.actor(), theirs);
-        // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
-        // only echoes that floor.
-        let is_expected = self.keyspace.floors.may_have_reported(theirs)
-            || self.partition(place.partition).last_dropped.is_some()
-            || theirs <= self.partition(place.partition).tombstones_dropped_until
-            || self.floor_covers(place, dot)
-            || self.is_flushed_dot(dot)
-            || self
-                .partition(place.partition)
-                .reservations
-                .may_have_issued(theirs);
-        if !is_expected && self.keyspace.has_forgotten() {
-            tracing::error!(
-                partition = place.partition.0,
-                "a peer has a write from this node that this node does not know (was the machine restored from a \
-                 snapshot?); continuing under a new actor ID"
-            );
-        }
-    }
-
     pub(in crate::node) fn floor_covers(&self, place: Place, dot: Dot) -> bool {
         self.partition(place.partition).floor.covers(dot)
     }

@@ -10,6 +10,7 @@
 //! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `command_state`, `events`: the running command's modes and side effects, and keyspace notifications.
 //! - `actors`, `hlc`, `policy`, `merge_policy`: actors, the clock, conflict policies and their merge functions.
+//! - `rollback`: this node's actor, and when it must be replaced.
 //! - `prefetch`, `large_values`: optimisations.
 
 pub(super) mod actors;
@@ -37,6 +38,7 @@ pub(super) mod policy;
 pub(super) mod prefetch;
 mod repeats;
 pub(super) mod rewrites;
+mod rollback;
 pub(super) mod scan;
 mod sums;
 pub(super) mod write;
@@ -67,6 +69,7 @@ use long_scripts::LongScripts;
 use merge_policy::MergeRunner;
 use partition::Partition;
 use policy::Policies;
+use rollback::OwnActor;
 pub use sums::Sums;
 
 /// The parameters of a new keyspace.
@@ -124,10 +127,7 @@ pub struct Keyspace {
     token_key: [u8; 16],
     /// Key of context tags.
     pub context_key: [u8; 16],
-    /// The actor of local writes. It is replaced if the node detects a rollback.
-    actor: AtomicU32,
-    /// A rollback was detected, and there is no new actor yet. Writes must not claim earlier dots.
-    forgetful: AtomicBool,
+    own_actor: OwnActor,
     /// All known actors, by index.
     pub actors: Arc<SharedActors>,
     /// Assigns the timestamps of writes.
@@ -189,8 +189,7 @@ impl Keyspace {
             partitions: (0..founding.partitions).map(partition).collect(),
             token_key: founding.token_key,
             context_key: founding.context_key,
-            actor: AtomicU32::new(founding.actor.0),
-            forgetful: AtomicBool::new(false),
+            own_actor: OwnActor::new(founding.actor),
             actors: Arc::new(SharedActors::new(founding.actors)),
             clock: HybridClock::new(founding.clock_from, founding.ceiling),
             floors,
@@ -217,33 +216,10 @@ impl Keyspace {
         })
     }
 
-    /// The actor of local writes.
-    #[inline]
-    pub fn actor(&self) -> ActorIndex {
-        ActorIndex(self.actor.load(Ordering::Relaxed))
-    }
-
     /// The number of known actors. Workers use it to validate their copy of the actor table.
     #[inline]
     pub fn actors_met(&self) -> usize {
         self.actors.count()
-    }
-
-    /// Whether the node has detected a rollback, and needs a new actor before it may extend an interval.
-    #[inline]
-    pub fn is_forgetful(&self) -> bool {
-        self.forgetful.load(Ordering::Acquire)
-    }
-
-    /// Records that a peer has an unknown dot of this actor. Returns true the first time.
-    pub(crate) fn has_forgotten(&self) -> bool {
-        !self.forgetful.swap(true, Ordering::AcqRel)
-    }
-
-    /// Switches to a new actor.
-    pub(crate) fn renew(&self, actor: ActorIndex) {
-        self.actor.store(actor.0, Ordering::Release);
-        self.forgetful.store(false, Ordering::Release);
     }
 
     /// The key of the hash that orders the elements of collections.

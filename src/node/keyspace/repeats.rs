@@ -27,7 +27,7 @@ impl Locked<'_> {
         let dropped = self.partition(place.partition).last_dropped;
         let actors = keyspace.actors.read();
         let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
-        let has_relayed = node.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
+        let has_relayed = node.replication.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
         let mut seen = record.history().iter();
         keyspace.policies.load().of(key).conflict == Conflict::Lww

@@ -417,5 +417,14 @@ impl crate::node::Node {
     }
 }
 
+impl Node {
+    /// The Merkle hashes that another owner has requested. Partitions that are being rebuilt have none.
+    pub fn hashes(&self, rows: &[Row]) -> Vec<u64> {
+        let databases = self.config.load().client.databases;
+        let lacks = |partition| self.rebuild_state().lacks(partition);
+        self.keyspace.hashes(rows, databases, lacks)
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,8 @@
 //! - `restamp`: a new timestamp for a hidden write.
 //! - `routing_table`: the routing snapshot.
 //! - `shared_entries`: operations that hold their large records by reference.
-//! - `zone_table`: its routes for keys with `WRITES LOCAL`.
+//! - `write_quorums`, `zone_lag`: the earlier values of W, and how far other zones are behind.
+//! - `zone_table`: the routes for keys with `WRITES LOCAL`.
 
 pub mod outbox;
 pub(crate) mod receipts;
@@ -15,3 +16,14 @@ pub(crate) mod shared_entries;
 pub(crate) mod write_quorums;
 pub(crate) mod zone_lag;
 pub(crate) mod zone_table;
+
+/// What all workers know about the progress of replicated writes.
+#[derive(Debug)]
+pub(crate) struct ReplicationState {
+    /// How far other zones are behind this node.
+    pub(crate) zone_lag: zone_lag::ZoneLag,
+    /// The earlier values of W, for WAIT.
+    pub(crate) write_quorums: write_quorums::WriteQuorums,
+    /// The replies to forwarded writes of which this node has a copy.
+    pub(crate) receipts: receipts::Receipts,
+}

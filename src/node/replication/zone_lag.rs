@@ -218,7 +218,7 @@ impl<'n> LagMeter<'n> {
 
     /// The writes that each peer has not confirmed.
     pub(crate) fn backlogs(self, routing: &RoutingTable) -> Backlogs {
-        let (lag, mut all) = (&self.node.zone_lag, Backlogs::new());
+        let (lag, mut all) = (&self.node.replication.zone_lag, Backlogs::new());
         let mut add = |peer: NodeId, more: Backlog| {
             all.entry(peer)
                 .and_modify(|it| *it = it.plus(more))
@@ -261,7 +261,7 @@ impl<'n> LagMeter<'n> {
         let zones: BTreeSet<&str> = routing.remote_nodes().map(|it| it.zone.as_str()).collect();
         let (backlogs, unverified) = (
             self.backlogs(&routing),
-            self.node.zone_lag.unverified_peers(),
+            self.node.replication.zone_lag.unverified_peers(),
         );
         let now = self.node.clock.wall();
         let lag = |zone: &str| {

@@ -1,32 +1,35 @@
 //! Gives this node's [cursors](crate::search::Cursors) their IDs, their time and their share of the memory.
 
+use super::Indexes;
 use crate::env::rng;
-use crate::node::Node;
 use crate::protocol::search::CursorRequest;
 use crate::resp::{Protocol, Reply, gathered_bytes_max};
 use crate::search::{CursorAction, CursorCall, CursorId, CursorOwner, Pages, SearchError};
 
-impl Node {
+impl Indexes<'_> {
     /// Writes the first page, and keeps the others.
     pub(crate) fn open_cursor(
-        &self,
+        self,
         owner: &CursorOwner,
         pages: Pages,
         reply: &mut Reply<'_>,
     ) -> Result<(), SearchError> {
-        let (id, now_ms) = (CursorId::new(self.id, rng::random_u64()), self.mono_ms());
-        let mut cursors = self.search.cursors.lock();
+        let (id, now_ms) = (
+            CursorId::new(self.0.id, rng::random_u64()),
+            self.0.mono_ms(),
+        );
+        let mut cursors = self.0.search.cursors.lock();
         cursors.open(id, owner.clone(), pages, gathered_bytes_max(), now_ms)?;
         let action = CursorAction::Read { count: 0 };
         let is_open = cursors.answer(CursorCall { id, action }, owner, now_ms, reply);
         assert!(is_open, "no time has passed");
         // It frees the cursor, even if the last index has just gone.
-        self.search.wake_indexer();
+        self.0.search.wake_indexer();
         Ok(())
     }
 
     /// The encoded reply of FT.CURSOR. `None`: the user has no such cursor here.
-    pub(crate) fn answer_cursor(&self, request: &CursorRequest) -> Option<Vec<u8>> {
+    pub(crate) fn answer_cursor(self, request: &CursorRequest) -> Option<Vec<u8>> {
         let read = |count| CursorAction::Read {
             count: count as usize,
         };
@@ -43,19 +46,16 @@ impl Node {
         } else {
             Protocol::Resp2
         };
-        let (mut out, mut cursors) = (Vec::new(), self.search.cursors.lock());
-        let is_found = cursors.answer(
-            call,
-            &owner,
-            self.mono_ms(),
-            &mut Reply::new(&mut out, protocol),
-        );
+        let mut out = Vec::new();
+        let mut cursors = self.0.search.cursors.lock();
+        let now_ms = self.0.mono_ms();
+        let is_found = cursors.answer(call, &owner, now_ms, &mut Reply::new(&mut out, protocol));
         is_found.then_some(out)
     }
 
-    pub(super) fn expire_cursors(&self) {
-        let catalog = self.search.definitions.catalog();
-        let mut cursors = self.search.cursors.lock();
-        cursors.expire(self.mono_ms(), |index| catalog.get(index).is_some());
+    pub(super) fn expire_cursors(self) {
+        let catalog = self.0.search.definitions.catalog();
+        let mut cursors = self.0.search.cursors.lock();
+        cursors.expire(self.0.mono_ms(), |index| catalog.get(index).is_some());
     }
 }

@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::Indexes;
 use super::threads::start_indexer;
 use crate::membership::{Fact, Facts, Namespace};
 use crate::node::Node;
@@ -221,6 +222,7 @@ impl Slots {
         }
     }
 
+    /// Stamps the new content one tick after the old, or two if it empties the slot. The module's comment says why.
     fn replace(&mut self, name: Bytes, content: Content, node: NodeId) -> StampedUpdate {
         let mut hlc = self.0.get(&name).expect("the slot exists").stamp.0.next();
         if matches!(content, Content::Empty) {
@@ -283,13 +285,8 @@ impl Slots {
                 "ignoring an index definition, possibly from a later version"
             );
         }
-        self.0.insert(
-            name.clone(),
-            Slot {
-                stamp: fact.stamp,
-                content,
-            },
-        );
+        let stamp = fact.stamp;
+        self.0.insert(name.clone(), Slot { stamp, content });
     }
 
     fn catalog(&self) -> Catalog {
@@ -317,58 +314,40 @@ impl Slots {
     }
 }
 
-impl Node {
-    /// Creates an index. Returns the ticket to wait for until that is saved. The error is the reply.
-    pub(crate) fn create_index(
-        self: &Arc<Self>,
-        definition: Definition,
-    ) -> Result<Option<u64>, String> {
-        self.require_namespace(Namespace::Indexes)?;
-        start_indexer(self)?;
-        let mut slots = self.search.definitions.slots.lock();
-        let now = (self.keyspace.tick(self.clock.wall()), self.id);
-        let update = slots.create(definition, now)?;
-        self.apply_definitions(&slots);
-        Ok(self.facts.enqueue_stamped(vec![update]))
-    }
-
+impl Indexes<'_> {
     /// Replaces a definition, unless it has changed.
-    pub(crate) fn alter_index(
-        &self,
+    pub(crate) fn alter(
+        self,
         old: &Definition,
         altered: Definition,
     ) -> Result<Option<u64>, String> {
-        let mut slots = self.search.definitions.slots.lock();
-        let held = self
-            .search
-            .definitions
-            .catalog()
-            .get(&old.name)
-            .map(|it| it.schema.hash());
+        let mut slots = self.0.search.definitions.slots.lock();
+        let catalog = self.0.search.definitions.catalog();
+        let held = catalog.get(&old.name).map(|it| it.schema.hash());
         let slot = slots.latest(|it| it.is_index(&old.name));
         let slot = slot
             .filter(|_| held == Some(old.schema.hash()))
             .ok_or(RIVAL)?;
-        let update = slots.replace(slot, Content::Index(altered), self.id);
+        let update = slots.replace(slot, Content::Index(altered), self.0.id);
         self.apply_definitions(&slots);
-        Ok(self.facts.enqueue_stamped(vec![update]))
+        Ok(self.0.facts.enqueue_stamped(vec![update]))
     }
 
     /// Fails if a concurrent change at another node has won.
-    pub(crate) fn confirm_alteration(&self, altered: &Definition) -> Result<(), String> {
-        match self.search.definitions.catalog().get(&altered.name) {
+    pub(crate) fn confirm_alteration(self, altered: &Definition) -> Result<(), String> {
+        match self.0.search.definitions.catalog().get(&altered.name) {
             Some(held) if held.schema.extends(&altered.schema) => Ok(()),
             _ => Err(RIVAL.to_owned()),
         }
     }
 
     /// Has the indexer build an index before it is defined.
-    pub(crate) fn prepare_index(&self, altered: &Definition) -> Preparation {
-        let (definitions, hash) = (&self.search.definitions, altered.schema.hash());
+    pub(crate) fn prepare(self, altered: &Definition) -> Preparation {
+        let (definitions, hash) = (&self.0.search.definitions, altered.schema.hash());
         let slots = definitions.slots.lock();
         let new = || Prepared {
             schema: Arc::clone(&altered.schema),
-            stamp: (self.keyspace.tick(self.clock.wall()), self.id),
+            stamp: self.new_stamp(),
             until_ms: 0,
         };
         definitions
@@ -376,17 +355,18 @@ impl Node {
             .lock()
             .entry(hash)
             .or_insert_with(new)
-            .until_ms = self.mono_ms() + PREPARED_MS;
+            .until_ms = self.0.mono_ms() + PREPARED_MS;
         self.apply_definitions(&slots);
-        match self.search.indexes.load().get(&hash) {
-            Some(index) if index.stays_discarded(self) => Preparation::NoRoom,
+        match self.0.search.indexes.load().get(&hash) {
+            Some(index) if index.stays_discarded(self.0) => Preparation::NoRoom,
             Some(index) if !index.is_walking() && index.discarded().is_none() => Preparation::Ready,
             _ => Preparation::Building,
         }
     }
 
-    pub(super) fn end_preparations(&self, now_ms: u64) {
-        let definitions = &self.search.definitions;
+    /// Drops the prepared indexes that no FT.ALTER has asked about for `PREPARED_MS`.
+    pub(super) fn end_preparations(self, now_ms: u64) {
+        let definitions = &self.0.search.definitions;
         let ended = definitions
             .prepared
             .lock()
@@ -397,52 +377,69 @@ impl Node {
         }
     }
 
-    pub(crate) fn change_alias(&self, change: AliasChange) -> Result<Option<u64>, String> {
-        let mut slots = self.search.definitions.slots.lock();
-        let updates =
-            slots.change_alias(change, (self.keyspace.tick(self.clock.wall()), self.id))?;
+    pub(crate) fn change_alias(self, change: AliasChange) -> Result<Option<u64>, String> {
+        let mut slots = self.0.search.definitions.slots.lock();
+        let updates = slots.change_alias(change, self.new_stamp())?;
         self.apply_definitions(&slots);
-        Ok(self.facts.enqueue_stamped(updates))
+        Ok(self.0.facts.enqueue_stamped(updates))
     }
 
     /// Drops the index of this name, or all indexes. Returns the ticket to wait for, if there was one to drop.
-    pub(crate) fn drop_indexes(&self, name: Option<&[u8]>) -> Option<u64> {
-        let mut slots = self.search.definitions.slots.lock();
-        let updates = slots.empty(name, self.id);
+    pub(crate) fn remove(self, name: Option<&[u8]>) -> Option<u64> {
+        let mut slots = self.0.search.definitions.slots.lock();
+        let updates = slots.empty(name, self.0.id);
         if !updates.is_empty() {
             self.apply_definitions(&slots);
         }
-        self.facts.enqueue_stamped(updates)
+        self.0.facts.enqueue_stamped(updates)
     }
 
-    /// Merges the definitions that gossip holds.
-    pub(crate) fn learn_indexes(self: &Arc<Self>, facts: &Facts) {
-        let mut slots = self.search.definitions.slots.lock();
-        for (name, fact) in facts
-            .iter()
-            .filter(|(name, _)| name.starts_with(PREFIX.as_bytes()))
-        {
-            slots.merge(name, fact);
-        }
-        self.apply_definitions(&slots);
-        if !self.search.definitions.catalog().is_empty()
-            && let Err(error) = start_indexer(self)
-        {
-            tracing::error!(error, "this node builds no search index");
-        }
+    fn new_stamp(self) -> Stamp {
+        (self.0.keyspace.tick(self.0.clock.wall()), self.0.id)
     }
 
-    fn apply_definitions(&self, slots: &Slots) {
-        let (mut catalog, mut prepared) =
-            (slots.catalog(), self.search.definitions.prepared.lock());
+    /// Publishes the catalog of these slots, and wakes the indexer. The caller holds the slots' lock.
+    fn apply_definitions(self, slots: &Slots) {
+        let mut catalog = slots.catalog();
+        let mut prepared = self.0.search.definitions.prepared.lock();
         prepared.retain(|hash, _| !catalog.schemas.contains_key(hash));
         for (hash, it) in prepared.iter() {
             catalog
                 .schemas
                 .insert(*hash, (Arc::clone(&it.schema), it.stamp));
         }
-        self.search.definitions.catalog.store(Arc::new(catalog));
-        self.search.backlog.wake();
+        self.0.search.definitions.catalog.store(Arc::new(catalog));
+        self.0.search.backlog.wake();
+    }
+}
+
+/// Creates an index. Returns the ticket to wait for until that is saved. The error is the reply.
+pub(crate) fn create_index(
+    node: &Arc<Node>,
+    definition: Definition,
+) -> Result<Option<u64>, String> {
+    node.require_namespace(Namespace::Indexes)?;
+    start_indexer(node)?;
+    let mut slots = node.search.definitions.slots.lock();
+    let update = slots.create(definition, node.indexes().new_stamp())?;
+    node.indexes().apply_definitions(&slots);
+    Ok(node.facts.enqueue_stamped(vec![update]))
+}
+
+/// Merges the definitions that gossip holds.
+pub(crate) fn learn_indexes(node: &Arc<Node>, facts: &Facts) {
+    let mut slots = node.search.definitions.slots.lock();
+    for (name, fact) in facts
+        .iter()
+        .filter(|(name, _)| name.starts_with(PREFIX.as_bytes()))
+    {
+        slots.merge(name, fact);
+    }
+    node.indexes().apply_definitions(&slots);
+    if !node.search.definitions.catalog().is_empty()
+        && let Err(error) = start_indexer(node)
+    {
+        tracing::error!(error, "this node builds no search index");
     }
 }
 

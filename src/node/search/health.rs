@@ -1,7 +1,7 @@
 //! What the doctor checks of this node's indexes.
 
+use super::Indexes;
 use super::local_index::LocalIndex;
-use crate::node::Node;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SearchHealth {
@@ -16,9 +16,9 @@ pub(crate) struct SearchHealth {
     pub(crate) is_full: bool,
 }
 
-impl Node {
-    pub(crate) fn search_health(&self) -> SearchHealth {
-        let search = &self.search;
+impl Indexes<'_> {
+    pub(crate) fn health(self) -> SearchHealth {
+        let search = &self.0.search;
         let (catalog, indexes) = (search.definitions.catalog(), search.indexes.load());
         let names = |has_problem: fn(&LocalIndex) -> bool| {
             let affected = catalog.iter().filter(|definition| {
@@ -27,10 +27,10 @@ impl Node {
             });
             affected.map(|it| it.name.clone()).collect()
         };
-        let limit = match self.search_memory_limit() {
+        let limit = match self.memory_limit() {
             u64::MAX => None,
-            _ if self.evicts_for_indexes() => None,
-            bytes if bytes == self.config.load().storage.max_memory => {
+            _ if self.can_evict() => None,
+            bytes if bytes == self.0.config.load().storage.max_memory => {
                 Some(("storage.max_memory", bytes))
             }
             bytes => Some(("search.max_memory", bytes)),

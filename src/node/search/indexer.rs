@@ -86,7 +86,7 @@ impl Indexer {
             self.follow_resolution();
             let has_expired = self.expire();
             let has_applied = self.apply_marks().await;
-            let awaits_eviction = self.roster.usage().is_full() && self.node.evicts_for_indexes();
+            let awaits_eviction = self.roster.usage().is_full() && self.node.indexes().can_evict();
             let has_walked = !awaits_eviction && self.walk().await;
             if !has_walked {
                 self.node.search.is_warming.store(false, Release);
@@ -105,7 +105,7 @@ impl Indexer {
     async fn rest(&self) {
         let search = &self.node.search;
         if search.indexes.load().is_empty() {
-            self.node.expire_cursors();
+            self.node.indexes().expire_cursors();
             return search.backlog.woken().await;
         }
         let deadline = self
@@ -316,7 +316,8 @@ impl Indexer {
 
     async fn index_copies(&mut self, mut copies: &[KeyCopy], index: &LocalIndex) {
         while copies.iter().any(|it| index.schema.covers(&it.key)) && index.discarded().is_none() {
-            if let Err(shortage) = update_rows(&mut copies, index, self.node.search_memory_limit())
+            if let Err(shortage) =
+                update_rows(&mut copies, index, self.node.indexes().memory_limit())
                 && let Some(copy) = copies.split_off_first()
             {
                 self.index_large_key(copy, shortage, index).await;
@@ -339,7 +340,7 @@ impl Indexer {
             sleep(ROOM_WAIT).await;
             let again = self.reader.read_one(&copy.key, &index.schema).await;
             if !matches!(again.content, Content::Unreadable) {
-                match update_rows(&mut &[again][..], index, self.node.search_memory_limit()) {
+                match update_rows(&mut &[again][..], index, self.node.indexes().memory_limit()) {
                     Ok(()) => return,
                     Err(other) => shortage = other,
                 }
@@ -370,7 +371,7 @@ impl Indexer {
         let now_ms = self.node.mono_ms();
         if now_ms >= self.counted_ms + TICK_MS {
             self.counted_ms = now_ms;
-            self.node.expire_cursors();
+            self.node.indexes().expire_cursors();
             let all: Partitions = self.node.keyspace.partition_ids().collect();
             self.roster
                 .active

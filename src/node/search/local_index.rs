@@ -154,7 +154,7 @@ impl LocalIndex {
     /// Frees all rows. No partition is complete afterwards.
     pub(super) fn discard(&self, node: &Node) {
         let discarded = Discarded {
-            limit: node.search_memory_limit(),
+            limit: node.indexes().memory_limit(),
             definition: self.latest_definition(node),
         };
         *self.state.lock() = State::new(node.keyspace.partition_count().into(), Some(discarded));
@@ -166,7 +166,8 @@ impl LocalIndex {
     /// Whether it is discarded, and neither a higher limit nor a new definition calls for another walk.
     pub(super) fn stays_discarded(&self, node: &Node) -> bool {
         self.discarded().is_some_and(|it| {
-            node.search_memory_limit() <= it.limit && self.latest_definition(node) <= it.definition
+            node.indexes().memory_limit() <= it.limit
+                && self.latest_definition(node) <= it.definition
         })
     }
 

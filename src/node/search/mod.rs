@@ -45,7 +45,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::definitions::AliasChange;
+pub(crate) use self::definitions::{AliasChange, create_index, learn_indexes};
 use self::definitions::{Catalog, Definitions, Stamp};
 pub(crate) use self::health::SearchHealth;
 use self::indexer::Resolution;
@@ -148,25 +148,26 @@ impl Search {
     }
 }
 
-impl Node {
+/// A node's indexes, together with the settings, clocks and keys that they depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct Indexes<'n>(pub(super) &'n Node);
+
+impl Indexes<'_> {
     /// The memory that all indexes together may take.
-    fn search_memory_limit(&self) -> u64 {
-        let config = self.config.load();
+    fn memory_limit(self) -> u64 {
+        let config = self.0.config.load();
         let limits = [config.cluster.search_max_memory, config.storage.max_memory];
         let limit = limits.into_iter().filter(|it| *it > 0).min();
         limit.unwrap_or(u64::MAX)
     }
 
     /// Waits until the indexer has applied the changes so far.
-    pub(crate) async fn await_indexer(&self) {
-        let backlog = &self.search.backlog;
-        let goals: Vec<_> = self
-            .keyspace
-            .partition_ids()
-            .map(|it| (it, backlog.marked(it)))
-            .collect();
+    pub(crate) async fn await_indexer(self) {
+        let backlog = &self.0.search.backlog;
+        let partitions = self.0.keyspace.partition_ids();
+        let goals: Vec<_> = partitions.map(|it| (it, backlog.marked(it))).collect();
         loop {
-            let progressed = self.search.progressed.notified();
+            let progressed = self.0.search.progressed.notified();
             if goals
                 .iter()
                 .all(|(partition, marked)| backlog.applied(*partition) >= *marked)
@@ -177,12 +178,12 @@ impl Node {
         }
     }
 
-    pub(crate) fn search_report(&self) -> SearchReport {
-        let search = &self.search;
+    pub(crate) fn report(self) -> SearchReport {
+        let search = &self.0.search;
         let mut report = SearchReport {
             definitions: search.definitions.catalog().len() as u64,
             memory_bytes: search.memory_bytes(),
-            memory_limit: self.config.load().cluster.search_max_memory,
+            memory_limit: self.0.config.load().cluster.search_max_memory,
             backlog: search.backlog.len(),
             ..SearchReport::default()
         };

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use tokio::sync::Notify;
 
-use super::Search;
-use crate::node::Node;
+use super::{Indexes, Search};
 use crate::node::status::memory_watch::room_bytes;
 use crate::search::SchemaHash;
 use crate::search::capacity::Usage;
@@ -98,30 +97,22 @@ impl Search {
     }
 }
 
-impl Node {
-    /// Whether its settings let it evict keys.
-    pub(crate) fn is_cache(&self) -> bool {
-        match &self.durable {
-            Some(durable) => durable.max_disk().is_some_and(|it| it.evicts),
-            None => self.keyspace.eviction.is_on(),
-        }
-    }
-
+impl Indexes<'_> {
     /// Whether eviction will make room for the indexes.
-    pub(crate) fn evicts_for_indexes(&self) -> bool {
-        self.is_cache() && !self.search.pressure.is_stuck.load(Relaxed)
+    pub(crate) fn can_evict(self) -> bool {
+        self.0.is_cache() && !self.0.search.pressure.is_stuck.load(Relaxed)
     }
 
-    pub(super) fn publish_index_usage(&self, usage: Usage) {
-        let (pressure, evicts) = (&self.search.pressure, self.evicts_for_indexes());
+    pub(super) fn publish_usage(self, usage: Usage) {
+        let (pressure, evicts) = (&self.0.search.pressure, self.can_evict());
         pressure.limit.store(usage.limit, Relaxed);
         if pressure.bytes.swap(usage.bytes, Relaxed) != usage.bytes {
-            self.share_memory_with_indexes();
+            self.0.share_memory_with_indexes();
         }
-        let is_behind = self.search.backlog.len() > BACKLOG_MAX || usage.is_full() && evicts;
+        let is_behind = self.0.search.backlog.len() > BACKLOG_MAX || usage.is_full() && evicts;
         pressure.is_behind.store(is_behind, Relaxed);
         pressure.is_full.store(usage.is_full() && !evicts, Relaxed);
-        if usage.excess() > 0 && self.is_cache() {
+        if usage.excess() > 0 && self.0.is_cache() {
             pressure.has_excess.notify_one();
         }
     }

@@ -60,14 +60,14 @@ impl Roster {
     pub(super) fn usage(&self) -> Usage {
         Usage {
             bytes: self.active.iter().map(|it| it.memory_bytes()).sum(),
-            limit: self.node.search_memory_limit(),
+            limit: self.node.indexes().memory_limit(),
         }
     }
 
     /// Creates the indexes of new schemas, builds discarded ones again if they may fit now, and drops unused ones.
     pub(super) fn follow_definitions(&mut self) {
         let (node, now_ms) = (Arc::clone(&self.node), self.node.mono_ms());
-        node.end_preparations(now_ms);
+        node.indexes().end_preparations(now_ms);
         let catalog = node.search.definitions.catalog();
         let is_due = |hash: &SchemaHash, entry: &mut Entry| {
             let is_unused = !catalog.schemas.contains_key(hash);
@@ -119,7 +119,7 @@ impl Roster {
             .filter(|it| it.discarded().is_none())
             .cloned()
             .collect();
-        node.publish_index_usage(self.usage());
+        node.indexes().publish_usage(self.usage());
         node.users.set_search_checks(!self.active.is_empty());
         if is_planted(Wrong::WalkPrecedesHook) && self.active.iter().any(|it| it.is_walking()) {
             return;
@@ -153,13 +153,13 @@ impl Roster {
         while let Some(hash) = self.victim() {
             self.discard(hash, None);
         }
-        self.node.publish_index_usage(self.usage());
+        self.node.indexes().publish_usage(self.usage());
     }
 
     fn victim(&self) -> Option<SchemaHash> {
         let usage = Some(self.usage()).filter(|it| it.excess() > 0)?;
         let claims: Vec<_> = self.entries.values().map(|it| self.claim(it)).collect();
-        let position = usage.victim(&claims, self.node.evicts_for_indexes())?;
+        let position = usage.victim(&claims, self.node.indexes().can_evict())?;
         self.entries.keys().nth(position).copied()
     }
 

@@ -97,7 +97,7 @@ impl Node {
         if routing.serves_zone {
             return Ok(());
         }
-        if self.isolation.is_closing_clients() {
+        if self.steering.isolation.is_closing_clients() {
             return Err(
                 "cut off: too few members are reachable, so clients are sent away".to_owned(),
             );

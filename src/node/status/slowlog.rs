@@ -2,6 +2,7 @@
 //! arguments of at most 128 bytes each.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
@@ -63,6 +64,12 @@ impl SlowLog {
 }
 
 impl Node {
+    /// Is `slowlog.slower_than_us` so low that every command counts?
+    #[inline]
+    pub fn slowlog_all(&self) -> bool {
+        self.slowlog_all.load(Ordering::Relaxed)
+    }
+
     /// A cheap first check of whether a command of this duration may count as slow.
     #[inline]
     pub fn may_be_slow(&self, nanos: u64) -> bool {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::cluster_stats::Peers;
 use super::durations::{Latencies, PeerLatencies};
 use crate::metrics::Histogram;
+use crate::node::DiskEngine;
 use crate::protocol::throttle::{STEPS, step_of};
 use crate::types::WallMs;
 
@@ -153,6 +154,8 @@ struct Rates {
 #[derive(Debug, Default)]
 pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
+    /// The last flush that was noticed, and the write commands that had run by then.
+    writes_at_flush: Mutex<(WallMs, u64)>,
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
     pub(crate) jobs: super::jobs::Jobs,
     pub(crate) redis_files: super::redis_files::RedisFiles,
@@ -224,6 +227,18 @@ fn error_code(text: &str) -> Cow<'_, str> {
 }
 
 impl Stats {
+    /// Notices a new flush, and returns the write commands that have run since the last one. Housekeeping calls this
+    /// too, to notice a flush in time.
+    pub(crate) fn track_flush(&self, durable: Option<&DiskEngine>) -> u64 {
+        let writes = self.sum(|worker| &worker.ran_writes);
+        let flushed = durable.map_or(WallMs(0), DiskEngine::last_drain);
+        let seen = &mut *self.writes_at_flush.lock();
+        if seen.0 != flushed {
+            *seen = (flushed, writes);
+        }
+        writes.saturating_sub(seen.1)
+    }
+
     /// Registers a worker's counters.
     pub fn add_worker(&self, worker: Arc<WorkerStats>) {
         self.workers.lock().push(worker);

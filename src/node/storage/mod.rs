@@ -14,8 +14,10 @@
 //! - After the log or the tree fails, nothing is acknowledged until a restart. A full disk is not a failure: see
 //!   `disk_full`.
 
+mod admission;
 mod cache;
 mod cells;
+mod configure;
 mod data_dir;
 mod disk_full;
 pub(crate) mod disk_limit;

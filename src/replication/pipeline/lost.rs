@@ -66,6 +66,7 @@ impl DataPlane {
     fn name_link(&mut self, to: NodeIndex) -> u64 {
         let origin = self
             .node
+            .replication
             .receipts
             .new_origin(own_actor(&self.node.keyspace));
         *self.link(to).origin.insert(origin)

@@ -82,7 +82,7 @@ impl Served {
         if let Some(inbox) = &self.receipts.inbox {
             inbox.lock().acknowledge(ack.committed, objects, |group| {
                 if plane.early.has_long_links {
-                    plane.node.receipts.keep_early(group);
+                    plane.node.replication.receipts.keep_early(group);
                 }
             });
         }

@@ -99,7 +99,7 @@ impl Router<'_> {
         let w = Some(w.min(widest)).filter(|w| *w > 1);
         let Some((w, reached)) = w.and_then(|w| route.short_of(w)) else {
             // These few nodes may not have been enough to confirm the time.
-            self.plane.node.write_despite_doubt();
+            self.plane.node.time().write_despite_doubt();
             return None;
         };
         Some(

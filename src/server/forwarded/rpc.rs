@@ -172,9 +172,9 @@ impl Forwarded {
             }
             Request::PrepareIndex(encoded) => {
                 let definition = Definition::decode(&encoded).map_err(|_| RpcError::Malformed)?;
-                rpc::PrepareIndex::reply(&node.prepare_index(&definition), out);
+                rpc::PrepareIndex::reply(&node.indexes().prepare(&definition), out);
             }
-            Request::UseCursor(request) => match node.answer_cursor(&request) {
+            Request::UseCursor(request) => match node.indexes().answer_cursor(&request) {
                 Some(page) if !node.headroom().may_send(&page) => {
                     out.error(too_long_error(page.len()));
                 }

@@ -19,9 +19,10 @@ impl Inquiry {
     pub(super) async fn answer(&self, worker: &Worker) -> Option<Vec<Report>> {
         let node = &worker.node;
         let sent_us = node.mono_us().saturating_sub(self.age_us);
-        let reports = node
-            .receipts
-            .report(&self.ids, self.seat, sent_us, node.routing().written);
+        let reports =
+            node.replication
+                .receipts
+                .report(&self.ids, self.seat, sent_us, node.routing().written);
         if self.spreads {
             self.spread(worker, reports.iter().map(|it| it.w).max()?)
                 .await?;
@@ -40,7 +41,7 @@ impl Inquiry {
             (routing.route(partition).mine && owners.len() + 1 >= usize::from(w)).then_some(owners)
         };
         let mut wanted: BTreeMap<NodeIndex, Vec<MissedKey>> = BTreeMap::new();
-        for (database, key) in node.receipts.keys_of(&self.ids)? {
+        for (database, key) in node.replication.receipts.keys_of(&self.ids)? {
             let place = node.keyspace.place(&key);
             for owner in others(place.partition)? {
                 wanted.entry(owner).or_default().push(MissedKey {

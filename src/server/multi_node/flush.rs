@@ -29,7 +29,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>, all: bool) ->
         in_two_rounds(sub, databases).await
     };
     if drops_indexes && result.is_ok() {
-        let ticket = sub.worker.node.drop_indexes(None);
+        let ticket = sub.worker.node.indexes().remove(None);
         result = settings::await_change(sub, ticket).await;
     }
     result.map_or_else(error, |()| Value::Simple("OK".into()))

@@ -94,12 +94,13 @@ pub(super) async fn await_turn<'a>(
     messages.peek()?;
     let turn = match turn {
         Some(turn) => turn,
-        None if node.message_order.is_empty() => return None,
+        None if node.observers.message_order.is_empty() => return None,
         None => {
             let channels = messages.filter_map(|it| it.get(1)).map(Box::from).collect();
             yield_to_subscribers(node, &channels).await;
-            node.message_order
-                .turn(Arc::new(node.channel_pins.pin(channels, node.mono_ms())))
+            node.observers.message_order.turn(Arc::new(
+                node.observers.channel_pins.pin(channels, node.mono_ms()),
+            ))
         }
     };
     // An EXEC can run a slow command between its messages.
@@ -115,7 +116,7 @@ pub(super) async fn send<'a>(
     turn: Option<PublishTurn>,
 ) -> Vec<i64> {
     let all: SmallVec<[_; 2]> = {
-        let _together = sub.worker.node.message_order.lock();
+        let _together = sub.worker.node.observers.message_order.lock();
         let publish = |argv| {
             let is_sharded = resolve(argv).is_some_and(|command| command.is(Trait::Sharded));
             Bus(&sub.worker.node).publish(argv, is_sharded)

@@ -71,7 +71,7 @@ async fn create(sub: &mut Subrequests<'_>, definition: Definition) -> Result<(),
     if node.search.is_full_for(hash) {
         return Err(INDEXES_FULL.to_owned());
     }
-    let ticket = node.create_index(with_cutoff(&node, definition)?)?;
+    let ticket = crate::node::search::create_index(&node, with_cutoff(&node, definition)?)?;
     settings::await_change(sub, ticket).await
 }
 
@@ -86,7 +86,7 @@ fn with_cutoff(node: &Node, definition: Definition) -> Result<Definition, String
 
 async fn change_alias(sub: &mut Subrequests<'_>, change: AliasChange) -> Result<(), String> {
     settings::require_quorum(sub).await?;
-    let ticket = sub.worker.node.change_alias(change)?;
+    let ticket = sub.worker.node.indexes().change_alias(change)?;
     settings::await_change(sub, ticket).await
 }
 
@@ -99,7 +99,7 @@ async fn drop_index(
     if deletes_documents {
         delete_documents(sub, definition).await?;
     }
-    let ticket = sub.worker.node.drop_indexes(Some(&definition.name));
+    let ticket = sub.worker.node.indexes().remove(Some(&definition.name));
     settings::await_change(sub, ticket).await
 }
 

@@ -186,7 +186,7 @@ pub(super) async fn run_job(
             &worker.node,
             commands.filter_map(|argv| Some((resolve(argv)?, argv))),
         );
-    if worker.node.isolation.closes() && may_publish(&worker.node, &job) {
+    if worker.node.steering.isolation.closes() && may_publish(&worker.node, &job) {
         publish::prepare(sub).await;
     }
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.

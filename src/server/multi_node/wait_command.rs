@@ -38,7 +38,7 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         let routes = routing.zone_routes().filter(|_| may_be_local);
         let owners = routes.map(|route| route.owners.len() as u8);
         let since = sub.session.write_window.unconfirmed_since;
-        let earlier = since.and_then(|since| node.write_quorums.lowest_since(since));
+        let earlier = since.and_then(|since| node.replication.write_quorums.lowest_since(since));
         lowest_w(
             owners.chain(earlier).fold(sub.session.least_w, u8::min),
             &policies,

@@ -53,6 +53,7 @@ impl<'a> Requests<'a> {
             served: Served::of(peer).with_inbox(
                 worker
                     .node
+                    .replication
                     .receipts
                     .open((peer, life), worker.node.mono_us()),
             ),

@@ -10,6 +10,7 @@ use crate::commands::{Wait, audit};
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
 use crate::node::clients::departures::give_way_to_departed;
+use crate::node::keyspace::eviction::quorum::Evidence;
 use crate::replication::Split;
 use crate::resp::Reply;
 use crate::server::multi_node::{self, script_search, snapshot, wait_command};
@@ -97,9 +98,14 @@ impl Pipeline {
     /// drops its old write, as in Redis, and so does a node that is cut off. After a disk stall, that write runs first.
     async fn hold(&mut self, session: &mut Session, socket: &mut Socket) {
         let were_writes_held = self.worker.node.holds(true, false);
-        let was_cut_off = self.worker.node.isolation.disconnects(&session.handle);
+        let was_cut_off = self
+            .worker
+            .node
+            .steering
+            .isolation
+            .disconnects(&session.handle);
         if let Some(w) = session.quorum.w {
-            self.worker.node.lend_quorums(session.quorum.r, w);
+            Evidence::lend_quorums(&self.worker.node, session.quorum.r, w);
         }
         self.pause(session).await;
         let (node, handle) = (&self.worker.node, &session.handle);

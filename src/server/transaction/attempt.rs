@@ -242,7 +242,7 @@ impl Attempt {
                 for executed in result.iter_mut().flatten() {
                     executed.take_replayed(replies);
                 }
-                queued.commit(&self.worker.node.message_order, result);
+                queued.commit(&self.worker.node.observers.message_order, result);
             }
         } else if outcome == Outcome::InDoubt {
             for (queued, result) in jobs.iter_mut().zip(&results) {

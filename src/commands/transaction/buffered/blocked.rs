@@ -61,7 +61,12 @@ impl Servings {
             keys.kind(name)
         };
         let mut kind = kind_in(run);
-        while let Some(call) = run.node.blocked.next(key.database, &key.name, after) {
+        while let Some(call) = run
+            .node
+            .observers
+            .blocked
+            .next(key.database, &key.name, after)
+        {
             after = call.number;
             let client = &call.client;
             // XREADGROUP fails when its stream has gone. Other commands wait for a key of their type.
@@ -101,7 +106,7 @@ impl Servings {
         let (node, ready) = (run.node, run.draft().ready.as_mut());
         if let Some(ready) = ready.filter(|_| !client.only_reads()) {
             let is_behind = |name: &[u8]| {
-                let first = node.blocked.next(client.database, name, 0);
+                let first = node.observers.blocked.next(client.database, name, 0);
                 first.is_some_and(|it| it.number != call.number)
             };
             for name in client.keys.iter().filter(|it| is_behind(it)) {

@@ -126,7 +126,7 @@ fn note_write(context: &mut Context<'_>, command: &Command, argv: Argv<'_>, data
         Copies(&mut context.keys).note_deadline(database, name);
         if let Some(ready) = &mut context.keys.stage.draft().ready
             && may_wake
-            && context.node.blocked.is_awaited(database, name)
+            && context.node.observers.blocked.is_awaited(database, name)
         {
             ready.push(Key::new(database, name));
         }

@@ -35,30 +35,30 @@ struct Lent {
     until_ms: u64,
 }
 
-impl Node {
-    fn evidence(&self) -> &Evidence {
-        &self.keyspace.eviction.pressure.evidence
+impl Evidence {
+    fn of(node: &Node) -> &Self {
+        &node.keyspace.eviction.pressure.evidence
     }
 
     /// Records the peers that have just answered a ping.
-    pub(crate) fn note_contact(&self, peers: Vec<NodeIndex>) {
-        *self.evidence().contact.lock() = Some((peers, self.mono_ms()));
+    pub(crate) fn note_contact(node: &Node, peers: Vec<NodeIndex>) {
+        *Self::of(node).contact.lock() = Some((peers, node.mono_ms()));
     }
 
     /// Whether the last round of pings is too old for another round of removals.
-    pub(crate) fn needs_contact(&self) -> bool {
-        let contact = self.evidence().contact.lock();
+    pub(crate) fn needs_contact(node: &Node) -> bool {
+        let contact = Self::of(node).contact.lock();
         contact
             .as_ref()
-            .is_none_or(|(_, at_ms)| at_ms + CONTACT_MS / 2 <= self.mono_ms())
+            .is_none_or(|(_, at_ms)| at_ms + CONTACT_MS / 2 <= node.mono_ms())
     }
 
     /// Lets eviction use the quorums that a client has chosen, if that client's write waits for room on the disk.
-    pub(crate) fn lend_quorums(&self, r: Option<u8>, w: u8) {
-        let durable = self.durable.as_ref();
+    pub(crate) fn lend_quorums(node: &Node, r: Option<u8>, w: u8) {
+        let durable = node.durable.as_ref();
         if durable.is_some_and(|it| it.disk_limit.holds_writes()) {
-            let until_ms = self.mono_ms() + LENT_MS;
-            *self.evidence().lent.lock() = Some(Lent { r, w, until_ms });
+            let until_ms = node.mono_ms() + LENT_MS;
+            *Self::of(node).lent.lock() = Some(Lent { r, w, until_ms });
         }
     }
 }
@@ -83,7 +83,7 @@ impl RemovalQuorum {
     /// Counts the peers that have just answered a ping. A node that was cut off a moment ago has none.
     pub(crate) fn confirmed(node: &Node) -> Self {
         let valid_ms = CONTACT_MS + node.routing().round_trip_ms();
-        let contact = node.evidence().contact.lock().clone();
+        let contact = Evidence::of(node).contact.lock().clone();
         let contact = contact.filter(|(_, at_ms)| node.mono_ms() <= at_ms + valid_ms);
         let peers = contact.map(|(peers, _)| peers).unwrap_or_default();
         Self::new(node, |peer| is_awake(node) && peers.contains(&peer))
@@ -95,7 +95,7 @@ impl RemovalQuorum {
     }
 
     fn new(node: &Node, counts: impl Fn(NodeIndex) -> bool) -> Self {
-        let lent = *node.evidence().lent.lock();
+        let lent = *Evidence::of(node).lent.lock();
         let routing = node.shared_routing();
         let all = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let members = all.filter(|(_, known)| known.linked).map(|(peer, _)| peer);

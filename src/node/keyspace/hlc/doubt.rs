@@ -7,8 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{HybridClock, SKEW_MAX_MS};
-use crate::node::Node;
+use super::{HybridClock, NodeTime, SKEW_MAX_MS};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 
@@ -102,31 +101,31 @@ impl HybridClock {
     }
 }
 
-impl Node {
+impl NodeTime<'_> {
     /// The time up to which background work may remove expired data.
-    pub(crate) fn certain_time(&self) -> WallMs {
-        self.keyspace.clock.certain(self.clock.wall())
+    pub(crate) fn certain(self) -> WallMs {
+        self.hybrid().certain(self.0.clock.wall())
     }
 
-    pub(crate) fn end_doubt(&self) {
-        self.keyspace.clock.change_doubt(|_| None);
+    pub(crate) fn end_doubt(self) {
+        self.hybrid().change_doubt(|_| None);
         self.catch_up_with_wall();
-        self.keyspace.clock.heard.notify_waiters();
+        self.hybrid().heard.notify_waiters();
     }
 
     /// Lets hybrid time follow the unconfirmed clock, because a write must rank after those that other nodes have made
     /// while this one was down. The first call can block on the disk.
     #[inline]
-    pub(crate) fn write_despite_doubt(&self) {
-        let clock = &self.keyspace.clock;
+    pub(crate) fn write_despite_doubt(self) {
+        let clock = self.hybrid();
         if clock.awaits_write.load(Relaxed) {
             self.begin_writing();
         }
     }
 
     #[cold]
-    fn begin_writing(&self) {
-        let clock = &self.keyspace.clock;
+    fn begin_writing(self) {
+        let clock = self.hybrid();
         let written = |doubt: Option<Doubt>| {
             Some(Doubt {
                 has_written: true,
@@ -135,33 +134,30 @@ impl Node {
         };
         // The lease comes first, so that the writes of other workers wait for it too.
         if let Some(doubt) = written(clock.doubt()) {
-            self.reach(self.clock.wall().min(doubt.wall_max()));
+            self.reach(self.0.clock.wall().min(doubt.wall_max()));
         }
         clock.change_doubt(written);
     }
 
     /// Advances hybrid time after a step of wall time, without waiting for the next renewal of the lease.
-    pub(crate) fn catch_up_with_wall(&self) {
-        self.reach(self.keyspace.clock.followed(self.clock.wall()));
+    pub(crate) fn catch_up_with_wall(self) {
+        self.reach(self.hybrid().followed(self.0.clock.wall()));
     }
 
-    fn reach(&self, time: WallMs) {
+    fn reach(self, time: WallMs) {
         // This fails only for a time that is far ahead of the wall clock.
-        let _ = self.advance_clock_to(Hlc::from_wall(time));
+        let _ = self.advance_to(Hlc::from_wall(time));
     }
 
     /// Whether the node may exchange data with its peers. Before, it would run their requests by an unchecked clock.
-    pub(crate) fn has_heard_time(&self) -> bool {
-        self.keyspace
-            .clock
-            .doubt()
-            .is_none_or(|it| it.has_heard_peers)
+    pub(crate) fn is_heard(self) -> bool {
+        self.hybrid().doubt().is_none_or(|it| it.has_heard_peers)
     }
 
-    /// Waits for [`Self::has_heard_time`].
-    pub(crate) async fn until_time_is_heard(&self) {
-        let heard = self.keyspace.clock.heard.notified();
-        if !self.has_heard_time() {
+    /// Waits for [`Self::is_heard`].
+    pub(crate) async fn until_heard(self) {
+        let heard = self.hybrid().heard.notified();
+        if !self.is_heard() {
             let _ = tokio::time::timeout(HEARING_MAX, heard).await;
         }
     }

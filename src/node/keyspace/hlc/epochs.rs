@@ -5,8 +5,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::NodeTime;
 use crate::membership::Capability;
-use crate::node::{Keyspace, Node};
+use crate::node::Keyspace;
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::lease_above;
@@ -22,13 +23,11 @@ impl Keyspace {
     }
 }
 
-impl Node {
+impl NodeTime<'_> {
     /// A time above all epochs that this node has seen in any run. Only the control task calls it.
-    pub(crate) fn next_epoch_time(&self) -> Hlc {
-        let (now, known) = (
-            self.keyspace.tick(self.clock.wall()),
-            self.keyspace.epoch_time(),
-        );
+    pub(crate) fn next_epoch_time(self) -> Hlc {
+        let now = self.0.keyspace.tick(self.0.clock.wall());
+        let known = self.0.keyspace.epoch_time();
         if now > known {
             return now;
         }
@@ -37,18 +36,18 @@ impl Node {
     }
 
     /// Call it before this node can promise an epoch with this time. It can block on the disk.
-    pub(crate) fn observe_epoch(&self, time: Hlc) {
+    pub(crate) fn observe_epoch(self, time: Hlc) {
         if is_planted(Wrong::TimesStayAtHome) {
             return;
         }
-        if time > self.keyspace.clock.last() {
+        if time > self.hybrid().last() {
             self.raise_epoch_time(time);
         }
     }
 
-    fn raise_epoch_time(&self, time: Hlc) {
-        let clock = &self.keyspace.clock;
-        if let Some(durable) = &self.durable
+    fn raise_epoch_time(self, time: Hlc) {
+        let clock = self.hybrid();
+        if let Some(durable) = &self.0.durable
             && time >= clock.ceiling()
         {
             durable.lease(lease_above(time));
@@ -57,11 +56,11 @@ impl Node {
     }
 
     /// The time of the latest epoch, if the hybrid time in a frame's header does not cover it.
-    pub(crate) fn epoch_time_to_send(&self) -> Option<Hlc> {
-        let (time, clock) = (self.keyspace.epoch_time(), &self.keyspace.clock);
-        if time > clock.last() && self.routing().has_older(Capability::EpochClock) {
+    pub(crate) fn epoch_time_to_send(self) -> Option<Hlc> {
+        let (time, clock) = (self.0.keyspace.epoch_time(), self.hybrid());
+        if time > clock.last() && self.0.routing().has_older(Capability::EpochClock) {
             // An older member takes its epochs from hybrid time. A refusal for skew is reported where frames arrive.
-            let _ = self.advance_clock_to(time);
+            let _ = self.advance_to(time);
         }
         (time > clock.last()).then_some(time)
     }

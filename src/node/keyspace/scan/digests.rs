@@ -3,6 +3,7 @@
 //! A page lists the location and digest of every record in a range, including tombstones and cold records.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use siphasher::sip::SipHasher13;
 
@@ -10,6 +11,7 @@ use super::Locked;
 use super::stored::{Found, Where, stored};
 use crate::node::keyspace::merge::digest_in;
 use crate::node::storage::DiskEngine;
+use crate::node::{Node, WriteBatch};
 use crate::protocol::partition_sync::{Held, Place, Stretch};
 use crate::store::table::entry;
 use crate::types::{Actor, Database, PartitionId, Token};
@@ -177,4 +179,33 @@ impl HeldPage {
 /// intact copy.
 fn named(key: &[u8], digest: Option<u64>) -> u64 {
     SipHasher13::new().hash(key).rotate_left(17) ^ digest.unwrap_or(u64::MAX)
+}
+
+impl Node {
+    /// Reads a page of keys and digests, on a reader thread if it may need the disk. Returns `None` on a read error.
+    pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
+        let node = Arc::clone(self);
+        let job = move || {
+            let mut write_batch = WriteBatch::unlogged();
+            node.held_now(&wanted, &mut write_batch)
+        };
+        match self.durable.as_ref().filter(|_| self.may_be_cold()) {
+            Some(durable) => durable.run_blocking(job).await.flatten(),
+            // This can block on the tree only if the node's first eviction happens just now.
+            None => job(),
+        }
+    }
+
+    /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from the tree.
+    pub fn held_now(&self, wanted: &Wanted, write_batch: &mut WriteBatch) -> Option<HeldPage> {
+        let actors = self.keyspace.actors.lock().entries().to_vec();
+        let now = self.clock.wall();
+        let mut locked = Locked::new(
+            &self.keyspace,
+            wanted.stretch.from.database,
+            now,
+            write_batch,
+        );
+        locked.held(wanted, self.durable.as_deref(), &actors)
+    }
 }

@@ -113,7 +113,7 @@ impl<'n> HorizonInputs<'n> {
 
     /// The present time, later than every write that this node has seen.
     pub(crate) fn now(self) -> Time {
-        let wall = self.node.certain_time();
+        let wall = self.node.time().certain();
         Time {
             hlc: self.node.keyspace.tick(wall),
             wall,

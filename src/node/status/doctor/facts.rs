@@ -250,7 +250,7 @@ impl Facts {
             unprotected_claims: PolicyAdvisor::of(node).unprotected_claims(),
             not_imported: node.stats.redis_files.advice(node.cluster),
             failing_jobs: failing_jobs(node, &routing, now),
-            search: node.search_health(),
+            search: node.indexes().health(),
             hides_index_names: false,
             backup_overdue: node.facts.last_backup.times().overdue_since(now),
             pending_strong: node.facts.activation.pending(),
@@ -269,7 +269,7 @@ impl Facts {
             machine: machine(node),
             now_seconds: now.0 / 1_000,
             ahead_ms: node.clock.machine_ahead_ms(),
-            is_too_far_ahead: node.is_too_far_ahead(),
+            is_too_far_ahead: node.time().is_too_far_ahead(),
             certificates: node.certificate_expiries(),
             is_password_overridden: node
                 .users

@@ -4,13 +4,14 @@
 //! run in one pass and share a commit group. Those other keys are only a hint: each command still checks its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::dense_read::{ENTRIES_PER_KEY_MAX, KEYS_MIN};
 use super::loader::BATCH_BYTES;
 use crate::node::Node;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Cells, Known};
-use crate::node::storage::DiskEngine;
+use crate::node::storage::{CacheHold, DiskEngine};
 use crate::record::Kind;
 use crate::types::{Database, KeyRef, OwnedKey};
 
@@ -203,6 +204,40 @@ impl DiskEngine {
 }
 
 impl Node {
+    /// May some key be in the tree only?
+    #[inline]
+    pub fn may_be_cold(&self) -> bool {
+        self.keyspace.may_be_cold.load(Relaxed)
+    }
+
+    /// Makes a key ready for a retry: loads what the last attempt lacked, or advances its incremental delete.
+    pub async fn load(&self, database: Database, key: &[u8]) {
+        let batch = LoadBatch::new(&self.keyspace);
+        self.load_with(database, key, batch).await;
+    }
+
+    /// Loads several keys from disk together.
+    pub async fn load_each(&self, keys: &BTreeSet<(Database, Box<[u8]>)>) {
+        if let Some(durable) = &self.durable {
+            durable.load_each(keys).await;
+        }
+    }
+
+    /// Starts loading a key without waiting. Does nothing if the readers' queue is full.
+    pub fn load_soon(&self, database: Database, key: &[u8]) {
+        if let Some(durable) = &self.durable {
+            durable.load_soon(database, key);
+        }
+    }
+
+    /// Suspends eviction, so that loaded keys stay in memory until their command has run.
+    pub async fn hold_cache(&self) -> Option<CacheHold> {
+        match &self.durable {
+            Some(durable) => durable.hold_cache().await,
+            None => None,
+        }
+    }
+
     /// [`Self::load`], together with the keys of a batch.
     pub(crate) async fn load_with(&self, database: Database, key: &[u8], mut batch: LoadBatch<'_>) {
         if let Some(durable) = &self.durable {

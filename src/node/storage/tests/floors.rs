@@ -151,7 +151,7 @@ fn a_loss_is_logged_under_the_new_actor() {
     let stop = |node: Arc<Node>| node.durable.as_ref().expect("it has a log").stop();
     let node = open();
     let lost = node.keyspace.actor();
-    assert!(node.keyspace.has_forgotten());
+    assert!(node.keyspace.note_rollback());
     node.renew_actor();
     let present = node.keyspace.actor();
     let wanted = node

@@ -85,7 +85,8 @@ impl Offer {
             };
             let is_unresolved =
                 client.only_reads() && last_id_positions(argv, &client.keys).next().is_some();
-            node.blocked
+            node.observers
+                .blocked
                 .add(client, (!is_unresolved).then(|| argv.into()))
         });
         Self { call, sharing }
@@ -99,7 +100,11 @@ impl Offer {
             .filter(|_| self.sharing != Sharing::Never)
         {
             let is_offered = !is_behind_other_node || call.client.only_reads();
-            sub.worker.node.blocked.set_offered(call, is_offered);
+            sub.worker
+                .node
+                .observers
+                .blocked
+                .set_offered(call, is_offered);
         }
     }
 
@@ -110,7 +115,7 @@ impl Offer {
             .call
             .as_ref()
             .filter(|_| self.sharing == Sharing::Always);
-        call.is_some_and(|it| sub.worker.node.blocked.needs_attempt(it))
+        call.is_some_and(|it| sub.worker.node.observers.blocked.needs_attempt(it))
     }
 
     /// Whether [`Self::end`] has the reply.
@@ -151,7 +156,7 @@ impl Offer {
         let (worker, Some(call)) = (Rc::clone(&sub.worker), self.call) else {
             return own;
         };
-        match worker.node.blocked.remove(&call).await {
+        match worker.node.observers.blocked.remove(&call).await {
             Some(Ok(served)) => {
                 report_calls((&worker.node, &worker.stats), sub.session, &served.calls);
                 served.reply

@@ -31,9 +31,9 @@ pub(super) async fn run(
     let altered = with_cutoff(&sub.worker.node, altered)?;
     build(sub, &altered).await?;
     settings::require_quorum(sub).await?;
-    let ticket = sub.worker.node.alter_index(old, altered.clone())?;
+    let ticket = sub.worker.node.indexes().alter(old, altered.clone())?;
     settings::await_change(sub, ticket).await?;
-    sub.worker.node.confirm_alteration(&altered)
+    sub.worker.node.indexes().confirm_alteration(&altered)
 }
 
 /// A node that does not answer builds the index when it learns the definition.
@@ -46,7 +46,7 @@ async fn build(sub: &mut Subrequests<'_>, altered: &Definition) -> Result<(), St
         let replies = sub
             .rpcs(&rpc::PrepareIndex::call(&encoded).to_each(&peers))
             .await;
-        let own = sub.worker.node.prepare_index(altered);
+        let own = sub.worker.node.indexes().prepare(altered);
         match replies.into_iter().flatten().fold(own, Ord::max) {
             Preparation::Ready => return Ok(()),
             Preparation::Building => sleep(pause).await,

@@ -112,7 +112,10 @@ impl Collection {
         let (mut out, warning) = (Vec::new(), warning.as_deref());
         let mut reply = Reply::new(&mut out, self.protocol);
         match answer.take_pages(warning.as_slice()) {
-            Some(pages) => self.node.open_cursor(&self.owner, pages, &mut reply)?,
+            Some(pages) => self
+                .node
+                .indexes()
+                .open_cursor(&self.owner, pages, &mut reply)?,
             None => answer.write(&mut reply, warning.as_slice()),
         }
         drop(reply);

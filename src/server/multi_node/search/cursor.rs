@@ -25,7 +25,7 @@ pub(super) async fn run(
         },
         is_resp3: sub.session.protocol == Protocol::Resp3,
     };
-    if let Some(reply) = sub.worker.node.answer_cursor(&request) {
+    if let Some(reply) = sub.worker.node.indexes().answer_cursor(&request) {
         return Ok(reply);
     }
     let routing = sub.worker.node.shared_routing();

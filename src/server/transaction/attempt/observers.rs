@@ -107,9 +107,9 @@ impl Observers {
         }
         let has_yielded = self.pin.is_none() && yield_to_subscribers(node, &channels).await;
         if !self.pin.as_ref().is_some_and(|it| it.covers(&channels)) {
-            let pin = node.channel_pins.pin(channels, node.mono_ms());
-            self.place =
-                needs_place(node, jobs, complete).then(|| node.message_order.reserve(&pin));
+            let pin = node.observers.channel_pins.pin(channels, node.mono_ms());
+            self.place = needs_place(node, jobs, complete)
+                .then(|| node.observers.message_order.reserve(&pin));
             self.pin = Some(Arc::new(pin));
         }
         let mut counted = complete.subscribers.iter();
@@ -123,8 +123,8 @@ impl Observers {
         complete: &mut Complete,
     ) -> bool {
         let mut written = complete.effects.iter().map(|it| &it.key);
-        if complete.arrivals != node.blocked.arrivals()
-            && written.any(|key| node.blocked.is_awaited(key.database, &key.name))
+        if complete.arrivals != node.observers.blocked.arrivals()
+            && written.any(|key| node.observers.blocked.is_awaited(key.database, &key.name))
             && !std::mem::replace(&mut self.has_admitted_arrivals, true)
         {
             return false;

@@ -164,7 +164,7 @@ impl Attempt {
                             .stats
                             .one_round
                             .fetch_add(u64::from(has_writes), Relaxed);
-                        one.queued.commit(&node.message_order, one.result);
+                        one.queued.commit(&node.observers.message_order, one.result);
                     }
                 }
                 failures.extend(refusal.map(|it| (at, it)));

@@ -139,7 +139,7 @@ fn a_seat_that_has_detected_a_rollback_begins_a_new_run() {
     let mut seat = filled(10);
     seat.node.keyspace.floors.have_company();
     seat.run("XADD x * f v");
-    seat.node.keyspace.has_forgotten();
+    seat.node.keyspace.note_rollback();
     seat.run("XADD x * f v");
     let mut keys = lock(
         &seat.node.keyspace,

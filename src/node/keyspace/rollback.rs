@@ -1,0 +1,141 @@
+//! Detects that this node has lost some of its own writes, and gives it a new actor.
+//!
+//! A new write normally claims to supersede all earlier writes of its key by the same actor. After a *rollback*, as in
+//! a restored VM snapshot, that would delete writes that the node no longer knows (counterexample F1). So:
+//!
+//! 1. Every merge checks whether the peer has a dot of this actor that is unknown here.
+//! 2. If so, the node becomes *forgetful*: each write claims only its own dot.
+//! 3. Outside the partition locks, the node records the loss and takes a new actor.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use crate::env::rng;
+use crate::node::{Keyspace, Locked, Node, Place};
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::{Actor, ActorIndex, Hlc};
+use crate::version::Dot;
+
+/// The actor under which this node writes.
+#[derive(Debug)]
+pub(super) struct OwnActor {
+    /// The commit log has the actor before it is stored here.
+    index: AtomicU32,
+    /// Set from the detection of a rollback until `index` has been replaced.
+    is_forgetful: AtomicBool,
+}
+
+impl OwnActor {
+    pub(super) fn new(actor: ActorIndex) -> Self {
+        Self {
+            index: AtomicU32::new(actor.0),
+            is_forgetful: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Keyspace {
+    /// The actor of local writes.
+    #[inline]
+    pub fn actor(&self) -> ActorIndex {
+        ActorIndex(self.own_actor.index.load(Ordering::Relaxed))
+    }
+
+    /// Whether the node has detected a rollback, and needs a new actor before it may extend an interval.
+    #[inline]
+    pub fn is_forgetful(&self) -> bool {
+        self.own_actor.is_forgetful.load(Ordering::Acquire)
+    }
+
+    /// Records that a peer has an unknown dot of this actor. Returns true the first time.
+    pub(crate) fn note_rollback(&self) -> bool {
+        !self.own_actor.is_forgetful.swap(true, Ordering::AcqRel)
+    }
+
+    /// Switches to a new actor.
+    pub(crate) fn renew(&self, actor: ActorIndex) {
+        self.own_actor.index.store(actor.0, Ordering::Release);
+        self.own_actor.is_forgetful.store(false, Ordering::Release);
+    }
+}
+
+impl Locked<'_> {
+    /// Makes the node forgetful if a received record shows a rollback. `ours` and `theirs` are this actor's latest dots
+    /// in the local and the received record, if it has any there.
+    pub(in crate::node) fn detect_rollback(
+        &self,
+        place: Place,
+        ours: Option<Hlc>,
+        theirs: Option<Hlc>,
+    ) {
+        let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
+            return;
+        };
+        if is_planted(Wrong::ActorIsReused) {
+            return;
+        }
+        let partition = self.partition(place.partition);
+        let dot = Dot::new(self.keyspace.actor(), theirs);
+        // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
+        // only echoes that floor.
+        let is_expected = self.keyspace.floors.may_have_reported(theirs)
+            || partition.last_dropped.is_some()
+            || theirs <= partition.tombstones_dropped_until
+            || self.floor_covers(place, dot)
+            || self.is_flushed_dot(dot)
+            || partition.reservations.may_have_issued(theirs);
+        if !is_expected && self.keyspace.note_rollback() {
+            tracing::error!(
+                partition = place.partition.0,
+                "a peer has a write from this node that this node does not know (was the machine restored from a \
+                 snapshot?); continuing under a new actor ID"
+            );
+        }
+    }
+}
+
+impl Node {
+    /// Switches to a new actor if the node has lost some of its own writes (counterexample F1). New writes of the old
+    /// actor would claim a gapless history.
+    #[inline]
+    pub fn renew_actor(&self) {
+        if self.keyspace.is_forgetful() {
+            self.take_new_actor();
+        }
+    }
+
+    #[cold]
+    fn take_new_actor(&self) {
+        match self.intern_actor(Actor(rng::random_u64())) {
+            Ok(actor) => {
+                // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
+                self.note_loss();
+                self.keyspace.renew(actor);
+                if let Some(durable) = &self.durable {
+                    // Log this under the new actor, because recovery assumes that the last actor to log floors has lost
+                    // nothing. If the log fails, the next start still finds the loss marker.
+                    let _ = durable.drop_floors();
+                }
+            }
+            // Until this succeeds, each write's history claims only its own dot, which is safe.
+            Err(error) => tracing::error!(error, "failed to persist a new actor ID"),
+        }
+    }
+
+    /// Records a data loss. Until it is rebuilt, the node reports the loss, is not authoritative and has no floors.
+    pub fn note_loss(&self) {
+        self.keyspace.drop_floors();
+        if let Err(error) = self.rebuild_state().lose() {
+            tracing::error!(%error, "failed to persist the data-loss marker; shutting down");
+            self.shut_down(false);
+        }
+    }
+
+    /// Whether the data was lost or rolled back: a peer has seen incarnation `life` at time `last`, but the data does
+    /// not reach that far.
+    pub fn has_forgotten(&self, life: Actor, last: Hlc) -> bool {
+        let index = self.keyspace.actors.lock().index(life);
+        // Recovered actors precede the current one in the table. No incarnation reveals a time before leasing it on
+        // disk.
+        last > self.keyspace.leased || index.is_none_or(|index| index > self.keyspace.actor())
+    }
+}

@@ -1,0 +1,177 @@
+//! Admission: decides whether a write may run now, must wait, or is refused.
+//!
+//! A write is *held* for a cause that passes by itself: CLIENT PAUSE, a snapshot, or a flusher that is behind. Its
+//! connection tries it again. A write is *refused* with an error if the memory or the disk has no room, or the log has
+//! failed. Both are decided before the command changes anything.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::env::clock::sleep;
+use crate::env::rng::Sampler;
+use crate::node::keyspace::eviction::replicated::Evictor;
+use crate::node::keyspace::eviction::{Room, evict_until, used_bytes};
+use crate::node::status::memory_watch::is_short;
+use crate::node::{DiskEngine, Node, WriteBatch};
+use crate::types::planted::{Wrong, is_planted};
+
+impl Node {
+    /// Whether a command must wait for CLIENT PAUSE, a snapshot or the flusher. `tells` marks a command such as
+    /// PUBLISH, which is paused like a write.
+    #[inline]
+    pub fn holds(&self, write: bool, tells: bool) -> bool {
+        let paused =
+            self.is_paused() && (write || tells || self.paused_all.load(Ordering::Relaxed));
+        paused
+            || (write && self.is_paused_for_snapshot())
+            || (write && self.durable.as_ref().is_some_and(|it| it.holds_writes()))
+    }
+
+    /// Whether a strong write must wait too. A full cache does not hold it, or locks would expire unrenewed.
+    pub(crate) fn holds_strong_writes(&self) -> bool {
+        if is_planted(Wrong::StrongWaitsForEviction) {
+            return self.holds(true, false);
+        }
+        let durable = self.durable.as_deref();
+        self.is_paused()
+            || self.is_paused_for_snapshot()
+            || durable.is_some_and(DiskEngine::holds_strong_writes)
+    }
+
+    /// Whether CLIENT PAUSE is in effect. Reads the clock only if a pause is set.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        let pause = &self.paused_until;
+        let until = pause.load(Ordering::Relaxed);
+        if until == 0 {
+            return false;
+        }
+        let lasts = self.mono_ms() < until;
+        if !lasts {
+            // Clear the pause, unless it has just been extended.
+            let _ = pause.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        lasts
+    }
+
+    /// Waits a little before a held command is tried again.
+    pub async fn hold(&self) {
+        sleep(Duration::from_millis(5)).await;
+    }
+
+    /// Whether the unflushed data exceeds its limit, and a flush can still reduce it.
+    pub(crate) fn is_flush_behind(&self) -> bool {
+        self.durable.as_ref().is_some_and(|it| it.is_behind()) && !self.refuses_writes()
+    }
+
+    /// Evicts a limited number of keys if the memory engine is above its limit.
+    #[inline]
+    pub fn make_room(&self, write_batch: &mut WriteBatch) -> Room {
+        self.make_room_for(0, write_batch)
+    }
+
+    /// Like [`Self::make_room`], before a write of `length` bytes.
+    #[inline]
+    fn make_room_for(&self, length: usize, write_batch: &mut WriteBatch) -> Room {
+        /// This many evictions take well under a millisecond.
+        const EVICTIONS_MAX: usize = 500;
+        let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
+        if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, write_batch) <= bound
+        {
+            return Room::Enough;
+        }
+        if let Some(mut evictor) = Evictor::new(self, write_batch) {
+            return evictor.admit(length);
+        }
+        let mut sampler = std::mem::replace(&mut write_batch.sampler, Sampler::seeded(0));
+        let limits = (bound, EVICTIONS_MAX);
+        let room = evict_until(&self.keyspace, write_batch, &mut sampler, limits);
+        write_batch.sampler = sampler;
+        room
+    }
+
+    /// Admits a write of `length` bytes, or returns the error reply. The memory engine evicts first. `denyoom` marks a
+    /// command that may add data.
+    #[inline]
+    pub fn may_write(
+        &self,
+        denyoom: bool,
+        length: usize,
+        write_batch: &mut WriteBatch,
+    ) -> Result<(), &'static str> {
+        self.check_process_memory(denyoom)?;
+        if let Some(durable) = &self.durable {
+            return durable.admit(denyoom, length);
+        }
+        write_batch.command.found_no_room = self.make_room_for(length, write_batch) == Room::Full;
+        check_room(denyoom, write_batch)
+    }
+
+    /// Admits a write inside a script. Eviction ran before the script: it may lock any partition, and the script
+    /// already holds some.
+    pub fn may_write_in_script(
+        &self,
+        denyoom: bool,
+        write_batch: &WriteBatch,
+    ) -> Result<(), &'static str> {
+        self.check_process_memory(denyoom)?;
+        match &self.durable {
+            Some(durable) => durable.admit(denyoom, 0),
+            None => check_room(denyoom, write_batch),
+        }
+    }
+
+    /// Refuses to add data to a process that is at its memory limit. A memory engine that evicts no longer grows.
+    #[inline]
+    fn check_process_memory(&self, denyoom: bool) -> Result<(), &'static str> {
+        if denyoom && is_short() && !self.keyspace.eviction.is_on() {
+            return Err("OOM command not allowed when the process is at its memory limit.");
+        }
+        Ok(())
+    }
+
+    /// Whether a client's command that adds data gets `OOM`.
+    pub(crate) fn is_memory_full(&self) -> bool {
+        self.stats.obstacles.is_memory_full.load(Ordering::Relaxed)
+            || self.check_process_memory(true).is_err()
+    }
+
+    /// Admits a write of `length` bytes from a peer.
+    pub fn may_merge(
+        &self,
+        length: usize,
+        write_batch: &mut WriteBatch,
+    ) -> Result<(), &'static str> {
+        match &self.durable {
+            Some(durable) => durable.may_merge(length),
+            None => self.may_write(false, length, write_batch),
+        }
+    }
+
+    /// Whether the disk engine takes a delete from a peer, which it may do while [`Self::may_merge`] fails.
+    pub(crate) fn may_merge_removal(&self) -> bool {
+        let durable = self.durable.as_ref();
+        durable.is_some_and(|it| it.may_remove().is_ok() && it.keeps_up().is_ok())
+    }
+
+    /// Whether the disk engine refuses writes, except perhaps deletes.
+    pub fn refuses_writes(&self) -> bool {
+        let durable = self.durable.as_ref();
+        durable.is_some_and(|durable| durable.may_write().is_err())
+    }
+
+    /// Whether the node's settings let it evict keys.
+    pub(crate) fn is_cache(&self) -> bool {
+        match &self.durable {
+            Some(durable) => durable.max_disk().is_some_and(|it| it.evicts),
+            None => self.keyspace.eviction.is_on(),
+        }
+    }
+}
+
+fn check_room(denyoom: bool, write_batch: &WriteBatch) -> Result<(), &'static str> {
+    if denyoom && write_batch.command.found_no_room {
+        return Err("OOM command not allowed when used memory > 'maxmemory'.");
+    }
+    Ok(())
+}
