@@ -7,7 +7,7 @@ use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Group, KeySpec};
 use super::stream::read::Request;
-use crate::node::Waiter;
+use crate::node::{WaitQueue, Waiter};
 use crate::record::Kind;
 use crate::resp::number::{parse_f64, parse_i64};
 use crate::resp::{Argv, Value};
@@ -181,7 +181,7 @@ pub(super) fn leave_wait_queues(command: &Command, context: &mut Context<'_>, ar
         client: context.session.handle.id,
     };
     for key in command.keys(argv) {
-        context.keys.leave_line(key, waiter);
+        WaitQueue::of(&mut context.keys, key).leave(waiter);
     }
 }
 

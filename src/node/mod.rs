@@ -35,20 +35,20 @@ pub use bootstrap::{BootError, Part};
 pub use clients::auth_limiter::Guesses;
 pub use control::seat::SeatEvents;
 pub use identity::{Founded, Identity, IdentityError};
-pub(crate) use keyspace::blocked::WaitQueue;
 pub use keyspace::blocked::Waiter;
+pub(crate) use keyspace::blocked::{Stay, WaitQueue, Wake};
 pub use keyspace::collection::views::{
     HashView, LexBound, ListView, Scan, ScoreBound, SetView, SortedSetView, scan_reach,
 };
 pub use keyspace::collection::write::Change;
+pub use keyspace::digest::digest_of;
 pub(crate) use keyspace::hlc::doubt::ClockAtStart;
 pub(crate) use keyspace::inspect::has_only_expired;
 pub use keyspace::inspect::is_as_it_was;
 pub use keyspace::large_values::AHEAD_BYTES;
 pub use keyspace::locked::{Locked, Refusal, Shown};
 pub use keyspace::merge::{
-    Absorbed, Incoming, NotAbsorbed, digest_of, spelled, translated_clock, translated_delta,
-    translated_record,
+    Absorbed, Incoming, NotAbsorbed, spelled, translated_clock, translated_delta, translated_record,
 };
 pub use keyspace::policy::{Conflict, Policies, Policy};
 pub use keyspace::prefetch::TOGETHER;

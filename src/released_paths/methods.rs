@@ -5,7 +5,10 @@ use crate::datatypes::ordered::{Item, Ordered};
 use crate::node::control::heartbeats::Heartbeats;
 use crate::node::keyspace::Keyspace;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Node, Place, Policy, Shape, WriteBatch};
+use crate::node::{
+    Incoming, Locked, Node, Place, Policy, Shape, Stay, WaitQueue, Waiter, Wake, WriteBatch,
+};
+use crate::record::collection::Reach;
 use crate::record::{Collection, Kind};
 use crate::replication::DataPlane;
 use crate::store::log::EntryKind;
@@ -19,6 +22,56 @@ impl Node {
 
     pub fn say_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
         self.enqueue_policy(prefix, policy)
+    }
+}
+
+#[doc(hidden)]
+impl Locked<'_> {
+    pub fn first_cold<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
+        keys.find(|key| self.request_whole(key).is_pending())
+    }
+
+    pub fn lacks_cells<'k>(
+        &mut self,
+        key: &[u8],
+        cells: impl Iterator<Item = (Kind, &'k [u8])>,
+    ) -> bool {
+        self.request_cells(key, cells).is_pending()
+    }
+
+    pub fn lacks_cells_at<'k>(
+        &mut self,
+        at: (Place, &[u8]),
+        cells: impl Iterator<Item = (Kind, &'k [u8])>,
+    ) -> bool {
+        self.request_cells_at(at.0, at.1, cells).is_pending()
+    }
+
+    pub fn lacks_reach(&mut self, key: &[u8], reach: impl FnOnce(&Collection) -> Reach) -> bool {
+        self.request_reach(key, reach).is_pending()
+    }
+
+    pub fn lacks_for_delta(&mut self, incoming: &Incoming<'_>) -> bool {
+        self.request_for_delta(incoming).is_pending()
+    }
+
+    pub fn lacks_for_record(&mut self, incoming: &Incoming<'_>) -> bool {
+        self.request_for_record(incoming).is_pending()
+    }
+
+    pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
+        let mut queue = WaitQueue::of(self, key);
+        let stay = if renews {
+            Stay::WhileRenewed
+        } else {
+            Stay::UntilLeft
+        };
+        queue.join(kind, None, waiter, stay, Wake::Alone);
+        queue.has_elements(kind)
+    }
+
+    pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
+        WaitQueue::of(self, key).leave(waiter);
     }
 }
 

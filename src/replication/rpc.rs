@@ -85,7 +85,7 @@ fn serve(
         },
         Request::Fingerprint(WatchedKey { key, is_local }) => {
             locked.lock_one(&key);
-            if locked.lacks_cells(&key, std::iter::empty()) {
+            if locked.request_header(&key).is_pending() {
                 return Some(key);
             }
             Fingerprint::reply(&(watch(node, locked, &key, is_local) as i64), out);

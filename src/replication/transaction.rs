@@ -418,7 +418,7 @@ impl Participant {
         };
         for key in &named {
             let name = select(keys, key);
-            if keys.lacks_cells(name, std::iter::empty()) {
+            if keys.request_header(name).is_pending() {
                 cold.insert((key.database, key.name.clone()));
             }
         }

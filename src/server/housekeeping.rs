@@ -362,8 +362,7 @@ async fn load_expired(worker: &Worker, now: WallMs) {
     let is_cold = |key: &Key| {
         let write_batch = &mut *worker.write_batch.borrow_mut();
         let mut keys = Locked::new(keyspace, key.database, now, write_batch);
-        keys.try_lock_one(&key.name, None).is_ok()
-            && keys.lacks_cells(&key.name, std::iter::empty())
+        keys.try_lock_one(&key.name, None).is_ok() && keys.request_header(&key.name).is_pending()
     };
     let due = std::iter::from_fn(|| keyspace.cold_deadlines.pop_due(now)).take(BUDGET);
     let cold: ColdKeys = due

@@ -13,7 +13,7 @@ use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
-use crate::node::keyspace::merge::translated;
+use crate::node::keyspace::merge::ActorMap;
 use crate::node::sim_hooks::copies::take_collected;
 use crate::node::sim_hooks::observer::{Change, Happened};
 use crate::record::{Collection, Kind, Record};
@@ -172,7 +172,9 @@ impl Replicas {
         let names = node.keyspace.actors.lock().entries().to_vec();
         let indexes: Vec<ActorIndex> = names.iter().map(|it| self.actors.intern(*it).0).collect();
         let renamed = |record: &Record| {
-            translated(record, &indexes).expect("a node knows its records' actors")
+            ActorMap(&indexes)
+                .record(record)
+                .expect("a node knows its records' actors")
         };
         for dead in collected {
             let key = (dead.database, dead.key);

@@ -239,7 +239,7 @@ pub(super) fn first_cold<'a>(
             _ => Reach::Head,
         }
     };
-    keys.lacks_reach(key, reach).then_some(key)
+    keys.request_reach(key, reach).is_pending().then_some(key)
 }
 
 pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

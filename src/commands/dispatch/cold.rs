@@ -95,18 +95,21 @@ pub(in crate::commands) fn first_cold<'a>(
     let (here, cells) = (keys.database, command.spec.cells);
     let mut all = command.keys(argv);
     let cold = match cells {
-        Cells::None | Cells::Named { .. } => all.find(|key| keys.lacks_cells(key, cells.of(argv))),
+        Cells::None | Cells::Named { .. } => {
+            all.find(|key| keys.request_cells(key, cells.of(argv)).is_pending())
+        }
         Cells::All if is_string_group(command.spec.group) => {
-            all.find(|key| keys.lacks_cells(key, std::iter::empty()))
+            all.find(|key| keys.request_header(key).is_pending())
         }
         Cells::Own(first_cold) => first_cold(keys, argv),
         Cells::Reach(reach) => all.find(|key| {
-            keys.lacks_reach(key, |collection| {
+            keys.request_reach(key, |collection| {
                 let is_read = collection.kinds().any(|kind| takes(command, kind))
                     && replaced(command, argv) != Some(key);
                 let reach = is_read.then(|| reach(Asking { argv, collection }));
                 reach.and_then(Result::ok).unwrap_or(Reach::Head)
             })
+            .is_pending()
         }),
         Cells::All | Cells::Walked { .. } => {
             let headless = first_without_header(keys, named(node, command, argv, here));
@@ -141,7 +144,7 @@ fn first_without_header<'a>(
     let here = keys.database;
     let cold = all.find(|(database, key)| {
         keys.database = *database;
-        keys.lacks_cells(key, std::iter::empty())
+        keys.request_header(key).is_pending()
     });
     keys.database = here;
     cold
@@ -176,9 +179,9 @@ fn first_source<'a>(
             first_unwalked(keys, &sources, smallest, limit(command, argv))
         }
         // An expired key has nothing to load.
-        _ => sources
-            .into_iter()
-            .find(|key| keys.exists(key) == Ok(true) && keys.lacks_reach(key, |_| Reach::All)),
+        _ => sources.into_iter().find(|key| {
+            keys.exists(key) == Ok(true) && keys.request_reach(key, |_| Reach::All).is_pending()
+        }),
     }
 }
 

@@ -298,7 +298,7 @@ fn key_if_cold<'a>(
 ) -> Option<&'a [u8]> {
     let names = fields.into_iter().flat_map(Fields::names);
     let cells = names.map(|field| (Kind::Hash, field));
-    keys.lacks_cells(key, cells).then_some(key)
+    keys.request_cells(key, cells).is_pending().then_some(key)
 }
 
 fn one_of<T, const N: usize>(args: &mut Args<'_>, words: [(&str, T); N]) -> Option<T> {

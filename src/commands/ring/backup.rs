@@ -105,7 +105,7 @@ pub(super) fn cold_key<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a 
             .must_load(saved, option.is_some())
             .then_some(key);
     }
-    keys.first_cold(std::iter::once(key))
+    keys.request_whole(key).is_pending().then_some(key)
 }
 
 pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

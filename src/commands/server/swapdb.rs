@@ -144,7 +144,7 @@ fn read(
 ) -> Result<Option<Value>, Refusal> {
     keys.database = database;
     keys.forget_places();
-    while keys.first_cold(std::iter::once(name)).is_some() {
+    while keys.request_whole(name).is_pending() {
         keys.read_in_place(node, database, name)?;
     }
     if let Some(whole) = keys.whole(name)? {

@@ -61,7 +61,9 @@ pub(super) fn first_cold(keys: &mut Locked<'_>, command: &Command, argv: Argv<'_
         .find_map(|(key, field)| {
             keys.forget_places();
             let field = field.as_deref().map(|field| (Kind::Hash, field));
-            keys.lacks_cells(&key, field.into_iter()).then_some(key)
+            keys.request_cells(&key, field.into_iter())
+                .is_pending()
+                .then_some(key)
         })
 }
 
@@ -77,11 +79,11 @@ fn first_named_cold<'a>(keys: &mut Locked<'_>, argv: Argv<'a>, stores: bool) -> 
             Some(ranks) => Reach::Ranks(kind, ranks),
         },
     };
-    if keys.lacks_reach(sort.key, reach) {
+    if keys.request_reach(sort.key, reach).is_pending() {
         return Some(sort.key);
     }
     sort.store
-        .filter(|key| keys.lacks_cells(key, std::iter::empty()))
+        .filter(|key| keys.request_header(key).is_pending())
 }
 
 /// The elements in stored order, or none for a missing key. If no sorting is needed, this applies and clears the LIMIT.

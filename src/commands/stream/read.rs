@@ -286,12 +286,13 @@ pub(super) fn first_cold<'a>(
 ) -> Option<&'a [u8]> {
     let request = Request::parse(argv, is_group, keys.now).ok()?;
     let cold = request.streams().find(|(key, id)| {
-        keys.lacks_reach(key, |collection| {
+        keys.request_reach(key, |collection| {
             // A repeated key continues after the entries that the call has already delivered.
             let times = request.streams().filter(|(other, _)| other == key).count();
             let count = request.count.saturating_mul(times);
             reach_of(request.probe(Stream(collection), request.position(id).ok(), count))
         })
+        .is_pending()
     });
     cold.map(|(key, _)| key)
 }

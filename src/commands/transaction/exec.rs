@@ -274,7 +274,7 @@ fn first_cold(
 ) -> Option<(Database, Box<[u8]>)> {
     for watched in &session.watched {
         locked.database = watched.database;
-        if locked.lacks_cells(&watched.key, std::iter::empty()) {
+        if locked.request_header(&watched.key).is_pending() {
             return Some((watched.database, (*watched.key).into()));
         }
     }

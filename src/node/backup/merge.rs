@@ -97,7 +97,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
     /// Whether more of the key must be loaded before a record is merged into it or, if `appends`, added to it.
     pub(crate) fn must_load(&mut self, saved: &[u8], appends: bool) -> bool {
         let key = self.key;
-        if self.keys.lacks_cells(key, std::iter::empty()) {
+        if self.keys.request_header(key).is_pending() {
             return true;
         }
         if self.keys.partly(key).is_some()
@@ -110,9 +110,10 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
             let cells = portable.decoded.cells().iter();
             return self
                 .keys
-                .lacks_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
+                .request_cells(key, cells.map(|cell| (cell.kind, &*cell.element)))
+                .is_pending();
         }
-        self.keys.first_cold(std::iter::once(key)).is_some()
+        self.keys.request_whole(key).is_pending()
     }
 
     /// Unknown actors get unused indexes.

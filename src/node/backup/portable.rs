@@ -7,7 +7,7 @@
 //!   version 1 | actors: count (varint), 8 bytes each | record, which names them by their place here
 //! ```
 
-use crate::node::keyspace::merge::{translated, translated_record};
+use crate::node::keyspace::merge::{ActorMap, translated_record};
 use crate::record::{self, Peek, Record, Simple};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
@@ -120,7 +120,9 @@ impl<'a> Portable<'a> {
     /// The record with the indexes of `table`, to which its actors are added.
     pub(super) fn in_table(&self, table: &mut ActorTable) -> Result<Record, NotPortable> {
         let indexes: Vec<ActorIndex> = self.actors.iter().map(|it| table.intern(*it).0).collect();
-        translated(&self.decoded, &indexes).map_err(|_| NotPortable::Damaged)
+        ActorMap(&indexes)
+            .record(&self.decoded)
+            .map_err(|_| NotPortable::Damaged)
     }
 
     /// The cluster-wide form of a dot.

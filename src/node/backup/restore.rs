@@ -7,7 +7,7 @@ use super::portable::Portable;
 use super::{Position, RestoreTarget};
 use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::write::Deadline;
+use crate::node::keyspace::write::{Deadline, NewVersion};
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, WriteBatch};
 use crate::record::{Collection, Kind, Version};
@@ -270,7 +270,7 @@ fn put_siblings(
     for (place, version) in siblings.into_iter().enumerate() {
         let value = version.value.as_deref();
         if place == 0 {
-            keys.overwrite(key, value, version.expiry, None)?;
+            keys.overwrite(key, NewVersion::new(value, version.expiry))?;
         } else {
             let unseen = History::default();
             keys.write_with_context(key, &unseen, value, version.expiry)?;

@@ -5,7 +5,7 @@
 
 use super::elements::cell_bytes;
 use super::portable::{self, NotPortable, Portable};
-use crate::node::keyspace::merge::digest_of;
+use crate::node::keyspace::digest::digest_of;
 use crate::protocol::snapshot::{Piece, Position};
 use crate::record::collection::is_single;
 use crate::record::{self, Cell, Collection, Kind, Record};

@@ -9,7 +9,7 @@ use super::portable::{self, Portable};
 use super::{Ask, FOLDED_IN_BACKUP, Restored};
 use crate::config::{Config, Engine};
 use crate::env::Clock;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::{Committed, Locked, Node, Refusal, WriteBatch};
 use crate::record::{self, Kind, Payload, Record, Simple};
 use crate::store::log::{Body, Entries, SavedRef};
@@ -109,7 +109,7 @@ fn a_partly_loaded_set_is_backed_up_in_full() {
         let mut locked = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(b"s");
         let cells = names.iter().map(|name| (Kind::Set, name.as_bytes()));
-        if locked.lacks_cells(b"s", cells) {
+        if locked.request_cells(b"s", cells).is_pending() {
             drop(locked);
             runtime.block_on(node.load(Database(0), b"s"));
             continue;
@@ -131,19 +131,19 @@ fn a_partly_loaded_set_is_backed_up_in_full() {
     add(0..2_000);
     runtime.block_on(node.drain()).expect("drains");
     let place = node.keyspace.place(b"s");
-    let is = |wanted: fn(&Known<'_>) -> bool| {
+    let is = |wanted: fn(&Residency<'_>) -> bool| {
         let partition = node.keyspace.lock(place.partition);
         wanted(&partition.look(Database(0), place.token, b"s"))
     };
     for _ in 0..1_000 {
-        if is(|known| matches!(known, Known::Cold)) {
+        if is(|known| matches!(known, Residency::Cold)) {
             break;
         }
         std::thread::sleep(Duration::from_millis(5));
     }
     let _hold = runtime.block_on(node.hold_cache());
     add(2_000..2_001);
-    assert!(is(|known| matches!(known, Known::Partly(_))));
+    assert!(is(|known| matches!(known, Residency::Partly(_))));
     let (mut ask, mut members) = (Ask::Partition(place.partition), 0);
     loop {
         let page = node.backup_now(1, ask).expect("a page");

@@ -2,12 +2,15 @@
 //!
 //! A key's queue lives in its partition, under the lock that every write of the key already holds.
 //!
-//! Invariant: clients are woken (*invited*) oldest first, one at a time or as a [`Cohort`]. The next is woken when an
+//! Invariant: clients are woken oldest first, one at a time or as a [`Cohort`]. The next is woken when an
 //! earlier one leaves the queue, if elements remain. A wake-up reserves nothing, and a client that finds no element
 //! keeps its position.
 //!
 //! An entry of a stream is for every XREAD and every consumer group. So it wakes all plain readers, and the first
 //! consumers of each group.
+//!
+//! A client *joins* a queue, is *woken*, tries its command, and then *leaves* or joins again. Waking only adds it to a
+//! list, `WriteBatch::invited`. The worker notifies those clients after the command.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +33,7 @@ const SILENT_MS: u64 = 30_000;
 const COHORT_MAX: usize = 256;
 
 /// The types whose elements go to one client each.
-const AWAITED: [Kind; 2] = [Kind::List, Kind::SortedSet];
-
-/// Whether a wake-up that was sent at `invited` has timed out.
-fn is_void(invited: WallMs, now: WallMs) -> bool {
-    now.0.saturating_sub(invited.0) > WAKE_TIMEOUT_MS
-}
+const POPPED_KINDS: [Kind; 2] = [Kind::List, Kind::SortedSet];
 
 /// A blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,20 +44,45 @@ pub struct Waiter {
     pub client: u64,
 }
 
+/// How long a client stays in a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stay {
+    /// A client of this node always removes itself.
+    UntilLeft,
+    /// A client of another node is also removed if it stops renewing its position, because that node may have failed.
+    WhileRenewed,
+}
+
+/// How a client is woken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wake {
+    /// It takes its element and wakes the next client at once.
+    Alone,
+    /// It could wake the next client only after a round trip or a commit, so it is woken in a [`Cohort`].
+    InCohort,
+}
+
 /// One client's entry in a queue.
 #[derive(Debug)]
-struct Standing {
+struct QueueEntry {
     waiter: Waiter,
     /// The type that it waits for.
     kind: Kind,
     /// The consumer group of an XREADGROUP.
     group: Option<Bytes>,
-    /// When the client was woken. Entering the queue again clears it.
-    invited: Option<WallMs>,
+    /// When the client was woken. Joining the queue again clears it.
+    woken_at: Option<WallMs>,
     /// Its last renewal. `None` for a local client, which always removes itself.
-    heard: Option<WallMs>,
-    /// It can wake the next client only after a round trip or a commit, so it is woken in a cohort.
-    is_slow_to_leave: bool,
+    renewed_at: Option<WallMs>,
+    wake: Wake,
+}
+
+impl QueueEntry {
+    /// Whether the client was woken, and has not reacted in time.
+    fn is_unresponsive(&self, now: WallMs) -> bool {
+        self.woken_at
+            .is_some_and(|at| now.0.saturating_sub(at.0) > WAKE_TIMEOUT_MS)
+    }
 }
 
 /// Consecutive clients of one node that are woken together, with an element for each. Their node's executor then runs
@@ -71,11 +94,10 @@ struct Cohort {
 }
 
 impl Cohort {
-    fn led_by(first: &Standing, elements: impl FnOnce() -> usize) -> Self {
-        let size = if first.is_slow_to_leave {
-            elements()
-        } else {
-            1
+    fn led_by(first: &QueueEntry, elements: impl FnOnce() -> usize) -> Self {
+        let size = match first.wake {
+            Wake::Alone => 1,
+            Wake::InCohort => elements(),
         };
         Self {
             node: first.waiter.node,
@@ -83,63 +105,61 @@ impl Cohort {
         }
     }
 
-    /// Whether the next client of the queue joins. After one that does not, none does.
-    fn admits(&mut self, next: &Standing) -> bool {
-        let joins = self.room > 0 && next.is_slow_to_leave && next.waiter.node == self.node;
+    /// Adds the next client of the queue if it fits, and returns whether it did. One that does not closes the cohort.
+    fn try_admit(&mut self, next: &QueueEntry) -> bool {
+        let joins = self.room > 0 && next.wake == Wake::InCohort && next.waiter.node == self.node;
         self.room = if joins { self.room - 1 } else { 0 };
         joins
     }
 }
 
-/// The wait queue of one key. It may hold tens of thousands of clients, so entering, renewing and leaving use an index.
+/// The wait queue of one key. It may hold tens of thousands of clients, so joining, renewing and leaving use an index.
 #[derive(Debug, Default)]
-struct Line {
-    /// Ordered by arrival.
-    places: BTreeMap<u64, Standing>,
-    /// Each client's key in `places`.
-    numbers: BTreeMap<(Waiter, Kind), u64>,
-    /// The [signal](Stream::signal) of the key's stream when its readers were last invited.
+struct Queue {
+    /// By position, which is the order of arrival.
+    entries: BTreeMap<u64, QueueEntry>,
+    /// The position of each client. It has exactly the clients of `entries`.
+    positions: BTreeMap<(Waiter, Kind), u64>,
+    /// The [signal](Stream::signal) of the key's stream when its readers were last woken.
     signal: Option<u64>,
-    /// A stream reader has entered this queue. While this is false, a write skips the search for readers.
+    /// A stream reader has joined this queue. While this is false, a write skips the search for readers.
     has_readers: bool,
 }
 
-impl Line {
+impl Queue {
     /// Adds a client at the end, or renews its position.
-    fn enter(&mut self, kind: Kind, waiter: Waiter, heard: Option<WallMs>) -> &mut Standing {
-        let next = self.places.last_key_value();
+    fn join(&mut self, kind: Kind, waiter: Waiter, renewed_at: Option<WallMs>) -> &mut QueueEntry {
+        let next = self.entries.last_key_value();
         let next = next.map_or(0, |(last, _)| last + 1);
-        let number = *self.numbers.entry((waiter, kind)).or_insert(next);
-        let standing = Standing {
+        let position = *self.positions.entry((waiter, kind)).or_insert(next);
+        let entry = QueueEntry {
             waiter,
             kind,
             group: None,
-            invited: None,
-            heard,
-            is_slow_to_leave: false,
+            woken_at: None,
+            renewed_at,
+            wake: Wake::Alone,
         };
         self.has_readers |= kind == Kind::Stream;
-        self.places.entry(number).insert_entry(standing).into_mut()
+        self.entries.entry(position).insert_entry(entry).into_mut()
     }
 
     /// Wakes the plain readers of a stream, and the first cohort of each group. `None`: the stream is gone.
-    fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, invited: &mut Vec<Waiter>) {
-        let (mut cohorts, mut stalled) = (BTreeMap::<_, Cohort>::new(), BTreeSet::new());
-        for one in self
-            .places
-            .values_mut()
-            .filter(|it| it.kind == Kind::Stream)
-        {
-            if let Some(group) = one.group.as_deref() {
+    fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, woken: &mut Vec<Waiter>) {
+        let mut cohorts = BTreeMap::<_, Cohort>::new();
+        let mut stalled = BTreeSet::new();
+        let entries = self.entries.values_mut();
+        for entry in entries.filter(|it| it.kind == Kind::Stream) {
+            if let Some(group) = entry.group.as_deref() {
                 // The clients behind one that does not react may be unreachable too, so the whole group is woken.
-                if one.invited.is_some_and(|at| is_void(at, now)) {
+                if entry.is_unresponsive(now) {
                     stalled.insert(group);
                 }
                 let is_due = match cohorts.entry(group) {
-                    Entry::Occupied(mut cohort) => cohort.get_mut().admits(one),
+                    Entry::Occupied(mut cohort) => cohort.get_mut().try_admit(entry),
                     Entry::Vacant(first) => {
                         let entries = || stream.map_or(0, |it| it.undelivered(group));
-                        first.insert(Cohort::led_by(one, entries));
+                        first.insert(Cohort::led_by(entry, entries));
                         true
                     }
                 };
@@ -147,73 +167,73 @@ impl Line {
                     continue;
                 }
             }
-            // A reader enters again before it reads, so one wake-up is enough until then.
-            if one.invited.is_none() {
-                one.invited = Some(now);
-                invited.push(one.waiter);
+            // A reader joins again before it reads, so one wake-up is enough until then.
+            if entry.woken_at.is_none() {
+                entry.woken_at = Some(now);
+                woken.push(entry.waiter);
             }
         }
     }
 
     /// Removes a client, and returns its entry.
-    fn leave(&mut self, waiter: Waiter) -> Option<Standing> {
-        let mut kinds = AWAITED.into_iter().chain([Kind::Stream]);
-        let number = kinds.find_map(|kind| self.numbers.remove(&(waiter, kind)))?;
-        self.places.remove(&number)
+    fn leave(&mut self, waiter: Waiter) -> Option<QueueEntry> {
+        let mut kinds = POPPED_KINDS.into_iter().chain([Kind::Stream]);
+        let position = kinds.find_map(|kind| self.positions.remove(&(waiter, kind)))?;
+        self.entries.remove(&position)
     }
 
     /// Removes the clients that have gone.
-    fn forget(&mut self, is_gone: impl Fn(&Standing) -> bool) {
-        let gone = self.places.extract_if(.., |_, one| is_gone(one));
-        for (_, one) in gone {
-            self.numbers.remove(&(one.waiter, one.kind));
+    fn remove_if(&mut self, is_gone: impl Fn(&QueueEntry) -> bool) {
+        let gone = self.entries.extract_if(.., |_, entry| is_gone(entry));
+        for (_, entry) in gone {
+            self.positions.remove(&(entry.waiter, entry.kind));
         }
     }
 }
 
-/// The wait queues of one database in one partition, by key.
+/// The wait queues of one database in one partition, by key. No queue is empty.
 #[derive(Debug, Default)]
-pub struct Waiting(BTreeMap<Box<[u8]>, Line>);
+pub struct Waiting(BTreeMap<Box<[u8]>, Queue>);
 
 impl Waiting {
-    /// Adds the clients to wake after a change of a collection to `invited`.
+    /// Adds the clients to wake after a change of a collection to `woken`.
     #[inline]
-    pub(in crate::node) fn changed(
+    pub(in crate::node) fn wake_changed(
         &mut self,
         key: &[u8],
         collection: &Collection,
         now: WallMs,
-        invited: &mut Vec<Waiter>,
+        woken: &mut Vec<Waiter>,
     ) {
         if self.0.is_empty() {
             return;
         }
-        for kind in AWAITED {
+        for kind in POPPED_KINDS {
             let elements = collection.count(kind);
             if elements > 0 {
-                self.invite(key, (kind, None), elements, now, invited);
+                self.wake_first(key, kind, None, elements, now, woken);
             }
         }
-        self.stream_changed(key, Some(Stream(collection)), now, invited);
+        self.wake_on_signal(key, Some(Stream(collection)), now, woken);
     }
 
     /// Wakes the readers of a stream if its signal has changed. The signal is a number that changes whenever a blocked
     /// reader may get a reply. It is 0 for a deleted stream.
-    fn stream_changed(
+    fn wake_on_signal(
         &mut self,
         key: &[u8],
         stream: Option<Stream<'_>>,
         now: WallMs,
-        invited: &mut Vec<Waiter>,
+        woken: &mut Vec<Waiter>,
     ) {
-        let Some(line) = self.0.get_mut(key).filter(|line| line.has_readers) else {
+        let Some(queue) = self.0.get_mut(key).filter(|queue| queue.has_readers) else {
             return;
         };
         let signal = Some(stream.map_or(0, Stream::signal));
-        if std::mem::replace(&mut line.signal, signal) == signal {
+        if std::mem::replace(&mut queue.signal, signal) == signal {
             return;
         }
-        line.wake_readers(stream, now, invited);
+        queue.wake_readers(stream, now, woken);
     }
 
     /// Whether a client is blocked on this key.
@@ -223,26 +243,31 @@ impl Waiting {
     }
 
     /// Wakes the readers of a key that has been replaced, has expired or was evicted.
-    pub(in crate::node) fn removed(&mut self, key: &[u8], now: WallMs, invited: &mut Vec<Waiter>) {
-        self.stream_changed(key, None, now, invited);
+    pub(in crate::node) fn wake_removed(
+        &mut self,
+        key: &[u8],
+        now: WallMs,
+        woken: &mut Vec<Waiter>,
+    ) {
+        self.wake_on_signal(key, None, now, woken);
     }
 
-    fn enter(
+    fn join(
         &mut self,
         key: &[u8],
         kind: Kind,
         waiter: Waiter,
-        heard: Option<WallMs>,
-    ) -> &mut Standing {
-        let line = self.0.entry(key.into()).or_default();
-        line.enter(kind, waiter, heard)
+        renewed_at: Option<WallMs>,
+    ) -> &mut QueueEntry {
+        let queue = self.0.entry(key.into()).or_default();
+        queue.join(kind, waiter, renewed_at)
     }
 
     /// Removes a client. Returns its entry only if other clients remain in the queue.
-    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Standing> {
-        let line = self.0.get_mut(key)?;
-        let left = line.leave(waiter)?;
-        if line.places.is_empty() {
+    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<QueueEntry> {
+        let queue = self.0.get_mut(key)?;
+        let left = queue.leave(waiter)?;
+        if queue.entries.is_empty() {
             self.0.remove(key);
             return None;
         }
@@ -250,43 +275,43 @@ impl Waiting {
     }
 
     /// Wakes the first cohort of this type and consumer group, except those who have been woken already.
-    fn invite(
+    fn wake_first(
         &mut self,
         key: &[u8],
-        (kind, group): (Kind, Option<&[u8]>),
+        kind: Kind,
+        group: Option<&[u8]>,
         elements: usize,
         now: WallMs,
-        invited: &mut Vec<Waiter>,
+        woken: &mut Vec<Waiter>,
     ) {
-        let places = self
-            .0
-            .get_mut(key)
-            .into_iter()
-            .flat_map(|line| line.places.values_mut());
-        let mut candidates = places
-            .filter(|one| one.kind == kind && one.group.as_deref() == group)
-            .filter(|one| !one.invited.is_some_and(|at| is_void(at, now)));
+        let queue = self.0.get_mut(key).into_iter();
+        let entries = queue.flat_map(|it| it.entries.values_mut());
+        let mut candidates = entries
+            .filter(|entry| entry.kind == kind && entry.group.as_deref() == group)
+            .filter(|entry| !entry.is_unresponsive(now));
         let Some(first) = candidates.next() else {
             return;
         };
         let mut cohort = Cohort::led_by(first, || elements);
         let others = candidates
             .take(cohort.room)
-            .take_while(|one| cohort.admits(one));
-        for one in std::iter::once(first).chain(others) {
-            if one.invited.is_none() {
-                one.invited = Some(now);
-                invited.push(one.waiter);
+            .take_while(|entry| cohort.try_admit(entry));
+        for entry in std::iter::once(first).chain(others) {
+            if entry.woken_at.is_none() {
+                entry.woken_at = Some(now);
+                woken.push(entry.waiter);
             }
         }
     }
 
-    /// Removes the clients that have not renewed their places, and those of the nodes that are down.
-    fn forget_silent(&mut self, now: WallMs, down: &[NodeId]) {
+    /// Removes the clients that have not renewed their positions, and those of the nodes that are down.
+    fn remove_silent(&mut self, now: WallMs, down: &[NodeId]) {
         let is_silent = |at: WallMs| now.0.saturating_sub(at.0) > SILENT_MS;
-        self.0.retain(|_, line| {
-            line.forget(|one| one.heard.is_some_and(is_silent) || down.contains(&one.waiter.node));
-            !line.places.is_empty()
+        self.0.retain(|_, queue| {
+            queue.remove_if(|entry| {
+                entry.renewed_at.is_some_and(is_silent) || down.contains(&entry.waiter.node)
+            });
+            !queue.entries.is_empty()
         });
     }
 }
@@ -304,23 +329,8 @@ impl Keyspace {
                 continue;
             };
             let spaces = partition.spaces_mut();
-            spaces.for_each(|(_, space)| space.waiting.forget_silent(now, down));
+            spaces.for_each(|(_, space)| space.waiting.remove_silent(now, down));
         }
-    }
-}
-
-impl Locked<'_> {
-    /// Enters the queue of a locked key, or renews the position. Returns true if the key already has an element.
-    /// `renews` means that the client renews periodically, and is removed if it stops.
-    pub fn enter_line(&mut self, key: &[u8], kind: Kind, waiter: Waiter, renews: bool) -> bool {
-        let mut queue = WaitQueue::of(self, key);
-        queue.join(kind, None, waiter, renews, false);
-        queue.has_elements(kind)
-    }
-
-    /// Leaves the queue, and wakes the next client if elements remain.
-    pub fn leave_line(&mut self, key: &[u8], waiter: Waiter) {
-        WaitQueue::of(self, key).leave(waiter);
     }
 }
 
@@ -335,90 +345,74 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         Self { locked, key }
     }
 
-    /// Like [`Locked::enter_line`], but does not read the key, which may be cold. With `is_slow_to_leave`, the client
-    /// is woken together with its neighbours.
+    /// Adds a client at the end, or renews its position. Does not read the key, which may be cold.
     pub(crate) fn join(
         &mut self,
         kind: Kind,
         group: Option<Bytes>,
         waiter: Waiter,
-        renews: bool,
-        is_slow_to_leave: bool,
+        stay: Stay,
+        wake: Wake,
     ) {
         let key = self.key;
-        let heard = renews.then_some(self.locked.now);
+        let renewed_at = (stay == Stay::WhileRenewed).then_some(self.locked.now);
         // The first client of a queue makes an attempt, and then joins again. Until then, a cohort could overtake it.
         let is_attempting = kind != Kind::Stream && !self.waiting().has_waiters(key);
-        let standing = self.waiting().enter(key, kind, waiter, heard);
-        (standing.group, standing.is_slow_to_leave) = (group, is_slow_to_leave && !is_attempting);
+        let entry = self.waiting().join(key, kind, waiter, renewed_at);
+        entry.group = group;
+        entry.wake = if is_attempting { Wake::Alone } else { wake };
     }
 
     /// Whether the clients ahead of `waiter` in the queue will take all elements of the key.
     pub(crate) fn is_behind(&mut self, kind: Kind, waiter: Waiter) -> bool {
-        let key = self.key;
-        let count = match self.locked.collection(key, kind) {
+        let count = match self.locked.collection(self.key, kind) {
             Ok(Some(collection)) => collection.count(kind),
             _ => return false,
         };
         let now = self.locked.now;
-        let places = self
-            .waiting()
-            .0
-            .get(key)
-            .into_iter()
-            .flat_map(|line| line.places.values());
-        let mut ahead = places
-            .filter(|one| one.kind == kind)
-            .take_while(|one| one.waiter != waiter);
+        let queue = self.queue().into_iter();
+        let entries = queue.flat_map(|it| it.entries.values());
+        let mut ahead = entries
+            .filter(|entry| entry.kind == kind)
+            .take_while(|entry| entry.waiter != waiter);
         // Only a recent wake-up shows that the queue advances. Its first client may be on a node that has died.
-        let invited = ahead.next().and_then(|first| first.invited);
-        invited.is_some_and(|at| !is_void(at, now)) && 1 + ahead.take(count).count() >= count
+        let is_awake = |it: &QueueEntry| it.woken_at.is_some() && !it.is_unresponsive(now);
+        ahead.next().is_some_and(is_awake) && 1 + ahead.take(count).count() >= count
     }
 
     /// Whether another client is ahead of `waiter` in the queue.
     pub(crate) fn has_earlier(&mut self, waiter: Waiter) -> bool {
-        let key = self.key;
-        let line = self.waiting().0.get(key);
-        line.and_then(|line| line.places.values().next())
-            .is_some_and(|first| first.waiter != waiter)
+        let first = self.queue().and_then(|it| it.entries.values().next());
+        first.is_some_and(|first| first.waiter != waiter)
     }
 
     /// Whether a client of another node is ahead of `waiter`, and competes with it.
     pub(crate) fn is_behind_other_node(&mut self, kind: Kind, waiter: Waiter) -> bool {
-        let key = self.key;
-        let Some(line) = self.waiting().0.get(key) else {
+        let Some(queue) = self.queue() else {
             return false;
         };
         // The index is ordered by node, so this spares a long queue of one node the search.
-        let ends = [
-            line.numbers.first_key_value(),
-            line.numbers.last_key_value(),
-        ];
-        let has_others = ends
-            .into_iter()
-            .flatten()
-            .any(|((it, _), _)| it.node != waiter.node);
-        let number = line.numbers.get(&(waiter, kind)).filter(|_| has_others);
-        number
-            .and_then(|it| line.places.get_key_value(it))
-            .is_some_and(|(number, own)| {
-                let mut ahead = line.places.range(..*number).map(|(_, it)| it);
-                ahead.any(|it| {
-                    it.waiter.node != waiter.node && it.kind == kind && it.group == own.group
-                })
-            })
+        let mut nodes = queue.positions.keys().map(|(it, _)| it.node);
+        let ends = [nodes.next(), nodes.next_back()];
+        let has_others = ends.into_iter().flatten().any(|it| it != waiter.node);
+        let position = queue.positions.get(&(waiter, kind)).filter(|_| has_others);
+        let Some((position, own)) = position.and_then(|it| queue.entries.get_key_value(it)) else {
+            return false;
+        };
+        let mut ahead = queue.entries.range(..*position).map(|(_, it)| it);
+        ahead.any(|it| it.waiter.node != waiter.node && it.kind == kind && it.group == own.group)
     }
 
     pub(crate) fn has_elements(&mut self, kind: Kind) -> bool {
         matches!(self.locked.collection(self.key, kind), Ok(Some(_)))
     }
 
-    /// See [`Locked::leave_line`].
-    fn leave(&mut self, waiter: Waiter) {
+    /// Removes a client, and wakes the next one if elements remain.
+    pub(crate) fn leave(&mut self, waiter: Waiter) {
         let key = self.key;
         let left = self.waiting().leave(key, waiter);
-        let takes_turns = |it: &Standing| AWAITED.contains(&it.kind) || it.group.is_some();
-        let Some(Standing { kind, group, .. }) = left.filter(takes_turns) else {
+        let takes_turns = |it: &QueueEntry| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
+        let Some(QueueEntry { kind, group, .. }) = left.filter(takes_turns) else {
             return;
         };
         let collection = self.locked.collection(key, kind).ok().flatten();
@@ -428,36 +422,36 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         });
         // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
         // whether its group has more entries, or has been destroyed.
-        if group.is_some() || elements.is_some() || self.locked.lacks_cells(key, std::iter::empty())
-        {
+        if group.is_some() || elements.is_some() || self.locked.request_header(key).is_pending() {
             let (now, elements, mut next) = (self.locked.now, elements.unwrap_or(0), Vec::new());
             self.waiting()
-                .invite(key, (kind, group.as_deref()), elements, now, &mut next);
+                .wake_first(key, kind, group.as_deref(), elements, now, &mut next);
             self.locked.stage.invited.append(&mut next);
         }
     }
 
+    fn queue(&mut self) -> Option<&Queue> {
+        let key = self.key;
+        self.waiting().0.get(key)
+    }
+
     fn waiting(&mut self) -> &mut Waiting {
-        let (partition, database) = (self.locked.place(self.key).partition, self.locked.database);
-        &mut self
-            .locked
-            .partition_mut(partition)
-            .space_mut(database)
-            .waiting
+        let partition = self.locked.place(self.key).partition;
+        &mut self.locked.space_mut(partition).waiting
     }
 }
 
 /// Wakes the readers of all streams in a database that is being flushed.
 pub(in crate::node) fn wake_flushed(locked: &mut Locked<'_>, database: Database) {
-    let (now, mut invited) = (locked.now, Vec::new());
+    let (now, mut woken) = (locked.now, Vec::new());
     locked.for_each_partition(|_, partition| {
         let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
-        for line in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
-            line.signal = None;
-            line.wake_readers(None, now, &mut invited);
+        for queue in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
+            queue.signal = None;
+            queue.wake_readers(None, now, &mut woken);
         }
     });
-    locked.stage.invited.append(&mut invited);
+    locked.stage.invited.append(&mut woken);
 }
 
 #[cfg(test)]
@@ -494,9 +488,9 @@ mod tests {
         fixture.run(|l| l.change(KEY, Kind::List).expect("a list").remove_at(0));
     }
 
-    fn invited(fixture: &mut Fixture) -> Vec<u64> {
-        let invited = fixture.write_batch.invited.drain(..);
-        invited.map(|waiter| waiter.client).collect()
+    fn woken(fixture: &mut Fixture) -> Vec<u64> {
+        let woken = fixture.write_batch.invited.drain(..);
+        woken.map(|waiter| waiter.client).collect()
     }
 
     #[test]
@@ -504,19 +498,19 @@ mod tests {
         let mut fixture = Fixture::new(4, true);
         assert!(![1, 2, 3].into_iter().any(|who| enter(&mut fixture, who)));
         push(&mut fixture, 2);
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
         // Waking a second client now could serve them out of order.
         push(&mut fixture, 1);
         pop(&mut fixture);
-        assert!(invited(&mut fixture).is_empty());
+        assert!(woken(&mut fixture).is_empty());
         leave(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [2]);
+        assert_eq!(woken(&mut fixture), [2]);
         pop(&mut fixture);
         pop(&mut fixture);
         leave(&mut fixture, 2);
-        assert!(invited(&mut fixture).is_empty(), "nothing is left");
+        assert!(woken(&mut fixture).is_empty(), "nothing is left");
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [3]);
+        assert_eq!(woken(&mut fixture), [3]);
         leave(&mut fixture, 3);
         fixture.run(|l| assert!(WaitQueue::of(l, KEY).waiting().0.is_empty()));
     }
@@ -527,18 +521,26 @@ mod tests {
         for (client, node) in [(1, 1), (1, 1), (2, 1), (3, 1), (4, 2), (5, 1)] {
             let node = NodeId(node);
             let waiter = Waiter { node, client };
-            fixture.run(|l| WaitQueue::of(l, KEY).join(Kind::List, None, waiter, true, true));
+            fixture.run(|l| {
+                WaitQueue::of(l, KEY).join(
+                    Kind::List,
+                    None,
+                    waiter,
+                    Stay::WhileRenewed,
+                    Wake::InCohort,
+                )
+            });
         }
         push(&mut fixture, 2);
-        assert_eq!(invited(&mut fixture), [1, 2]);
+        assert_eq!(woken(&mut fixture), [1, 2]);
         push(&mut fixture, 3);
-        assert_eq!(invited(&mut fixture), [3]);
+        assert_eq!(woken(&mut fixture), [3]);
         for who in 1..=3 {
-            assert!(invited(&mut fixture).is_empty());
+            assert!(woken(&mut fixture).is_empty());
             pop(&mut fixture);
             leave(&mut fixture, who);
         }
-        assert_eq!(invited(&mut fixture), [4]);
+        assert_eq!(woken(&mut fixture), [4]);
     }
 
     #[test]
@@ -548,13 +550,13 @@ mod tests {
         enter(&mut fixture, 2);
         push(&mut fixture, 1);
         pop(&mut fixture);
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
         assert!(!enter(&mut fixture, 1), "somebody was faster");
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
         // The woken client times out before it retries.
         leave(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [2]);
+        assert_eq!(woken(&mut fixture), [2]);
         assert!(enter(&mut fixture, 2));
     }
 
@@ -596,7 +598,7 @@ mod tests {
                 l.enter_line(KEY, Kind::Stream, client(1), false)
             });
             remove(&mut fixture);
-            assert_eq!(invited(&mut fixture), [1], "removal {number}");
+            assert_eq!(woken(&mut fixture), [1], "removal {number}");
         }
     }
 
@@ -606,7 +608,7 @@ mod tests {
         enter(&mut fixture, 1);
         fixture.run(|l| l.flush(&[Database(0)], true));
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
     }
 
     #[test]
@@ -633,14 +635,14 @@ mod tests {
         fixture.run(|l| l.enter_line(KEY, Kind::SortedSet, client(1), false));
         enter(&mut fixture, 2);
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [2]);
+        assert_eq!(woken(&mut fixture), [2]);
         pop(&mut fixture);
         fixture.run(|l| {
             l.change(KEY, Kind::SortedSet)
                 .expect("none")
                 .put_score(b"m", 1.0)
         });
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
     }
 
     /// With a linear search, this would hold the partition's lock for seconds.
@@ -650,12 +652,12 @@ mod tests {
         let mut waiting = Waiting::default();
         let now = WallMs(1);
         for who in (0..MANY).chain((0..MANY).rev()) {
-            waiting.enter(KEY, Kind::List, client(who), Some(now));
+            waiting.join(KEY, Kind::List, client(who), Some(now));
         }
         for who in 0..MANY {
-            let mut invited = Vec::new();
-            waiting.invite(KEY, (Kind::List, None), 1, now, &mut invited);
-            assert_eq!(invited, [client(who)]);
+            let mut woken = Vec::new();
+            waiting.wake_first(KEY, Kind::List, None, 1, now, &mut woken);
+            assert_eq!(woken, [client(who)]);
             let is_last = who == MANY - 1;
             assert_eq!(waiting.leave(KEY, client(who)).is_none(), is_last);
         }
@@ -668,17 +670,20 @@ mod tests {
         fixture.run(|l| l.enter_line(KEY, Kind::List, client(1), true));
         enter(&mut fixture, 2);
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [1]);
+        assert_eq!(woken(&mut fixture), [1]);
         fixture.now.0 += WAKE_TIMEOUT_MS + 1;
         push(&mut fixture, 1);
-        assert_eq!(invited(&mut fixture), [2]);
+        assert_eq!(woken(&mut fixture), [2]);
         let later = WallMs(fixture.now.0 + SILENT_MS);
         fixture.run(|l| {
-            WaitQueue::of(l, KEY).waiting().forget_silent(later, &[]);
+            WaitQueue::of(l, KEY).waiting().remove_silent(later, &[]);
             let mut queue = WaitQueue::of(l, KEY);
             let left = queue.waiting().0.values();
-            let left = left.flat_map(|line| line.places.values());
-            assert_eq!(left.map(|one| one.waiter.client).collect::<Vec<_>>(), [2]);
+            let left = left.flat_map(|queue| queue.entries.values());
+            assert_eq!(
+                left.map(|entry| entry.waiter.client).collect::<Vec<_>>(),
+                [2]
+            );
         });
     }
 }

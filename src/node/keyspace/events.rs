@@ -149,8 +149,7 @@ impl Locked<'_> {
     /// publish the expiry event.
     pub(crate) fn is_unreaped(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
-        let space = self.partition(place.partition).space(self.database);
-        let found = space.and_then(|space| space.table.get(place.token, key));
+        let found = self.entry_at(place, key);
         found.is_some_and(|it| it.is(entry::COUNTED)) && self.exists(key) == Ok(false)
     }
 

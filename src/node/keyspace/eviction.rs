@@ -419,7 +419,7 @@ fn drop_key(
     keyspace.events.note(EVICTED, database, key);
     write_batch.notices.removed(database, key);
     let waiting = &mut partition.space_mut(database).waiting;
-    waiting.removed(key, keyspace.clock.last().wall(), &mut write_batch.invited);
+    waiting.wake_removed(key, keyspace.clock.last().wall(), &mut write_batch.invited);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
 }

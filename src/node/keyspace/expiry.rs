@@ -142,7 +142,7 @@ impl ExpiryPass<'_> {
                         self.write_batch.notices.removed(database, &key);
                         space
                             .waiting
-                            .removed(&key, self.now, &mut self.write_batch.invited);
+                            .wake_removed(&key, self.now, &mut self.write_batch.invited);
                     }
                     self.overdue.push(Overdue {
                         partition: id,

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use super::blocked::wake_flushed;
 use super::lazy_free::{free, free_collection};
 use super::partition::Space;
+use super::write::Author;
 use super::{Keyspace, Place};
 use crate::node::sim_hooks::observer::{self, Happened};
 use crate::node::storage::wal::commit::LOG_FAILED;
@@ -344,7 +345,7 @@ fn flush_partition(
             partition: id,
             token: *token,
         };
-        locked.put(place, key, record, record.last(), false);
+        locked.put(place, key, record, record.last(), Author::Others);
     }
     if let (Some(on), Some(fanout)) = (fanning, &mut locked.stage.fanout) {
         fanout.on = on;

@@ -1,7 +1,7 @@
 //! Reads the metadata of a key: existence, type, size and idle time.
 
 use super::collection::views::SetView;
-use super::locked::{Locked, Refusal};
+use super::locked::{Access, Locked, Refusal};
 use crate::datatypes::encoding::Encoding;
 use crate::record::{self, Kind, Peek, Version};
 use crate::types::WallMs;
@@ -46,7 +46,7 @@ impl Locked<'_> {
 
     /// For read-modify-write: refuses a key in conflict under policy `siblings`, whatever its type.
     pub fn check(&mut self, key: &[u8]) -> Result<(), Refusal> {
-        match self.show(key, true, false) {
+        match self.show(key, Access::BeforeWrite) {
             Ok(_) | Err(Refusal::WrongType) => Ok(()),
             Err(refusal) => Err(refusal),
         }
@@ -54,7 +54,7 @@ impl Locked<'_> {
 
     /// TOUCH: marks the key as used. Does it exist?
     pub fn touch(&mut self, key: &[u8]) -> Result<bool, Refusal> {
-        match self.show(key, false, true) {
+        match self.show(key, Access::Touch) {
             Ok(shown) => Ok(shown.is_some()),
             Err(Refusal::WrongType) => Ok(true),
             Err(refusal) => Err(refusal),
@@ -123,7 +123,7 @@ impl Locked<'_> {
             return versions;
         }
         // An emptied collection leaves no version, so only its history shows the writes.
-        let bytes = self.record_bytes(key, false);
+        let bytes = self.record_bytes(key);
         let general = bytes.filter(|it| matches!(record::peek(it), Ok(Peek::General)));
         match general.map(record::decode) {
             Some(Ok(dead)) if dead.cell(Kind::String, b"").is_none() => {
@@ -137,7 +137,7 @@ impl Locked<'_> {
     pub(crate) fn fingerprint_of_versions(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let (now, keyspace) = (self.now, self.keyspace);
-        let Some(bytes) = self.record_bytes(key, false) else {
+        let Some(bytes) = self.record_bytes(key) else {
             return MISSING;
         };
         if let Ok(Peek::Collection(_) | Peek::Packed) = record::peek(bytes) {
@@ -240,8 +240,7 @@ impl Locked<'_> {
     /// The length of a key's record, which holds a string whole, and none of the elements of a large collection.
     pub(crate) fn record_len(&mut self, key: &[u8]) -> usize {
         let place = self.place(key);
-        let space = self.partition(place.partition).space(self.database);
-        let found = space.and_then(|it| it.table.get(place.token, key));
+        let found = self.entry_at(place, key);
         found.map_or(0, |it| it.record().len())
     }
 

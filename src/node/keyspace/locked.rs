@@ -1,7 +1,12 @@
 //! `Locked`: the guard through which a command reads and writes its keys.
 //!
-//! It holds the locks of the keys' partitions, taken in order. The keys must be resident. Reads borrow directly from
-//! the memtable. Writes are in [`super::write`].
+//! It holds the locks of the keys' partitions, taken in ascending order so that two commands cannot deadlock. A command
+//! goes through three steps under those locks:
+//!
+//! 1. `residency` checks that its keys are in memory. If not, the command drops the guard and starts again after a
+//!    load.
+//! 2. `read` and `string_parts` read them. The values borrow directly from the memtable.
+//! 3. [`super::write`] and [`super::collection`] change them, and add the changes to the write batch.
 
 mod excerpts;
 mod read;
@@ -14,6 +19,8 @@ use smallvec::SmallVec;
 use std::cell::Cell;
 use std::convert::Infallible;
 
+pub(in crate::node) use self::read::Access;
+pub(crate) use self::residency::Readiness;
 use super::collection::slab::Collections;
 use super::eviction::victims::Use;
 use super::hlc::Pinned;
@@ -25,6 +32,7 @@ use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::{CodecError, Collection, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, WallMs};
+use crate::version::Dot;
 
 /// Why a key could not be read or written. Each leaves the key as it was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +65,7 @@ fn other_cause(error: impl std::borrow::Borrow<CodecError>) -> &'static str {
 /// Locked partitions of one command, or of one EXEC.
 pub struct Locked<'a> {
     pub(in crate::node) keyspace: &'a Keyspace,
+    /// In ascending order of partition, without duplicates.
     guards: SmallVec<[(PartitionId, MutexGuard<'a, Partition>); 1]>,
     /// The database that the connection selected.
     pub database: Database,
@@ -68,7 +77,8 @@ pub struct Locked<'a> {
     pub(in crate::node) used: Use,
     /// Reads record no access (CLIENT NO-TOUCH).
     pub(crate) no_touch: bool,
-    /// The last key's address, length and location. It saves hashing the same slice again.
+    /// The last key's address, length and location. It saves hashing the same slice again. The address identifies the
+    /// key only while its buffer lives: see [`Self::forget_places`].
     last_place: Option<(*const u8, usize, Place)>,
     /// Caches the index of the last guard used, since a key needs it several times.
     last_guard: Cell<usize>,
@@ -79,7 +89,7 @@ pub struct Locked<'a> {
     general: Option<Record>,
     /// The packed collections that the last read has opened.
     pub(super) opened: Vec<Collection>,
-    /// Set by `pin_timestamps`.
+    /// Set from [`Self::pin_timestamps`] on. It bounds the timestamp of each write.
     pinned: Option<Pinned>,
     /// While this is set, new values rank at this earlier time instead of at their dots.
     pub(crate) backdated: Option<Hlc>,
@@ -180,6 +190,7 @@ impl<'a> Locked<'a> {
         let Ok(()) = self.lock_many_by(keys, wait_for);
     }
 
+    /// `lock` decides whether to wait for a partition or to fail.
     fn lock_many_by<'k, E>(
         &mut self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -218,7 +229,7 @@ impl<'a> Locked<'a> {
     }
 
     /// The cluster-wide ID of an actor.
-    pub(in crate::node) fn name_of(&mut self, actor: ActorIndex) -> u64 {
+    pub(in crate::node) fn actor_id(&mut self, actor: ActorIndex) -> u64 {
         match self.stage.scratch.minted_by {
             Some((known, name)) if known == actor => name,
             _ => {
@@ -255,10 +266,8 @@ impl<'a> Locked<'a> {
         {
             return place;
         }
-        let place = match self.next_place(key) {
-            Some(place) => place,
-            None => self.keyspace.place(key),
-        };
+        let cached = self.take_next_place(key);
+        let place = cached.unwrap_or_else(|| self.keyspace.place(key));
         self.last_place = Some((key.as_ptr(), key.len(), place));
         place
     }
@@ -266,7 +275,7 @@ impl<'a> Locked<'a> {
     /// The cached location of the next key that was locked together. Commands usually visit their keys in order,
     /// possibly several times.
     #[inline]
-    fn next_place(&mut self, key: &[u8]) -> Option<Place> {
+    fn take_next_place(&mut self, key: &[u8]) -> Option<Place> {
         let (pointer, len, place) = *self.places.get(self.next_place)?;
         if (pointer, len) != (key.as_ptr(), key.len()) {
             return None;
@@ -371,15 +380,43 @@ impl<'a> Locked<'a> {
         }
     }
 
-    /// The record of a key, or `None` when there is none.
+    /// The selected database's keys in a locked partition, to change them.
     #[inline]
-    pub(in crate::node) fn record_bytes(&mut self, key: &[u8], touch: bool) -> Option<&[u8]> {
+    pub(in crate::node) fn space_mut(&mut self, id: PartitionId) -> &mut Space {
+        let database = self.database;
+        self.partition_mut(id).space_mut(database)
+    }
+
+    /// A key's memtable entry, which may be only a marker.
+    #[inline]
+    pub(in crate::node) fn entry_at(&self, place: Place, key: &[u8]) -> Option<&Entry> {
+        self.partition(place.partition)
+            .entry(self.database, place.token, key)
+    }
+
+    /// The stored bytes of a resident key, live or dead. Records no access.
+    #[inline]
+    pub(in crate::node) fn record_bytes(&mut self, key: &[u8]) -> Option<&[u8]> {
         let place = self.place(key);
         let (found, _) = find(&mut self.guards, self.database, place, key)?;
-        if touch && !self.no_touch {
-            self.used.touch(found);
-        }
         Some(found.record())
+    }
+
+    /// The stored bytes of a resident key whose place is known.
+    pub(in crate::node) fn record_bytes_at(&self, place: Place, key: &[u8]) -> Option<&[u8]> {
+        let found = self.entry_at(place, key)?;
+        (!found.is(entry::ABSENT | entry::LOADING)).then(|| found.record())
+    }
+
+    /// Whether this node has certainly seen the write. If it has no version with that dot, the version was superseded.
+    pub(in crate::node) fn floor_covers(&self, place: Place, dot: Dot) -> bool {
+        self.partition(place.partition).floor.covers(dot)
+    }
+
+    /// Whether a FLUSHDB has deleted the write.
+    pub(in crate::node) fn is_flushed_dot(&self, dot: Dot) -> bool {
+        self.keyspace
+            .flushed_by(self.database, |marker| marker.covers(dot))
     }
 }
 

@@ -1,29 +1,40 @@
 //! Merges a record from another replica into the keyspace, under the partition's lock. Replicated writes, read replies,
 //! hints and repairs all take this path.
+//!
+//! A version survives unless the other side's causal history covers it and that side no longer has it. So records can
+//! arrive in any order, and more than once. [`Locked::absorb`] uses the cheapest merge that applies:
+//!
+//! | The two records | Merge |
+//! |---|---|
+//! | Have one version each, and only the same actor's history | `simple` |
+//! | Have one version each, and theirs supersedes ours | `write/single_version.rs` |
+//! | Include a collection | `collection` |
+//! | Are any other strings | `merge_general`, by the reference merge of `record/merge.rs` |
+//!
+//! `actor_map` translates the sender's actors, and `export` is the sending side. `laws` tests that replicas converge.
 
+mod actor_map;
 mod collection;
 mod export;
 #[cfg(test)]
 mod laws;
+mod simple;
 
-use std::borrow::Cow;
-
-use bytes::Bytes;
-pub use collection::{translated_clock, translated_delta};
+pub(crate) use actor_map::ActorMap;
+pub use actor_map::{translated_clock, translated_delta, translated_record};
 pub use export::spelled;
 
+use self::simple::Verdict;
 use super::Place;
-use super::collection::slab::Collections;
 use super::lazy_free::is_large;
 use super::locked::Locked;
-use super::partition::Known;
-use crate::node::keyspace::write::{Trimmer, merge_plain};
-use crate::record::collection::packed_digest;
-use crate::record::{self, CodecError, Collection, Peek, Record, Simple};
+use super::partition::Residency;
+use crate::node::keyspace::write::{Author, Trimmer, merge_plain};
+use crate::record::{self, CodecError, Collection, Peek, Record};
 use crate::store::table::entry;
-use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{Actor, ActorIndex, Hlc};
-use crate::version::{Dot, Floor, History};
+use crate::types::ActorIndex;
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::{Dot, Floor};
 
 /// A received record, which uses the sender's actor indexes.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +47,18 @@ pub struct Incoming<'a> {
     pub record: &'a [u8],
     /// Our index of each of the sender's actors.
     pub actors: &'a [ActorIndex],
+}
+
+impl<'a> Incoming<'a> {
+    #[inline]
+    pub(in crate::node) fn actor_map(&self) -> ActorMap<'a> {
+        ActorMap(self.actors)
+    }
+
+    /// Decodes the record, with this node's actor indexes.
+    fn decode(&self) -> Result<Record, NotAbsorbed> {
+        self.actor_map().decode(self.record)
+    }
 }
 
 /// The outcome of a merge.
@@ -71,74 +94,37 @@ impl Locked<'_> {
     /// Merges one record of another node into ours. Its partition must be locked.
     pub fn absorb(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
-        let known = self
-            .partition(place.partition)
-            .look(self.database, place.token, key);
-        let (present, mine) = match known {
-            Known::Cold | Known::Loading => {
-                // A delete of a large collection needs no more than its clock.
-                self.lacks_cells_at((place, key), std::iter::empty());
+        let (ours, author) = match self.residency(place, key) {
+            Residency::Cold | Residency::Loading => {
+                // A delete of a large collection needs no more than its header.
+                self.request_header_at(place, key);
                 return Ok(Absorbed::Cold);
             }
-            Known::Partly(_) => {
-                let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
-                return self.merge_into_partial(incoming, theirs);
+            Residency::Partly(_) => return self.merge_into_partial(incoming, incoming.decode()?),
+            Residency::Here(found) if found.is(entry::COLLECTION) => {
+                return self.merge_full_record(incoming, incoming.decode()?);
             }
-            Known::Absent => (None, false),
-            Known::Here(found) if found.is(entry::COLLECTION) => {
-                let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
-                return self.merge_full_record(incoming, theirs);
+            Residency::Here(found) => {
+                (Some(record::peek(found.record())?), Author::of(Some(found)))
             }
-            Known::Here(found) => (Some(record::peek(found.record())?), found.is(entry::MINE)),
+            Residency::Absent => (None, Author::Others),
         };
-        let simple = match record::peek(incoming.record)? {
-            Peek::Simple(simple) => Some(simple),
-            _ => None,
-        };
-        inject!(Wrong::OverwritesInsteadOfMerging, simple = None);
-        if let Some(simple) = simple {
-            let actor = translate(simple.dot.actor, incoming.actors)?;
-            let simple = Simple {
-                dot: Dot::new(actor, simple.dot.hlc),
-                ..simple
-            };
-            let top = match present {
-                None => Some(None),
-                Some(Peek::Simple(old)) => Some((old.dot.actor == actor).then_some(old.dot.hlc)),
-                // The general path below checks records with a longer history.
-                Some(_) => None,
-            };
-            if let Some(top) = top.filter(|_| actor == self.keyspace.actor()) {
-                self.detect_rollback(place, top, Some(simple.dot.hlc));
-            }
-            let flushed = self.is_flushed_dot(simple.dot);
-            match present {
-                // A FLUSHDB covers the counter's base value but not its increments, so use the general path.
-                _ if !flushed
-                    && simple.counted.is_some()
-                    && simple.dots().any(|dot| self.is_flushed_dot(dot)) => {}
-                _ if flushed => return Ok(Absorbed::Known),
-                None if self.floor_covers(place, simple.dot) => return Ok(Absorbed::Known),
-                // Likewise if the floor covers only its base value.
-                None if simple.dots().any(|dot| self.floor_covers(place, dot)) => {}
-                None => {
-                    self.put_simple(place, key, &simple, false);
-                    return Ok(Absorbed::Changed { hidden: false });
+        if let Peek::Simple(mut theirs) = record::peek(incoming.record)?
+            && !is_planted(Wrong::OverwritesInsteadOfMerging)
+        {
+            theirs.dot = incoming.actor_map().dot(theirs.dot)?;
+            simple::detect_rollback(self, place, ours.as_ref(), theirs.dot);
+            match simple::compare(self, place, ours.as_ref(), &theirs) {
+                Verdict::KeepOurs => Ok(Absorbed::Known),
+                Verdict::TakeTheirs => {
+                    self.put_simple(place, key, &theirs, author);
+                    Ok(Absorbed::Changed { hidden: false })
                 }
-                Some(Peek::Simple(old)) if old.dot.actor == actor => {
-                    // With one actor and no gaps, the later state includes the earlier.
-                    let newer = simple.dot.hlc > old.dot.hlc
-                        || (simple.dot == old.dot && simple.value < old.value);
-                    if !newer {
-                        return Ok(Absorbed::Known);
-                    }
-                    self.put_simple(place, key, &simple, mine);
-                    return Ok(Absorbed::Changed { hidden: false });
-                }
-                Some(_) => {}
+                Verdict::Undecided => self.merge_general(incoming, author),
             }
+        } else {
+            self.merge_general(incoming, author)
         }
-        self.merge_general(incoming, mine)
     }
 
     /// Like [`Self::absorb`], with the sender's floor as part of the record's history. An empty record means that the
@@ -153,7 +139,7 @@ impl Locked<'_> {
             return self.absorb(incoming);
         }
         // The floor applies to all versions, so a partly loaded collection must be loaded in full.
-        if self.first_cold(std::iter::once(key)).is_some() {
+        if self.request_whole(key).is_pending() {
             return match incoming.record {
                 [] => Ok(Absorbed::Cold),
                 // A record that supersedes the whole collection needs no load.
@@ -162,7 +148,7 @@ impl Locked<'_> {
         }
         let mut theirs = match incoming.record {
             [] => Record::default(),
-            record => translated(&record::decode(record)?, incoming.actors)?,
+            _ => incoming.decode()?,
         };
         // For a large collection, the digest bounds the dots without visiting them.
         let large = self.tree_at(place, key).filter(|ours| is_large(ours));
@@ -175,42 +161,16 @@ impl Locked<'_> {
         if theirs.is_empty() {
             return Ok(Absorbed::Known);
         }
-        let mut spelled = Vec::new();
-        record::encode(&theirs, &mut spelled);
+        let mut encoded = Vec::new();
+        record::encode(&theirs, &mut encoded);
+        // The record has local indexes by now, so each maps to itself.
         let actors = self.keyspace.actors.read().len() as u32;
         let actors: Vec<ActorIndex> = (0..actors).map(ActorIndex).collect();
         self.absorb(&Incoming {
-            record: &spelled,
+            record: &encoded,
             actors: &actors,
             ..*incoming
         })
-    }
-
-    /// Our copy of a key, for the peer that sent `theirs`. Its history includes the peer's dots that our floor covers,
-    /// even if no record is left here.
-    pub fn copy_against(&self, theirs: &Incoming<'_>) -> Option<Vec<u8>> {
-        let Incoming { place, key, .. } = *theirs;
-        let ours = self.encoded_at(place, key);
-        let floor = &self.partition(place.partition).floor;
-        if floor.is_empty() || theirs.record.is_empty() {
-            return ours.map(Cow::into_owned);
-        }
-        let theirs = translated(&record::decode(theirs.record).ok()?, theirs.actors).ok()?;
-        let dots: Vec<Dot> = theirs.dots().collect();
-        let mut record = match ours {
-            Some(bytes) => record::decode(&bytes).ok()?,
-            None => Record::default(),
-        };
-        record.spell_out(floor, &dots);
-        let mut encoded = Vec::new();
-        record::encode(&record, &mut encoded);
-        (!record.is_empty()).then_some(encoded)
-    }
-
-    /// Is there any version of a resident key, live or dead?
-    pub fn has_versions(&self, place: Place, key: &[u8]) -> bool {
-        self.collection_at(place, key).is_some()
-            || self.dots_at(place, key).is_ok_and(|dots| !dots.is_empty())
     }
 
     /// The dots of a resident key's versions.
@@ -224,27 +184,27 @@ impl Locked<'_> {
         Ok(record::decode(bytes)?.dots().collect())
     }
 
+    /// Merges by causal histories, into a key that is no collection so far.
     fn merge_general(
         &mut self,
         incoming: &Incoming<'_>,
-        mine: bool,
+        author: Author,
     ) -> Result<Absorbed, NotAbsorbed> {
-        if let Some(absorbed) = merge_plain(self, incoming, mine)? {
+        if let Some(absorbed) = merge_plain(self, incoming, author)? {
             return Ok(absorbed);
         }
+        // The result will not be the received bytes, so their early copy is of no use.
         self.stage.ahead.discard_record(incoming.record);
         let Incoming { place, key, .. } = *incoming;
-        let theirs = translated(&record::decode(incoming.record)?, incoming.actors)?;
+        let theirs = incoming.decode()?;
         if Collection::is_needed_for(&theirs) {
             return self.merge_full_record(incoming, theirs);
         }
-        let Some(theirs) = self
-            .keyspace
-            .flushed_by(self.database, |marker| theirs.unflushed(marker))
-        else {
+        let unflushed = |marker: &Floor| theirs.unflushed(marker);
+        let Some(theirs) = self.keyspace.flushed_by(self.database, unflushed) else {
             return Ok(Absorbed::Known);
         };
-        let adds = export::adds(&theirs);
+        let is_increment = export::is_increment(&theirs);
         let arrived: Vec<Dot> = theirs.dots().collect();
         let mut ours = match self.record_bytes_at(place, key) {
             Some(_) if is_planted(Wrong::OverwritesInsteadOfMerging) => Record::default(),
@@ -255,7 +215,7 @@ impl Locked<'_> {
         self.detect_rollback(place, ours.history().top(me), theirs.history().top(me));
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
-        let before = super::write::dots(&ours);
+        let old_dots = super::write::dots(&ours);
         let is_collectable = |dead: &Record| {
             !dead.has_annotations() && self.keyspace.floors.is_stable(dead, self.now)
         };
@@ -265,124 +225,9 @@ impl Locked<'_> {
         if ours.live_siblings(self.now).count() > siblings {
             self.note_received_sibling(key);
         }
-        Trimmer::at(self, place).trim(&mut ours, &before);
-        let hidden = !adds && self.is_shadowed(&arrived, &ours);
-        self.put(place, key, &ours, ours.last(), mine);
+        Trimmer::at(self, place).trim(&mut ours, &old_dots);
+        let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
+        self.put(place, key, &ours, ours.last(), author);
         Ok(Absorbed::Changed { hidden })
     }
-
-    pub(in crate::node) fn floor_covers(&self, place: Place, dot: Dot) -> bool {
-        self.partition(place.partition).floor.covers(dot)
-    }
-
-    pub(in crate::node) fn is_flushed_dot(&self, dot: Dot) -> bool {
-        self.keyspace
-            .flushed_by(self.database, |marker| marker.covers(dot))
-    }
-
-    /// The stored bytes of a resident key whose place is known.
-    pub(in crate::node) fn record_bytes_at(&self, place: Place, key: &[u8]) -> Option<&[u8]> {
-        let space = self.partition(place.partition).space(self.database)?;
-        let found = space.table.get(place.token, key)?;
-        (!found.is(entry::ABSENT | entry::LOADING)).then(|| found.record())
-    }
-
-    /// The digest that replicas compare: a hash of the key's live dots, or 0 if there are none. Equal live dots imply
-    /// equal histories.
-    ///
-    /// `actors` is the caller's copy of the actor table.
-    #[inline]
-    pub fn digest_at(&self, place: Place, key: &[u8], actors: &[Actor]) -> Option<u64> {
-        let Some(bytes) = self.record_bytes_at(place, key) else {
-            return Some(0);
-        };
-        let space = self.partition(place.partition).space(self.database)?;
-        digest_in(&space.collections, bytes, actors)
-    }
-}
-
-/// The digest of a memtable entry, which may refer to a collection.
-#[inline]
-pub(in crate::node) fn digest_in(
-    collections: &Collections,
-    bytes: &[u8],
-    actors: &[Actor],
-) -> Option<u64> {
-    match record::peek(bytes) {
-        Ok(Peek::Collection(number)) => collections.get(number)?.digest(actors),
-        _ => digest_of(bytes, actors),
-    }
-}
-
-/// The digest of an encoded record.
-#[inline]
-pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
-    let Some(dot) = record::bare_dot(bytes) else {
-        return digest_of_any(bytes, actors);
-    };
-    let live = digest_of_dots(std::iter::once(dot), actors)?;
-    Some(live ^ crate::node::sim_hooks::injected_bugs::leaf(bytes))
-}
-
-#[inline(never)]
-fn digest_of_any(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
-    let live = match record::peek(bytes) {
-        Ok(Peek::Packed) => return packed_digest(bytes, actors),
-        Ok(Peek::Simple(simple)) => digest_of_dots(simple.dots(), actors),
-        _ => match record::plain_dot(bytes) {
-            Some(dot) => digest_of_dots(std::iter::once(dot), actors),
-            None => digest_of_dots(record::decode(bytes).ok()?.dots(), actors),
-        },
-    };
-    Some(live? ^ crate::node::sim_hooks::injected_bugs::leaf(bytes))
-}
-
-/// The digest of a plain record with these dots.
-#[inline]
-pub(super) fn digest_of_dots(mut dots: impl Iterator<Item = Dot>, actors: &[Actor]) -> Option<u64> {
-    dots.try_fold(0, |sum, dot| {
-        Some(sum ^ dot_hash(*actors.get(dot.actor.0 as usize)?, dot.hlc))
-    })
-}
-
-/// Hashes a dot. Clients choose neither the actor nor the time, so an unkeyed mixing function is enough.
-#[inline]
-fn dot_hash(actor: Actor, hlc: Hlc) -> u64 {
-    let mut x = actor.0 ^ hlc.0.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    (x ^ (x >> 31)) | 1
-}
-
-/// Re-encodes a received record with local actor indexes.
-pub fn translated_record(record: &[u8], actors: &[ActorIndex]) -> Result<Vec<u8>, NotAbsorbed> {
-    let mut out = Vec::with_capacity(record.len() + 8);
-    record::encode(&translated(&record::decode(record)?, actors)?, &mut out);
-    Ok(out)
-}
-
-pub(super) fn translate(
-    actor: ActorIndex,
-    actors: &[ActorIndex],
-) -> Result<ActorIndex, NotAbsorbed> {
-    actors
-        .get(actor.0 as usize)
-        .copied()
-        .ok_or(NotAbsorbed::UnknownActor(actor.0))
-}
-
-/// Converts a received record to local actor indexes.
-pub(crate) fn translated(record: &Record, actors: &[ActorIndex]) -> Result<Record, NotAbsorbed> {
-    let mut history = History::default();
-    for (actor, interval) in record.history().iter() {
-        history.insert(translate(actor, actors)?, interval);
-    }
-    let mut cells = record.cells().to_vec();
-    for cell in &mut cells {
-        cell.element = Bytes::copy_from_slice(&cell.element);
-        for version in &mut cell.versions {
-            version.rename(&mut |actor| translate(actor, actors))?;
-        }
-    }
-    Ok(Record::from_parts(history, cells))
 }

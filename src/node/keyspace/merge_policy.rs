@@ -178,7 +178,7 @@ impl Locked<'_> {
         if !keyspace.policies.load().has_functions() {
             return false;
         }
-        self.record_bytes(key, false).is_some_and(|bytes| {
+        self.record_bytes(key).is_some_and(|bytes| {
             matches!(record::peek(bytes), Ok(Peek::General))
                 && record::plain_dot(bytes).is_none()
                 && record::decode(bytes)

@@ -5,7 +5,7 @@
 //! reads, assigns dots, changes the memtable and adds a log entry to the write batch.
 //!
 //! - `partition`, `cold_filter`, `locked`, `long_scripts`: data in memory, and access to it.
-//! - `write`, `collection`, `merge`: local writes and replicated writes.
+//! - `write`, `collection`, `merge`, `digest`: local writes, replicated writes, and the comparison of replicas.
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
 //! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `command_state`, `events`: the running command's modes and side effects, and keyspace notifications.
@@ -18,6 +18,7 @@ pub(super) mod blocked;
 pub(super) mod cold_filter;
 pub mod collection;
 pub(super) mod command_state;
+pub(super) mod digest;
 pub(crate) mod events;
 pub mod eviction;
 pub mod expiry;
@@ -44,7 +45,7 @@ mod sums;
 pub(super) mod write;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -123,7 +124,9 @@ pub struct Keyspace {
     pub(super) began: Hlc,
     /// The clock ceiling that recovery found on disk.
     pub(super) leased: Hlc,
+    /// Indexed by partition ID. It has all of the cluster's partitions, including those that this node does not own.
     partitions: Box<[Mutex<Partition>]>,
+    /// The same on all nodes, so that they agree on every token. Clients cannot choose keys that collide.
     token_key: [u8; 16],
     /// Key of context tags.
     pub context_key: [u8; 16],
@@ -287,7 +290,7 @@ impl Keyspace {
     }
 
     fn count_collision(&self) {
-        self.sums.collisions.fetch_add(1, Ordering::Relaxed);
+        self.sums.collisions.fetch_add(1, Relaxed);
     }
 
     /// Locks a partition, unless it is already locked or does not exist.
@@ -312,7 +315,7 @@ impl Keyspace {
     #[inline]
     pub fn use_now(&self) -> Use {
         Use {
-            now: self.use_clock.load(Ordering::Relaxed),
+            now: self.use_clock.load(Relaxed),
             frequency: self.eviction.policy().counts_frequency(),
         }
     }
@@ -325,15 +328,13 @@ impl Keyspace {
 
     /// Adds size changes to the totals.
     pub fn add_sums(&self, table_bytes: isize, dirty_bytes: isize) {
+        // All workers share these counters, so an addition of zero is worth avoiding.
+        let sums = &self.sums;
         if table_bytes != 0 {
-            self.sums
-                .table_bytes
-                .fetch_add(table_bytes as i64, Ordering::Relaxed);
+            sums.table_bytes.fetch_add(table_bytes as i64, Relaxed);
         }
         if dirty_bytes != 0 {
-            self.sums
-                .dirty_bytes
-                .fetch_add(dirty_bytes as i64, Ordering::Relaxed);
+            sums.dirty_bytes.fetch_add(dirty_bytes as i64, Relaxed);
         }
     }
 

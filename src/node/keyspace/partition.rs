@@ -231,7 +231,7 @@ impl Partition {
     pub fn space_mut(&mut self, database: Database) -> &mut Space {
         let index = usize::from(database.0);
         if index >= self.spaces.len() || self.used_spaces & space_bit(index) == 0 {
-            self.reach(index);
+            self.create_space(index);
         }
         #[allow(clippy::indexing_slicing, reason = "reached above")]
         &mut self.spaces[index]
@@ -239,7 +239,7 @@ impl Partition {
 
     /// Creates the spaces up to `index`, and marks that one as used.
     #[cold]
-    fn reach(&mut self, index: usize) {
+    fn create_space(&mut self, index: usize) {
         self.used_spaces |= space_bit(index);
         let count = self.spaces.len().max(index + 1);
         self.spaces.resize_with(count, Space::default);
@@ -282,33 +282,34 @@ impl Partition {
         self.cold = ColdFilter::default();
     }
 
+    /// A key's memtable entry. It may be only a marker, which says that the key is absent or is being loaded.
+    #[inline]
+    pub(crate) fn entry(&self, database: Database, token: Token, key: &[u8]) -> Option<&Entry> {
+        self.space(database)?.table.get(token, key)
+    }
+
     /// [`Self::look`] for a key of this partition.
     #[inline]
-    pub(crate) fn look_up(&self, key_ref: KeyRef<'_>) -> Known<'_> {
+    pub(crate) fn look_up(&self, key_ref: KeyRef<'_>) -> Residency<'_> {
         self.look(key_ref.database, key_ref.token, key_ref.key)
     }
 
     /// Looks up a key without reading the disk.
     #[inline]
-    pub fn look(&self, database: Database, token: Token, key: &[u8]) -> Known<'_> {
-        let found = self
-            .space(database)
-            .and_then(|space| space.table.get(token, key));
-        match found {
-            Some(found) if found.is(entry::LOADING) => Known::Loading,
-            Some(found) if found.is(entry::ABSENT) => Known::Absent,
+    pub fn look(&self, database: Database, token: Token, key: &[u8]) -> Residency<'_> {
+        match self.entry(database, token, key) {
+            Some(found) if found.is(entry::LOADING) => Residency::Loading,
+            Some(found) if found.is(entry::ABSENT) => Residency::Absent,
             Some(found) if found.is(entry::COLLECTION) => {
-                match self
-                    .space(database)
-                    .and_then(|space| space.standing_for(found))
-                {
-                    Some(partial) if partial.is_partial() => Known::Partly(partial),
-                    _ => Known::Here(found),
+                let space = self.space(database);
+                match space.and_then(|space| space.standing_for(found)) {
+                    Some(partial) if partial.is_partial() => Residency::Partly(partial),
+                    _ => Residency::Here(found),
                 }
             }
-            Some(found) => Known::Here(found),
-            None if self.complete || self.cold.excludes(database, token) => Known::Absent,
-            None => Known::Cold,
+            Some(found) => Residency::Here(found),
+            None if self.complete || self.cold.excludes(database, token) => Residency::Absent,
+            None => Residency::Cold,
         }
     }
 }
@@ -316,9 +317,9 @@ impl Partition {
 /// The cells to load for a key.
 pub(in crate::node) type Cells = Vec<(Kind, Box<[u8]>)>;
 
-/// The residency of a key.
+/// How much of a key is in memory.
 #[derive(Debug)]
-pub enum Known<'a> {
+pub enum Residency<'a> {
     /// Its record, live or dead.
     Here(&'a Entry),
     /// A partly loaded collection.

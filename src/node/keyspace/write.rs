@@ -1,8 +1,16 @@
-//! The write path of strings.
+//! The write path of strings: SET, DEL and every other overwrite.
 //!
-//! Under the partition's lock, a write assigns a dot, builds the record, updates the key count and expiry index, and
-//! adds a log entry to the write batch. A record with one version and one actor takes a fast path that never decodes
-//! it. The general path uses [`Record::write`].
+//! Under the partition's lock, a write assigns a dot, builds the new record, and installs it (`install`). The record's
+//! causal history says which versions it supersedes. [`Locked::overwrite`] builds it in the cheapest of three ways:
+//!
+//! | The old record | Path |
+//! |---|---|
+//! | Is missing or *simple*: one version, and only this actor's gapless history | Never decodes it |
+//! | Is *plain*: one version, and any history | Decodes only the history (`single_version`) |
+//! | Has siblings, or is a collection | [`Record::overwrite`], the reference |
+//!
+//! The test `the_fast_overwrites_agree_with_the_general_one` compares them. PUTCTX is in `contexts`, INCR in `counter`,
+//! EXPIRE in `ttl`, and partial writes are in `patch`.
 
 mod contexts;
 mod counter;
@@ -12,7 +20,7 @@ mod single_version;
 mod trim;
 mod ttl;
 
-pub(in crate::node) use install::{Write, drop_collection, is_tree, unindex};
+pub(in crate::node) use install::{Author, KnownDigests, Write, drop_collection, is_tree, unindex};
 pub(super) use single_version::merge_plain;
 pub(in crate::node) use trim::Trimmer;
 
@@ -54,6 +62,39 @@ impl Deadline {
     }
 }
 
+/// What an overwrite stores.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct NewVersion<'v> {
+    /// `None` is a tombstone.
+    value: Option<&'v [u8]>,
+    expiry: Option<WallMs>,
+    /// The time by which last-writer-wins ranks it, if that is not the time of its dot.
+    stamp: Option<Hlc>,
+}
+
+impl<'v> NewVersion<'v> {
+    pub(in crate::node) const TOMBSTONE: Self = Self::new(None, None);
+
+    pub(in crate::node) const fn new(value: Option<&'v [u8]>, expiry: Option<WallMs>) -> Self {
+        Self {
+            value,
+            expiry,
+            stamp: None,
+        }
+    }
+
+    #[inline]
+    fn with_dot(self, dot: Dot) -> Simple<'v> {
+        Simple {
+            dot,
+            stamp: self.stamp.unwrap_or(dot.hlc),
+            expiry: self.expiry,
+            value: self.value,
+            counted: None,
+        }
+    }
+}
+
 impl Locked<'_> {
     /// SET and every other overwrite: supersedes all that this node sees of the key.
     pub fn set(&mut self, key: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Refusal> {
@@ -63,7 +104,7 @@ impl Locked<'_> {
             Deadline::Unset => self.policy_expiry(key),
             Deadline::Never => None,
         };
-        self.overwrite(key, Some(value), expiry, None)
+        self.overwrite(key, NewVersion::new(Some(value), expiry))
     }
 
     /// The expiry time of a write with KEEPTTL. A merge function that fails does not prevent the write.
@@ -89,11 +130,11 @@ impl Locked<'_> {
                 || self.needs_merge(key)
                 || self.hides_local_value(key)
             {
-                self.overwrite(key, None, None, None)?;
+                self.overwrite(key, NewVersion::TOMBSTONE)?;
             }
             return Ok(false);
         }
-        self.overwrite(key, None, None, None)?;
+        self.overwrite(key, NewVersion::TOMBSTONE)?;
         Ok(true)
     }
 
@@ -112,6 +153,7 @@ impl Locked<'_> {
         keyspace.events.note(SIBLINGS, self.database, key);
     }
 
+    /// Updates the statistics and sends the event for a local write that has changed the number of siblings.
     pub(super) fn note_siblings(&self, key: &[u8], before: usize, after: usize) {
         let sums = &self.keyspace.sums;
         if after > before && after > 1 {
@@ -137,15 +179,14 @@ impl Locked<'_> {
     /// Whether a new dot's interval may extend back to this actor's previous dot. That claims all its writes of the key
     /// in between, which is unsafe if the node has dropped or lost one, or if one is still in an intent.
     #[inline]
-    pub(super) fn may_extend(&self, place: Place, key: &[u8], mine: bool) -> bool {
-        self.has_kept_own_writes(place.partition, mine)
+    pub(super) fn may_extend(&self, place: Place, key: &[u8], author: Author) -> bool {
+        self.has_kept_own_writes(place.partition, author)
             && !ReservedDots::of(self, place).are_ahead_of(key)
     }
 
-    /// Whether this node has neither dropped nor lost one of its writes of a key. `mine` means that it has written the
-    /// key, and has not dropped it since.
+    /// Whether this node has neither dropped nor lost one of its writes of a key.
     #[inline]
-    pub(super) fn has_kept_own_writes(&self, partition: PartitionId, mine: bool) -> bool {
+    pub(super) fn has_kept_own_writes(&self, partition: PartitionId, author: Author) -> bool {
         if self.keyspace.is_forgetful() {
             return false;
         }
@@ -153,11 +194,11 @@ impl Locked<'_> {
             return true;
         }
         let last_dropped = self.partition(partition).last_dropped;
-        if mine || last_dropped.is_none() {
+        if author == Author::ThisNode || last_dropped.is_none() {
             return true;
         }
         let own_floor = self.partition(partition).floor.get(self.keyspace.actor());
-        may_extend(mine, last_dropped, own_floor)
+        may_extend(author == Author::ThisNode, last_dropped, own_floor)
     }
 
     /// Assigns the dot of a new write to a key with this history.
@@ -167,73 +208,56 @@ impl Locked<'_> {
         key: &[u8],
         history: &History,
     ) -> Mint {
-        let mine = self
-            .partition(place.partition)
-            .space(self.database)
-            .and_then(|space| space.table.get(place.token, key))
-            .is_some_and(|found| found.is(entry::MINE));
-        let extend = self.may_extend(place, key, mine);
+        let author = Author::of(self.entry_at(place, key));
+        let extend = self.may_extend(place, key, author);
         mint(history, self.keyspace.actor(), self.tick(), extend)
     }
 
-    /// Replaces all local versions with one. A `value` of `None` writes a tombstone. `stamp` overrides the LWW
-    /// timestamp.
+    /// Replaces all local versions with one.
     #[inline]
     pub(in crate::node) fn overwrite(
         &mut self,
         key: &[u8],
-        value: Option<&[u8]>,
-        expiry: Option<WallMs>,
-        stamp: Option<Hlc>,
+        mut new: NewVersion<'_>,
     ) -> Result<(), Refusal> {
         let place = self.place(key);
-        // A write that keeps the stamp changes only the expiry time.
-        if let Some(draft) = self
-            .stage
-            .command
-            .draft
-            .as_mut()
-            .filter(|_| stamp.is_none())
-        {
-            draft.replaced(self.database, key);
-        }
-        let stamp = stamp.or(self.backdated);
-        if value.is_none() && self.needs_mark(place, key) {
-            return self.overwrite_general(place, key, value, expiry, stamp);
-        }
-        if !self.fits_simple_record(place, key)? {
-            if single_version::overwrite_plain(self, place, key, value, expiry, stamp)? {
-                return Ok(());
+        // A write that brings its own stamp changes only the expiry time.
+        if new.stamp.is_none() {
+            if let Some(draft) = &mut self.stage.command.draft {
+                draft.replaced(self.database, key);
             }
-            return self.overwrite_general(place, key, value, expiry, stamp);
+            new.stamp = self.backdated;
         }
-        let hlc = self.tick();
-        let simple = Simple {
-            dot: Dot::new(self.keyspace.actor(), hlc),
-            stamp: stamp.unwrap_or(hlc),
-            expiry,
-            value,
-            counted: None,
-        };
-        self.put_simple(place, key, &simple, true);
+        // A tombstone that needs a mark for eviction (`eviction/marks.rs`) has two versions.
+        if new.value.is_none() && self.needs_mark(place, key) {
+            return self.overwrite_general(place, key, new);
+        }
+        if self.fits_simple_record(place, key)? {
+            let hlc = self.tick();
+            let simple = new.with_dot(Dot::new(self.keyspace.actor(), hlc));
+            self.put_simple(place, key, &simple, Author::ThisNode);
+        } else if !single_version::try_overwrite_plain(self, place, key, new)? {
+            self.overwrite_general(place, key, new)?;
+        }
         Ok(())
     }
 
     #[inline]
-    fn enter(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
+    fn install(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
         observer::changing(self, write.place, write.key);
         let (partition, write_batch) = self.partition_and_write_batch(write.place.partition);
         write.apply(partition, write_batch, content);
         observer::changed(self, write.place, write.key);
     }
 
+    /// The parameters for storing a record whose only version is `simple`.
     #[inline]
     fn write_of<'k>(
         &self,
         place: Place,
         key: &'k [u8],
         simple: &Simple<'_>,
-        mine: bool,
+        author: Author,
     ) -> Write<'k> {
         Write {
             place,
@@ -243,25 +267,33 @@ impl Locked<'_> {
             expiry: simple.expiry,
             hlc: simple.dot.hlc,
             used: self.used,
-            mine,
+            author,
         }
     }
 
     /// Stores a simple record, local or received.
     #[inline]
-    pub(super) fn put_simple(&mut self, place: Place, key: &[u8], simple: &Simple<'_>, mine: bool) {
+    pub(super) fn put_simple(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        simple: &Simple<'_>,
+        author: Author,
+    ) {
+        // If an intent holds a patch to the old value, save that value before it is replaced.
         self.keep_base(place, key, |dot| {
             dot.actor == simple.dot.actor && dot.hlc <= simple.dot.hlc
         });
-        let write = self.write_of(place, key, simple, mine);
+        let write = self.write_of(place, key, simple, author);
         let fill = |bytes: &mut [u8]| {
             record::write_simple(simple, bytes);
         };
+        // A large value was copied before the lock was taken. A small one is encoded straight into its entry.
         let content = match self.stage.ahead.take(simple) {
             None => Content::Written(record::simple_len(simple), fill),
             Some(record) => Content::Shared(record),
         };
-        self.enter(&write, content);
+        self.install(&write, content);
     }
 
     /// Whether the key's next record can have one version and the history `{actor: [0, t]}`. That needs an absent key,
@@ -270,16 +302,15 @@ impl Locked<'_> {
     #[inline]
     pub(super) fn fits_simple_record(&self, place: Place, key: &[u8]) -> Result<bool, Refusal> {
         let keyspace = self.keyspace;
-        let space = self.partition(place.partition).space(self.database);
-        let found = space.and_then(|space| space.table.get(place.token, key));
+        let found = self.entry_at(place, key);
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            return Ok(self.may_extend(place, key, false));
+            return Ok(self.may_extend(place, key, Author::Others));
         };
         let Peek::Simple(Simple { dot, .. }) = record::peek(found.record())? else {
             return Ok(false);
         };
         let is_ours = dot.actor == keyspace.actor();
-        Ok(is_ours && self.may_extend(place, key, found.is(entry::MINE)))
+        Ok(is_ours && self.may_extend(place, key, Author::of(Some(found))))
     }
 
     /// A collection's clock and string cell, without its elements. A write that supersedes them all needs no more.
@@ -291,49 +322,45 @@ impl Locked<'_> {
         Some(Record::from_parts(clock, strings.collect()))
     }
 
+    /// The general path of [`Self::overwrite`].
     fn overwrite_general(
         &mut self,
         place: Place,
         key: &[u8],
-        value: Option<&[u8]>,
-        expiry: Option<WallMs>,
-        stamp: Option<Hlc>,
+        new: NewVersion<'_>,
     ) -> Result<(), Refusal> {
-        let collection = self.collection_header(place, key);
-        let had_parts = collection.is_some();
-        let mut record = match collection {
-            Some(apart) => apart,
-            None => self.record(key)?,
-        };
+        let header = self.collection_header(place, key);
+        let was_collection = header.is_some();
+        let mut record = header.map_or_else(|| self.record(key), Ok)?;
         let before = record.sibling_count();
         let mint = self.mint_for(place, key, record.history());
         let seen = dots(&record);
-        match value {
-            None if had_parts && before == 0 => record.cover(mint),
+        match new.value {
+            // A collection needs no tombstone: its history alone supersedes the elements.
+            None if was_collection && before == 0 => record.cover(mint),
             Some(value) => {
-                let value = Some(self.stage.ahead.take_value(value));
                 let payload = Payload {
-                    value,
-                    expiry,
-                    stamp,
+                    value: Some(self.stage.ahead.take_value(value)),
+                    expiry: new.expiry,
+                    stamp: new.stamp,
                 };
                 record.overwrite(mint, Kind::String, Bytes::new(), payload);
             }
             None => {
                 record.delete_all(mint);
-                record.backdate(mint.dot, stamp);
+                record.backdate(mint.dot, new.stamp);
             }
         }
         self.note_siblings(key, before, record.sibling_count());
         // Keep a collection's whole clock, because it is what supersedes the elements.
-        if !had_parts
+        if !was_collection
             && before == 0
             && !self.keyspace.floors.is_alone()
             && record.history().may_be_trimmed()
         {
             // The collection has been emptied, and another owner may have missed a removal that only the floor covers.
             record.know(&self.partition(place.partition).floor);
-        } else if !had_parts {
+        } else if !was_collection {
             Trimmer::at(self, place).trim(&mut record, &seen);
         }
         self.put_record(place, key, &record, mint.dot.hlc);
@@ -359,7 +386,7 @@ impl Locked<'_> {
         let untrimmed = self.untrimmed(place, key, record);
         let mut record = untrimmed.map_or(Cow::Borrowed(record), Cow::Owned);
         let marked = self.update_mark(place, key, &mut record);
-        self.put(place, key, &record, marked.unwrap_or(hlc), true);
+        self.put(place, key, &record, marked.unwrap_or(hlc), Author::ThisNode);
     }
 
     /// Stores a record, local or received.
@@ -369,40 +396,30 @@ impl Locked<'_> {
         key: &[u8],
         record: &Record,
         hlc: Hlc,
-        mine: bool,
+        author: Author,
     ) {
         self.keep_base(place, key, |dot| record.history().covers(dot));
         let mut encoded = Vec::new();
         record::encode(record, &mut encoded);
         if Collection::is_needed_for(record) {
-            self.put_collection(place, key, record, &encoded, hlc, mine);
+            self.put_collection(place, key, record, &encoded, hlc, author);
             return;
         }
-        let shown = (record.has_value(), record.last_expiry());
-        self.put_encoded(place, key, encoded, shown, hlc, mine);
-    }
-
-    /// Like [`Self::put`], for an encoded record. `live` means that some version has a value, and `expiry` is when the
-    /// last one expires. The caller has called [`Self::keep_base`].
-    pub(super) fn put_encoded(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        encoded: impl AsRef<[u8]> + Into<Bytes>,
-        (live, expiry): (bool, Option<WallMs>),
-        hlc: Hlc,
-        mine: bool,
-    ) {
         let write = Write {
             place,
             database: self.database,
             key,
-            live,
-            expiry,
+            live: record.has_value(),
+            expiry: record.last_expiry(),
             hlc,
             used: self.used,
-            mine,
+            author,
         };
+        self.put_encoded(&write, encoded);
+    }
+
+    /// Like [`Self::put`], for an encoded record. The caller has called [`Self::keep_base`].
+    fn put_encoded(&mut self, write: &Write<'_>, encoded: impl AsRef<[u8]> + Into<Bytes>) {
         let length = encoded.as_ref().len();
         let content = if length > AHEAD_BYTES {
             Content::Shared(encoded.into())
@@ -410,7 +427,7 @@ impl Locked<'_> {
             let fill = |bytes: &mut [u8]| bytes.copy_from_slice(encoded.as_ref());
             Content::Written(length, fill)
         };
-        self.enter(&write, content);
+        self.install(write, content);
     }
 }
 

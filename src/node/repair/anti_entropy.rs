@@ -19,8 +19,8 @@ use smallvec::SmallVec;
 pub use build::Hashing;
 
 use crate::node::keyspace::actors::SharedActors;
-use crate::node::keyspace::merge::{digest_in, digest_of};
-use crate::node::keyspace::partition::{Known, Partition, Space};
+use crate::node::keyspace::digest::{digest_in, digest_of};
+use crate::node::keyspace::partition::{Partition, Residency, Space};
 use crate::node::{Locked, Place};
 use crate::protocol::anti_entropy::{DATABASES, HashTree, Row, UNREADY, contribution};
 use crate::protocol::partition_sync::{LEAVES, LeafId, SUBLEAVES, subleaves_of};
@@ -346,14 +346,14 @@ impl crate::node::Keyspace {
             return None;
         }
         match partition.look(database, place.token, key) {
-            Known::Here(found) => digest_in(
+            Residency::Here(found) => digest_in(
                 &partition.space(database)?.collections,
                 found.record(),
                 actors,
             ),
-            Known::Partly(collection) => collection.digest(actors),
-            Known::Absent => Some(0),
-            Known::Cold | Known::Loading => None,
+            Residency::Partly(collection) => collection.digest(actors),
+            Residency::Absent => Some(0),
+            Residency::Cold | Residency::Loading => None,
         }
     }
 
@@ -415,9 +415,7 @@ impl crate::node::Node {
             .filter(|_| !self.rebuild_state().lacks(id))
             .unwrap_or_default()
     }
-}
 
-impl Node {
     /// The Merkle hashes that another owner has requested. Partitions that are being rebuilt have none.
     pub fn hashes(&self, rows: &[Row]) -> Vec<u64> {
         let databases = self.config.load().client.databases;

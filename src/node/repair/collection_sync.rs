@@ -6,9 +6,10 @@
 
 use std::borrow::Cow;
 
+use crate::node::keyspace::digest::digest_in;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::merge::{Absorbed, NotAbsorbed, digest_in};
-use crate::node::keyspace::partition::{Known, Partition};
+use crate::node::keyspace::merge::{Absorbed, NotAbsorbed};
+use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::protocol::collection_sync::LARGE_CELLS;
 use crate::record::collection::ElementKey;
@@ -31,10 +32,10 @@ impl Partition {
         element_key: &ElementKey,
     ) -> Option<(History, Option<Hlc>)> {
         let (mut heard, first) = match self.look(database, place.token, key) {
-            Known::Cold | Known::Loading => return None,
-            Known::Absent => (History::default(), None),
-            Known::Partly(collection) => (collection.clock().clone(), collection.first()),
-            Known::Here(found) => {
+            Residency::Cold | Residency::Loading => return None,
+            Residency::Absent => (History::default(), None),
+            Residency::Partly(collection) => (collection.clock().clone(), collection.first()),
+            Residency::Here(found) => {
                 let collections = &self.space(database)?.collections;
                 if let Some(collection) = collections.of(found.record(), element_key) {
                     (collection.clock().clone(), collection.first())
@@ -86,10 +87,10 @@ impl Keyspace {
     ) -> Option<u64> {
         let partition = self.lock(place.partition);
         match partition.look(database, place.token, key) {
-            Known::Cold | Known::Loading => None,
-            Known::Absent => Some(0),
-            Known::Partly(collection) => collection.digest(actors),
-            Known::Here(found) => {
+            Residency::Cold | Residency::Loading => None,
+            Residency::Absent => Some(0),
+            Residency::Partly(collection) => collection.digest(actors),
+            Residency::Here(found) => {
                 let collections = &partition.space(database)?.collections;
                 digest_in(collections, found.record(), actors)
             }

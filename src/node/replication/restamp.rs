@@ -8,7 +8,7 @@
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::keyspace::policy::Conflict;
 use crate::node::keyspace::write::Trimmer;
 use crate::record::{self, Peek};
@@ -19,7 +19,7 @@ impl Locked<'_> {
     pub fn mint_again(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Option<bool> {
         let partition = self.partition(place.partition);
         match partition.look(self.database, place.token, key) {
-            Known::Cold | Known::Loading => None,
+            Residency::Cold | Residency::Loading => None,
             _ => self.mint_resident(place, key, sent).ok(),
         }
     }

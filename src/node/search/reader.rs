@@ -200,7 +200,10 @@ impl Reader {
         keys.no_touch = true;
         keys.lock_one(key);
         keys.now = node.clock.wall();
-        if keys.lacks_cells(key, fields.iter().map(|name| (Kind::Hash, *name))) {
+        if keys
+            .request_cells(key, fields.iter().map(|name| (Kind::Hash, *name)))
+            .is_pending()
+        {
             return None;
         }
         Some(content(&mut keys, key, &fields, wants_json).unwrap_or(Content::Unreadable))

@@ -50,14 +50,14 @@ impl crate::node::keyspace::Keyspace {
         database: Database,
         key: &[u8],
     ) -> Option<(Record, crate::version::Floor)> {
-        use crate::node::keyspace::partition::Known;
+        use crate::node::keyspace::partition::Residency;
         const ELEMENTS_MAX: usize = 256;
         const BYTES_MAX: usize = 64 << 10;
         let place = self.place(key);
         let partition = self.lock(place.partition);
         let record = match partition.look(database, place.token, key) {
-            Known::Absent => Record::default(),
-            Known::Here(found) if found.record().len() <= BYTES_MAX => {
+            Residency::Absent => Record::default(),
+            Residency::Here(found) if found.record().len() <= BYTES_MAX => {
                 let collections = &partition.space(database)?.collections;
                 match collections.of(found.record(), self.element_key()) {
                     Some(large) if large.len() > ELEMENTS_MAX => return None,

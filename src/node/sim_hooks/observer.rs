@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::node::keyspace::locked::Locked;
-use crate::node::keyspace::partition::{Known, Partition};
+use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::node::transaction::record_of;
 use crate::protocol::transaction::deltas::Write;
@@ -187,7 +187,7 @@ pub(in crate::node) fn prepared(
 /// The values of a partly loaded collection cannot be listed. So its clock stands for what the next write has seen.
 fn note_unloaded(locked: &Locked<'_>, place: Place, key: &[u8]) {
     let partition = locked.partition(place.partition);
-    if let Known::Partly(collection) = partition.look(locked.database, place.token, key) {
+    if let Residency::Partly(collection) = partition.look(locked.database, place.token, key) {
         has_seen(locked, key, collection.clock());
     }
 }
@@ -244,8 +244,8 @@ impl Keyspace {
     ) -> Option<KeyCopy> {
         let mut counted = 0;
         let record = match partition.look(database, place.token, key) {
-            Known::Absent => Record::default(),
-            Known::Here(found) => match record::peek(found.record()).ok()? {
+            Residency::Absent => Record::default(),
+            Residency::Here(found) => match record::peek(found.record()).ok()? {
                 Peek::Collection(_) | Peek::Packed => {
                     let collections = &partition.space(database)?.collections;
                     let collection = collections.of(found.record(), self.element_key())?;
@@ -255,7 +255,7 @@ impl Keyspace {
                 }
                 _ => record::decode(found.record()).ok()?,
             },
-            Known::Partly(_) | Known::Cold | Known::Loading => return None,
+            Residency::Partly(_) | Residency::Cold | Residency::Loading => return None,
         };
         Some(self.copy_of(&record, &partition.floor, counted))
     }

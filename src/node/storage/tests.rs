@@ -147,7 +147,7 @@ impl Store {
             let now = self.clock.wall();
             let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut write_batch);
             locked.lock_one(key.as_bytes());
-            if locked.first_cold(std::iter::once(key.as_bytes())).is_some() {
+            if locked.request_whole(key.as_bytes()).is_pending() {
                 continue;
             }
             let act = act.take().expect("acts once, then returns");

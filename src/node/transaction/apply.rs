@@ -4,6 +4,7 @@
 
 use super::select;
 use crate::datatypes::string::parse_integer;
+use crate::node::keyspace::write::NewVersion;
 use crate::node::keyspace::write::patch::LongString;
 use crate::node::{BeforeWrite, Change, Deadline, Locked, Refusal};
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
@@ -140,7 +141,7 @@ fn touch(keys: &mut Locked<'_>, key: &[u8]) -> Result<(), Refusal> {
         }
         Some(kind) => keys.change(key, kind)?.touch(),
         None => {
-            keys.overwrite(key, None, None, None)?;
+            keys.overwrite(key, NewVersion::TOMBSTONE)?;
             let (place, database) = (keys.place(key), keys.database);
             let space = keys.partition_mut(place.partition).space_mut(database);
             space.fail_missing_watch(place.token);

@@ -284,7 +284,7 @@ fn save_all<'d>(keys: &mut Locked<'_>, all: &'d [Dependent]) -> Vec<&'d Key> {
     let mut cold = Vec::new();
     for Dependent { key, .. } in all {
         let name = select(keys, key);
-        if keys.lacks_cells(name, std::iter::empty()) {
+        if keys.request_header(name).is_pending() {
             cold.push(key);
         } else {
             let place = keys.place(name);

@@ -183,8 +183,7 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         .share()
         .and_then(|(base, value)| Hollowed::of(effect, base, value));
     let place = keys.place(name);
-    let space = keys.partition(place.partition).space(keys.database);
-    let found = space.and_then(|space| space.table.get(place.token, name));
+    let found = keys.entry_at(place, name);
     let Some(found) = found.filter(|_| copies.table.get(place.token, name).is_none()) else {
         return;
     };

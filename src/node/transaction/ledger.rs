@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use smallvec::SmallVec;
 
-use crate::node::keyspace::partition::{Known, Partition};
+use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::{Keyspace, Locked, Refusal};
 use crate::protocol::codec::{self, Malformed, Wire};
 use crate::protocol::seat::Epoch;
@@ -74,12 +74,12 @@ impl<'p> LedgerView<'p> {
         };
         let (name, token) = keyspace.ledgers.of(keyspace, id);
         match partition.look(Database::INTERNAL, token, name) {
-            Known::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
-            Known::Here(found) => space
+            Residency::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
+            Residency::Here(found) => space
                 .standing_for(found)
                 .map_or(Self::Empty, |it| Self::Here(it, &partition.term)),
-            Known::Absent => Self::Empty,
-            Known::Partly(_) | Known::Cold | Known::Loading => Self::Cold,
+            Residency::Absent => Self::Empty,
+            Residency::Partly(_) | Residency::Cold | Residency::Loading => Self::Cold,
         }
     }
 
@@ -219,7 +219,7 @@ impl<'l, 'a> Ledger<'l, 'a> {
     /// Must it be loaded before it is written?
     pub(crate) fn is_cold(&mut self) -> bool {
         let name = self.select();
-        self.keys.first_cold(std::iter::once(name)).is_some()
+        self.keys.request_whole(name).is_pending()
     }
 
     /// See [`TermState::count_merge`].

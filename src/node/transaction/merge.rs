@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::{patches, select};
-use crate::node::keyspace::merge::{translated_delta, translated_record};
-use crate::node::keyspace::write::patch::{LONG_BYTES, Outline, translated_patch};
+use crate::node::keyspace::merge::{ActorMap, translated_delta, translated_record};
+use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, BeforeWrite, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
@@ -102,7 +102,7 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
     deltas.actors.sort_unstable();
     for write in deltas.writes.iter_mut().filter(|_| !is_local) {
         write.bytes = if write.is_patch() {
-            translated_patch(&write.bytes, &table)?.into()
+            ActorMap(&table).encoded_patch(&write.bytes)?.into()
         } else if write.is_delta {
             let mut bytes = Vec::new();
             translated_delta(&write.bytes, &table)?.encode(&mut bytes);
@@ -123,7 +123,7 @@ fn merge(
 ) -> Result<Absorbed, NotAbsorbed> {
     if write.is_patch() {
         let key = select(keys, &write.key);
-        if keys.first_cold(std::iter::once(key)).is_some() {
+        if keys.request_whole(key).is_pending() {
             return Ok(Absorbed::Cold);
         }
         patches::resolve(keys, branch, write)?;

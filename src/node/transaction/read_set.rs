@@ -160,7 +160,7 @@ impl Checksum {
             let version = version_of(summarize(keys, key.place, key.name)?);
             let is_cold = version == MISSING
                 && may_be_cold
-                && keys.lacks_cells_at((key.place, key.name), std::iter::empty());
+                && keys.request_header_at(key.place, key.name).is_pending();
             if is_locked || is_cold {
                 return None;
             }

@@ -10,10 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::snapshot::{check_parts, check_whole, digest_of, local_excerpt, snapshot_of};
+use super::snapshot::{Extent, check_parts, check_whole, collection_digest, copy_extent, copy_key};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::keyspace::write::patch::LongString;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::{Keyspace, Locked, Node, WriteBatch};
@@ -131,7 +131,7 @@ impl Replica {
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
-            let mut snapshot = snapshot_of(keys, name, &self.parts(), false).ok()??;
+            let mut snapshot = copy_key(keys, name, &self.parts(), StreamExcerpt::Split).ok()?;
             if let Content::Digest {
                 writer: Some(writer),
                 ..
@@ -139,13 +139,10 @@ impl Replica {
             {
                 *writer = self.writers.0.get(key).copied().unwrap_or(*writer);
             }
-            let copy = if matches!(
-                snapshot.content,
-                Content::Missing | Content::LongString { .. }
-            ) {
+            let copy = if let Content::Missing | Content::LongString { .. } = snapshot.content {
                 LocalCopy::Encoded(snapshot.content.clone())
-            } else if let Some(excerpt) = local_excerpt(keys, name).ok()? {
-                LocalCopy::Encoded(excerpt)
+            } else if let excerpt @ Extent::Excerpt(..) = Extent::for_this_node(keys, name) {
+                LocalCopy::Encoded(copy_extent(keys, name, &excerpt).ok()?)
             } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {
                 LocalCopy::Packed(Box::new(packed))
             } else {
@@ -167,7 +164,7 @@ impl Replica {
         now: WallMs,
     ) -> Option<Vec<u8>> {
         self.read(key, now, |keys| {
-            digest_of(keys, &key.name).filter(|current| *current == digest)?;
+            collection_digest(keys, &key.name).filter(|current| *current == digest)?;
             let collection = keys.shown_collection(&key.name).ok()??;
             let kind = collection.kinds().next()?;
             // The usual minimum saves disk reads and round trips. Neither is needed here.
@@ -190,7 +187,7 @@ impl Replica {
     /// is locked only briefly.
     pub(super) fn whole(&self, key: &Key, digest: u64, now: WallMs) -> Option<Collection> {
         self.read(key, now, |keys| {
-            digest_of(keys, &key.name).filter(|current| *current == digest)?;
+            collection_digest(keys, &key.name).filter(|current| *current == digest)?;
             check_whole(keys, &key.name).ok()?;
             keys.tree_mut(&key.name)?.share();
             let copy = keys.shown_collection(&key.name).ok()??.copy();
@@ -213,10 +210,9 @@ impl Replica {
         let mut write_batch = WriteBatch::sampling(Sampler::seeded(0));
         let mut keys = Locked::new(&self.keyspace, key.database, now, &mut write_batch);
         keys.try_lock_one(&key.name, Some(place)).ok()?;
-        let partition = keys.partition(place.partition);
-        match partition.look(key.database, place.token, &key.name) {
-            Known::Here(_) | Known::Absent => read(&mut keys),
-            Known::Partly(_) | Known::Cold | Known::Loading => None,
+        match keys.residency(place, &key.name) {
+            Residency::Here(_) | Residency::Absent => read(&mut keys),
+            Residency::Partly(_) | Residency::Cold | Residency::Loading => None,
         }
     }
 }

@@ -1,12 +1,21 @@
-//! Copies a key from its seat to the executor of a transaction.
+//! Copies a key for the executor of a transaction, which runs the commands on such copies.
 //!
-//! A small key travels as its record, with all versions. A long string or a large collection travels as an excerpt.
-//! An executor that has a replica of a collection needs only its digest.
+//! The executor says how much it needs ([`Parts`]), and gets the cheapest [`Content`] that is enough:
+//!
+//! | Key | Content |
+//! |---|---|
+//! | A long string | Its length, and the requested byte ranges |
+//! | A collection of which the executor has a replica | Its digest, which confirms that replica |
+//! | Another large collection | An *excerpt*: its header, and the elements that earlier runs lacked |
+//! | Any other, or one that is requested whole | Its record, with all versions |
+//!
+//! A [`Lack`] describes some elements of a collection, by their names or as a range. If a run needs more than its
+//! excerpt has, the executor asks again with one more lack.
 
 use super::select;
 use super::string_excerpt::EXCERPT_BYTES_MIN;
 use crate::node::backup::portable::{self, Portable};
-use crate::node::keyspace::merge::translated;
+use crate::node::keyspace::merge::ActorMap;
 use crate::node::keyspace::write::patch::LongString;
 use crate::node::status::headroom::check_snapshot;
 use crate::node::{Locked, Refusal};
@@ -25,12 +34,15 @@ const WHOLE_CELLS: usize = 32;
 /// Elements from the front that every excerpt of a stream has: its header, its runs, and a little of what follows.
 const STREAM_FRONT_CELLS: usize = 4;
 
-/// For a longer record, the encoder clones the actor table, because it would hold the table's lock for too long.
+/// A longer collection lists all known actors if they add little. That is cheaper than finding those that it uses.
 const QUICK_BYTES: usize = 4_096;
 
-/// Why a key was not copied. The transaction then writes nothing.
+/// Why a key was not copied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
+    /// The missing part has been requested. The caller loads the key and tries again.
+    #[error("the key must be loaded first")]
+    Cold,
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error("{0}")]
@@ -43,74 +55,69 @@ impl From<CodecError> for CopyError {
     }
 }
 
-/// Reads a key for an executor. `None`: the key must be loaded first. `may_be_sparse`: all members have the
-/// capability `sparse-excerpts`.
+/// How much of a key is encoded.
+pub(super) enum Extent {
+    Whole,
+    /// These elements of a collection of this type. The form matters only for a stream.
+    Excerpt(Kind, Vec<Lack>, StreamExcerpt),
+}
+
+/// Copies a key at its seat. `form` is the most partial form of a stream that all members understand.
 pub(crate) fn snapshot(
     keys: &mut Locked<'_>,
     want: &Want,
-    may_be_sparse: bool,
-) -> Result<Option<Snapshot>, CopyError> {
+    form: StreamExcerpt,
+) -> Result<Snapshot, CopyError> {
     let name = select(keys, &want.key);
-    snapshot_of(keys, name, &want.parts, may_be_sparse)
+    copy_key(keys, name, &want.parts, form)
 }
 
 /// Like [`snapshot`], for a key of the selected database.
-pub(super) fn snapshot_of(
+pub(super) fn copy_key(
     keys: &mut Locked<'_>,
     name: &[u8],
     parts: &Parts,
-    may_be_sparse: bool,
-) -> Result<Option<Snapshot>, CopyError> {
-    if keys.lacks_cells(name, std::iter::empty()) {
-        return Ok(None);
+    form: StreamExcerpt,
+) -> Result<Snapshot, CopyError> {
+    if keys.request_header(name).is_pending() {
+        return Err(CopyError::Cold);
     }
     let fingerprint = keys.fingerprint(name);
     let content = if keys.needs_merge(name) {
         // The executor merges the siblings, so that a failing merge function fails one command and not the whole
         // transaction.
-        check_whole(keys, name)?;
-        let bytes = record_of(keys, name).ok_or(CodecError::Unreadable)?;
-        Some(Content::Record { bytes })
+        let bytes = encode_whole(keys, name)?;
+        Content::Record { bytes }
     } else if !keys.touch(name)? {
-        Some(Content::Missing)
-    } else if let Some(content) = string_parts(keys, name, parts) {
-        Some(content)
-    } else if let Parts::Listed { lacks } | Parts::Touched { lacks, .. } = parts {
-        let lacks = Lack::decode(lacks)?;
-        let collection = keys.shown_collection(name)?;
-        let excerpt = collection.and_then(|collection| remote_excerpt(collection, lacks));
-        let form = match parts {
-            Parts::Touched { .. } if may_be_sparse => StreamExcerpt::REMOTE,
-            Parts::Touched { .. } => StreamExcerpt::Split,
-            _ => StreamExcerpt::Plain,
-        };
-        content_of(keys, name, excerpt, form)?
+        Content::Missing
+    } else if let Some(content) = copy_long_string(keys, name, parts) {
+        content
     } else if matches!(parts, Parts::Digest | Parts::Outline)
-        && let Some(digest) = digest_of(keys, name)
+        && let Some(digest) = collection_digest(keys, name)
     {
         let writer = keys.stream_writer(name);
-        Some(Content::Digest { digest, writer })
+        Content::Digest { digest, writer }
     } else {
-        content_of(keys, name, None, StreamExcerpt::Plain)?
+        let extent = Extent::for_peer(keys, name, parts, form)?;
+        copy_extent(keys, name, &extent)?
     };
-    Ok(content.map(|content| Snapshot {
+    Ok(Snapshot {
         fingerprint,
         content,
-    }))
+    })
 }
 
-/// `None`: the key is no long string, or the executor needs its record.
-fn string_parts(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Content> {
+/// Copies the requested ranges, if the key is a long string and the executor accepts a part of one.
+fn copy_long_string(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Content> {
     let ranges: &[(u64, u64)] = match parts {
         Parts::Outline => &[],
         Parts::Touched { ranges, .. } => ranges,
         Parts::All | Parts::Listed { .. } | Parts::Digest => return None,
     };
-    let length = LongString::at(keys, name)
-        .outline()
-        .filter(|it| it.length >= EXCERPT_BYTES_MIN)?
-        .length as u64;
+    let outline = LongString::at(keys, name).outline();
+    let length = outline.filter(|it| it.length >= EXCERPT_BYTES_MIN)?.length as u64;
     let shown = keys.peek(name).ok()??;
+    // The ranges come from an earlier run, and the string may have become shorter since.
     let pieces = ranges.iter().filter_map(|&(start, end)| {
         let bytes = shown.value.get(start as usize..end.min(length) as usize)?;
         Some((start, Text::from(bytes)))
@@ -122,68 +129,93 @@ fn string_parts(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Con
     })
 }
 
-/// `None`: the key has no collection.
-pub(super) fn digest_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
+/// The digest of the key's collection, if it has one.
+pub(super) fn collection_digest(keys: &mut Locked<'_>, name: &[u8]) -> Option<u64> {
     let place = keys.place(name);
     let collection = keys.collection_at(place, name)?;
     collection.digest(keys.keyspace().actors.read().entries())
 }
 
-/// The smallest excerpt of a collection, for an executor on this node, which can add elements without a round trip.
-/// `None`: the key is copied whole.
-pub(super) fn local_excerpt(
-    keys: &mut Locked<'_>,
-    name: &[u8],
-) -> Result<Option<Content>, CopyError> {
-    let place = keys.place(name);
-    let Some(kind) = keys
-        .tree_at(place, name)
-        .and_then(|it| divisible_kind(keys.visible(it)))
-    else {
-        return Ok(None);
-    };
-    let front = (kind == Kind::Stream).then(|| end(kind, false, STREAM_FRONT_CELLS));
-    content_of(
-        keys,
-        name,
-        Some((kind, Vec::from_iter(front))),
-        StreamExcerpt::LOCAL,
-    )
+impl Extent {
+    /// The smallest extent for an executor on this node, which can add elements without a round trip.
+    pub(super) fn for_this_node(keys: &mut Locked<'_>, name: &[u8]) -> Self {
+        let place = keys.place(name);
+        let collection = keys.tree_at(place, name);
+        let Some(kind) = collection.and_then(|it| divisible_kind(keys.visible(it))) else {
+            return Self::Whole;
+        };
+        let lacks = (kind == Kind::Stream).then(|| Lack::Stretch(front(kind, STREAM_FRONT_CELLS)));
+        Self::Excerpt(kind, Vec::from_iter(lacks), StreamExcerpt::LOCAL)
+    }
+
+    /// The extent for an executor on another node.
+    ///
+    /// Commands on lists and streams mostly use their ends. An excerpt of any other type usually costs a second round
+    /// and a second run, which pays only for a large collection.
+    fn for_peer(
+        keys: &mut Locked<'_>,
+        name: &[u8],
+        parts: &Parts,
+        form: StreamExcerpt,
+    ) -> Result<Self, CopyError> {
+        let (mut lacks, form) = match parts {
+            Parts::Touched { lacks, .. } => (Lack::decode(lacks)?, form),
+            Parts::Listed { lacks } => (Lack::decode(lacks)?, StreamExcerpt::Plain),
+            Parts::All | Parts::Digest | Parts::Outline => return Ok(Self::Whole),
+        };
+        let Some(collection) = keys.shown_collection(name)? else {
+            return Ok(Self::Whole);
+        };
+        let worth_dividing = divisible_kind(collection).and_then(|kind| match kind {
+            Kind::Stream => {
+                lacks.push(Lack::Stretch(front(kind, STREAM_FRONT_CELLS)));
+                Some(kind)
+            }
+            Kind::List => {
+                let head = front(kind, LIST_END_CELLS);
+                let tail = Lacking {
+                    place: u64::MAX,
+                    is_back: true,
+                    ..head
+                };
+                lacks.extend([head, tail].map(Lack::Stretch));
+                let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
+                (cells < collection.len()).then_some(kind)
+            }
+            _ => collection.excerpt_kind(&lacks),
+        });
+        Ok(worth_dividing.map_or(Self::Whole, |kind| Self::Excerpt(kind, lacks, form)))
+    }
 }
 
-/// Encodes an excerpt, or else the whole record. `None`: more of the key must be loaded first.
-fn content_of(
+/// Copies an excerpt or the whole record. A packed collection is always copied whole.
+pub(super) fn copy_extent(
     keys: &mut Locked<'_>,
     name: &[u8],
-    excerpt: Option<(Kind, Vec<Lack>)>,
-    form: StreamExcerpt,
-) -> Result<Option<Content>, CopyError> {
-    let reach = excerpt
-        .as_ref()
-        .map(|(_, lacks)| Reach::Lacked(lacks.clone()));
-    if keys.lacks_reach(name, |_| reach.unwrap_or(Reach::All)) {
-        return Ok(None);
+    extent: &Extent,
+) -> Result<Content, CopyError> {
+    let reach = |_: &Collection| match extent {
+        Extent::Whole => Reach::All,
+        Extent::Excerpt(_, lacks, _) => Reach::Lacked(lacks.clone()),
+    };
+    if keys.request_reach(name, reach).is_pending() {
+        return Err(CopyError::Cold);
     }
-    let (place, writer) = (keys.place(name), keys.stream_writer(name));
-    match excerpt.as_ref().zip(keys.tree_at(place, name)) {
-        Some(((_, lacks), collection)) => check_parts(collection, lacks)?,
-        None => check_whole(keys, name)?,
-    }
-    let excerpt = excerpt.and_then(|(kind, lacks)| {
-        Some(
-            keys.visible(keys.tree_at(place, name)?)
-                .excerpt_with(kind, &lacks, form)
-                .into(),
-        )
-    });
-    let is_excerpt = excerpt.is_some();
-    let bytes = excerpt.or_else(|| record_of(keys, name));
-    let bytes = bytes.ok_or(CodecError::Unreadable)?;
+    let place = keys.place(name);
+    let writer = keys.stream_writer(name);
+    let (bytes, is_excerpt) = match (extent, keys.tree_at(place, name)) {
+        (Extent::Excerpt(kind, lacks, form), Some(collection)) => {
+            check_parts(collection, lacks)?;
+            let excerpt = keys.visible(collection).excerpt_with(*kind, lacks, *form);
+            (excerpt.into(), true)
+        }
+        _ => (encode_whole(keys, name)?, false),
+    };
     if !is_excerpt && writer.is_none() {
-        return Ok(Some(Content::Record { bytes }));
+        return Ok(Content::Record { bytes });
     }
     let expiry = keys.expiry_of(name)?.flatten();
-    Ok(Some(match writer {
+    Ok(match writer {
         Some(writer) => Content::Stream {
             bytes,
             is_excerpt,
@@ -191,7 +223,7 @@ fn content_of(
             writer,
         },
         None => Content::Excerpt { bytes, expiry },
-    }))
+    })
 }
 
 /// Checks for room to copy a whole key.
@@ -221,48 +253,32 @@ fn divisible_kind(collection: &Collection) -> Option<Kind> {
     })
 }
 
-/// The type and the parts of an excerpt for another node. `None`: the collection is sent whole.
-///
-/// Commands on lists and streams mostly use their ends. An excerpt of any other type usually costs a second round and
-/// a second run, which pays only for a large collection.
-fn remote_excerpt(collection: &Collection, mut lacks: Vec<Lack>) -> Option<(Kind, Vec<Lack>)> {
-    let kind = divisible_kind(collection)?;
-    match kind {
-        Kind::Stream => lacks.push(end(kind, false, STREAM_FRONT_CELLS)),
-        Kind::List => lacks.extend([false, true].map(|is_back| end(kind, is_back, LIST_END_CELLS))),
-        _ => return Some((collection.excerpt_kind(&lacks)?, lacks)),
-    }
-    let cells = lacks.iter().map(Lack::cells).fold(0, usize::saturating_add);
-    (kind == Kind::Stream || cells < collection.len()).then_some((kind, lacks))
-}
-
-/// The range of `cells` elements at the front or the back of a collection.
-fn end(kind: Kind, is_back: bool, cells: usize) -> Lack {
-    let place = if is_back { u64::MAX } else { 0 };
-    Lack::Stretch(Lacking {
+/// The first `cells` elements of a collection.
+fn front(kind: Kind, cells: usize) -> Lacking {
+    Lacking {
         kind,
-        place,
-        is_back,
+        place: 0,
+        is_back: false,
         cells,
-    })
+    }
 }
 
-fn record_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
-    let (place, actors) = (keys.place(name), &keys.keyspace().actors);
-    let record = keys.encoded_at(place, name)?;
+/// Encodes a key's record together with the IDs of its actors, so that any node can decode it.
+fn encode_whole(keys: &mut Locked<'_>, name: &[u8]) -> Result<Text, CopyError> {
+    check_whole(keys, name)?;
+    let place = keys.place(name);
+    let record = keys.encoded_at(place, name).ok_or(CodecError::Unreadable)?;
+    let actors = keys.keyspace().actors.read();
     let mut bytes = Vec::with_capacity(record.len() + 32);
-    if record.len() > QUICK_BYTES {
-        let actors = actors.read().clone();
-        if keys.tree_at(place, name).is_some() && size_of_val(actors.entries()) < record.len() / 16
-        {
-            portable::encode_with_all_actors(&record, &actors, &mut bytes);
-        } else {
-            portable::encode(&record, &actors, &mut bytes)?;
-        }
+    if record.len() > QUICK_BYTES
+        && keys.tree_at(place, name).is_some()
+        && size_of_val(actors.entries()) < record.len() / 16
+    {
+        portable::encode_with_all_actors(&record, &actors, &mut bytes);
     } else {
-        portable::encode(&record, &actors.read(), &mut bytes)?;
+        portable::encode(&record, &actors, &mut bytes).ok_or(CodecError::Unreadable)?;
     }
-    Some(bytes.into())
+    Ok(bytes.into())
 }
 
 /// Decodes what [`snapshot`] or `history_of` has encoded. `intern` gives each actor its local index.
@@ -272,5 +288,5 @@ pub(super) fn decode(
 ) -> Option<Record> {
     let portable = Portable::parse(bytes).ok()?;
     let actors: Option<Vec<ActorIndex>> = portable.actors.iter().copied().map(intern).collect();
-    translated(&portable.decoded, &actors?).ok()
+    ActorMap(&actors?).record(&portable.decoded).ok()
 }

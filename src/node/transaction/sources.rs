@@ -17,6 +17,8 @@ use bytes::Bytes;
 use super::replica::{LocalCopy, Replica};
 use super::{StringExcerpt, select, snapshot};
 use crate::node::backup::portable;
+use crate::node::keyspace::collection::finish::CollectionWrite;
+use crate::node::keyspace::write::{Author, NewVersion};
 use crate::node::status::headroom::Meter;
 use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
@@ -143,13 +145,13 @@ impl Sources {
         let name = select(copies, key);
         let place = copies.place(name);
         match copy {
-            LocalCopy::Packed(packed) => copies.settle(
-                (place, name, None),
-                packed,
-                (Hlc(0), false),
-                Shape::Delta(&[]),
-            ),
-            LocalCopy::Record(record) => copies.put(place, name, &record, record.last(), false),
+            LocalCopy::Packed(packed) => {
+                let write = CollectionWrite::new(copies, place, name, Hlc(0), Author::Others);
+                copies.store_collection(write, (None, packed), Shape::Delta(&[]));
+            }
+            LocalCopy::Record(record) => {
+                copies.put(place, name, &record, record.last(), Author::Others);
+            }
             LocalCopy::Encoded(content) => self.put(copies, key, &content, seen.fingerprint),
         }
         let (digest, writer) = (
@@ -206,7 +208,8 @@ impl Sources {
                 self.count(content.bytes());
                 self.strings
                     .insert(key.clone(), StringExcerpt::new(*length as usize, stored));
-                copies.overwrite(name, Some(StringExcerpt::PLACEHOLDER), *expiry, None)
+                let placeholder = NewVersion::new(Some(StringExcerpt::PLACEHOLDER), *expiry);
+                copies.overwrite(name, placeholder)
             }
             Content::Excerpt { bytes, expiry }
             | Content::Stream {
@@ -238,13 +241,14 @@ fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), 
         if let Some(filling) = Filling::read_record(record, rename, key) {
             let (last, generation) = (filling.history.last(), copies.stage.sampler.bits());
             let collection = filling.into_collection(generation, *key, &actors.read());
-            let at = (copies.place(name), name, None);
-            copies.settle(at, Box::new(collection), (last, false), Shape::Delta(&[]));
+            let place = copies.place(name);
+            let write = CollectionWrite::new(copies, place, name, last, Author::Others);
+            copies.store_collection(write, (None, Box::new(collection)), Shape::Delta(&[]));
             return Ok(());
         }
     }
     let record = snapshot::decode(bytes, |actor| Some(actors.intern(actor)));
     let (record, place) = (record.ok_or(CodecError::Unknown)?, copies.place(name));
-    copies.put(place, name, &record, record.last(), false);
+    copies.put(place, name, &record, record.last(), Author::Others);
     Ok(())
 }

@@ -260,7 +260,7 @@ pub(in crate::replication) fn answer(
     let is_missing_there = item.digest == 0;
     let is_cold = is_missing_there
         && node.may_be_cold()
-        && keys.lacks_cells_at((place, item.key), [].into_iter());
+        && keys.request_header_at(place, item.key).is_pending();
     let is_equal = !is_cold && keys.digest_at(place, item.key, &plane.actors) == Some(item.digest);
     epoch_if_unlocked(plane, &keys, place).filter(|_| is_equal)
 }

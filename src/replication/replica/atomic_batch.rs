@@ -135,9 +135,11 @@ fn first_cold<'a>(
             && match payload {
                 // The record before it has loaded the whole key, or supersedes all of it.
                 Payload::Delta(_) if replaced == Some((named.database, key)) => false,
-                Payload::Delta(delta) => locked.lacks_for_delta(&incoming(delta)),
-                Payload::Record(record) => locked.lacks_for_record(&incoming(record)),
-                Payload::Patch(_) => locked.lacks_cells_at((place, key), std::iter::empty()),
+                Payload::Delta(delta) => locked.request_for_delta(&incoming(delta)).is_pending(),
+                Payload::Record(record) => {
+                    locked.request_for_record(&incoming(record)).is_pending()
+                }
+                Payload::Patch(_) => locked.request_header_at(place, key).is_pending(),
             };
         if is_cold {
             loaded.times += 1;

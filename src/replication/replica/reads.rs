@@ -322,9 +322,7 @@ impl Served {
         let digest = keys.digest_at(place, item.key, &plane.actors);
         let is_missing = digest == Some(0);
         // For a large collection, the header is enough.
-        if is_missing
-            && node.may_be_cold()
-            && keys.lacks_cells_at((place, item.key), [].into_iter())
+        if is_missing && node.may_be_cold() && keys.request_header_at(place, item.key).is_pending()
         {
             let read = DeferredRead::new(answers.number, item, promised.is_some());
             return self.deferred_reads.push(read);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::call::{Arguments, Words};
 use crate::membership::Capability;
-use crate::node::{Locked, Node, WaitQueue, Waiter};
+use crate::node::{Locked, Node, Stay, WaitQueue, Waiter, Wake};
 use crate::record::Kind;
 use crate::session::Turn;
 use crate::types::NodeId;
@@ -92,19 +92,18 @@ impl WaitRequest {
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
             locked.lock_one(key);
-            let is_remote = waiter.node != node.id;
-            let is_slow_to_leave = is_remote || writes_in_transactions(node, key);
-            WaitQueue::of(locked, key).join(
-                kind,
-                self.group.clone(),
-                waiter,
-                is_remote,
-                is_slow_to_leave,
-            );
+            let (stay, wake) = if waiter.node != node.id {
+                (Stay::WhileRenewed, Wake::InCohort)
+            } else if writes_in_transactions(node, key) {
+                (Stay::UntilLeft, Wake::InCohort)
+            } else {
+                (Stay::UntilLeft, Wake::Alone)
+            };
+            WaitQueue::of(locked, key).join(kind, self.group.clone(), waiter, stay, wake);
         }
         for key in &self.keys {
             locked.lock_one(key);
-            if locked.lacks_cells(key, std::iter::empty()) {
+            if locked.request_header(key).is_pending() {
                 return Err(key.clone());
             }
             let mut queue = WaitQueue::of(locked, key);
@@ -131,7 +130,7 @@ impl WaitRequest {
     pub(super) fn leave(&self, locked: &mut Locked<'_>) {
         for key in &self.keys {
             locked.lock_one(key);
-            locked.leave_line(key, self.waiter);
+            WaitQueue::of(locked, key).leave(self.waiter);
         }
     }
 

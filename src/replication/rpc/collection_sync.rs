@@ -33,7 +33,7 @@ pub(super) fn answer(
     }
     locked.database = database;
     locked.lock_one(key);
-    if locked.first_cold(std::iter::once(key)).is_some() {
+    if locked.request_whole(key).is_pending() {
         return Some(key.into());
     }
     match answered(node, locked, key, question) {

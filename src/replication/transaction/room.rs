@@ -39,9 +39,11 @@ fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
             name, value: None, ..
         } => {
             // The step is checked again after it has loaded the fields.
-            if !*has_fields
-                .get_or_insert_with(|| !keys.lacks_cells(key, effect.elements().into_iter()))
-            {
+            if !*has_fields.get_or_insert_with(|| {
+                !keys
+                    .request_cells(key, effect.elements().into_iter())
+                    .is_pending()
+            }) {
                 return 0;
             }
             let hash = keys.hash(key).ok().flatten();

@@ -21,7 +21,9 @@ use crate::membership::Capability;
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::headroom::Meter;
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Direct, Ledger, Ticket, lock_id, renew, select, snapshot};
+use crate::node::transaction::{
+    CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot,
+};
 use crate::node::{Locked, Node, Refusal, has_only_expired, is_as_it_was};
 use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
@@ -31,6 +33,7 @@ use crate::protocol::transaction::message::{
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
+use crate::record::collection::StreamExcerpt;
 use crate::replication::route::Router;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
@@ -241,10 +244,14 @@ impl<'a> Seat<'a> {
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         let mut meter = Meter::default();
-        let may_be_sparse = self.routing.supports(Capability::SparseExcerpts);
+        let form = if self.routing.supports(Capability::SparseExcerpts) {
+            StreamExcerpt::REMOTE
+        } else {
+            StreamExcerpt::Split
+        };
         for want in wanted {
-            match snapshot(keys, want, may_be_sparse) {
-                Ok(Some(snapshot)) => {
+            match snapshot(keys, want, form) {
+                Ok(snapshot) => {
                     if let Err(error) = meter.add_copy(snapshot.content.bytes()) {
                         return Ok(Answer::Refused { error });
                     }
@@ -257,7 +264,9 @@ impl<'a> Seat<'a> {
                     }
                     snapshots.push(snapshot);
                 }
-                Ok(None) => drop(cold.insert((want.key.database, want.key.name.clone()))),
+                Err(CopyError::Cold) => {
+                    cold.insert((want.key.database, want.key.name.clone()));
+                }
                 Err(refusal) => return Ok(Answer::refused(&refusal)),
             }
         }
@@ -311,9 +320,9 @@ impl<'a> Seat<'a> {
             return Ok(false);
         }
         for (want, guess) in guesses {
-            match snapshot(keys, want, false) {
-                Ok(Some(real)) if real.has_same_versions(guess) => {}
-                Ok(None) => {
+            match snapshot(keys, want, StreamExcerpt::Split) {
+                Ok(real) if real.has_same_versions(guess) => {}
+                Err(CopyError::Cold) => {
                     return Err(Wait::Load(
                         [(want.key.database, want.key.name.clone())].into(),
                     ));
@@ -471,9 +480,10 @@ fn load<'e>(
             continue;
         }
         let is_cold = if is_late || effect.replays() {
-            keys.first_cold(std::iter::once(name)).is_some()
+            keys.request_whole(name).is_pending()
         } else {
-            keys.lacks_cells(name, effect.elements().into_iter())
+            keys.request_cells(name, effect.elements().into_iter())
+                .is_pending()
         };
         if is_cold {
             cold.insert((effect.key.database, effect.key.name.clone()));

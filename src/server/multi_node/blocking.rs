@@ -26,7 +26,7 @@ use crate::membership::Capability;
 use crate::node::clients::isolation::closing_fault;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Locked, Waiter};
+use crate::node::{Locked, WaitQueue, Waiter};
 use crate::replication::rpc;
 use crate::resp::{Argv, ErrorCode, request_of};
 use crate::server::socket::Woken;
@@ -106,7 +106,7 @@ fn has_backlog(sub: &Subrequests<'_>, awaited: &Awaited) -> bool {
         node.clock.wall(),
         write_batch,
     );
-    if locked.try_lock_one(key, None).is_err() || locked.lacks_cells(key, std::iter::empty()) {
+    if locked.try_lock_one(key, None).is_err() || locked.request_header(key).is_pending() {
         return false;
     }
     let collection = locked.collection(key, awaited.kind).ok().flatten();
@@ -314,7 +314,7 @@ fn leave(sub: &mut Subrequests<'_>, awaited: &Awaited) {
         let mut locked = Locked::new(keyspace, sub.session.database, now, write_batch);
         for key in &awaited.keys {
             locked.lock_one(key);
-            locked.leave_line(key, waiter);
+            WaitQueue::of(&mut locked, key).leave(waiter);
         }
         drop(locked);
         worker.invite(write_batch, &turn.unwrap_or_else(Turn::unawaited));

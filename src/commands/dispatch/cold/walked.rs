@@ -46,7 +46,7 @@ pub(super) fn first_unwalked<'a>(
         } else {
             Reach::First(kind, far)
         };
-        if keys.lacks_reach(walked, |_| reach) {
+        if keys.request_reach(walked, |_| reach).is_pending() {
             return Some(walked);
         }
         let members = keys
@@ -55,7 +55,10 @@ pub(super) fn first_unwalked<'a>(
             .elements(kind, 0..if is_all { all } else { far });
         let members: Members = members.map(|member| member.element().into()).collect();
         let mut asked = sources.iter().copied().filter(|key| *key != walked);
-        let cold = asked.find(|key| keys.lacks_reach(key, |of| reach_of(of, &members)));
+        let cold = asked.find(|key| {
+            keys.request_reach(key, |of| reach_of(of, &members))
+                .is_pending()
+        });
         if cold.is_some() || is_all || Some(common(keys, sources, members)) >= limit {
             return cold;
         }

@@ -173,8 +173,7 @@ fn supply(
             // These commands read versions, which an excerpt lacks. A replay at the seat would be too late for a
             // script, which uses the reply at once. So a script needs the full record.
             keys.forget_places();
-            if is_from_script && !command.write && keys.first_cold(std::iter::once(name)).is_some()
-            {
+            if is_from_script && !command.write && keys.request_whole(name).is_pending() {
                 let key = name.into();
                 return Err(Interrupt { database, key });
             }

@@ -15,6 +15,7 @@ use crate::commands::testing::{Bench, render};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::transaction::legacy::{LegacyApplier, Resolution, history_of};
 use crate::node::transaction::{Applier, Direct, own_actor, snapshot};
+use crate::record::collection::StreamExcerpt;
 use crate::record::counter::{IntentId, IntentTag};
 
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
@@ -61,7 +62,7 @@ fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {
     let read = |want: Want| {
         (
             want.key.clone(),
-            snapshot(&mut keys, &want, true).unwrap().unwrap(),
+            snapshot(&mut keys, &want, StreamExcerpt::REMOTE).unwrap(),
         )
     };
     wanted.into_iter().map(read).collect()

@@ -2,15 +2,20 @@
 //!
 //! Both local writes and merges end here. The collection returns to the memtable, the counts, sizes and expiry index
 //! are updated, and the change is added to the write batch.
+//!
+//! A small collection is *packed* into its memtable entry. A large one is in *tree form*: it lives in the slab
+//! (`slab.rs`), and its entry holds only its index there. One without elements becomes a plain record.
 
 use smallvec::SmallVec;
 
-use super::slab::pack;
+use super::slab::{Lent, pack};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::{Partition, Space};
-use crate::node::keyspace::write::{Write, drop_collection, is_tree, unindex};
+use crate::node::keyspace::write::{
+    Author, KnownDigests, Write, drop_collection, is_tree, unindex,
+};
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::{Shape, WriteBatch};
 use crate::record::{self, Collection, Record};
@@ -18,7 +23,7 @@ use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, KeyRef, WallMs};
 
 /// The parameters for storing a changed collection.
-pub(in crate::node) struct Settled<'k> {
+pub(in crate::node) struct CollectionWrite<'k> {
     pub(in crate::node) place: Place,
     pub(in crate::node) database: Database,
     pub(in crate::node) key: &'k [u8],
@@ -28,8 +33,7 @@ pub(in crate::node) struct Settled<'k> {
     pub(in crate::node) last: Hlc,
     pub(in crate::node) used: Use,
     pub(in crate::node) now: WallMs,
-    /// This node has written the key, and has not dropped it since.
-    pub(in crate::node) mine: bool,
+    pub(in crate::node) author: Author,
     /// The collection's expiry time.
     pub(in crate::node) deadline: Option<WallMs>,
     /// The memtable entry [needs no update](is_noted), so its lookup is skipped.
@@ -37,17 +41,16 @@ pub(in crate::node) struct Settled<'k> {
 }
 
 /// The flags of a memtable entry whose collection has changed.
-fn changed_state(mine: bool, logged: bool) -> u8 {
-    let mine = if mine { entry::MINE } else { 0 };
+fn changed_state(author: Author, logged: bool) -> u8 {
     let dirty = if logged { entry::DIRTY } else { 0 };
-    mine | dirty | entry::COUNTED | entry::COLLECTION
+    author.flag() | dirty | entry::COUNTED | entry::COLLECTION
 }
 
 /// Whether another local write of the collection would leave its entry unchanged. In a burst, this holds after the
 /// first write.
 #[inline]
 pub(in crate::node) fn is_noted(found: &Entry, used: Use, logged: bool) -> bool {
-    found.state() == changed_state(true, logged) && used.is_noted(found)
+    found.state() == changed_state(Author::ThisNode, logged) && used.is_noted(found)
 }
 
 impl Locked<'_> {
@@ -59,7 +62,7 @@ impl Locked<'_> {
         record: &Record,
         encoded: &[u8],
         last: Hlc,
-        mine: bool,
+        author: Author,
     ) {
         let keyspace = self.keyspace;
         let generation = self.stage.sampler.bits();
@@ -68,52 +71,59 @@ impl Locked<'_> {
             let key = *keyspace.element_key();
             Collection::from_record(record.clone(), generation, key, &actors)
         };
-        let shape = Shape::Record(encoded);
         observer::changing(self, place, key);
-        self.settle(
-            (place, key, None),
-            Box::new(collection),
-            (last, mine),
-            shape,
-        );
+        let write = CollectionWrite::new(self, place, key, last, author);
+        self.store_collection(write, (None, Box::new(collection)), Shape::Record(encoded));
     }
 
-    /// Stores a replaced or merged collection. `number` is its slab index, and `last` is the change's latest timestamp.
-    /// `mine` means that this node has written the key, and has not dropped it since.
-    pub(in crate::node) fn settle(
+    /// Stores a changed collection. `shape` is the change, for the write batch.
+    #[inline]
+    pub(in crate::node) fn store_collection(
         &mut self,
-        (place, key, number): (Place, &[u8], Option<u32>),
-        collection: Box<Collection>,
-        (last, mine): (Hlc, bool),
+        mut write: CollectionWrite<'_>,
+        lent: Lent,
         shape: Shape<'_>,
     ) {
-        let keyspace = self.keyspace;
-        let settled = Settled {
-            place,
-            database: self.database,
-            key,
-            number,
-            last,
-            used: self.used,
-            now: self.now,
-            mine,
-            deadline: collection.deadline(|| keyspace.actors.read().clone()),
-            is_noted: false,
-        };
-        let (partition, write_batch) = self.partition_and_write_batch(place.partition);
-        settled.settle(partition, write_batch, collection, shape);
-        observer::changed(self, place, key);
+        let (number, collection) = lent;
+        write.number = number;
+        write.deadline = collection.deadline(|| self.keyspace.actors.read().clone());
+        let (partition, write_batch) = self.partition_and_write_batch(write.place.partition);
+        write.store(partition, write_batch, collection, shape);
+        observer::changed(self, write.place, write.key);
     }
 }
 
-impl<'k> Settled<'k> {
+impl<'k> CollectionWrite<'k> {
+    /// For a collection that has neither a slab index nor an expiry time, until the caller sets them.
+    #[inline]
+    pub(in crate::node) fn new(
+        locked: &Locked<'_>,
+        place: Place,
+        key: &'k [u8],
+        last: Hlc,
+        author: Author,
+    ) -> Self {
+        Self {
+            place,
+            database: locked.database,
+            key,
+            number: None,
+            last,
+            used: locked.used,
+            now: locked.now,
+            author,
+            deadline: None,
+            is_noted: false,
+        }
+    }
+
     #[inline]
     pub(super) fn key_ref(&self) -> KeyRef<'k> {
         self.place.in_database(self.database).with_key(self.key)
     }
 
     /// Stores the collection, as a plain record if it has no elements, and adds the change to the write batch.
-    pub(in crate::node) fn settle(
+    pub(in crate::node) fn store(
         &self,
         partition: &mut Partition,
         write_batch: &mut WriteBatch,
@@ -126,16 +136,17 @@ impl<'k> Settled<'k> {
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
         let (waiting, invited) = (&mut space.waiting, &mut write_batch.invited);
-        waiting.changed(self.key, &collection, self.now, invited);
+        waiting.wake_changed(self.key, &collection, self.now, invited);
         if pack(&mut collection, self.database) {
-            return self.settle_packed(space, write_batch, collection, shape);
+            return self.store_packed(space, write_batch, collection, shape);
         }
         space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
-            let change = self.settle_in_place(space, write_batch, (number, collection), shape);
+            let change = self.store_in_place(space, write_batch, number, collection, shape);
             space.count_write(token, change);
             return write_batch.add(self.key_ref(), shape, change, self.last);
         }
+        // The collection enters the slab or has lost its last element, so its entry gets a new record.
         let live = collection.has_value();
         let logged = write_batch.logged;
         let found = space.table.get(token, self.key);
@@ -153,7 +164,7 @@ impl<'k> Settled<'k> {
             collection.add_dirty(bytes.len());
             write_batch.dirty_bytes += bytes.len() as isize;
         }
-        let (mark, deadline) = self.entry_bytes(space, write_batch, (collection, before));
+        let (mark, deadline) = self.move_into_space(space, write_batch, collection, before);
         let kind = if mark.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
@@ -161,18 +172,14 @@ impl<'k> Settled<'k> {
         };
         let counted = if live { entry::COUNTED } else { 0 };
         let dirty = if logged { entry::DIRTY } else { 0 };
-        let mine = if self.mine { entry::MINE } else { 0 };
-        let set = mine | dirty | counted | kind;
+        let set = self.author.flag() | dirty | counted | kind;
         let fill = |bytes: &mut [u8]| bytes.copy_from_slice(&mark);
-        if let Some(found) = space.table.get_mut(token, self.key, logged) {
+        if let Some(mut found) = space.table.get_mut(token, self.key, logged) {
             unindex(&mut space.expiring, found, token);
             if self.number.is_none() && is_tree(found) {
-                let beside = (
-                    &mut space.collections,
-                    &mut space.expiring,
-                    &mut space.hashes,
-                );
-                drop_collection(beside, &mut space.stale, (found, token), write_batch);
+                drop_collection(space, token, self.key, write_batch);
+                let again = space.table.get_mut(token, self.key, logged);
+                found = again.expect("the entry stays");
             } else if self.number.is_none() {
                 space.hashes.toggle(token, found.record());
             }
@@ -207,7 +214,7 @@ impl<'k> Settled<'k> {
     }
 
     /// Writes a packed collection into its entry, as a string is written. Only the change enters the write batch.
-    fn settle_packed(
+    fn store_packed(
         &self,
         space: &mut Space,
         write_batch: &mut WriteBatch,
@@ -218,17 +225,13 @@ impl<'k> Settled<'k> {
         record.clear();
         collection.encode_packed(self.deadline, &mut record);
         // Most writes compute the old Merkle digest when they open a packed record. 0 means that it is unknown.
-        let old_digest = Some(collection.hashed()).filter(|digest| *digest != 0);
-        let new_digest = space.hashes.digest(self.place.token, &collection);
+        let old = Some(collection.hashed()).filter(|digest| *digest != 0);
+        let new = space.hashes.digest(self.place.token, &collection);
         // A collection that has shrunk to the packed form first returns to its slab slot. `install` then removes it
         // from the size totals and the indexes.
         space.collections.restore((self.number, collection));
-        self.install_packed(
-            space,
-            write_batch,
-            (&record, [old_digest, new_digest]),
-            shape,
-        );
+        let digests = KnownDigests { old, new };
+        self.install_packed(space, write_batch, &record, digests, shape);
         write_batch.scratch.packed = record;
     }
 
@@ -238,7 +241,8 @@ impl<'k> Settled<'k> {
         &self,
         space: &mut Space,
         write_batch: &mut WriteBatch,
-        (record, digests): (&[u8], [Option<u64>; 2]),
+        record: &[u8],
+        digests: KnownDigests,
         shape: Shape<'_>,
     ) {
         let write = Write {
@@ -249,27 +253,23 @@ impl<'k> Settled<'k> {
             expiry: self.deadline,
             hlc: self.last,
             used: self.used,
-            mine: self.mine,
+            author: self.author,
         };
         let content = Content::Written(record.len(), |to: &mut [u8]| to.copy_from_slice(record));
-        write.install(
-            space,
-            write_batch,
-            (content, entry::COLLECTION),
-            digests,
-            |write_batch, _, change| {
-                write_batch.add(self.key_ref(), shape, change, self.last);
-            },
-        );
+        let add = |batch: &mut WriteBatch, _: &Entry, change| {
+            batch.add(self.key_ref(), shape, change, self.last);
+        };
+        write.install(space, write_batch, content, entry::COLLECTION, digests, add);
     }
 
     /// Returns the bytes for the memtable entry: a reference to the slab, or a plain record if there are no elements.
     /// Also returns the entry's deadline. `before` is the collection's previously accounted size.
-    fn entry_bytes(
+    fn move_into_space(
         &self,
         space: &mut Space,
         write_batch: &mut WriteBatch,
-        (mut collection, before): (Box<Collection>, usize),
+        mut collection: Box<Collection>,
+        before: usize,
     ) -> (SmallVec<[u8; 32]>, Option<WallMs>) {
         let token = self.place.token;
         if collection.is_plain() {
@@ -286,22 +286,24 @@ impl<'k> Settled<'k> {
         } else {
             write_batch.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);
-            // A collection that already has a slab index goes through `settle_in_place` instead.
+            // A collection that already has a slab index goes through `store_in_place` instead.
             let number = space.collections.add(collection);
             let mark = record::collection_mark(number);
             (SmallVec::from_slice(&mark), self.deadline)
         }
     }
 
-    /// The fast path of [`Self::settle`], for a collection that keeps its slab index. Returns the change of the key
+    /// The fast path of [`Self::store`], for a collection that keeps its slab index. Returns the change of the key
     /// count.
-    fn settle_in_place(
+    fn store_in_place(
         &self,
         space: &mut Space,
         write_batch: &mut WriteBatch,
-        (number, mut collection): (u32, Box<Collection>),
-        (Shape::Delta(bytes) | Shape::Record(bytes)): Shape<'_>,
+        number: u32,
+        mut collection: Box<Collection>,
+        shape: Shape<'_>,
     ) -> i8 {
+        let (Shape::Delta(bytes) | Shape::Record(bytes)) = shape;
         let (token, logged) = (self.place.token, write_batch.logged);
         space.hashes.leave(token, &collection);
         space.hashes.enter(token, &mut collection);
@@ -330,7 +332,7 @@ impl<'k> Settled<'k> {
         if logged && !found.is(entry::DIRTY) {
             write_batch.dirty_bytes += found.bytes() as isize;
         }
-        let set = changed_state(self.mine, logged);
+        let set = changed_state(self.author, logged);
         self.used.write(found);
         found.change_state(set, (entry::ABSENT | entry::MINE) & !set);
         change

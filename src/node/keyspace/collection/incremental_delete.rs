@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::keyspace::lazy_free::free;
-use crate::node::keyspace::locked::Locked;
+use crate::node::keyspace::locked::{Locked, Readiness};
 use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
 use crate::node::keyspace::partition::Partition;
 use crate::node::keyspace::{Keyspace, Place};
@@ -36,22 +36,26 @@ const ABANDONED_MS: u64 = 10_000;
 pub(in crate::node) struct IncrementalDeletes(Mutex<BTreeSet<(Database, Box<[u8]>)>>);
 
 impl IncrementalDeletes {
-    /// Whether the scan for the delete `arrival` has finished ([`Collection::is_sifted_for`]). Also registers the key,
-    /// so that an abandoned scan can be found.
-    pub(in crate::node::keyspace) fn is_delete_scanned(
+    /// Begins the scan for the delete `arrival`, unless it has begun already ([`Collection::is_sifted_for`]). The
+    /// delete is pending until the scan ends. Also registers the key, so that an abandoned scan can be found.
+    pub(in crate::node::keyspace) fn request_scan(
         &self,
         database: Database,
         key: &[u8],
         ours: &mut Collection,
         arrival: &Arrival,
         now: WallMs,
-    ) -> bool {
+    ) -> Readiness {
         if !ours.has_sieve() {
             self.0.lock().insert((database, key.into()));
         } else if ours.sieve_idle_ms(now, Some(arrival)) > Some(REPLACEABLE_MS) {
             free(ours.take_sieve());
         }
-        ours.is_sifted_for(arrival, now)
+        if ours.is_sifted_for(arrival, now) {
+            Readiness::Ready
+        } else {
+            Readiness::Pending
+        }
     }
 }
 
@@ -133,12 +137,8 @@ fn sift(keyspace: &Keyspace, partition: &mut Partition, key_ref: KeyRef<'_>, now
 }
 
 fn collection<'p>(partition: &'p mut Partition, key_ref: KeyRef<'_>) -> Option<&'p mut Collection> {
-    let KeyRef {
-        database,
-        token,
-        key,
-        ..
-    } = key_ref;
-    let number = partition.space(database)?.number_of(token, key)?;
+    let database = key_ref.database;
+    let space = partition.space(database)?;
+    let number = space.number_of(key_ref.token, key_ref.key)?;
     partition.space_mut(database).collections.get_mut(number)
 }

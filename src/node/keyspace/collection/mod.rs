@@ -7,7 +7,7 @@
 //! - `incremental_delete`: deletes in chunks.
 //! - `trim`: keeps clocks short.
 
-pub(super) mod finish;
+pub(in crate::node) mod finish;
 pub(super) mod incremental_delete;
 mod single_element;
 pub(crate) mod slab;

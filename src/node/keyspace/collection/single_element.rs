@@ -3,10 +3,13 @@
 //!
 //! Each assigns the same dot and emits the same delta as a [`Change`](super::write::Change) would. It applies only to a
 //! key without a TTL that this node has written before. Otherwise it changes nothing, and the command opens a `Change`.
+//!
+//! The test `the_fast_paths_store_and_log_what_a_change_does` compares the two.
 
-use super::finish::{Settled, is_noted};
+use super::finish::{CollectionWrite, is_noted};
 use crate::datatypes::position;
 use crate::node::keyspace::locked::Locked;
+use crate::node::keyspace::write::{Author, KnownDigests};
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::{Brief, LocalPut, PutEffect, PutElement};
@@ -19,7 +22,7 @@ use crate::version::mint;
 impl Locked<'_> {
     /// Begins a write that extends this node's interval. `None`: it needs the general path.
     #[inline]
-    fn begin_single<'k>(&mut self, key: &'k [u8]) -> Option<Settled<'k>> {
+    fn begin_single<'k>(&mut self, key: &'k [u8]) -> Option<CollectionWrite<'k>> {
         if is_planted(Wrong::ClockBeforeCells) || is_planted(Wrong::PlacesGoByTime) {
             return None;
         }
@@ -31,18 +34,8 @@ impl Locked<'_> {
         }
         let place = self.place(key);
         observer::changing(self, place, key);
-        self.may_extend(place, key, true).then_some(Settled {
-            place,
-            database: self.database,
-            key,
-            number: None,
-            last: Hlc(0),
-            used: self.used,
-            now: self.now,
-            mine: true,
-            deadline: None,
-            is_noted: false,
-        })
+        let write = CollectionWrite::new(self, place, key, Hlc(0), Author::ThisNode);
+        self.may_extend(place, key, write.author).then_some(write)
     }
 
     /// Writes a hash field, or a member of a set or sorted set. `None`: nothing was written.
@@ -53,8 +46,8 @@ impl Locked<'_> {
         name: &[u8],
         value: &[u8],
     ) -> Option<PutEffect> {
-        let mut settled = self.begin_single(key)?;
-        let (place, token) = (settled.place, settled.place.token);
+        let mut write = self.begin_single(key)?;
+        let (place, token) = (write.place, write.place.token);
         let put = LocalPut {
             kind,
             name,
@@ -63,7 +56,7 @@ impl Locked<'_> {
             element_key: self.keyspace.element_key(),
         };
         let (partition, write_batch, tick) = self.partition_batch_and_clock(place.partition);
-        let space = partition.space_mut(settled.database);
+        let space = partition.space_mut(write.database);
         space.will_change(token, key);
         let found = space.table.get_mut(token, key, false)?;
         if !found.is(entry::MINE) || space.waiting.has_waiters(key) {
@@ -78,19 +71,20 @@ impl Locked<'_> {
             put.encode_delta(kind, interval, applied.replaced, &mut buffer);
         }
         let (record, delta) = buffer.split_at(length);
-        settled.last = applied.interval.to;
+        write.last = applied.interval.to;
         // In a burst, no flag and no size changes.
-        if is_noted(found, settled.used, write_batch.logged)
+        if is_noted(found, write.used, write_batch.logged)
             && found.shared().is_none()
             && found.record().len() == length
         {
             space.hashes.toggle(token, found.record());
             space.hashes.toggle(token, record);
             found.set_record(length, |to| to.copy_from_slice(record));
-            space.newest = space.newest.max(settled.last);
-            write_batch.add(settled.key_ref(), Shape::Delta(delta), 0, settled.last);
+            space.newest = space.newest.max(write.last);
+            write_batch.add(write.key_ref(), Shape::Delta(delta), 0, write.last);
         } else {
-            settled.install_packed(space, write_batch, (record, [None; 2]), Shape::Delta(delta));
+            let digests = KnownDigests::default();
+            write.install_packed(space, write_batch, record, digests, Shape::Delta(delta));
         }
         write_batch.scratch.packed = buffer;
         observer::changed(self, place, key);
@@ -105,12 +99,12 @@ impl Locked<'_> {
         value: &[u8],
         is_last: bool,
     ) -> Option<usize> {
-        let mut settled = self.begin_single(key)?;
-        let (keyspace, place) = (self.keyspace, settled.place);
+        let mut write = self.begin_single(key)?;
+        let (keyspace, place) = (self.keyspace, write.place);
         let actor = keyspace.actor();
-        let origin = self.name_of(actor);
+        let origin = self.actor_id(actor);
         let (partition, write_batch, tick) = self.partition_batch_and_clock(place.partition);
-        let space = partition.space_mut(settled.database);
+        let space = partition.space_mut(write.database);
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key)?;
         let Ok(Peek::Collection(number)) = record::peek(found.record()) else {
@@ -120,15 +114,15 @@ impl Locked<'_> {
         if !found.is(entry::MINE)
             || !list.single().is_empty()
             || list.has_long_clock()
-            || list.shown_kind(settled.now, || keyspace.actors.read().clone()) != Some(Kind::List)
+            || list.shown_kind(write.now, || keyspace.actors.read().clone()) != Some(Kind::List)
         {
             return None;
         }
         let (end, _) = list.end_position(is_last)?;
         let mint = mint(list.clock(), actor, tick(), true);
         let next = position::next_to(end, is_last, (mint.dot.hlc.0, origin))?;
-        settled.is_noted = is_noted(found, settled.used, write_batch.logged);
-        (settled.number, settled.last) = (Some(number), mint.dot.hlc);
+        write.is_noted = is_noted(found, write.used, write_batch.logged);
+        (write.number, write.last) = (Some(number), mint.dot.hlc);
         let mut list = space.collections.lend(number)?;
         let mut delta = write_batch.scratch.take_delta();
         if write_batch.has_consumer() {
@@ -137,7 +131,7 @@ impl Locked<'_> {
         }
         list.push_beyond(next, Brief::from(value), mint, is_last);
         let length = list.count(Kind::List);
-        settled.settle(partition, write_batch, list, Shape::Delta(&delta));
+        write.store(partition, write_batch, list, Shape::Delta(&delta));
         write_batch.scratch.keep_delta(delta);
         observer::changed(self, place, key);
         Some(length)

@@ -18,13 +18,13 @@ mod stream;
 
 use smallvec::SmallVec;
 
-use super::finish::Settled;
+use super::finish::CollectionWrite;
 use crate::datatypes::position::{self, Position};
 use crate::membership::Capability;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
-use crate::node::sim_hooks::observer;
+use crate::node::keyspace::write::Author;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Written;
 use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
@@ -32,7 +32,7 @@ use crate::record::counter::{IntentTag, IntentTags};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::version::{Dot, Floor, History, mint};
+use crate::version::{Dot, Floor, History, Mint, mint};
 
 const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the end";
 
@@ -45,6 +45,7 @@ pub struct Change<'c, 'a> {
     place: Place,
     key: &'c [u8],
     kind: Kind,
+    /// The collection, taken out of the memtable. It is `Some` from the opening until the drop.
     collection: Option<Box<Collection>>,
     /// The collection's slab index, if it has one.
     number: Option<u32>,
@@ -82,10 +83,7 @@ pub struct Change<'c, 'a> {
 
 impl Change<'_, '_> {
     fn space(&mut self) -> &mut Space {
-        let database = self.locked.database;
-        self.locked
-            .partition_mut(self.place.partition)
-            .space_mut(database)
+        self.locked.space_mut(self.place.partition)
     }
 
     /// The collection as it is, changes included.
@@ -115,7 +113,7 @@ impl Change<'_, '_> {
 
     /// Assigns the next dot, and adds it to the delta's history.
     #[inline]
-    fn mint(&mut self) -> crate::version::Mint {
+    fn mint(&mut self) -> Mint {
         let keyspace = self.locked.keyspace;
         if self.kind == Kind::Stream && self.first.is_none() {
             // Skip one timestamp. Later deltas can name every dot of this delta, but not the skipped time. So a replica
@@ -127,12 +125,8 @@ impl Change<'_, '_> {
         } else {
             self.locked.tick()
         };
-        let mint = mint(
-            self.collection().clock(),
-            keyspace.actor(),
-            hlc,
-            self.extend,
-        );
+        let clock = self.collection().clock();
+        let mint = mint(clock, keyspace.actor(), hlc, self.extend);
         self.extend = true;
         self.needs_dot = false;
         self.touched = true;
@@ -158,7 +152,7 @@ impl Change<'_, '_> {
         self.put_minted(element, value, mint)
     }
 
-    fn put_minted(&mut self, element: &[u8], value: Value, mint: crate::version::Mint) -> bool {
+    fn put_minted(&mut self, element: &[u8], value: Value, mint: Mint) -> bool {
         let (kind, partition) = (self.kind, self.place.partition);
         let locked = &*self.locked;
         let settled = || {
@@ -234,7 +228,7 @@ impl Change<'_, '_> {
         place: impl FnOnce(&Collection, (u64, u64)) -> Position,
     ) {
         let mint = self.mint();
-        let actor = self.locked.name_of(mint.dot.actor);
+        let actor = self.locked.actor_id(mint.dot.actor);
         let position = place(self.collection(), (mint.dot.hlc.0, actor));
         self.put_minted(&position, Value::Bytes(value.into()), mint);
     }
@@ -243,7 +237,7 @@ impl Change<'_, '_> {
     #[inline]
     pub(super) fn push_at_end(&mut self, value: &[u8], is_last: bool) {
         let (mint, value) = (self.mint(), Brief::from(value));
-        let dot = (mint.dot.hlc.0, self.locked.name_of(mint.dot.actor));
+        let dot = (mint.dot.hlc.0, self.locked.actor_id(mint.dot.actor));
         let end = self.collection().end_position(is_last);
         inject!(Wrong::PlacesGoByTime, end = None);
         let prefix = end.as_ref().map(|(prefix, _)| *prefix);
@@ -323,7 +317,6 @@ impl Change<'_, '_> {
             let lent = (self.number, collection);
             return self.space().collections.restore(lent);
         }
-        let keyspace = self.locked.keyspace;
         let bytes = if let Some(draft) = &mut self.locked.stage.command.draft {
             if self.is_filled {
                 draft.filled(self.locked.database, self.key);
@@ -336,22 +329,17 @@ impl Change<'_, '_> {
         };
         self.locked
             .trim_clock(self.place.partition, &mut collection);
-        let settled = Settled {
-            place: self.place,
-            database: self.locked.database,
-            key: self.key,
-            number: self.number,
-            last: self.last,
-            used: self.locked.used,
-            now: self.locked.now,
-            mine: true,
-            deadline: collection.deadline(|| keyspace.actors.read().clone()),
-            is_noted: self.is_noted,
-        };
-        let (partition, write_batch) = self.locked.partition_and_write_batch(self.place.partition);
-        settled.settle(partition, write_batch, collection, Shape::Delta(&bytes));
-        write_batch.scratch.keep_delta(bytes);
-        observer::changed(self.locked, self.place, self.key);
+        let mut write = CollectionWrite::new(
+            self.locked,
+            self.place,
+            self.key,
+            self.last,
+            Author::ThisNode,
+        );
+        write.is_noted = self.is_noted;
+        self.locked
+            .store_collection(write, (self.number, collection), Shape::Delta(&bytes));
+        self.locked.stage.scratch.keep_delta(bytes);
     }
 }
 

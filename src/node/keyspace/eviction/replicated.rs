@@ -561,10 +561,7 @@ impl Locked<'_> {
     fn is_evictable(&mut self, key: &[u8]) -> bool {
         let (place, eviction) = (self.place(key), &self.keyspace.eviction);
         let is_strong = self.keyspace.is_spared(key);
-        if is_strong
-            || !eviction.has_policy()
-            || self.lacks_cells_at((place, key), std::iter::empty())
-        {
+        if is_strong || !eviction.has_policy() || self.request_header_at(place, key).is_pending() {
             return false;
         }
         !eviction.policy().only_volatile()
@@ -582,8 +579,7 @@ impl Locked<'_> {
     /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a sibling.
     fn evict(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
-        let space = self.partition(place.partition).space(self.database);
-        let found = space.and_then(|space| space.table.get(place.token, key));
+        let found = self.entry_at(place, key);
         if !found.is_some_and(|found| found.is(entry::COUNTED)) {
             return false;
         }

@@ -86,7 +86,7 @@ impl Locked<'_> {
         if !collection.deadline(actors).is_some_and(is_due) {
             return Ended::Not;
         }
-        if self.lacks_cells_at((place, key), std::iter::empty()) {
+        if self.request_header_at(place, key).is_pending() {
             return Ended::Cold;
         }
         self.delete_expired_at(place, key);

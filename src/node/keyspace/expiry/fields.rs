@@ -123,7 +123,7 @@ impl Locked<'_> {
             .deadline(|| self.keyspace.actors.read().clone());
         if deadline.is_some_and(|at| at <= now) {
             // With no cells named, this asks only for what decides whether the key exists.
-            if self.lacks_cells(key, std::iter::empty()) {
+            if self.request_header(key).is_pending() {
                 return Some(Expired::Cold);
             }
             return (!self.exists(key).ok()?).then_some(Expired::Key);
@@ -131,7 +131,10 @@ impl Locked<'_> {
         self.tree_at(place, key)?
             .field_deadlines()
             .filter(|it| it.first <= now)?;
-        if self.lacks_reach(key, |hash| reach_of_reclaim(hash, now)) {
+        if self
+            .request_reach(key, |hash| reach_of_reclaim(hash, now))
+            .is_pending()
+        {
             return Some(Expired::Cold);
         }
         let hash = self.tree_at(place, key)?;
@@ -162,7 +165,10 @@ impl Locked<'_> {
         if deadlines.is_none_or(|deadlines| deadlines.first > now) {
             return Some(0);
         }
-        if self.lacks_reach(key, |hash| reach_of_reclaim(hash, now)) {
+        if self
+            .request_reach(key, |hash| reach_of_reclaim(hash, now))
+            .is_pending()
+        {
             let space = self.partition_mut(place.partition).space_mut(database);
             let number = space.number_of(place.token, key)?;
             let (hash, soon) = (space.collections.get_mut(number)?, WallMs(now.0 + 1));

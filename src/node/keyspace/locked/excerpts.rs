@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 
 use super::{Locked, Refusal};
+use crate::node::keyspace::collection::finish::CollectionWrite;
+use crate::node::keyspace::write::Author;
 use crate::node::storage::wal::batch::Shape;
-use crate::record::collection::Lack;
 use crate::record::{CodecError, Collection};
 use crate::types::{Hlc, WallMs};
 use crate::version::Dot;
@@ -29,25 +30,12 @@ impl Locked<'_> {
         let made =
             Collection::from_excerpt(excerpt, (dot, &actors), serial, *keyspace.element_key())?;
         let kind = made.kinds().next();
-        self.settle(
-            (place, key, None),
-            Box::new(made),
-            (dot.hlc, true),
-            Shape::Delta(&[]),
-        );
+        let write = CollectionWrite::new(self, place, key, dot.hlc, Author::ThisNode);
+        self.store_collection(write, (None, Box::new(made)), Shape::Delta(&[]));
         if let Some(kind) = kind.filter(|_| expiry.is_some()) {
             self.change(key, kind)?.set_deadline(expiry);
         }
         Ok(())
-    }
-
-    /// The part of a key that the last command needed and did not find in memory.
-    pub(in crate::node) fn wanted(&mut self, key: &[u8]) -> Option<&Lack> {
-        let partition = self.place(key).partition;
-        self.partition(partition)
-            .space(self.database)?
-            .wanted
-            .get(key)
     }
 
     /// Adds items to the excerpt of a key. They must come from the same state of the collection as the excerpt.
@@ -77,10 +65,9 @@ impl Locked<'_> {
 
     /// The collection of a key unless it is packed, for a change that is no write.
     pub(in crate::node) fn tree_mut(&mut self, key: &[u8]) -> Option<&mut Collection> {
-        let (place, database) = (self.place(key), self.database);
+        let place = self.place(key);
         let number = self.number_of(place, key)?;
-        let space = self.partition_mut(place.partition).space_mut(database);
-        space.collections.get_mut(number)
+        self.space_mut(place.partition).collections.get_mut(number)
     }
 
     /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.

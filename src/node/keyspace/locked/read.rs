@@ -1,8 +1,11 @@
-//! Reads the visible value of a key.
+//! Reads the visible value of a key: the path of GET.
 //!
-//! That is its collection or, depending on its policy, the winner or the merge of its versions.
+//! A string with one version is shown straight from its encoded record, without an allocation. Only a record with
+//! several versions (*siblings*) is decoded. The key's policy then decides: the latest version wins, a merge function
+//! combines them, or the read fails with CONFLICT. An expired value reads as missing, although its record is still
+//! there.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Locked, Refusal, Shown, find};
 use crate::node::keyspace::Keyspace;
@@ -11,10 +14,24 @@ use crate::record::{self, Collection, Kind, Peek, Record, Simple};
 use crate::types::WallMs;
 use crate::version::History;
 
+/// Why a key is read. Only a command that depends on the value fails on siblings, and only a use delays eviction.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) enum Access {
+    /// It depends on the value, and is a use, as GET.
+    Value,
+    /// It depends on the value. The write that follows is the use.
+    BeforeWrite,
+    /// It is only a use, as TOUCH.
+    Touch,
+    /// It is neither, as TTL and TYPE.
+    Metadata,
+}
+
 impl Locked<'_> {
     /// A key as GET shows it. Errors: CONFLICT under policy `siblings` or if a merge function fails, WRONGTYPE.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
+        // A transaction's copy of a long string is stored outside the memtable. The borrow checker needs both lookups.
         if self.string_excerpt(key).is_some() {
             let found = self.string_excerpt(key);
             return Ok(found.map(|(excerpt, expiry)| Shown {
@@ -22,72 +39,54 @@ impl Locked<'_> {
                 expiry,
             }));
         }
-        self.show(key, true, true)
+        self.show(key, Access::Value)
     }
 
     /// A key as TTL and TYPE show it: CONFLICT only if a merge function fails. In a transaction, the value of a long
     /// string is a placeholder.
     pub fn peek(&mut self, key: &[u8]) -> Result<Option<Shown<'_>>, Refusal> {
-        self.show(key, false, false)
+        self.show(key, Access::Metadata)
     }
 
-    /// Reads a string. `strict` refuses siblings under the policy `siblings`, and `touch` records an access.
+    /// Reads a string. Fails with WRONGTYPE if the key shows a collection.
     #[inline]
     pub(in crate::node) fn show(
         &mut self,
         key: &[u8],
-        strict: bool,
-        touch: bool,
+        access: Access,
     ) -> Result<Option<Shown<'_>>, Refusal> {
         let place = self.place(key);
-        let touch = touch && !self.no_touch;
-        let Self {
-            guards,
-            general,
-            keyspace,
-            now,
-            used,
-            database,
-            ..
-        } = self;
-        let now = *now;
-        let Some((found, collections)) = find(guards, *database, place, key) else {
+        let (keyspace, now) = (self.keyspace, self.now);
+        let Some((found, collections)) = find(&mut self.guards, self.database, place, key) else {
             return Ok(None);
         };
-        if touch {
-            used.touch(found);
+        if matches!(access, Access::Value | Access::Touch) && !self.no_touch {
+            self.used.touch(found);
         }
-        match record::peek(found.record())? {
-            Peek::Simple(simple) => Ok(show_simple(simple, now)),
+        let versions = match record::peek(found.record())? {
+            Peek::Simple(simple) => return Ok(show_simple(simple, now)),
             Peek::General => {
                 if let Some(plain) = record::plain(found.record())? {
                     return Ok(show_simple(plain.version, now));
                 }
-                let decoded = general.insert(record::decode(found.record())?.into_read());
-                show_general(keyspace, decoded, key, strict, now)
+                record::decode(found.record())?
             }
             Peek::Collection(_) | Peek::Packed => {
                 let Some(collection) = collections.of(found.record(), keyspace.element_key())
                 else {
                     return Ok(None);
                 };
-                let string = Record::from_parts(
-                    History::default(),
-                    match collection.shown_kind(now, || keyspace.actors.read().clone()) {
-                        None => return Ok(None),
-                        Some(Kind::String) => collection.single().to_vec(),
-                        Some(_) => return Err(Refusal::WrongType),
-                    },
-                );
-                show_general(
-                    keyspace,
-                    general.insert(string.into_read()),
-                    key,
-                    strict,
-                    now,
-                )
+                // After concurrent writes of different types, a collection can have a string beside it.
+                let string = match collection.shown_kind(now, || keyspace.actors.read().clone()) {
+                    None => return Ok(None),
+                    Some(Kind::String) => collection.single().to_vec(),
+                    Some(_) => return Err(Refusal::WrongType),
+                };
+                Record::from_parts(History::default(), string)
             }
-        }
+        };
+        let decoded = self.general.insert(versions.into_read());
+        show_general(keyspace, decoded, key, access, now)
     }
 
     /// The decoded record of a key, with all its versions. A missing key gives an empty record.
@@ -133,12 +132,9 @@ impl Locked<'_> {
             }
             Peek::Simple(_) | Peek::General => {
                 let decoded = record::decode(found.record())?;
-                let shown = keyspace.shown_kind(key, &decoded, now)?;
-                let is_other = shown.is_some_and(|shown| shown != kind);
-                return if is_other {
-                    Err(Refusal::WrongType)
-                } else {
-                    Ok(None)
+                return match keyspace.shown_kind(key, &decoded, now)? {
+                    Some(shown) if shown != kind => Err(Refusal::WrongType),
+                    _ => Ok(None),
                 };
             }
         };
@@ -165,7 +161,7 @@ fn show_general<'r>(
     keyspace: &Keyspace,
     decoded: &'r mut Record,
     key: &[u8],
-    strict: bool,
+    access: Access,
     now: WallMs,
 ) -> Result<Option<Shown<'r>>, Refusal> {
     keyspace.tracking.note_siblings(key, decoded, now);
@@ -174,29 +170,18 @@ fn show_general<'r>(
         keyspace.merge_siblings(key, decoded, now)?;
     }
     let actors = keyspace.actors.read();
-    if decoded
-        .shown_kind(now, &actors)
-        .is_some_and(|kind| kind != Kind::String)
-    {
+    let kind = decoded.shown_kind(now, &actors);
+    if kind.is_some_and(|kind| kind != Kind::String) {
         return Err(Refusal::WrongType);
     }
     let siblings = decoded.live_siblings(now).count();
-    if siblings > 1 && strict {
+    if siblings > 1 && matches!(access, Access::Value | Access::BeforeWrite) {
         if keyspace.policies.load().of(key).conflict == Conflict::Siblings {
             return Err(Refusal::Conflict(siblings));
         }
-        keyspace
-            .sums
-            .conflicts_masked
-            .fetch_add(1, Ordering::Relaxed);
+        keyspace.sums.conflicts_masked.fetch_add(1, Relaxed);
     }
-    let winner = decoded
-        .winner(&actors)
-        .filter(|version| version.is_live(now));
-    Ok(winner.and_then(|version| {
-        version.value.as_deref().map(|value| Shown {
-            value,
-            expiry: version.expiry,
-        })
-    }))
+    let winner = decoded.winner(&actors).filter(|it| it.is_live(now));
+    let shown = winner.and_then(|it| Some((it.value.as_deref()?, it.expiry)));
+    Ok(shown.map(|(value, expiry)| Shown { value, expiry }))
 }

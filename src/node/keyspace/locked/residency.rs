@@ -1,111 +1,159 @@
-//! Checks whether a command's keys are in memory, and says what to load from disk if not.
+//! Checks whether a command's keys are in memory, and requests what is missing.
+//!
+//! No disk is read under a partition's lock, except by [`Locked::read_in_place`]. A `request_*` method only notes in
+//! `Space::wanted` which part of the key is missing. The caller then unlocks, awaits [`Node::load`], and tries again. A
+//! key without a note is loaded whole.
+//!
+//! Only a large collection can be partly loaded. It then has its *header* (size, expiry time and causal history) and
+//! some of its *cells* (elements). For any other key, each of these requests loads all of it.
 
 use super::{Locked, Refusal};
 use crate::node::Node;
 use crate::node::keyspace::Place;
-use crate::node::keyspace::partition::{Cells, Known};
+use crate::node::keyspace::partition::{Cells, Residency};
 use crate::record::collection::{Lack, Reach};
 use crate::record::{CodecError, Collection, Kind};
 use crate::types::Database;
 
+/// Whether an operation can use its key now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Ready,
+    /// The caller must [load](Node::load) the key and try again.
+    Pending,
+}
+
+impl Readiness {
+    #[inline]
+    pub(crate) fn is_pending(self) -> bool {
+        self == Self::Pending
+    }
+}
+
 impl Locked<'_> {
-    /// The first key that is neither fully loaded nor known to be absent. Requests a full load of it.
-    pub fn first_cold<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
-        let database = self.database;
-        keys.find(|key| {
-            let place = self.place(key);
-            let partition = self.partition(place.partition);
-            match partition.look(database, place.token, key) {
-                Known::Here(_) | Known::Absent => return false,
-                Known::Partly(_) => self.want((place, key), Lack::All),
-                // Cancel any earlier request for only part of the key.
-                Known::Cold | Known::Loading => drop(self.take_wanted(key)),
-            }
-            true
-        })
+    /// How much of a key is in memory.
+    #[inline]
+    pub(in crate::node) fn residency(&self, place: Place, key: &[u8]) -> Residency<'_> {
+        self.partition(place.partition)
+            .look(self.database, place.token, key)
     }
 
-    /// Whether a load is needed for the key's size, expiry time and these cells. If so, requests just those.
-    pub fn lacks_cells<'k>(
+    /// Requests all of a key.
+    pub(crate) fn request_whole(&mut self, key: &[u8]) -> Readiness {
+        let place = self.place(key);
+        match self.residency(place, key) {
+            Residency::Here(_) | Residency::Absent => Readiness::Ready,
+            Residency::Partly(_) => self.request(place, key, Some(Lack::All)),
+            Residency::Cold | Residency::Loading => {
+                // Cancel any earlier request for only a part of the key.
+                self.take_wanted(key);
+                Readiness::Pending
+            }
+        }
+    }
+
+    /// Requests the header of a key.
+    pub(crate) fn request_header(&mut self, key: &[u8]) -> Readiness {
+        self.request_cells(key, std::iter::empty())
+    }
+
+    /// Like [`Self::request_header`], for a key whose place is known.
+    pub(crate) fn request_header_at(&mut self, place: Place, key: &[u8]) -> Readiness {
+        self.request_cells_at(place, key, std::iter::empty())
+    }
+
+    /// Requests the header of a key, and the cells with these types and names.
+    pub(crate) fn request_cells<'k>(
         &mut self,
         key: &[u8],
         cells: impl Iterator<Item = (Kind, &'k [u8])>,
-    ) -> bool {
+    ) -> Readiness {
         let place = self.place(key);
-        self.lacks_cells_at((place, key), cells)
+        self.request_cells_at(place, key, cells)
     }
 
-    /// Like [`Self::lacks_cells`], for a key whose location is known.
-    pub fn lacks_cells_at<'k>(
+    /// Like [`Self::request_cells`], for a key whose place is known.
+    pub(crate) fn request_cells_at<'k>(
         &mut self,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         cells: impl Iterator<Item = (Kind, &'k [u8])>,
-    ) -> bool {
-        let database = self.database;
-        let partition = self.partition(place.partition);
-        let cells: Cells = match partition.look(database, place.token, key) {
-            Known::Here(_) | Known::Absent => return false,
-            Known::Loading => return true,
-            Known::Partly(collection)
-                if collection.is_doubtful() || self.outlives_its_deadline(collection) =>
-            {
-                return self.first_cold(std::iter::once(key)).is_some();
+    ) -> Readiness {
+        let owned = |(kind, name): (Kind, &[u8])| (kind, Box::<[u8]>::from(name));
+        let lack = match self.residency(place, key) {
+            Residency::Here(_) | Residency::Absent => return Readiness::Ready,
+            Residency::Loading => return Readiness::Pending,
+            Residency::Cold => Some(Lack::Cells(cells.map(owned).collect())),
+            // After a FLUSHDB or an expiry, the header may not say which cells are left.
+            Residency::Partly(it) if it.is_doubtful() || self.outlives_its_deadline(it) => {
+                Some(Lack::All)
             }
-            Known::Cold => cells.map(|(kind, name)| (kind, name.into())).collect(),
-            Known::Partly(collection) => {
-                let lacking = cells.filter(|(kind, name)| !collection.knows(*kind, name));
-                let lacking: Cells = lacking.map(|(kind, name)| (kind, name.into())).collect();
-                if lacking.is_empty() {
-                    let Some(lack) = collection.lacking_live_field(self.now) else {
-                        return false;
-                    };
-                    self.want((place, key), lack);
-                    return true;
+            Residency::Partly(collection) => {
+                let missing = cells.filter(|(kind, name)| !collection.knows(*kind, name));
+                let missing: Cells = missing.map(owned).collect();
+                if missing.is_empty() {
+                    // A hash with expiring fields exists only if one of them is still live.
+                    collection.lacking_live_field(self.now)
+                } else {
+                    Some(Lack::Cells(missing))
                 }
-                lacking
             }
         };
-        self.want((place, key), Lack::Cells(cells));
-        true
+        self.request(place, key, lack)
     }
 
-    /// Like [`Self::lacks_cells`], but `reach` computes the needed cells once the header is loaded.
-    pub fn lacks_reach(&mut self, key: &[u8], reach: impl FnOnce(&Collection) -> Reach) -> bool {
+    /// Requests the header of a key. Once that is loaded, requests the ranges that `reach` computes from it.
+    pub(crate) fn request_reach(
+        &mut self,
+        key: &[u8],
+        reach: impl FnOnce(&Collection) -> Reach,
+    ) -> Readiness {
         let place = self.place(key);
-        if self.lacks_cells_at((place, key), std::iter::empty()) {
-            return true;
+        if self.request_header_at(place, key).is_pending() {
+            return Readiness::Pending;
         }
-        let (now, partly) = (self.now, self.partly(key));
-        let Some(lack) = partly.and_then(|partly| partly.lacking_at(reach(partly), now)) else {
-            return false;
+        let Residency::Partly(collection) = self.residency(place, key) else {
+            return Readiness::Ready;
         };
-        self.want((place, key), lack);
-        true
+        let lack = collection.lacking_at(reach(collection), self.now);
+        self.request(place, key, lack)
+    }
+
+    /// Notes the missing part, if there is one, in place of the key's earlier request.
+    fn request(&mut self, place: Place, key: &[u8], lack: Option<Lack>) -> Readiness {
+        let Some(lack) = lack else {
+            return Readiness::Ready;
+        };
+        let space = self.space_mut(place.partition);
+        space.wanted.insert(key.into(), lack);
+        Readiness::Pending
     }
 
     /// The key's collection, if it is partly loaded.
     pub fn partly(&mut self, key: &[u8]) -> Option<&Collection> {
         let place = self.place(key);
-        let partition = self.partition(place.partition);
-        match partition.look(self.database, place.token, key) {
-            Known::Partly(collection) => Some(collection),
+        match self.residency(place, key) {
+            Residency::Partly(collection) => Some(collection),
             _ => None,
         }
     }
 
+    /// The pending request for a key.
+    pub(in crate::node) fn wanted(&mut self, key: &[u8]) -> Option<&Lack> {
+        let partition = self.place(key).partition;
+        let space = self.partition(partition).space(self.database)?;
+        space.wanted.get(key)
+    }
+
     /// Whether the pending request is for only some cells of a partly loaded collection.
     pub fn wants_part(&mut self, key: &[u8]) -> bool {
-        let partition = self.place(key).partition;
-        let space = self.partition(partition).space(self.database);
-        let wanted = space.and_then(|space| space.wanted.get(key));
-        wanted.is_some_and(|lack| *lack != Lack::All) && self.partly(key).is_some()
+        self.wanted(key).is_some_and(|lack| *lack != Lack::All) && self.partly(key).is_some()
     }
 
     /// Cancels and returns the pending load request for a key.
     pub fn take_wanted(&mut self, key: &[u8]) -> Option<Lack> {
-        let (partition, database) = (self.place(key).partition, self.database);
-        let space = self.partition_mut(partition).space_mut(database);
-        space.wanted.remove(key)
+        let partition = self.place(key).partition;
+        self.space_mut(partition).wanted.remove(key)
     }
 
     /// Loads the requested part of a key without releasing any lock, for a running script or transaction. Blocks the
@@ -120,11 +168,5 @@ impl Locked<'_> {
         let durable = node.durable.as_ref().ok_or(CodecError::Unreadable)?;
         let partition = self.partition_mut(key_ref.partition);
         Ok(durable.read_in_place(partition, key_ref)?)
-    }
-
-    fn want(&mut self, (place, key): (Place, &[u8]), lack: Lack) {
-        let database = self.database;
-        let space = self.partition_mut(place.partition).space_mut(database);
-        space.wanted.insert(key.into(), lack);
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::{Locked, Refusal};
+use super::{Access, Locked, Refusal, Shown};
 use crate::json::MARKER;
 use crate::node::transaction::{Key, StringExcerpt};
 use crate::types::WallMs;
@@ -49,13 +49,11 @@ impl Locked<'_> {
     /// Like [`Self::get`], for a command that needs only the length or some bytes.
     pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<StringView<'_>>, Refusal> {
         if self.string_excerpt(key).is_some() {
-            return Ok(self
-                .string_excerpt(key)
-                .map(|(it, _)| StringView::Excerpt(it)));
+            let found = self.string_excerpt(key);
+            return Ok(found.map(|(it, _)| StringView::Excerpt(it)));
         }
-        Ok(self
-            .show(key, true, true)?
-            .map(|shown| StringView::Stored(shown.value)))
+        let shown = self.show(key, Access::Value)?;
+        Ok(shown.map(|shown| StringView::Stored(shown.value)))
     }
 
     /// STRLEN. It fails like [`Self::peek`].
@@ -71,9 +69,8 @@ impl Locked<'_> {
         if let Some((excerpt, _)) = self.string_excerpt(key) {
             return Ok(*StringView::Excerpt(excerpt).read(0..MARKER.len()) == *MARKER);
         }
-        Ok(self
-            .peek(key)?
-            .is_some_and(|it| it.value.starts_with(MARKER)))
+        let shown = self.peek(key)?;
+        Ok(shown.is_some_and(|it| it.value.starts_with(MARKER)))
     }
 
     /// The excerpt that a transaction's copy of this key stands for, and the key's expiry time.
@@ -82,22 +79,12 @@ impl Locked<'_> {
         &mut self,
         key: &[u8],
     ) -> Option<(&mut StringExcerpt, Option<WallMs>)> {
-        if self
-            .stage
-            .command
-            .draft
-            .as_ref()?
-            .sources
-            .strings
-            .is_empty()
-        {
+        let draft = self.stage.command.draft.as_ref()?;
+        if draft.sources.strings.is_empty() {
             return None;
         }
-        let expiry = self
-            .peek(key)
-            .ok()?
-            .filter(|it| it.value == StringExcerpt::PLACEHOLDER)?
-            .expiry;
+        let shown = self.peek(key).ok()?;
+        let Shown { expiry, .. } = shown.filter(|it| it.value == StringExcerpt::PLACEHOLDER)?;
         let strings = &mut self.stage.command.draft.as_mut()?.sources.strings;
         let excerpt = strings.get_mut(&Key::new(self.database, key))?;
         (!excerpt.is_replaced).then_some((excerpt, expiry))

@@ -1,15 +1,24 @@
 //! Merges a collection, or a delta of one, from another replica.
 //!
-//! A delta affects only the cells that it lists.
+//! A *delta* affects only the cells (elements) that it lists. A full record also removes every cell that its history
+//! covers. `merge_arrival` is the general merge of both. Three kinds of delta have fast paths, which change nothing
+//! unless they apply:
+//!
+//! | Delta | Fast path | Compared with the general merge in |
+//! |---|---|---|
+//! | Many elements for an empty key | `try_merge_filling` | `collection/tests.rs` |
+//! | A few new values | `try_merge_puts` | `record/collection/tests/packed.rs` |
+//! | New values for fields of a packed hash | `try_merge_overwrites` | `record/collection/tests/overwrites.rs` |
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Absorbed, Incoming, NotAbsorbed, translate};
+use super::{Absorbed, Incoming, NotAbsorbed, translated_delta};
 use crate::node::keyspace::Place;
-use crate::node::keyspace::collection::finish::Settled;
+use crate::node::keyspace::collection::finish::CollectionWrite;
 use crate::node::keyspace::lazy_free::is_large;
-use crate::node::keyspace::locked::Locked;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::locked::{Locked, Readiness};
+use crate::node::keyspace::partition::Residency;
+use crate::node::keyspace::write::{Author, KnownDigests};
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
@@ -17,8 +26,7 @@ use crate::record::collection::{Arrival, Element, Fill, Filling, Puts};
 use crate::record::{self, Collection, Peek, Record};
 use crate::store::log::EntryKind;
 use crate::store::table::Entry;
-use crate::store::table::entry::{ABSENT, MINE};
-use crate::types::ActorIndex;
+use crate::store::table::entry::ABSENT;
 use crate::types::planted::{Wrong, is_planted};
 use crate::version::{Floor, History};
 
@@ -27,13 +35,13 @@ impl Locked<'_> {
     pub fn absorb_delta(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
         if Filling::is_long(incoming.record)
-            && let Some(absorbed) = self.take_filling(incoming)
+            && let Some(absorbed) = self.try_merge_filling(incoming)
         {
             return absorbed;
         }
-        let name = |actor| translate(actor, incoming.actors).ok();
-        if let Some(puts) = &Puts::read(incoming.record, name)
-            && self.take_puts(place, key, puts)
+        let translate = |actor| incoming.actor_map().index(actor).ok();
+        if let Some(puts) = &Puts::read(incoming.record, translate)
+            && self.try_merge_puts(place, key, puts)
         {
             return Ok(Absorbed::Changed { hidden: false });
         }
@@ -46,99 +54,82 @@ impl Locked<'_> {
         self.take_delta((place, key), delta)
     }
 
-    /// Whether [`Self::absorb_delta`] would report the key as cold. Nothing is merged.
-    pub fn lacks_for_delta(&mut self, incoming: &Incoming<'_>) -> bool {
+    /// Requests what [`Self::absorb_delta`] needs of the key. Nothing is merged.
+    pub(crate) fn request_for_delta(&mut self, incoming: &Incoming<'_>) -> Readiness {
         let Incoming { place, key, .. } = *incoming;
-        let is_at_hand = |keys: &Self| {
-            let known = keys
-                .partition(place.partition)
-                .look(keys.database, place.token, key);
-            matches!(known, Known::Here(_) | Known::Absent)
-        };
-        self.keyspace.may_be_cold.load(Relaxed)
-            && !is_at_hand(self)
-            && Delta::decode(incoming.record).is_ok_and(|delta| {
-                let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
-                self.lacks_cells_at((place, key), names)
-            })
+        if self.keyspace.may_be_cold.load(Relaxed)
+            && let Residency::Partly(_) | Residency::Cold | Residency::Loading =
+                self.residency(place, key)
+            && let Ok(delta) = Delta::decode(incoming.record)
+        {
+            let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
+            return self.request_cells_at(place, key, names);
+        }
+        Readiness::Ready
     }
 
     /// Merges a delta with many new elements into a key that has none. Returns `None`, and changes nothing, if the
     /// general merge is needed.
     #[cold]
-    fn take_filling(&mut self, incoming: &Incoming<'_>) -> Option<Result<Absorbed, NotAbsorbed>> {
+    fn try_merge_filling(
+        &mut self,
+        incoming: &Incoming<'_>,
+    ) -> Option<Result<Absorbed, NotAbsorbed>> {
         let Incoming { place, key, .. } = *incoming;
-        let ours = match self
-            .partition(place.partition)
-            .look(self.database, place.token, key)
-        {
+        let ours = match self.residency(place, key) {
             _ if is_planted(Wrong::ClockComesAlone) => return None,
-            Known::Absent => Record::default(),
+            Residency::Absent => Record::default(),
             // The entry of a collection does not decode as a record.
-            Known::Here(found) => record::decode(found.record()).ok()?,
-            Known::Partly(_) | Known::Cold | Known::Loading => return None,
+            Residency::Here(found) => record::decode(found.record()).ok()?,
+            Residency::Partly(_) | Residency::Cold | Residency::Loading => return None,
         };
-        let (name, mut encoded) = (|actor| translate(actor, incoming.actors).ok(), Vec::new());
-        let Filling {
-            history,
-            elements,
-            others,
-        } = Filling::read_delta(
-            incoming.record,
-            name,
-            self.keyspace.element_key(),
-            &mut encoded,
-        )?;
+        let translate = |actor| incoming.actor_map().index(actor).ok();
+        let mut encoded = Vec::new();
+        let element_key = self.keyspace.element_key();
+        let filling = Filling::read_delta(incoming.record, translate, element_key, &mut encoded)?;
+        let elements = filling.elements;
         let floor = self.floor_at(place.partition);
         let are_new = self.keyspace.flushed_by(self.database, |marker| {
             let mut dots = elements.iter().map(Element::dot);
             !dots.any(|dot| ours.history().covers(dot) || floor.covers(dot) || marker.covers(dot))
         });
         let arrival = Delta {
-            history,
-            cells: others,
+            history: filling.history,
+            cells: filling.others,
         };
         (are_new && !Collection::is_needed_for(&ours) && !arrival.omits_ttl_of(&ours)).then(|| {
-            self.merge_arrival(
-                place,
-                key,
-                arrival.into(),
-                Some(elements),
-                Shape::Delta(&encoded),
-            )
+            let shape = Shape::Delta(&encoded);
+            self.merge_arrival(place, key, arrival.into(), Some(elements), shape)
         })
     }
 
-    /// Whether [`Self::absorb`] would report the key as cold. Nothing is merged.
-    pub fn lacks_for_record(&mut self, incoming: &Incoming<'_>) -> bool {
+    /// Requests what [`Self::absorb`] needs of the key. Nothing is merged.
+    pub(crate) fn request_for_record(&mut self, incoming: &Incoming<'_>) -> Readiness {
         let Incoming { place, key, .. } = *incoming;
-        if self.lacks_cells_at((place, key), std::iter::empty()) {
-            return true;
+        if self.request_header_at(place, key).is_pending() {
+            return Readiness::Pending;
         }
         let Some(number) = self.number_of(place, key) else {
-            return false;
+            return Readiness::Ready;
         };
-        let theirs = record::decode(incoming.record).ok();
-        let theirs = theirs.and_then(|theirs| super::translated(&theirs, incoming.actors).ok());
         let (keyspace, database, now) = (self.keyspace, self.database, self.now);
         let floor = self.floor_at(place.partition);
-        let space = self.partition_mut(place.partition).space_mut(database);
-        match (space.collections.get_mut(number), theirs.map(Arrival::from)) {
-            (Some(ours), Some(arrival)) if !arrival.replaces(ours, &floor) => {
+        let ours = self.space_mut(place.partition).collections.get_mut(number);
+        match (ours, incoming.decode().map(Arrival::from)) {
+            (Some(ours), Ok(arrival)) if !arrival.replaces(ours, &floor) => {
                 if ours.needs_sieve(&arrival) {
-                    return !keyspace
-                        .incremental_deletes
-                        .is_delete_scanned(database, key, ours, &arrival, now);
+                    let scans = &keyspace.incremental_deletes;
+                    return scans.request_scan(database, key, ours, &arrival, now);
                 }
-                self.first_cold(std::iter::once(key)).is_some()
+                self.request_whole(key)
             }
-            _ => false,
+            _ => Readiness::Ready,
         }
     }
 
     /// Merges the most common delta: new values for a resident collection or a missing key. Returns false, and changes
     /// nothing, if the general merge is needed.
-    fn take_puts(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
+    fn try_merge_puts(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
         let covers = |floor: &Floor| {
             !floor.is_empty() && puts.elements.iter().any(|put| floor.covers(put.dot))
         };
@@ -147,7 +138,7 @@ impl Locked<'_> {
         {
             return false;
         }
-        if puts.are_overwrites() && self.take_overwrites(place, key, puts) {
+        if puts.are_overwrites() && self.try_merge_overwrites(place, key, puts) {
             return true;
         }
         let (database, me) = (self.database, self.keyspace.actor());
@@ -157,7 +148,7 @@ impl Locked<'_> {
         let space = partition.space_mut(database);
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
-        let mine = found.is_some_and(|found| found.is(MINE));
+        let author = Author::of(found);
         let is_new = found.map_or(is_complete, |found| found.is(ABSENT));
         let lent = if is_new {
             let mut new = Box::new(Collection::new(History::default(), 0, *element_key));
@@ -182,19 +173,19 @@ impl Locked<'_> {
             puts.encode(collection.clock(), &mut encoded);
         }
         self.trim_clock(place.partition, &mut collection);
-        let (at, shape) = ((place, key, number), Shape::Delta(&encoded));
-        self.settle(at, collection, (puts.history.last(), mine), shape);
+        let write = CollectionWrite::new(self, place, key, puts.history.last(), author);
+        self.store_collection(write, (number, collection), Shape::Delta(&encoded));
         self.detect_rollback(place, ours, puts.history.top(me));
         true
     }
 
     /// Merges new values for the fields of a packed hash, without opening it. Returns false, and changes nothing, if
     /// [`Puts::overwrite`] does not apply.
-    fn take_overwrites(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
-        let (database, used, now) = (self.database, self.used, self.now);
+    fn try_merge_overwrites(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
+        let mut write = CollectionWrite::new(self, place, key, puts.history.last(), Author::Others);
         let (token, me) = (place.token, self.keyspace.actor());
         let (partition, write_batch) = self.partition_and_write_batch(place.partition);
-        let space = partition.space_mut(database);
+        let space = partition.space_mut(write.database);
         let found = space.table.get(token, key);
         let Some(found) = found.filter(|it| !it.is(ABSENT) && !space.waiting.has_waiters(key))
         else {
@@ -205,30 +196,19 @@ impl Locked<'_> {
             write_batch.scratch.packed = buffer;
             return false;
         };
-        let settled = Settled {
-            place,
-            database,
-            key,
-            number: None,
-            last: puts.history.last(),
-            used,
-            now,
-            mine: found.is(MINE),
-            deadline: None,
-            is_noted: false,
-        };
+        write.author = Author::of(Some(found));
         let [old_clock, clock] = &merged.clocks;
         let (ours, mut delta) = (old_clock.top(me), Vec::new());
         if write_batch.has_consumer() {
             puts.encode(clock, &mut delta);
         }
         let hashes = &mut space.hashes;
-        let digests = [
-            hashes.digest_with(token, |actors| merged.old_digest(actors)),
-            hashes.digest_with(token, |actors| merged.new_digest(actors)),
-        ];
-        let record = (merged.record, digests);
-        settled.install_packed(space, write_batch, record, Shape::Delta(&delta));
+        let digests = KnownDigests {
+            old: hashes.digest_with(token, |actors| merged.old_digest(actors)),
+            new: hashes.digest_with(token, |actors| merged.new_digest(actors)),
+        };
+        let shape = Shape::Delta(&delta);
+        write.install_packed(space, write_batch, merged.record, digests, shape);
         drop(merged);
         write_batch.scratch.packed = buffer;
         observer::changed(self, place, key);
@@ -244,7 +224,7 @@ impl Locked<'_> {
     ) -> Result<Absorbed, NotAbsorbed> {
         let (place, key) = located_key;
         let names = delta.cells.iter().map(|cell| (cell.kind, &*cell.element));
-        if self.lacks_cells_at((place, key), names) {
+        if self.request_cells_at(place, key, names).is_pending() {
             return Ok(Absorbed::Cold);
         }
         let mut encoded = Vec::new();
@@ -268,7 +248,7 @@ impl Locked<'_> {
         if resident.is_some_and(|ours| arrival.replaces(ours, &floor)) {
             return self.merge_full_record(incoming, theirs);
         }
-        self.first_cold(std::iter::once(incoming.key));
+        self.request_whole(incoming.key);
         Ok(Absorbed::Cold)
     }
 
@@ -321,7 +301,7 @@ impl Locked<'_> {
         let space = self.partition_mut(place.partition).space_mut(database);
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
-        let mine = found.is_some_and(|found| found.is(MINE));
+        let author = Author::of(found);
         let present = found.filter(|found| !found.is(ABSENT)).map(Entry::record);
         let is_beside = present.is_some() && matches!(shape, Shape::Record(_));
         let lent = present.and_then(|bytes| space.collections.lend_of(bytes, &element_key));
@@ -339,28 +319,25 @@ impl Locked<'_> {
         };
         let last = arrival.history.last();
         let me = keyspace.actor();
-        let tops = (collection.clock().top(me), arrival.history.top(me));
+        let (our_latest, their_latest) = (collection.clock().top(me), arrival.history.top(me));
         let mut unchanged = Absorbed::Known;
-        let (incremental_deletes, mut end) = (&keyspace.incremental_deletes, |gone| {
-            space.drop_generation(key, gone);
-        });
+        let scans = &keyspace.incremental_deletes;
+        let mut drop_old = |gone| space.drop_generation(key, gone);
         let needs_sieve = collection.needs_sieve(&arrival);
-        let is_much = needs_sieve || is_large(&collection) || collection.is_partial();
-        let changed = if is_much && arrival.replaces(&collection, &floor) {
-            end(collection.empty(generation));
+        let is_costly_to_visit = needs_sieve || is_large(&collection) || collection.is_partial();
+        let changed = if is_costly_to_visit && arrival.replaces(&collection, &floor) {
+            // No element survives, so all are dropped at once.
+            drop_old(collection.empty(generation));
             collection.merge(&floor, arrival, Floor::NONE, &actors);
             true
         } else if !needs_sieve {
             let is_filled = fill.is_some_and(|fill| collection.fill(fill));
             collection.merge(&floor, arrival, Floor::NONE, &actors) || is_filled
-        } else if incremental_deletes.is_delete_scanned(
-            database,
-            key,
-            &mut collection,
-            &arrival,
-            now,
-        ) {
-            collection.merge_sifted(&floor, (arrival, generation), &actors, end)
+        } else if scans.request_scan(database, key, &mut collection, &arrival, now)
+            == Readiness::Ready
+        {
+            // A scan in chunks has found the survivors (`collection/incremental_delete.rs`).
+            collection.merge_sifted(&floor, (arrival, generation), &actors, drop_old)
         } else {
             unchanged = Absorbed::Cold;
             false
@@ -374,26 +351,17 @@ impl Locked<'_> {
             self.stage
                 .add_collected(place.in_database(database).with_key(key), dead);
         }
+        // The log gets the received record and not the result. This entry tells a replay to merge it with the stored
+        // key.
         if is_beside {
             self.stage.add_opaque(EntryKind::BESIDE, &[]);
         }
         self.trim_clock(place.partition, &mut collection);
-        self.settle((place, key, number), collection, (last, mine), shape);
-        self.detect_rollback(place, tops.0, tops.1);
+        let write = CollectionWrite::new(self, place, key, last, author);
+        self.store_collection(write, (number, collection), shape);
+        self.detect_rollback(place, our_latest, their_latest);
         Ok(Absorbed::Changed { hidden: false })
     }
-}
-
-/// Decodes a received delta, with local actor indexes.
-pub fn translated_delta(delta: &[u8], actors: &[ActorIndex]) -> Result<Delta, NotAbsorbed> {
-    Delta::decode(delta)?.renamed(|actor| translate(actor, actors))
-}
-
-/// The history of a received record, with local actor indexes.
-pub fn translated_clock(record: &[u8], actors: &[ActorIndex]) -> Result<History, NotAbsorbed> {
-    Ok(super::translated(&record::decode(record)?, actors)?
-        .history()
-        .clone())
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! Encodes the local copy of a key for another replica, and detects received writes that a sibling shadows.
+//!
+//! A stored history omits the dots that the partition's floor covers. A peer with a lower floor needs them, so they are
+//! *spelled out* (materialized): added to the history of the copy that is sent.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Incoming, translated};
+use super::Incoming;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::record::{self, Peek, Record};
@@ -33,8 +36,7 @@ impl Locked<'_> {
 
     /// The record of a resident key, only if it is large and shared.
     pub fn long_at(&self, place: Place, key: &[u8]) -> Option<Bytes> {
-        let space = self.partition(place.partition).space(self.database)?;
-        space.table.get(place.token, key)?.shared().cloned()
+        self.entry_at(place, key)?.shared().cloned()
     }
 
     /// The full encoded record of a resident key. `None` if it is missing, unreadable or only partly loaded.
@@ -64,23 +66,18 @@ impl Locked<'_> {
     /// The actors that may have a version in this copy of a key. `None`: it is cold or unreadable.
     pub(crate) fn writers(&mut self, key: &[u8]) -> Option<Vec<Actor>> {
         let place = self.place(key);
-        if self.lacks_cells_at((place, key), std::iter::empty()) {
+        if self.request_header_at(place, key).is_pending() {
             return None;
         }
         let indexes: BTreeSet<ActorIndex> = match self.collection_at(place, key) {
             Some(collection) => collection.clock().iter().map(|(actor, _)| actor).collect(),
-            None => self
-                .dots_at(place, key)
-                .ok()?
-                .iter()
-                .map(|dot| dot.actor)
-                .collect(),
+            None => {
+                let dots = self.dots_at(place, key).ok()?;
+                dots.iter().map(|dot| dot.actor).collect()
+            }
         };
         let actors = self.keyspace.actors.read();
-        indexes
-            .into_iter()
-            .map(|index| actors.actor(index))
-            .collect()
+        indexes.into_iter().map(|it| actors.actor(it)).collect()
     }
 
     /// Like [`Self::spelled_at`], with a part of the floor.
@@ -107,6 +104,33 @@ impl Locked<'_> {
         Some(with_floor(record, floor))
     }
 
+    /// Our copy of a key, for the peer that sent `theirs`. Its history includes the peer's dots that our floor covers,
+    /// even if no record is left here.
+    pub fn copy_against(&self, theirs: &Incoming<'_>) -> Option<Vec<u8>> {
+        let Incoming { place, key, .. } = *theirs;
+        let ours = self.encoded_at(place, key);
+        let floor = &self.partition(place.partition).floor;
+        if floor.is_empty() || theirs.record.is_empty() {
+            return ours.map(Cow::into_owned);
+        }
+        let theirs = theirs.decode().ok()?;
+        let dots: Vec<Dot> = theirs.dots().collect();
+        let mut record = match ours {
+            Some(bytes) => record::decode(&bytes).ok()?,
+            None => Record::default(),
+        };
+        record.spell_out(floor, &dots);
+        let mut encoded = Vec::new();
+        record::encode(&record, &mut encoded);
+        (!record.is_empty()).then_some(encoded)
+    }
+
+    /// Is there any version of a resident key, live or dead?
+    pub fn has_versions(&self, place: Place, key: &[u8]) -> bool {
+        self.collection_at(place, key).is_some()
+            || self.dots_at(place, key).is_ok_and(|dots| !dots.is_empty())
+    }
+
     /// Whether reading the key from disk has failed. It must then not be reported as absent.
     pub fn is_unreadable(&self, place: Place, key: &[u8]) -> bool {
         self.record_bytes_at(place, key) == Some(record::UNREADABLE)
@@ -121,13 +145,11 @@ impl Locked<'_> {
         if !matches!(record::peek(bytes), Ok(Peek::General)) || record::plain_dot(bytes).is_some() {
             return false;
         }
-        let theirs = record::decode(incoming.record).ok();
-        let theirs = theirs.and_then(|theirs| translated(&theirs, incoming.actors).ok());
-        let (Some(theirs), Ok(ours)) = (theirs, record::decode(bytes)) else {
+        let (Ok(theirs), Ok(ours)) = (incoming.decode(), record::decode(bytes)) else {
             return false;
         };
         let arrived: Vec<Dot> = theirs.dots().collect();
-        !adds(&theirs) && self.is_shadowed(&arrived, &ours)
+        !is_increment(&theirs) && self.is_shadowed(&arrived, &ours)
     }
 
     /// Whether a received version is live in the record, but is not its winner.
@@ -140,7 +162,7 @@ impl Locked<'_> {
 }
 
 /// Whether the record's latest write is an increment. Increments add up, so no sibling shadows them.
-pub(super) fn adds(record: &Record) -> bool {
+pub(super) fn is_increment(record: &Record) -> bool {
     let last = record.latest();
     last.is_some_and(|last| last.counts.run.is_some())
 }

@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use super::Locked;
 use super::stored::{Found, Where, stored};
-use crate::node::keyspace::merge::digest_in;
+use crate::node::keyspace::digest::digest_in;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, WriteBatch};
 use crate::protocol::partition_sync::{Held, Place, Stretch};

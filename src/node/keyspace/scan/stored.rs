@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::keyspace::Keyspace;
-use crate::node::keyspace::merge::{digest_of, digest_of_dots};
+use crate::node::keyspace::digest::{digest_of, digest_of_dots};
 use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::collection::stored::{Head, StoredDigest};
 use crate::store::key::{

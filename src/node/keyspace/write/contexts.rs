@@ -1,20 +1,26 @@
-//! Writes with a causal context, which supersede exactly the versions that it covers.
+//! PUTCTX and DELCTX: writes that supersede exactly the versions that a client has read.
+//!
+//! The client returns the causal *context* of its read. Suppose that it has read the siblings `a` and `b`, and `c` has
+//! arrived since. Its write `d` removes `a` and `b`, and leaves the siblings `c` and `d`. A plain SET would remove all
+//! three. The context joins the record's history, so the other replicas remove `a` and `b` too, even if those arrive
+//! later.
 
 use bytes::Bytes;
 
-use super::{Trimmer, dots};
+use super::{Author, Trimmer, dots};
 use crate::node::keyspace::Place;
-use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::keyspace::collection::finish::CollectionWrite;
+use crate::node::keyspace::locked::{Locked, Readiness, Refusal};
 use crate::node::sim_hooks::{injected_bugs, observer};
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Arrival;
 use crate::record::{self, Kind, Payload, Record, SIBLINGS_MAX};
 use crate::store::log::EntryKind;
-use crate::types::WallMs;
+use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, History};
 
 impl Locked<'_> {
-    /// PUTCTX and DELCTX: supersedes exactly what `context` has seen. Returns the record after the
+    /// Writes a value, or a tombstone for `None`, over the versions that `context` covers. Returns the record after the
     /// write and the dot of the new version.
     pub fn write_with_context(
         &mut self,
@@ -30,20 +36,23 @@ impl Locked<'_> {
             return Ok(self.write_over_all(place, key, clock, context, value, expiry));
         }
         let mut record = self.record(key)?;
+        // A counter has increments that the client has not seen. Its total becomes a value of its own, and so a
+        // sibling.
         if record.has_runs_beyond(context) {
             let mint = self.mint_for(place, key, record.history());
             record.settle(mint, &self.keyspace.actors.read());
         }
         let before = record.sibling_count();
         let after = record.sibling_count_after(context);
+        // Merges can exceed the limit. A write that adds no sibling must then still succeed.
         if after > SIBLINGS_MAX && after > before {
             return Err(Refusal::TooManySiblings(before));
         }
         let mint = self.mint_for(place, key, record.history());
         observer::has_seen(self, key, context);
-        let wrong = injected_bugs::context(&record, context, mint);
-        let context = wrong.as_ref().unwrap_or(context);
-        let seen = dots(&record);
+        let injected = injected_bugs::context(&record, context, mint);
+        let context = injected.as_ref().unwrap_or(context);
+        let old_dots = dots(&record);
         match value {
             Some(value) => {
                 let payload = Payload::value(value.to_vec()).expiring(expiry);
@@ -53,14 +62,20 @@ impl Locked<'_> {
         }
         record.backdate(mint.dot, self.backdated);
         self.note_siblings(key, before, after);
-        Trimmer::at(self, place).trim(&mut record, &seen);
-        self.stage.set_exact(true);
-        self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.set_exact(false);
+        Trimmer::at(self, place).trim(&mut record, &old_dots);
+        self.put_exact(place, key, &record, mint.dot.hlc);
         Ok((record, mint.dot))
     }
 
-    /// The fast path for a context that covers a whole collection. It visits no element.
+    /// Stores a write that is never restamped: the client's next context will name its dot.
+    fn put_exact(&mut self, place: Place, key: &[u8], record: &Record, hlc: Hlc) {
+        self.stage.set_exact(true);
+        self.put_record(place, key, record, hlc);
+        self.stage.set_exact(false);
+    }
+
+    /// The fast path for a context that covers a whole collection. The general path would remove every element, so this
+    /// one starts from the collection's history (`clock`) alone.
     fn write_over_all(
         &mut self,
         place: Place,
@@ -79,9 +94,7 @@ impl Locked<'_> {
             None => record.cover(mint),
         }
         record.backdate(mint.dot, self.backdated);
-        self.stage.set_exact(true);
-        self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.set_exact(false);
+        self.put_exact(place, key, &record, mint.dot.hlc);
         (record, mint.dot)
     }
 
@@ -98,15 +111,14 @@ impl Locked<'_> {
     /// DELCTX of a key that [is partly seen](Self::is_partly_seen_by). Returns the delete's dot, or `None` if the
     /// caller must [load](crate::node::Node::load) the key and retry.
     pub fn delete_seen(&mut self, key: &[u8], context: &History) -> Option<Dot> {
-        let (keyspace, place, database, now) =
-            (self.keyspace, self.place(key), self.database, self.now);
-        let (number, mut arrival) = (self.number_of(place, key)?, removal(context));
-        let space = self.partition_mut(place.partition).space_mut(database);
+        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let place = self.place(key);
+        let number = self.number_of(place, key)?;
+        let mut arrival = removal(context);
+        let space = self.space_mut(place.partition);
         let ours = space.collections.get_mut(number)?;
-        if !keyspace
-            .incremental_deletes
-            .is_delete_scanned(database, key, ours, &arrival, now)
-        {
+        let scans = &keyspace.incremental_deletes;
+        if scans.request_scan(database, key, ours, &arrival, now) == Readiness::Pending {
             return None;
         }
         let clock = ours.clock().clone();
@@ -116,10 +128,8 @@ impl Locked<'_> {
         arrival.history.insert(mint.dot.actor, mint.interval());
         // Only the delete's history is logged and replicated, without the surviving elements.
         let mut encoded = Vec::new();
-        record::encode(
-            &Record::from_parts(arrival.history.clone(), Vec::new()),
-            &mut encoded,
-        );
+        let delete = Record::from_parts(arrival.history.clone(), Vec::new());
+        record::encode(&delete, &mut encoded);
         let (floor, generation) = (self.floor_at(place.partition), self.stage.sampler.bits());
         let space = self.partition_mut(place.partition).space_mut(database);
         space.will_change(place.token, key);
@@ -128,8 +138,8 @@ impl Locked<'_> {
         ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);
         self.stage.add_opaque(EntryKind::BESIDE, &[]);
         self.stage.set_exact(true);
-        let (at, shape) = ((place, key, Some(number)), Shape::Record(&encoded));
-        self.settle(at, ours, (mint.dot.hlc, true), shape);
+        let write = CollectionWrite::new(self, place, key, mint.dot.hlc, Author::ThisNode);
+        self.store_collection(write, (Some(number), ours), Shape::Record(&encoded));
         self.stage.set_exact(false);
         Some(mint.dot)
     }
@@ -150,13 +160,11 @@ impl Locked<'_> {
         let mut record = self.record(key)?;
         let place = self.place(key);
         let mint = self.mint_for(place, key, record.history());
-        let seen = dots(&record);
+        let old_dots = dots(&record);
         observer::has_seen(self, key, context);
         record.delete_kind(context, mint, kind);
-        Trimmer::at(self, place).trim(&mut record, &seen);
-        self.stage.set_exact(true);
-        self.put_record(place, key, &record, mint.dot.hlc);
-        self.stage.set_exact(false);
+        Trimmer::at(self, place).trim(&mut record, &old_dots);
+        self.put_exact(place, key, &record, mint.dot.hlc);
         Ok(())
     }
 }

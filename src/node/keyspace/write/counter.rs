@@ -2,10 +2,13 @@
 //!
 //! If only this node has written a counter, INCR rewrites its digits and timestamp without decoding it, as SET would.
 //! Other counters go through [`Record::increment`](crate::record::Record::increment).
+//!
+//! A counter is a base value plus one *run* for each actor, which sums that actor's increments (`record/counter.rs`).
+//! So concurrent increments add up.
 
 use bytes::Bytes;
 
-use super::{Trimmer, dots};
+use super::{Author, Trimmer, dots};
 use crate::datatypes::string::parse_integer;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
@@ -29,10 +32,9 @@ enum Found<'r> {
 impl<'r> Found<'r> {
     #[inline]
     fn at(locked: &'r Locked<'_>, place: Place, key: &[u8]) -> Result<Self, Refusal> {
-        let space = locked.partition(place.partition).space(locked.database);
-        let found = space.and_then(|space| space.table.get(place.token, key));
+        let found = locked.entry_at(place, key);
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            let begins = locked.may_extend(place, key, false);
+            let begins = locked.may_extend(place, key, Author::Others);
             let is_plain = begins && locked.policy_expiry(key).is_none();
             return Ok(if is_plain { Self::Nothing } else { Self::Other });
         };
@@ -40,7 +42,7 @@ impl<'r> Found<'r> {
             Peek::Simple(simple)
                 if simple.value.is_some()
                     && simple.expiry.is_none_or(|at| locked.now < at)
-                    && locked.may_extend(place, key, found.is(entry::MINE))
+                    && locked.may_extend(place, key, Author::of(Some(found)))
                     && simple.dot.actor == locked.keyspace.actor() =>
             {
                 Self::Ours(simple)
@@ -98,7 +100,7 @@ impl Locked<'_> {
             value: Some(digits.format(total).as_bytes()),
             counted: Some(counted),
         };
-        self.put_simple(place, key, &simple, true);
+        self.put_simple(place, key, &simple, Author::ThisNode);
         Ok(total)
     }
 
@@ -126,7 +128,7 @@ impl Locked<'_> {
             value: Some(&digits),
             counted: Some(counted),
         };
-        self.put_simple(place, key, &simple, true);
+        self.put_simple(place, key, &simple, Author::ThisNode);
         Ok(true)
     }
 
@@ -164,10 +166,8 @@ impl Locked<'_> {
         if shown.is_some() {
             self.resolve_counter(key, before)?;
         }
-        let mut record = match self.collection_header(place, key) {
-            Some(apart) => apart,
-            None => self.record(key)?,
-        };
+        let header = self.collection_header(place, key);
+        let mut record = header.map_or_else(|| self.record(key), Ok)?;
         let expiry = match &shown {
             Some((_, expiry)) => *expiry,
             None => self.policy_expiry(key),
@@ -176,16 +176,15 @@ impl Locked<'_> {
         let settled = settled.as_deref().unwrap_or(Floor::NONE);
         let seen = dots(&record);
         let is_others = |dot: &Dot| dot.actor != self.keyspace.actor();
+        // The increment will fold the other actors' versions into its own if none of them can still change.
         let folds = record.dots().any(|dot| is_others(&dot))
             && record
                 .dots()
                 .filter(is_others)
                 .all(|dot| settled.covers(dot));
         let (siblings, mut begins) = (record.sibling_count(), shown.is_none());
-        let is_merged = self
-            .keyspace
-            .merge_function(key, &record, self.now)
-            .is_some();
+        let keyspace = self.keyspace;
+        let is_merged = keyspace.merge_function(key, &record, self.now).is_some();
         if is_merged && let Some(draft) = &mut self.stage.command.draft {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.replaced(self.database, key);

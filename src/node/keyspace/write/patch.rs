@@ -8,16 +8,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::{Deadline, Trimmer};
+use super::{Author, Deadline, Trimmer};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed, translate};
+use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
 use crate::node::keyspace::policy::Conflict;
 use crate::node::transaction::holds_base;
 use crate::record::{self, Patch, Piece, Plain, length_with, write_pieces};
-use crate::store::table::entry::{self, Splice};
-use crate::types::ActorIndex;
-use crate::version::{Dot, History};
+use crate::store::table::entry::Splice;
+use crate::version::Dot;
 
 /// For shorter strings, a patch with its overhead saves nothing.
 pub(in crate::node) const LONG_BYTES: usize = 2_048;
@@ -86,9 +85,9 @@ impl Locked<'_> {
     /// holder (`node/transaction/bases.rs`).
     pub fn absorb_patch(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
-        let translated = translated_patch(incoming.record, incoming.actors)?;
+        let translated = incoming.actor_map().encoded_patch(incoming.record)?;
         let patch = Patch::decode(&translated)?;
-        if self.first_cold(std::iter::once(key)).is_some() {
+        if self.request_whole(key).is_pending() {
             return Ok(Absorbed::Cold);
         }
         if patch.made == patch.changed {
@@ -138,10 +137,8 @@ impl<'l, 'a> LongString<'l, 'a> {
         if self.edit(pieces, deadline) {
             return Ok(());
         }
-        let mut value = self
-            .locked
-            .get(self.key)?
-            .map_or_else(Vec::new, |shown| shown.value.to_vec());
+        let shown = self.locked.get(self.key)?;
+        let mut value = shown.map_or_else(Vec::new, |shown| shown.value.to_vec());
         write_pieces(&mut value, pieces);
         let key = self.key;
         self.with_part(value.len(), pieces, |locked| {
@@ -194,21 +191,30 @@ impl<'l, 'a> LongString<'l, 'a> {
             }
         }
         let length = length_with(old.length, pieces);
-        self.splice(place, &old, Outline { hollow, length }, pieces, true);
+        self.splice(
+            place,
+            &old,
+            Outline { hollow, length },
+            pieces,
+            Author::ThisNode,
+        );
         true
     }
 
+    /// Gives the stored record a new head and these pieces, without copying the rest of its value.
     fn splice(
         &mut self,
         place: Place,
         old: &Outline,
         Outline { mut hollow, length }: Outline,
         pieces: &[Piece<'_>],
-        mine: bool,
+        author: Author,
     ) {
         self.locked
             .keep_base(place, self.key, |dot| hollow.history.covers(dot));
-        let mut write = self.locked.write_of(place, self.key, &hollow.version, mine);
+        let mut write = self
+            .locked
+            .write_of(place, self.key, &hollow.version, author);
         write.hlc = write.hlc.max(hollow.history.last());
         if !hollow.is_simple() {
             hollow.history = Trimmer::at(self.locked, place).trimmed(hollow.history);
@@ -220,10 +226,11 @@ impl<'l, 'a> LongString<'l, 'a> {
             pieces,
         };
         self.begin_part(old.dot(), pieces);
-        self.locked.enter(&write, splice);
+        self.locked.install(&write, splice);
         self.locked.stage.parts.end();
     }
 
+    /// Tells the write batch that the next record differs from the version `base` only in these pieces.
     fn begin_part(&mut self, base: Dot, pieces: &[Piece<'_>]) {
         let resets = self.locked.keyspace.resets.load(Ordering::Acquire);
         self.locked.stage.parts.begin(base, pieces, resets);
@@ -233,30 +240,19 @@ impl<'l, 'a> LongString<'l, 'a> {
     /// records.
     pub(in crate::node) fn outline(&mut self) -> Option<Outline> {
         let place = self.locked.place(self.key);
-        let record = self
-            .locked
-            .record_bytes_at(place, self.key)
-            .filter(|it| it.len() >= LONG_BYTES)?;
-        Outline::of(record).filter(|it| {
-            it.hollow
-                .version
-                .expiry
-                .is_none_or(|at| self.locked.now < at)
+        let record = self.locked.record_bytes_at(place, self.key);
+        Outline::of(record.filter(|it| it.len() >= LONG_BYTES)?).filter(|it| {
+            let expiry = it.hollow.version.expiry;
+            expiry.is_none_or(|at| self.locked.now < at)
                 && self.locked.keyspace.policies.load().of(self.key).conflict != Conflict::Siblings
         })
     }
 
     /// Like [`Self::outline`], with a reference to the value. While that exists, an edit must copy the value.
     pub(in crate::node) fn share(&mut self) -> Option<(Outline, Bytes)> {
-        let (outline, place, database) = (
-            self.outline()?,
-            self.locked.place(self.key),
-            self.locked.database,
-        );
-        let space = self
-            .locked
-            .partition_mut(place.partition)
-            .space_mut(database);
+        let outline = self.outline()?;
+        let place = self.locked.place(self.key);
+        let space = self.locked.space_mut(place.partition);
         let record = space.table.get_mut(place.token, self.key, false)?.share();
         let value = record.slice(record.len() - outline.length..);
         Some((outline, value))
@@ -264,12 +260,8 @@ impl<'l, 'a> LongString<'l, 'a> {
 
     /// Applies a translated patch in place. `None`: it needs the general merge.
     fn apply(&mut self, place: Place, patch: &Patch<'_>) -> Option<()> {
-        let space = self
-            .locked
-            .partition(place.partition)
-            .space(self.locked.database)?;
-        let found = space.table.get(place.token, self.key)?;
-        let (old, mine) = (Outline::of(found.record())?, found.is(entry::MINE));
+        let found = self.locked.entry_at(place, self.key)?;
+        let (old, author) = (Outline::of(found.record())?, Author::of(Some(found)));
         let new = old.after(patch)?;
         let stays_simple = old.hollow.is_simple() && new.hollow.is_simple();
         let is_settled = |dot| {
@@ -279,32 +271,9 @@ impl<'l, 'a> LongString<'l, 'a> {
             return None;
         }
         let me = self.locked.keyspace.actor();
-        self.locked.detect_rollback(
-            place,
-            old.hollow.history.top(me),
-            new.hollow.history.top(me),
-        );
-        self.splice(place, &old, new, &patch.pieces(), mine);
+        let [ours, theirs] = [&old, &new].map(|it| it.hollow.history.top(me));
+        self.locked.detect_rollback(place, ours, theirs);
+        self.splice(place, &old, new, &patch.pieces(), author);
         Some(())
     }
-}
-
-/// Re-encodes a received patch with local actor indexes.
-pub(in crate::node) fn translated_patch(
-    bytes: &[u8],
-    actors: &[ActorIndex],
-) -> Result<Vec<u8>, NotAbsorbed> {
-    let ours = |dot: Dot| translate(dot.actor, actors).map(|actor| Dot::new(actor, dot.hlc));
-    let patch = Patch::decode(bytes)?;
-    let (mut new, mut history) = (patch.hollow()?, History::default());
-    for (actor, interval) in new.history.iter() {
-        history.insert(translate(actor, actors)?, interval);
-    }
-    (new.history, new.version.dot) = (history, ours(new.version.dot)?);
-    Ok(Patch::between(
-        ours(patch.changed)?,
-        &new,
-        patch.value_len(),
-        &patch.pieces(),
-    ))
 }

@@ -4,26 +4,25 @@
 //! every SET meets one, on the seat and on the replicas. They are rewritten without full decoding. Anything more
 //! complex falls back to the general path.
 //!
-//! The flag `mine` is stored with the record. It says that this node has written the key and has not dropped it since.
+//! The tests `the_fast_overwrites_agree_with_the_general_one` and `the_fast_path_agrees_with_the_general_merge` compare
+//! the results.
 
-use super::Trimmer;
+use super::{Author, NewVersion, Trimmer};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::large_values::AHEAD_BYTES;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed, translate};
+use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
 use crate::record::{self, Plain, Simple};
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Hlc, WallMs};
-use crate::version::{Dot, History};
+
+use crate::version::History;
 
 /// Overwrites a plain record. Returns false, and changes nothing, if the general path is needed.
-pub(super) fn overwrite_plain(
+pub(super) fn try_overwrite_plain(
     locked: &mut Locked<'_>,
     place: Place,
     key: &[u8],
-    value: Option<&[u8]>,
-    expiry: Option<WallMs>,
-    stamp: Option<Hlc>,
+    new: NewVersion<'_>,
 ) -> Result<bool, Refusal> {
     let Some(bytes) = locked.record_bytes_at(place, key) else {
         return Ok(false);
@@ -41,14 +40,8 @@ pub(super) fn overwrite_plain(
     }
     let mint = locked.mint_for(place, key, &history);
     history.insert(mint.dot.actor, mint.interval());
-    let version = Simple {
-        dot: mint.dot,
-        stamp: stamp.unwrap_or(mint.dot.hlc),
-        expiry,
-        value,
-        counted: None,
-    };
-    put_plain(locked, place, key, history, version, true);
+    let version = new.with_dot(mint.dot);
+    put_plain(locked, place, key, history, version, Author::ThisNode);
     Ok(true)
 }
 
@@ -57,7 +50,7 @@ pub(super) fn overwrite_plain(
 pub(in crate::node::keyspace) fn merge_plain(
     locked: &mut Locked<'_>,
     incoming: &Incoming<'_>,
-    mine: bool,
+    author: Author,
 ) -> Result<Option<Absorbed>, NotAbsorbed> {
     let Incoming { place, key, .. } = *incoming;
     let theirs = record::plain(incoming.record)?;
@@ -70,12 +63,8 @@ pub(in crate::node::keyspace) fn merge_plain(
     let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
         return Ok(None);
     };
-    let mut history = History::default();
-    for (actor, interval) in theirs.history.iter() {
-        history.insert(translate(actor, incoming.actors)?, interval);
-    }
-    let actor = translate(theirs.version.dot.actor, incoming.actors)?;
-    let dot = Dot::new(actor, theirs.version.dot.hlc);
+    let mut history = incoming.actor_map().history(&theirs.history)?;
+    let dot = incoming.actor_map().dot(theirs.version.dot)?;
     let old = ours.version.dot;
     let supersedes = history.covers(old) && !ours.history.covers(dot);
     // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
@@ -100,7 +89,7 @@ pub(in crate::node::keyspace) fn merge_plain(
         dot,
         ..theirs.version
     };
-    put_plain(locked, place, key, history, version, mine);
+    put_plain(locked, place, key, history, version, author);
     Ok(Some(Absorbed::Changed { hidden: false }))
 }
 
@@ -110,24 +99,22 @@ fn put_plain(
     key: &[u8],
     history: History,
     version: Simple<'_>,
-    mine: bool,
+    author: Author,
 ) {
     /// Enough for a history of three actors and a version's header.
     const HEAD_BYTES: usize = 64;
     // If an intent holds a patch to the old value, save that value before it is replaced.
     locked.keep_base(place, key, |dot| history.covers(dot));
-    let newest_hlc = history.last().max(version.dot.hlc);
+    let mut write = locked.write_of(place, key, &version, author);
+    write.hlc = write.hlc.max(history.last());
     let history = Trimmer::at(locked, place).trimmed(history);
-    let (plain, live_and_expiry) = (
-        Plain { history, version },
-        (version.value.is_some(), version.expiry),
-    );
+    let plain = Plain { history, version };
     if let Some(shared) = locked.stage.ahead.take_plain(&plain) {
-        return locked.put_encoded(place, key, shared, live_and_expiry, newest_hlc, mine);
+        return locked.put_encoded(&write, shared);
     }
     let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
     plain.encode(&mut encoded);
-    locked.put_encoded(place, key, encoded, live_and_expiry, newest_hlc, mine);
+    locked.put_encoded(&write, encoded);
 }
 
 #[cfg(test)]
@@ -140,8 +127,8 @@ mod tests {
     use super::*;
     use crate::node::keyspace::fixture::Fixture;
     use crate::record::{Kind, Payload, Record};
-    use crate::types::ActorIndex;
-    use crate::version::{Floor, Interval, Mint};
+    use crate::types::{ActorIndex, Hlc, WallMs};
+    use crate::version::{Dot, Floor, Interval, Mint};
 
     /// A record with one version and a history of several actors.
     fn any_record() -> impl Strategy<Value = Record> {
@@ -188,6 +175,30 @@ mod tests {
         }
 
         #[test]
+        fn the_fast_overwrites_agree_with_the_general_one(
+            old in prop::option::of(any_record()),
+            writes in prop::collection::vec(0..3_usize, 1..4),
+        ) {
+            let versions = [
+                NewVersion::TOMBSTONE,
+                NewVersion::new(Some(b"v"), None),
+                NewVersion::new(Some(b"w"), Some(WallMs(1 << 42))),
+            ];
+            let (mut fast, mut general) = (Fixture::new(4, false), Fixture::new(4, false));
+            let place = general.keyspace.place(b"k");
+            if let Some(old) = &old {
+                fast.run(|locked| locked.put_whole(b"k", old));
+                general.run(|locked| locked.put_whole(b"k", old));
+            }
+            for new in writes.into_iter().map(|it| versions[it]) {
+                fast.run(|l| l.overwrite(b"k", new)).expect("decodes");
+                general.run(|l| l.overwrite_general(place, b"k", new)).expect("decodes");
+                prop_assert_eq!(fast.run(|l| l.record(b"k")), general.run(|l| l.record(b"k")));
+                prop_assert_eq!(fast.count(), general.count());
+            }
+        }
+
+        #[test]
         fn the_fast_path_agrees_with_the_general_merge(
             ours in any_record(),
             theirs in any_record(),
@@ -198,7 +209,7 @@ mod tests {
             let actors: Vec<ActorIndex> = (0..4).map(ActorIndex).collect();
             let bytes = encoded(&theirs);
             let incoming = Incoming { place, key: b"k", record: &bytes, actors: &actors };
-            let taken = fixture.run(|locked| merge_plain(locked, &incoming, false));
+            let taken = fixture.run(|locked| merge_plain(locked, &incoming, Author::Others));
             let after = fixture.run(|locked| locked.record(b"k")).expect("decodes");
             let mut merged = ours.clone();
             merged.merge_into(Floor::NONE, theirs, Floor::NONE);
@@ -256,7 +267,7 @@ mod tests {
             counted: None,
         };
         let newest = fixture.run(|locked| {
-            put_plain(locked, place, b"k", history, version, false);
+            put_plain(locked, place, b"k", history, version, Author::Others);
             let space = locked.partition(place.partition).space(locked.database);
             space.map(|space| space.newest)
         });
@@ -276,7 +287,8 @@ mod tests {
         });
         fixture.run(|locked| locked.put_whole(b"k", &past));
         let place = fixture.keyspace.place(b"k");
-        let done = fixture.run(|l| overwrite_plain(l, place, b"k", Some(b"new"), None, None));
+        let done = fixture
+            .run(|l| try_overwrite_plain(l, place, b"k", NewVersion::new(Some(b"new"), None)));
         assert_eq!(done, Ok(true));
         let record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
         assert!(record.history().covers(theirs));

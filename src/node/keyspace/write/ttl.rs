@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::patch::LongString;
-use super::{Trimmer, dots};
+use super::{NewVersion, Trimmer, dots};
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::Kind;
 use crate::types::planted::{Wrong, inject};
@@ -17,8 +17,10 @@ impl Locked<'_> {
         Some(WallMs(self.now.0.saturating_add(ttl.saturating_mul(1_000))))
     }
 
-    /// EXPIRE, PERSIST, GETEX: writes a version with a new expiry time, and the same value and LWW timestamp.
+    /// EXPIRE, PERSIST, GETEX: writes a version with a new expiry time, and the same value and LWW timestamp. Returns
+    /// whether the key exists.
     pub fn set_expiry(&mut self, key: &[u8], expiry: Option<WallMs>) -> Result<bool, Refusal> {
+        // Two fast paths avoid decoding the record: a counter of this node, and a long string.
         if let Some(at) = expiry
             && !self.runs_on_copies()
             && self.expire_counter(key, at)?
@@ -28,12 +30,9 @@ impl Locked<'_> {
         if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {
             return Ok(true);
         }
-        match self.kind(key)? {
-            Some(kind) if kind != Kind::String => {
-                self.change(key, kind)?.set_deadline(expiry);
-                return Ok(true);
-            }
-            _ => {}
+        if let Some(kind) = self.kind(key)?.filter(|kind| *kind != Kind::String) {
+            self.change(key, kind)?.set_deadline(expiry);
+            return Ok(true);
         }
         let mut record = self.record(key)?;
         let now = self.now;
@@ -53,7 +52,7 @@ impl Locked<'_> {
                 }
             }
             return self
-                .overwrite(key, Some(&merged), expiry, None)
+                .overwrite(key, NewVersion::new(Some(&merged), expiry))
                 .map(|()| true);
         }
         if record.sibling_count() > 1 || record.is_counted() {
@@ -76,11 +75,13 @@ impl Locked<'_> {
         let Some(only) = only.filter(|version| version.is_live(now)) else {
             return Ok(false);
         };
+        // The version keeps its stamp, so that it cannot outrank a later value that this node has not seen.
         let (value, stamp) = (only.value.clone(), Some(only.stamp));
         inject!(Wrong::ExpireIsAWrite, stamp = None);
         let length = value.as_ref().map_or(0, Bytes::len);
         LongString::at(self, key).with_part(length, &[], |locked| {
-            locked.overwrite(key, value.as_deref(), expiry, stamp)
+            let new = NewVersion::new(value.as_deref(), expiry);
+            locked.overwrite(key, NewVersion { stamp, ..new })
         })?;
         Ok(true)
     }

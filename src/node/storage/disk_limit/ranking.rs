@@ -294,9 +294,7 @@ impl DiskEngine {
         let partition = self.keyspace.lock(id);
         let uses = self.disk_limit.uses.lock();
         keys.retain_mut(|it| {
-            let found = partition
-                .space(it.key.database)
-                .and_then(|space| space.table.get(it.token, &it.key.name));
+            let found = partition.entry(it.key.database, it.token, &it.key.name);
             let cold = || {
                 uses.recent
                     .get(&it.token)

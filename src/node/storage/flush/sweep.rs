@@ -503,9 +503,7 @@ impl DiskEngine {
 
 /// Whether the memtable has a version of the key that the next flush will store.
 fn is_dirty(partition: &Partition, key_ref: KeyRef<'_>) -> bool {
-    let found = partition
-        .space(key_ref.database)
-        .and_then(|it| it.table.get(key_ref.token, key_ref.key));
+    let found = partition.entry(key_ref.database, key_ref.token, key_ref.key);
     found.is_some_and(|it| it.is(entry::DIRTY))
 }
 

@@ -10,7 +10,7 @@ use super::dense_read::{ENTRIES_PER_KEY_MAX, KEYS_MIN};
 use super::loader::BATCH_BYTES;
 use crate::node::Node;
 use crate::node::keyspace::Keyspace;
-use crate::node::keyspace::partition::{Cells, Known};
+use crate::node::keyspace::partition::{Cells, Residency};
 use crate::node::storage::{CacheHold, DiskEngine};
 use crate::record::Kind;
 use crate::types::{Database, KeyRef, OwnedKey};
@@ -105,8 +105,8 @@ impl<'k> LoadBatch<'k> {
         let key_ref = self.keyspace.locate(database, key);
         let partition = self.keyspace.lock(key_ref.partition);
         let partly = match partition.look_up(key_ref) {
-            Known::Cold => None,
-            Known::Partly(collection) if !collection.is_doubtful() => Some(collection),
+            Residency::Cold => None,
+            Residency::Partly(collection) if !collection.is_doubtful() => Some(collection),
             _ => return,
         };
         let cells = cells.into_iter();
@@ -267,7 +267,7 @@ impl Keyspace {
         self.lock_unless_busy(place.partition)
             .is_ok_and(|partition| {
                 let known = partition.look(database, place.token, key);
-                matches!(known, Known::Here(found) if found.bytes() >= BATCH_BYTES)
+                matches!(known, Residency::Here(found) if found.bytes() >= BATCH_BYTES)
             })
     }
 }

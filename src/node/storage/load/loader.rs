@@ -26,7 +26,7 @@ use super::point_read::{PendingRead, take_placeholder, unreadable_marker};
 use super::readers::Readers;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::collection::slab::serial;
-use crate::node::keyspace::partition::{Cells, Known, Partition, Space};
+use crate::node::keyspace::partition::{Cells, Partition, Residency, Space};
 use crate::record::collection::Lack;
 use crate::record::{self, CodecError};
 use crate::store::table::{Entry, entry};
@@ -83,7 +83,8 @@ pub(in crate::node::storage) struct Loads {
 impl Loads {
     /// Whether a cold key of this locked partition is being read.
     pub(super) fn has_placeholder_in(&self, partition: &Partition) -> bool {
-        let is_loading = |key: &OwnedKey| matches!(partition.look_up(key.to_ref()), Known::Loading);
+        let is_loading =
+            |key: &OwnedKey| matches!(partition.look_up(key.to_ref()), Residency::Loading);
         self.waiting.lock().keys().any(is_loading)
     }
 
@@ -134,12 +135,12 @@ impl Extent {
             _ => {}
         }
         Some(match (partition.look_up(key_ref), wanted) {
-            (Known::Partly(part), wanted) => Self::More(PartialTarget::new(part), wanted?),
-            (Known::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
-            (Known::Cold, None | Some(Lack::All)) => Self::Whole,
+            (Residency::Partly(part), wanted) => Self::More(PartialTarget::new(part), wanted?),
+            (Residency::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
+            (Residency::Cold, None | Some(Lack::All)) => Self::Whole,
             // It was evicted meanwhile. The command requests its range again once the header is loaded.
-            (Known::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
-            (Known::Here(_) | Known::Absent | Known::Loading, _) => return None,
+            (Residency::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
+            (Residency::Here(_) | Residency::Absent | Residency::Loading, _) => return None,
         })
     }
 }
@@ -232,10 +233,10 @@ impl Loader {
         let is_required = need.is_required;
         let extent = Extent::take(&mut partition, key_ref, need);
         let known = partition.look_up(key_ref);
-        if matches!(known, Known::Here(_) | Known::Absent) {
+        if matches!(known, Residency::Here(_) | Residency::Absent) {
             return None;
         }
-        let (key, is_cold) = (OwnedKey::from(key_ref), matches!(known, Known::Cold));
+        let (key, is_cold) = (OwnedKey::from(key_ref), matches!(known, Residency::Cold));
         let mut all_waiting = self.loads.waiting.lock();
         // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
         let (waiting, read) = match extent.filter(|_| is_cold || !all_waiting.contains_key(&key)) {
@@ -276,7 +277,7 @@ impl Loader {
     ) -> bool {
         let key_ref = keyspace.locate(database, key);
         let mut partition = keyspace.lock(key_ref.partition);
-        if !matches!(partition.look_up(key_ref), Known::Cold) {
+        if !matches!(partition.look_up(key_ref), Residency::Cold) {
             return false;
         }
         let mut all_waiting = self.loads.waiting.lock();

@@ -9,7 +9,7 @@ use super::loader::TreeReader;
 use super::point_read::{in_place_of_collection, insert_entry};
 use super::range_read::Part;
 use crate::node::keyspace::Keyspace;
-use crate::node::keyspace::partition::{Known, Partition, Space};
+use crate::node::keyspace::partition::{Partition, Residency, Space};
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cache::is_evictable;
 use crate::node::storage::cells::{self, DecodeContext, Found};
@@ -200,7 +200,7 @@ impl DiskEngine {
             let mut partition = self.keyspace.lock(key_ref.partition);
             let epoch = self.applier.epoch.load(Ordering::Acquire);
             let known = partition.look_up(key_ref);
-            if !matches!(known, Known::Partly(_)) {
+            if !matches!(known, Residency::Partly(_)) {
                 continue;
             }
             let found = partition.space(database);

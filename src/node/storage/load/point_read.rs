@@ -8,7 +8,7 @@ use super::loader::{Extent, Loads, READ_ERROR_PAUSE, TreeReader};
 use super::partial_load::{More, PartialTarget};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::collection::slab::pack;
-use crate::node::keyspace::partition::{Known, Space};
+use crate::node::keyspace::partition::{Residency, Space};
 use crate::node::sim_hooks::observer::{self, Change, Happened};
 use crate::node::storage::cells::{self, DecodeContext, Found, LoadMeter, surviving_flushdb};
 use crate::record::{self, CodecError, Collection, Record};
@@ -84,9 +84,9 @@ impl PendingRead {
             observer::tell(|| Happened::To(database, key.into(), Change::Merged));
         }
         match partition.look_up(key_ref) {
-            Known::Here(found) if was_cold => found.bytes(),
-            Known::Partly(collection) if was_cold => collection.settled_bytes(),
-            Known::Absent => {
+            Residency::Here(found) if was_cold => found.bytes(),
+            Residency::Partly(collection) if was_cold => collection.settled_bytes(),
+            Residency::Absent => {
                 let keys = partition.keys();
                 if partition.cold.note_miss(keys) {
                     self.loads.scans.lock().push_back(key_ref.partition);

@@ -39,7 +39,7 @@ impl Store {
         let now = self.clock.wall();
         let mut locked = Locked::new(&self.keyspace, Database(0), now, &mut write_batch);
         locked.lock_one(key.as_bytes());
-        locked.first_cold(std::iter::once(key.as_bytes())).is_none()
+        !locked.request_whole(key.as_bytes()).is_pending()
     }
 
     /// Evicts the only key of a partition, as the store's first eviction. Returns `may_be_cold` as it is before the

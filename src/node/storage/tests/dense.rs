@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::storage::CacheHold;
 use crate::record::{self, Kind};
 
@@ -47,9 +47,9 @@ fn unreadable<'k>(store: &Store, keys: &'k [String]) -> Vec<&'k str> {
         let place = store.keyspace.place(key.as_bytes());
         let partition = store.keyspace.lock(place.partition);
         match partition.look(Database(0), place.token, key.as_bytes()) {
-            Known::Here(entry) => entry.record() == record::UNREADABLE,
-            Known::Absent | Known::Partly(_) => false,
-            Known::Cold | Known::Loading => panic!("{key} is not loaded"),
+            Residency::Here(entry) => entry.record() == record::UNREADABLE,
+            Residency::Absent | Residency::Partly(_) => false,
+            Residency::Cold | Residency::Loading => panic!("{key} is not loaded"),
         }
     };
     keys.iter()

@@ -13,7 +13,8 @@ const KEY: &str = "l";
 impl Store {
     fn on_ends<T>(&self, cells: usize, act: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let reach = |_: &_| Reach::Ends(Kind::List, cells + 1, cells + 1);
-        let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(KEY.as_bytes(), reach);
+        let lacks =
+            |locked: &mut Locked<'_>| locked.request_reach(KEY.as_bytes(), reach).is_pending();
         self.when_loaded(KEY, lacks, act)
     }
 
@@ -201,7 +202,7 @@ fn sscan_loads_a_cold_set_incrementally() {
     let (mut cursor, mut steps, mut seen) = (0, 0, BTreeSet::new());
     loop {
         let reach = |_: &_| scan_reach(Kind::Set, cursor, 10);
-        let lacks = |locked: &mut Locked<'_>| locked.lacks_reach(b"s", reach);
+        let lacks = |locked: &mut Locked<'_>| locked.request_reach(b"s", reach).is_pending();
         cursor = store.when_loaded("s", lacks, |l| {
             let set = l.members(b"s").expect("a set").expect("it is there");
             let scan = set.scan(cursor, 10);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
 use crate::env::rng::Sampler;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::storage::LoadBatch;
 
 /// A store whose flushes, evictions and scans happen only when the test says so.
@@ -23,7 +23,7 @@ impl Store {
         let place = self.keyspace.place(key.as_bytes());
         let partition = self.keyspace.lock(place.partition);
         let known = partition.look(Database(0), place.token, key.as_bytes());
-        matches!(known, Known::Absent)
+        matches!(known, Residency::Absent)
     }
 
     fn cold_reads(&self) -> u64 {

@@ -8,7 +8,7 @@ use super::sweep::soon;
 use super::*;
 use crate::node::keyspace::flushdb::flush_below;
 use crate::node::keyspace::merge::Incoming;
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::record::collection::delta::Delta;
 use crate::record::{Kind, Payload, Record};
 use crate::types::{Actor, ActorIndex};
@@ -203,7 +203,10 @@ fn flushdb_of_a_partly_loaded_set_keeps_counts_and_hashes_correct() {
             let place = store.keyspace.place(b"k");
             soon("it stays in the table", || {
                 let partition = store.keyspace.lock(place.partition);
-                matches!(partition.look(Database(0), place.token, b"k"), Known::Cold)
+                matches!(
+                    partition.look(Database(0), place.token, b"k"),
+                    Residency::Cold
+                )
             });
         }
         let left = if is_removed { vec![] } else { vec![LARGE] };

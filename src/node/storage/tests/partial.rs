@@ -33,7 +33,7 @@ impl Store {
     ) -> T {
         let lacks = |locked: &mut Locked<'_>| {
             let cells = members.iter().map(|member| (Kind::Set, member.as_slice()));
-            locked.lacks_cells(key.as_bytes(), cells)
+            locked.request_cells(key.as_bytes(), cells).is_pending()
         };
         self.when_loaded(key, lacks, act)
     }
@@ -162,7 +162,7 @@ fn a_batch_of_header_reads_loads_no_members() {
     let store = Store::open(&cold);
     let hold = store.runtime.block_on(store.durable.hold_cache());
     let lack =
-        |locked: &mut Locked<'_>, key: &str| locked.lacks_cells(key.as_bytes(), [].into_iter());
+        |locked: &mut Locked<'_>, key: &str| locked.request_header(key.as_bytes()).is_pending();
     for key in keys {
         assert!(store.when_loaded(key, |_| false, |locked| lack(locked, key)));
     }
@@ -350,7 +350,7 @@ fn a_partition_with_a_partly_loaded_set_is_not_complete() {
     let mut write_batch = store.keyspace.write_batch(true);
     let mut locked = Locked::new(&store.keyspace, Database(0), WallMs(0), &mut write_batch);
     locked.lock_one(b"s");
-    assert!(locked.lacks_cells(b"s", std::iter::empty()));
+    assert!(locked.request_header(b"s").is_pending());
     drop(locked);
     let begun = store
         .durable

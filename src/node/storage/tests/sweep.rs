@@ -7,7 +7,7 @@ use super::ingestion::open_faulty;
 use super::order::Worker;
 use super::*;
 use crate::node::keyspace::expiry::{Ended, reap_due};
-use crate::node::keyspace::partition::Known;
+use crate::node::keyspace::partition::Residency;
 use crate::node::storage::metadata::meta;
 use crate::store::disk::simulated::SimDisk;
 use crate::store::key::partition_range;
@@ -133,7 +133,7 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
     soon("the table keeps it", || {
         let partition = keyspace.lock(place.partition);
         let known = partition.look(Database(0), place.token, b"k");
-        matches!(known, Known::Cold)
+        matches!(known, Residency::Cold)
     });
     store.durable.applier.sweep_all();
     store.durable.sweep_step();

@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::keyspace::write::Author;
 use crate::node::transaction::ReservedDots;
 use crate::record::stream::{Stream, Writer, name};
 use crate::record::{Collection, Kind};
-use crate::store::table::entry;
+
 use crate::types::planted::{Wrong, inject};
 use crate::version::Dot;
 
@@ -29,9 +30,8 @@ impl Locked<'_> {
         let stream = self
             .tree_at(place, key)
             .filter(|it| it.count(Kind::Stream) > 0)?;
-        let space = self.partition(place.partition).space(self.database)?;
-        let mine = space.table.get(place.token, key)?.is(entry::MINE);
-        let extend = self.may_extend(place, key, mine);
+        let author = Author::of(self.entry_at(place, key));
+        let extend = self.may_extend(place, key, author);
         Some(self.writer_of(place, stream, owner, extend))
     }
 
@@ -41,7 +41,7 @@ impl Locked<'_> {
     /// and the process stops continuing its earlier runs.
     pub(in crate::node) fn stream_owner(&mut self) -> u64 {
         let opened = self.keyspace.opened_intents.load(Relaxed);
-        let actor = self.name_of(self.keyspace.actor());
+        let actor = self.actor_id(self.keyspace.actor());
         (actor.wrapping_add(opened) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
     }
 
@@ -49,7 +49,7 @@ impl Locked<'_> {
     /// earlier one would fork the run. A node that has detected a rollback is never certain.
     fn has_latest_state(&self, place: Place, stream: &Collection, run: u64, extend: bool) -> bool {
         let has_all_own_writes = || {
-            self.has_kept_own_writes(place.partition, false)
+            self.has_kept_own_writes(place.partition, Author::Others)
                 && ReservedDots::of(self, place).last().is_none()
         };
         let has_own_writes_since_run = || {

@@ -7,6 +7,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::is_noted;
 use crate::node::keyspace::collection::slab::Lent;
 use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::keyspace::write::Author;
 use crate::node::sim_hooks::observer;
 use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind};
@@ -55,7 +56,7 @@ impl<'a> Locked<'a> {
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let found = found.filter(|found| !found.is(entry::ABSENT | entry::LOADING));
-        let mine = found.is_some_and(|found| found.is(entry::MINE));
+        let author = Author::of(found);
         let is_noted = found.is_some_and(|found| is_noted(found, used, logged));
         let record = found.map(Entry::record);
         record.map(record::peek).transpose()?;
@@ -79,7 +80,7 @@ impl<'a> Locked<'a> {
             expired: is_there && live.is_none(),
             is_noted: is_noted && live.is_some(),
             live,
-            extend: !is_behind && self.has_kept_own_writes(place.partition, mine),
+            extend: !is_behind && self.has_kept_own_writes(place.partition, author),
         })
     }
 

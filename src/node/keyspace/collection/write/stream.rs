@@ -30,7 +30,7 @@ impl Change<'_, '_> {
 
     /// Chooses a random number for a new run. Later commands of the same transaction continue that run.
     pub(crate) fn begin_run(&mut self) -> u64 {
-        let actor = self.locked.name_of(self.locked.keyspace.actor());
+        let actor = self.locked.actor_id(self.locked.keyspace.actor());
         let run = (self.locked.stage.sampler.bits() ^ actor) & name::RUN_MAX;
         inject!(Wrong::EntriesAreNamedById, run = 0);
         if let Some(writer) = self.transaction_writer() {
