@@ -277,7 +277,7 @@ fn limit(digits: &[u8]) -> Result<Option<NonZeroU32>, RuleError> {
 fn redacted(rule: &[u8]) -> String {
     let text = String::from_utf8_lossy(rule);
     let starts_word = |at: usize| {
-        let before = text.get(..at).unwrap_or_default();
+        let (before, _) = text.split_at(at);
         before.is_empty() || before.ends_with(|it: char| it == '(' || it.is_ascii_whitespace())
     };
     let mut signs = text.match_indices(['>', '<', '#', '!']);

@@ -206,7 +206,7 @@ impl Client {
                 bail!("the node closed the connection without an answer");
             }
             received += count;
-            let new = chunk.get(..count).unwrap_or_default();
+            let (new, _) = chunk.split_at(count);
             self.arrived.extend_from_slice(new);
         }
     }

@@ -283,7 +283,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             let start = out.len();
             let ended = transaction::exec(self, session, argv, out);
             if matches!(ended, Ended::Replied | Ended::Close) {
-                self.count_exec(session, command, out.get(start..).unwrap_or_default());
+                self.count_exec(session, command, out.split_at(start).1);
             }
             return ended;
         }

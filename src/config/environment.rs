@@ -36,7 +36,7 @@ fn is_service_link(variable: &str, text: &str) -> bool {
     let is_url = text
         .split_once("://")
         .is_some_and(|(scheme, _)| is_protocol(scheme));
-    (0..words.len()).any(|start| match words.get(start..).unwrap_or_default() {
+    (0..words.len()).any(|start| match words.split_at(start).1 {
         ["SERVICE", "HOST"] | ["SERVICE", "PORT", ..] => true,
         ["PORT"] => is_url,
         ["PORT", port, protocol, ..] => port.parse::<u16>().is_ok() && is_protocol(protocol),

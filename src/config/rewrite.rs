@@ -158,8 +158,8 @@ pub(super) fn quoted(text: &str) -> String {
 /// Returns the text with one setting replaced or added.
 fn with(text: &str, setting: &Setting, literal: &str) -> String {
     let (place, new) = place(text, setting, literal);
-    let before = text.get(..place.start).unwrap_or(text);
-    let after = text.get(place.end..).unwrap_or_default();
+    let (before, _) = text.split_at(place.start);
+    let (_, after) = text.split_at(place.end);
     let end = if place.start == text.len() && !before.is_empty() && !before.ends_with('\n') {
         "\n"
     } else {
@@ -189,15 +189,9 @@ fn place(text: &str, setting: &Setting, literal: &str) -> (Range<usize>, String)
         return (value.span(), literal.to_owned());
     }
     let start = name.span().start;
-    let line = text
-        .get(..start)
-        .and_then(|before| before.rfind('\n'))
-        .map_or(0, |end| end + 1);
-    let is_header = text
-        .get(line..start)
-        .is_some_and(|head| head.trim_start().starts_with('['));
-    if is_header {
-        let rest = text.get(start..).unwrap_or_default();
+    let (before, rest) = text.split_at(start);
+    let line = before.rfind('\n').map_or(0, |end| end + 1);
+    if before.split_at(line).1.trim_start().starts_with('[') {
         let next = rest.find('\n').map_or(text.len(), |end| start + end + 1);
         return (next..next, format!("{key} = {literal}\n"));
     }

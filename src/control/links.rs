@@ -293,7 +293,7 @@ async fn heard(
 ) -> bool {
     let mut from = 0;
     loop {
-        let frame = match parse(bytes.get(from..).unwrap_or_default(), FRAME_BYTES_MAX) {
+        let frame = match parse(bytes.split_at(from).1, FRAME_BYTES_MAX) {
             Ok(frame) => frame,
             Err(Unparsed::Incomplete { .. }) => break,
             Err(Unparsed::Bad(error)) => {
@@ -315,7 +315,9 @@ async fn heard(
             node.time().observe_epoch(clocks.epoch.unwrap_or_default());
             if kind == FrameKind::PROBE && is_responsive(node) {
                 // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
-                let echo = frame.body.get(..probes::TIME_BYTES).unwrap_or_default();
+                // A probe without a time, as from an older release, gets an empty answer.
+                let time = frame.body.first_chunk::<{ probes::TIME_BYTES }>();
+                let echo = time.map_or(&[][..], |time| time);
                 let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, echo));
             }
             let event = Event::Frame {

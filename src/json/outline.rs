@@ -82,7 +82,7 @@ impl<'t> Outline<'t> {
     }
 
     pub(super) fn slice(&self, range: Range<usize>) -> &'t [u8] {
-        self.text.get(range).unwrap_or_default()
+        self.text.get(range).expect("the scan found it")
     }
 }
 

@@ -95,12 +95,12 @@ async fn read_hello(stream: &mut Stream) -> Result<[u8; HELLO_BYTES], AcceptErro
     let mut hello = [0; HELLO_BYTES];
     let mut filled = 0;
     while filled < HELLO_BYTES {
-        let space = hello.get_mut(filled..).unwrap_or_default();
+        let (_, space) = hello.split_at_mut(filled);
         match stream.read(space).await? {
             0 => return Err(AcceptError::Closed),
             count => filled += count,
         }
-        if !hello_may_follow(hello.get(..filled).unwrap_or_default()) {
+        if !hello_may_follow(hello.split_at(filled).0) {
             return Err(Refusal::Stranger.into());
         }
     }

@@ -62,7 +62,7 @@ fn split_in_place(header: &Header, out: &mut Vec<u8>, start: usize) {
         let to = end.min(from + CHUNK_BYTES);
         let body = |chunk: &mut Vec<u8>| {
             put_varint(chunk, (end - to) as u64);
-            chunk.extend_from_slice(out.get(from..to).unwrap_or_default());
+            chunk.extend_from_slice(out.get(from..to).expect("`out` was resized"));
         };
         chunk.clear();
         encode(&header, body, &mut chunk).expect("a chunk is far shorter than the longest frame");

@@ -230,9 +230,8 @@ fn put_extensions(out: &mut Vec<u8>, extensions: &[(u64, &[u8])]) {
     let end = out.len();
     put_varint(out, (end - start) as u64);
     let length = out.len() - end;
-    if let Some(block) = out.get_mut(start..) {
-        block.rotate_right(length);
-    }
+    let (_, block) = out.split_at_mut(start);
+    block.rotate_right(length);
 }
 
 fn checksum(length: [u8; 4], rest: &[u8]) -> u32 {

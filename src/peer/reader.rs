@@ -77,7 +77,7 @@ impl FrameReader {
             self.long.clear();
         }
         loop {
-            let bytes = self.buffer.get(self.taken..).unwrap_or_default();
+            let (_, bytes) = self.buffer.split_at(self.taken);
             let parsed = match parse(bytes, FRAME_BYTES_MAX) {
                 Ok(parsed) => parsed,
                 Err(Unparsed::Incomplete { needed }) => {

@@ -36,12 +36,10 @@ impl Texts {
         self.ends.is_empty()
     }
 
+    #[expect(clippy::indexing_slicing, reason = "`ends` ascends within `bytes`")]
     fn get(&self, index: usize) -> &[u8] {
-        let start = index
-            .checked_sub(1)
-            .and_then(|before| self.ends.get(before));
-        let range = start.copied().unwrap_or(0)..self.ends.get(index).copied().unwrap_or(0);
-        self.bytes.get(range).unwrap_or_default()
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start..self.ends[index]]
     }
 
     /// Iterates over the strings in order.

@@ -170,7 +170,7 @@ pub fn format_human(value: &Decimal) -> String {
     if value.negative {
         text.push('-');
     }
-    let (fraction, whole) = units.split_at_checked(SCALE).unwrap_or((units, &[]));
+    let (fraction, whole) = units.split_at(SCALE.min(units.len()));
     let character = |digit: &u8| char::from(b'0' + digit);
     if whole.is_empty() {
         text.push('0');

@@ -331,7 +331,7 @@ pub(super) fn take_command<'a>(body: &mut &'a [u8]) -> Result<CommandItem<'a>, M
         timeout_ms,
         words: Words {
             count,
-            bytes: bytes.get(..used).unwrap_or_default(),
+            bytes: bytes.split_at(used).0,
         },
     })
 }

@@ -156,8 +156,8 @@ impl DataPlane {
         let keyspace = &self.node.keyspace;
         if keyspace.actors_met() > self.actors.len() {
             let actors = keyspace.actors.read();
-            let new = actors.entries().get(self.actors.len()..);
-            self.actors.extend_from_slice(new.unwrap_or_default());
+            let (_, new) = actors.entries().split_at(self.actors.len());
+            self.actors.extend_from_slice(new);
         }
     }
 

@@ -29,6 +29,7 @@ use crate::protocol::receipts::Repeat;
 use crate::resp::{Gathered, append_reply};
 use crate::session::{Queue, Quorum, Watched};
 use crate::types::Database;
+use std::ops::Range;
 
 /// The position of a reply in the output, and of its request in the input. Spans sort in request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -441,10 +442,12 @@ impl PendingReplies {
             let old = std::mem::take(output);
             // Most forwarded replies are a status or a number.
             output.reserve(old.len() + 8 * items.len());
+            let part = |range: Range<usize>| old.get(range).expect("a span is in the output");
             let mut from = 0;
             for (item, settled) in items.drain(..).zip(settled) {
                 let (start, to) = (item.span.from, item.span.to);
-                output.extend_from_slice(old.get(from..start).unwrap_or_default());
+                // The items of one request share its span, so nothing lies between them.
+                output.extend_from_slice(part(from.min(start)..start));
                 from = to;
                 let refused = matches!(item.waits, Waits::Sent(_));
                 let (silent, consulted) = match item.waits {
@@ -465,9 +468,7 @@ impl PendingReplies {
                     asked,
                 };
                 match settled {
-                    Settled::Stands => {
-                        output.extend_from_slice(old.get(start..to).unwrap_or_default());
-                    }
+                    Settled::Stands => output.extend_from_slice(part(start..to)),
                     Settled::Retry | Settled::Unsent => again(item.span, how(false), output),
                     // Rerun a silent command too, because it may now have something to write. A forwarded read has
                     // compared nothing with this node's copy.
@@ -477,7 +478,7 @@ impl PendingReplies {
                     Settled::Error(text) => error(&text, output),
                 }
             }
-            output.extend_from_slice(old.get(from..).unwrap_or_default());
+            output.extend_from_slice(part(from..old.len()));
         }
         items.clear();
         self.items = items;

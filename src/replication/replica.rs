@@ -158,7 +158,7 @@ impl Served {
             let entry = entry.map_err(|_| Malformed)?;
             let united = skip_atomic_batch(&entry, &mut left);
             let after = entries.len() - left.left();
-            let bytes = entries.get(before..after).unwrap_or_default();
+            let bytes = entries.get(before..after).expect("`left` only shrinks");
             self.operation(
                 node,
                 &entry,

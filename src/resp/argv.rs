@@ -60,7 +60,7 @@ impl<'a> Argv<'a> {
     #[must_use]
     pub fn from(self, index: usize) -> Self {
         Self {
-            ranges: self.ranges.get(index..).unwrap_or_default(),
+            ranges: self.ranges.split_at(index.min(self.len())).1,
             ..self
         }
     }
@@ -74,14 +74,10 @@ impl<'a> Argv<'a> {
     }
 }
 
-/// An out-of-bounds range yields an empty argument. That happens only if the caller passes the wrong buffer.
-fn slice(bytes: &[u8], (start, end): (u32, u32)) -> &[u8] {
-    let range = start as usize..end as usize;
-    debug_assert!(
-        range.end <= bytes.len(),
-        "argv of another buffer than was read"
-    );
-    bytes.get(range).unwrap_or_default()
+#[expect(clippy::indexing_slicing, reason = "the ranges were found in `bytes`")]
+#[inline]
+fn slice(bytes: &[u8], range: (u32, u32)) -> &[u8] {
+    &bytes[range.0 as usize..range.1 as usize]
 }
 
 /// Arguments that outlive the buffer they came in: `MULTI` queues them. One allocation for the
@@ -114,7 +110,7 @@ impl OwnedArgv {
         }
     }
 
-    /// Creates arguments from a buffer and their byte ranges in it.
+    /// Creates arguments from a buffer and their byte ranges, which must lie within it.
     pub fn from_ranges(bytes: Box<[u8]>, ranges: impl Iterator<Item = (u32, u32)>) -> Self {
         Self {
             bytes,

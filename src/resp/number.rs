@@ -206,7 +206,7 @@ impl NumberText {
 
     /// The text.
     pub fn as_bytes(&self) -> &[u8] {
-        self.bytes.get(..self.len).unwrap_or_default()
+        self.bytes.split_at(self.len).0
     }
 
     /// The text.
@@ -269,7 +269,7 @@ impl Scientific {
         let mut text = self.signed();
         let digits = self.digits.as_bytes();
         if let Ok(whole) = usize::try_from(self.exponent) {
-            let (before, after) = digits.split_at_checked(whole + 1).unwrap_or((digits, b""));
+            let (before, after) = digits.split_at(digits.len().min(whole + 1));
             text.push(before);
             text.zeros((whole + 1).saturating_sub(digits.len()));
             if !after.is_empty() {
@@ -287,11 +287,7 @@ impl Scientific {
     /// With an exponent of at least `width` digits.
     fn scientific(&self, width: usize) -> NumberText {
         let mut text = self.signed();
-        let (first, rest) = self
-            .digits
-            .as_bytes()
-            .split_at_checked(1)
-            .unwrap_or_default();
+        let (first, rest) = self.digits.as_bytes().split_at(1);
         text.push(first);
         if !rest.is_empty() {
             text.push(b".");

@@ -162,11 +162,9 @@ impl<'a> Reply<'a> {
         self.put(reply);
     }
 
-    /// What this writer wrote beyond `len` bytes of its own.
+    /// What this writer wrote beyond `len` bytes of its own. `len` must not exceed [`Self::len`].
     pub fn written_from(&self, len: usize) -> &[u8] {
-        self.out
-            .get(self.start.saturating_add(len)..)
-            .unwrap_or_default()
+        self.out.split_at(self.start + len).1
     }
 
     /// Keeps only the first `len` bytes that this writer wrote, so that an error can replace a partial reply. Earlier

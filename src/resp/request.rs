@@ -227,7 +227,7 @@ impl RequestReader {
     /// Parses the number between the type byte and the next CR LF.
     #[inline]
     fn line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
-        let digits = buffer.get(self.position + 1..).unwrap_or_default();
+        let (_, digits) = buffer.split_at(self.position + 1);
         if let Some((value, length)) = short_line(digits) {
             let next = self.position + 1 + length;
             return Line::Length { value, next };
@@ -238,8 +238,8 @@ impl RequestReader {
     /// The slow path of `line`, for incomplete, overlong, signed, large or invalid numbers.
     #[cold]
     fn any_line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
-        let line = buffer.get(self.position..).unwrap_or_default();
-        let unseen = line.get(self.scanned..).unwrap_or_default();
+        let (_, line) = buffer.split_at(self.position);
+        let (_, unseen) = line.split_at(self.scanned);
         let Some(found) = memchr(b'\r', unseen) else {
             self.scanned = line.len();
             return if line.len() > limits.inline {
@@ -274,7 +274,7 @@ impl RequestReader {
         limits: &Limits,
         request: &mut Request,
     ) -> Result<Progress, ProtocolError> {
-        let unseen = buffer.get(self.scanned..).unwrap_or_default();
+        let (_, unseen) = buffer.split_at(self.scanned);
         let Some(found) = memchr2(b'\n', 0, unseen) else {
             self.scanned = buffer.len();
             return if buffer.len() > limits.inline {
@@ -290,7 +290,7 @@ impl RequestReader {
         if buffer.get(end) == Some(&0) {
             return Err(ProtocolError::ZeroInInline);
         }
-        let line = buffer.get(..end).unwrap_or_default();
+        let (line, _) = buffer.split_at(end);
         request.inline = true;
         match inline::split(line, limits.args, &mut request.words, &mut request.ranges) {
             Ok(()) => Ok(self.complete(end + 1)),

@@ -266,7 +266,8 @@ impl<'r> Collector<'r> {
     }
 
     fn page<'a>(&self, ranking: &'a [usize]) -> &'a [usize] {
-        let rest = ranking.get(self.request.offset..).unwrap_or_default();
+        // A client may ask for a page beyond the last match.
+        let (_, rest) = ranking.split_at(self.request.offset.min(ranking.len()));
         rest.get(..self.request.count.unwrap_or(usize::MAX))
             .unwrap_or(rest)
     }

@@ -218,7 +218,7 @@ impl<'a> Highlighter<'a> {
             None => (start(usize::MAX), &[][..]),
         };
         let mut out = Vec::new();
-        let slice = |range| text.get(range).unwrap_or_default();
+        let slice = |range| text.get(range).expect("tokens ascend within the text");
         // A summary has one space for each run of whitespace.
         let copy_gap = |gap: &[u8], out: &mut Vec<u8>| {
             for byte in gap {
@@ -230,7 +230,9 @@ impl<'a> Highlighter<'a> {
             }
         };
         for passage in passages {
-            let words = tokens.get(passage.clone()).unwrap_or_default();
+            let words = tokens
+                .get(passage.clone())
+                .expect("passages are token ranges");
             let mut at = words
                 .first()
                 .filter(|_| passage.start > 0)

@@ -98,7 +98,11 @@ impl Query {
                 Node::Not(_) => {}
                 Node::Word(word) => words.extend(self.words.get(*word)),
                 Node::Phrase(range) => {
-                    words.extend(self.words.get(range.clone()).unwrap_or_default());
+                    words.extend(
+                        self.words
+                            .get(range.clone())
+                            .expect("the parser added them"),
+                    );
                 }
                 _ => nodes.extend(node.children()),
             }

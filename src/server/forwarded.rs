@@ -3,8 +3,8 @@
 //! They run like a client's pipeline. Commands that arrive together share one batch, one commit group and one quorum
 //! wait.
 //!
-//! `peers/requests.rs` passes each request here as an `ForwardedRequest`. An `inner` request is an internal RPC and not a Redis
-//! command.
+//! `peers/requests.rs` passes each request here as an `ForwardedRequest`. An `inner` request is an internal RPC and not
+//! a Redis command.
 
 mod await_quorum;
 mod backpressure;
@@ -397,12 +397,7 @@ impl Forwarded {
             Reply::new(output, protocol_of(ask)).error(&tools.plane.unknown_outcome());
             ended = Ended::Replied;
         } else if let (Some(id), true, Ended::Replied) = (ask.id, wrote, &ended) {
-            pending.issue_receipt(
-                write_batch,
-                index,
-                id,
-                output.get(from..).unwrap_or_default(),
-            );
+            pending.issue_receipt(write_batch, index, id, output.split_at(from).1);
         }
         Ran {
             ended,

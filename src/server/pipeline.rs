@@ -146,7 +146,7 @@ impl Pipeline {
 
     /// Like [`Self::peek`], for each complete request within this many bytes.
     pub(super) fn upcoming(&self, bytes: usize) -> impl Iterator<Item = (OwnedArgv, usize)> {
-        let rest = self.input.get(self.executed..).unwrap_or_default();
+        let (_, rest) = self.input.split_at(self.executed);
         let mut rest = rest.get(..bytes).unwrap_or(rest);
         std::iter::from_fn(move || {
             let (request, length) = first_request(rest)?;
@@ -248,7 +248,7 @@ impl Pipeline {
         let lookahead = &mut *worker.lookahead.borrow_mut();
         lookahead.forget();
         loop {
-            let rest = self.input.get(self.executed..).unwrap_or_default();
+            let (_, rest) = self.input.split_at(self.executed);
             let Due {
                 argv,
                 consumed,
@@ -260,7 +260,7 @@ impl Pipeline {
                     Ok(consumed) => consumed,
                     Err(step) => return step,
                 };
-                let rest = self.input.get(self.executed..).unwrap_or_default();
+                let (_, rest) = self.input.split_at(self.executed);
                 let argv = self.request.argv(rest);
                 let behind = rest.get(consumed..).filter(|behind| !behind.is_empty());
                 let place = behind.and_then(|behind| {
@@ -337,7 +337,7 @@ impl Pipeline {
     /// Parses the next request. Returns its length if it is complete, and otherwise what to do instead.
     #[inline]
     fn read_request(&mut self, session: &Session, limits: &Limits) -> Result<usize, Step> {
-        let rest = self.input.get(self.executed..).unwrap_or_default();
+        let (_, rest) = self.input.split_at(self.executed);
         match self.reader.next(rest, limits, &mut self.request) {
             Ok(Progress::Complete { consumed }) => Ok(consumed),
             Ok(Progress::Incomplete { .. }) if rest.len() > buffer_limit(session) => {

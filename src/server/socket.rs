@@ -262,7 +262,7 @@ impl Socket {
         let written = output.len();
         let mut from = 0;
         while from < written {
-            let rest = output.get(from..).unwrap_or_default();
+            let (_, rest) = output.split_at(from);
             match self.stream.try_write(rest) {
                 Ok(some) => from += some,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {

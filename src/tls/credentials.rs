@@ -152,7 +152,7 @@ fn peers(identity: &Identity, roots: &Trust, sources: Sources<'_>) -> Result<Pee
     let of_dialer = roots.client_verifier(ClientAuth::Yes)?;
     let of_acceptor = roots.server_verifier()?;
     let own = identity.key.end_entity_cert()?;
-    let intermediates = identity.key.cert.get(1..).unwrap_or_default();
+    let (_, intermediates) = identity.key.cert.split_at(1);
     // A certificate that was just issued can be ahead of this node's clock.
     let issued = identity.summaries.first().map_or(0, |own| own.not_before);
     let now = Duration::from_secs(UnixTime::now().as_secs().max(issued));

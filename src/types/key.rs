@@ -100,10 +100,10 @@ fn find_hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else {
         return key;
     };
-    let inside = key.get(open + 1..).unwrap_or_default();
+    let (_, inside) = key.split_at(open + 1);
     match memchr::memchr(b'}', inside) {
         None | Some(0) => key,
-        Some(close) => inside.get(..close).unwrap_or_default(),
+        Some(close) => inside.split_at(close).0,
     }
 }
 

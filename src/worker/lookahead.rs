@@ -62,7 +62,7 @@ impl RequestLookahead {
             let Ok(Progress::Complete { consumed }) = next else {
                 break;
             };
-            (*length, rest) = (consumed, rest.get(consumed..).unwrap_or_default());
+            (*length, rest) = (consumed, rest.split_at(consumed).1);
             self.left.end += 1;
         }
     }
@@ -78,7 +78,7 @@ impl RequestLookahead {
         let read = self.requests.iter().take(self.left.end);
         let read = read.map(|(request, length)| {
             let argv = request.argv(behind);
-            behind = behind.get(*length..).unwrap_or_default();
+            behind = behind.split_at(*length).1;
             argv
         });
         let all = std::iter::once(present).chain(read);

@@ -83,7 +83,7 @@ pub(super) struct Observed<R, F>(pub(super) R, pub(super) F);
 impl<R: Read, F: FnMut(&[u8]) -> std::io::Result<()>> Read for Observed<R, F> {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         let count = self.0.read(into)?;
-        self.1(into.get(..count).unwrap_or_default())?;
+        self.1(into.split_at(count).0)?;
         Ok(count)
     }
 }

@@ -211,7 +211,9 @@ pub(super) fn mgetversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         context.reply.measured(|reply| {
             reply.array(keys.len());
             let parts = keys.iter().filter_map(|key| written.get(key));
-            parts.for_each(|part| reply.raw(distinct.get(part.clone()).unwrap_or_default()));
+            parts.for_each(|part| {
+                reply.raw(distinct.get(part.clone()).expect("it was written above"))
+            });
         });
     }
     Ok(Flow::Done)

@@ -96,8 +96,8 @@ pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             Entry::Vacant(first) => first,
             Entry::Occupied(earlier) => {
                 let &(start, length) = earlier.get();
-                let earlier = context.reply.written_from(start).get(..length);
-                let earlier = earlier.unwrap_or_default().to_vec();
+                let (earlier, _) = context.reply.written_from(start).split_at(length);
+                let earlier = earlier.to_vec();
                 context.reply.raw(&earlier);
                 continue;
             }

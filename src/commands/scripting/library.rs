@@ -208,7 +208,7 @@ fn log(lua: &Lua, (level, words): (i64, Variadic<LuaString>)) -> mlua::Result<()
         let room = (LOGGED_MAX + 2).saturating_sub(text.len());
         text.extend(b" ".iter().chain(bytes.iter()).take(room));
     }
-    let text = Printable::new(text.get(1..).unwrap_or_default()).at_most(LOGGED_MAX);
+    let text = Printable::new(text.strip_prefix(b" ").unwrap_or(&text)).at_most(LOGGED_MAX);
     match level {
         0 | 1 => tracing::debug!("script: {text}"),
         2 => tracing::info!("script: {text}"),
@@ -308,7 +308,7 @@ fn bits(lua: &Lua, table: &Table) -> mlua::Result<()> {
         let digits = digits.unwrap_or(8);
         let width = digits.unsigned_abs().min(8) as usize;
         let text = format!("{:08x}", bits_of(number));
-        let text = text.get(8 - width..).unwrap_or_default();
+        let (_, text) = text.split_at(8 - width);
         Ok(if digits < 0 {
             text.to_uppercase()
         } else {

@@ -137,7 +137,8 @@ impl<'a> Matcher<'a> {
 
     /// Returns a capture of the last match. Without parentheses, the first capture is the whole match.
     pub(super) fn capture(&self, index: usize, found: &Range<usize>) -> Result<Capture<'a>, Error> {
-        let text = |range| Capture::Text(self.subject.get(range).unwrap_or_default());
+        let text =
+            |range| Capture::Text(self.subject.get(range).expect("a match is in its subject"));
         match self.groups.get(index) {
             Some(Group::Closed(start, end)) => Ok(text(*start..*end)),
             Some(Group::Position(at)) => Ok(Capture::Position(at + 1)),
@@ -186,7 +187,7 @@ impl<'a> Matcher<'a> {
             pattern: at.pattern + length,
         };
         let here = at.subject;
-        Ok(match self.pattern.get(at.pattern..).unwrap_or_default() {
+        Ok(match self.pattern.split_at(at.pattern).1 {
             [b'(', b')', ..] => Some(self.open(Group::Position(here), after(2, here))?),
             [b'(', ..] => Some(self.open(Group::Open(here), after(1, here))?),
             [b')', ..] => Some(self.close(after(1, here))?),
@@ -345,7 +346,7 @@ impl<'a> Matcher<'a> {
 
     /// Returns the class that starts at `from`: a byte, `%x` or `[set]`.
     fn class(&mut self, from: usize) -> Result<&'a [u8], Error> {
-        let rest = self.pattern.get(from..).unwrap_or_default();
+        let (_, rest) = self.pattern.split_at(from);
         let length = match rest {
             [b'%'] => return Err(Error::Pattern("malformed pattern (ends with '%')")),
             [b'%', ..] => 2,
@@ -365,7 +366,7 @@ impl<'a> Matcher<'a> {
             }
             _ => 1,
         };
-        Ok(rest.get(..length).unwrap_or_default())
+        Ok(rest.split_at(length).0)
     }
 
     fn takes(&self, class: &[u8], at: usize) -> bool {

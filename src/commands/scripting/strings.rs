@@ -80,7 +80,7 @@ fn find(
     let from = start(lua, "find", init, subject.len())?;
     let is_special = |byte: &u8| b"^$*+?.([%-".contains(byte);
     if is_plain || !before_nul(&pattern).iter().any(is_special) {
-        let found = memchr::memmem::find(subject.get(from..).unwrap_or_default(), &pattern);
+        let found = memchr::memmem::find(subject.split_at(from).1, &pattern);
         return Ok(MultiValue::from_vec(match found {
             Some(at) => vec![number(from + at + 1), number(from + at + pattern.len())],
             None => vec![Value::Nil],
@@ -140,14 +140,14 @@ fn substitute(
     while count < most
         && let Some(found) = matcher.find(from).map_err(|error| failed(lua, error))?
     {
-        out.extend_from_slice(subject.get(copied..found.start).unwrap_or_default());
+        out.extend_from_slice(subject.get(copied..found.start).expect("matches ascend"));
         let charged = matcher.charge(1 + template.len());
         charged.map_err(|error| failed(lua, error))?;
         expand(lua, &mut out, &template, |digit| {
             match digit.checked_sub(1) {
                 Some(index) => matcher.capture(index, &found),
                 None => Ok(Capture::Text(
-                    subject.get(found.clone()).unwrap_or_default(),
+                    subject.get(found.clone()).expect("it is a match"),
                 )),
             }
         })?;
@@ -156,7 +156,7 @@ fn substitute(
     if count == 0 {
         return Ok((original, 0));
     }
-    out.extend_from_slice(subject.get(copied..).unwrap_or_default());
+    out.extend_from_slice(subject.split_at(copied).1);
     Ok((lua.create_string(out)?, count))
 }
 

@@ -7,6 +7,8 @@ use super::engine::NESTING_MAX;
 use super::watchdog::{in_time, in_time_at};
 use crate::resp::{Protocol, Reply, line_number, split_line};
 
+const TRUNCATED: &str = "the reply of a command is truncated";
+
 /// The interpreter, and the protocol that the script has chosen with `redis.setresp`.
 type Script<'a> = (&'a Lua, Protocol);
 
@@ -20,15 +22,25 @@ pub(super) fn read(lua: &Lua, reply: &[u8]) -> mlua::Result<Value> {
     create_from(lua, reply.len(), read)
 }
 
+/// Takes the body of a bulk string, and the CR LF after it.
+fn take_bulk<'a>(left: &mut &'a [u8], length: usize) -> mlua::Result<&'a [u8]> {
+    let Some((text, [_, _, rest @ ..])) = left.split_at_checked(length) else {
+        return Err(mlua::Error::runtime(TRUNCATED));
+    };
+    *left = rest;
+    Ok(text)
+}
+
 fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
     let Some((first, rest)) = split_line(left) else {
         *left = &[];
         return Ok(Value::Boolean(false));
     };
     *left = rest;
+    let (_, line) = first.split_at(first.len().min(1));
     let said = |name: &str| {
         let table = lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, lua.create_string(first.get(1..).unwrap_or_default())?)?;
+        table.raw_set(name, lua.create_string(line)?)?;
         Ok(Value::Table(table))
     };
     let length = line_number(first);
@@ -36,11 +48,7 @@ fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
         (Some(b':'), _) => Ok(Value::Integer(length)),
         (Some(b'+'), _) => said("ok"),
         (Some(b'-'), _) => said("err"),
-        (Some(b'$'), Ok(length)) => {
-            let (text, behind) = left.split_at_checked(length).unwrap_or((left, &[]));
-            *left = behind.get(2..).unwrap_or_default();
-            Ok(Value::String(lua.create_string(text)?))
-        }
+        (Some(b'$'), Ok(length)) => Ok(Value::String(lua.create_string(take_bulk(left, length)?)?)),
         (Some(b'*'), Ok(length)) => {
             let table = lua.create_table_with_capacity(length, 0)?;
             for index in 1..=length {
@@ -52,7 +60,7 @@ fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
         (Some(b'_'), _) => Ok(Value::Nil),
         (Some(b'('), _) => said("big_number"),
         (Some(b','), _) => {
-            let digits = String::from_utf8_lossy(first.get(1..).unwrap_or_default());
+            let digits = String::from_utf8_lossy(line);
             wrapped(
                 lua,
                 "double",
@@ -60,17 +68,13 @@ fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
             )
         }
         (Some(b'='), Ok(length)) => {
-            let (text, behind) = left.split_at_checked(length).unwrap_or((left, &[]));
-            *left = behind.get(2..).unwrap_or_default();
+            let Some(([format @ .., _], text)) = take_bulk(left, length)?.split_first_chunk::<4>()
+            else {
+                return Err(mlua::Error::runtime(TRUNCATED));
+            };
             let parts = lua.create_table()?;
-            parts.raw_set(
-                "format",
-                lua.create_string(text.get(..3).unwrap_or_default())?,
-            )?;
-            parts.raw_set(
-                "string",
-                lua.create_string(text.get(4..).unwrap_or_default())?,
-            )?;
+            parts.raw_set("format", lua.create_string(format)?)?;
+            parts.raw_set("string", lua.create_string(text)?)?;
             wrapped(lua, "verbatim_string", Value::Table(parts))
         }
         (Some(mark @ (b'%' | b'~')), Ok(length)) => {

@@ -153,6 +153,6 @@ fn number(text: &[u8]) -> Result<f64, NotANumber> {
     }
     let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let blanks = text.iter().take_while(|byte| is_blank(byte)).count();
-    let digits = text.get(blanks..).unwrap_or_default();
+    let (_, digits) = text.split_at(blanks);
     parse_f64(digits).ok_or(NotANumber)
 }

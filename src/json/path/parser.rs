@@ -51,7 +51,7 @@ struct Parser<'t> {
 impl<'t> Parser<'t> {
     fn error(&self, expected: &'static str) -> JsonError {
         let position = self.text.len() - self.rest.len();
-        let before = self.text.get(..position).unwrap_or_default();
+        let (before, _) = self.text.split_at(position);
         let skipped = before.chars().count().saturating_sub(QUOTED_CHARS);
         JsonError::PathSyntax {
             position,

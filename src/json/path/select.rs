@@ -100,12 +100,9 @@ impl<'v> Evaluator<'v, '_> {
                 let length = elements.len() as i64;
                 let bound = |it: i64| (if it < 0 { it + length } else { it }).clamp(0, length);
                 let range = start.map_or(0, bound) as usize..end.map_or(length, bound) as usize;
-                for element in elements
-                    .get(range)
-                    .unwrap_or_default()
-                    .iter()
-                    .step_by(*step)
-                {
+                // A slice that ends before it starts selects nothing.
+                let slice = elements.iter().take(range.end).skip(range.start);
+                for element in slice.step_by(*step) {
                     self.add(element, out)?;
                 }
             }

@@ -53,11 +53,12 @@ pub(in crate::replication) fn encode_apply(
     } else {
         put_epochs(stamps)
     };
-    let all: &[(u64, &[u8])] = &[(STAMPS, &field), (DISK, &[])];
-    let from = usize::from(stamps.is_empty());
-    let extensions = all
-        .get(from..1 + usize::from(wants_disk))
-        .unwrap_or_default();
+    let extensions: &[(u64, &[u8])] = match (stamps.is_empty(), wants_disk) {
+        (true, false) => &[],
+        (true, true) => &[(DISK, &[])],
+        (false, false) => &[(STAMPS, &field)],
+        (false, true) => &[(STAMPS, &field), (DISK, &[])],
+    };
     let mut encode = |first: u64, last: u64, range: Range<usize>| {
         let put_numbers = |out: &mut Vec<u8>| {
             put_varint(out, first);

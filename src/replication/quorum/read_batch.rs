@@ -271,7 +271,10 @@ impl ReadBatch {
             }
             for key in keys {
                 let Leaf { place, .. } = key.leaf;
-                let name = self.names.get(name_from..key.name_end).unwrap_or_default();
+                let name = self
+                    .names
+                    .get(name_from..key.name_end)
+                    .expect("the ends ascend");
                 (name_from, database) = (key.name_end, key.leaf.database);
                 let item = |digest| ReadItem {
                     purpose: Purpose::Compare,

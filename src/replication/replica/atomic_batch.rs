@@ -119,7 +119,7 @@ fn first_cold<'a>(
     mut loaded: Loaded,
     actors: &[ActorIndex],
 ) -> Option<(KeyRef<'a>, Loaded)> {
-    let mut left = Entries::new(entries.get(loaded.bytes..)?);
+    let mut left = Entries::new(entries.split_at(loaded.bytes).1);
     let mut replaced = None;
     loop {
         let (named, payload) = key_entry(&left.next()?.ok()?)?;

@@ -410,7 +410,7 @@ impl Served {
     /// Sends the actors that the peer has not been sent yet, because the records may refer to them.
     fn announce(&mut self, plane: &mut DataPlane, header: &Header) {
         plane.refresh_actors();
-        let new = plane.actors.get(self.announced..).unwrap_or_default();
+        let (_, new) = plane.actors.split_at(self.announced);
         if new.is_empty() {
             return;
         }

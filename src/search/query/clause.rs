@@ -398,7 +398,7 @@ impl<'a> Clauses<'a> {
         };
         let value = self.resolve(parameter)?;
         parse_f64(value).map(|number| sign * number).ok_or_else(|| {
-            let (value, name) = (shown(value), shown(parameter.get(1..).unwrap_or_default()));
+            let (value, name) = (shown(value), shown(parameter.split_at(1).1));
             SearchError::Invalid(format!(
                 "Invalid numeric value ({value}) for parameter `{name}`"
             ))

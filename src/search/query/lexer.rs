@@ -76,7 +76,7 @@ pub(super) fn tokenize(query: &[u8], dialect: Dialect) -> Result<Vec<Lexeme<'_>>
 /// Quotes the first word from the offset on, or else the last word of the query.
 pub(super) fn syntax_error(query: &[u8], offset: usize) -> SearchError {
     let words = |text| <[u8]>::split(text, |byte| !is_word_byte(*byte)).filter(|it| !it.is_empty());
-    let next = words(query.get(offset..).unwrap_or_default()).next();
+    let next = words(query.split_at(offset).1).next();
     let near = next.or_else(|| words(query).next_back());
     SearchError::syntax(offset, near.unwrap_or_default())
 }
@@ -238,8 +238,8 @@ impl<'a> Lexer<'a> {
 
     fn missing(&mut self) -> Result<Option<&'a [u8]>, Unreadable> {
         const CALL: &str = "ismissing(";
-        let start = self.rest.get(..CALL.len()).unwrap_or_default();
-        if !self.is_dialect_two || !is_keyword(start, CALL) {
+        let start = self.rest.get(..CALL.len());
+        if !self.is_dialect_two || !start.is_some_and(|it| is_keyword(it, CALL)) {
             return Ok(None);
         }
         self.advance(CALL.len());

@@ -91,8 +91,9 @@ fn combine(replies: &[u8], (join, order): (Join, &[usize]), reply: &mut Reply<'_
                 let Some(length) = reply_length(rest) else {
                     break;
                 };
-                elements.push(rest.get(..length).unwrap_or_default());
-                left = rest.get(length..).unwrap_or_default();
+                let (element, later) = rest.split_at(length);
+                elements.push(element);
+                left = later;
             }
         }
     }

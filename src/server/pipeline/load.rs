@@ -20,7 +20,7 @@ impl Pipeline {
         let worker = std::rc::Rc::clone(&self.worker);
         let mut batch = LoadBatch::new(&worker.node.keyspace);
         let (mut request, limits) = (Request::default(), self.limits(session));
-        let rest = self.input.get(self.executed..).unwrap_or_default();
+        let (_, rest) = self.input.split_at(self.executed);
         let mut length = 0;
         if let Ok(Progress::Complete { consumed }) =
             RequestReader::new().next(rest, &limits, &mut request)

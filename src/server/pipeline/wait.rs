@@ -89,7 +89,7 @@ impl Pipeline {
 
     /// Reports the reply that begins at `start`, and applies CLIENT REPLY to it.
     fn end_wait(&mut self, session: &mut Session, audited: Option<Box<AuditEntry>>, start: usize) {
-        let reply = self.output.get(start..).unwrap_or_default();
+        let (_, reply) = self.output.split_at(start);
         audit::answered(&self.worker.node, session, audited, reply);
         session.settle_reply(start, &mut self.output);
     }

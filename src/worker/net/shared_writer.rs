@@ -125,7 +125,7 @@ impl Left {
         if self.gone == self.bytes.len() {
             self.refill();
         }
-        self.gone += stream.try_write(self.bytes.get(self.gone..).unwrap_or_default())?;
+        self.gone += stream.try_write(self.bytes.split_at(self.gone).1)?;
         if self.is_empty() {
             *self = Self::default();
         }
@@ -188,7 +188,7 @@ impl Wire {
         }
         let mut from = 0;
         while from < bytes.len() {
-            let rest = bytes.get(from..).unwrap_or_default();
+            let (_, rest) = bytes.split_at(from);
             match self.stream.try_write(rest) {
                 Ok(some) => from += some,
                 // The reading task detects a broken socket.

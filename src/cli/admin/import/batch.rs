@@ -102,8 +102,8 @@ impl Batch {
 
     /// The words of a command.
     pub(super) fn command(&self, index: usize) -> Vec<Vec<u8>> {
-        let bytes = self.starts.get(index).and_then(|at| self.bytes.get(*at..));
-        let Ok((Value::Array(words), _)) = Value::parse(bytes.unwrap_or_default()) else {
+        let bytes = self.starts.get(index).map(|at| self.bytes.split_at(*at).1);
+        let Some(Ok((Value::Array(words), _))) = bytes.map(Value::parse) else {
             return Vec::new();
         };
         let words = words.into_iter().filter_map(|word| match word {

@@ -163,7 +163,7 @@ impl Replica {
 
     /// Returns the next command, if all of it has arrived.
     pub(super) fn next_command(&mut self) -> anyhow::Result<Option<Replicated<'_>>> {
-        let input = self.input.get(self.consumed..).unwrap_or_default();
+        let (_, input) = self.input.split_at(self.consumed);
         let limits = Limits::trusted(MAX_BULK_BYTES);
         let progress = self.reader.next(input, &limits, &mut self.request);
         let Progress::Complete { consumed } =

@@ -105,7 +105,7 @@ impl<'t> Reader<'t> {
     fn next(&mut self) -> Found<'t> {
         self.skip_blanks();
         let begins = self.at;
-        let rest = self.text.get(begins..).unwrap_or_default();
+        let (_, rest) = self.text.split_at(begins);
         let word = |word: &[u8]| rest.starts_with(word);
         let (token, length) = match rest.first() {
             None => (Token::End, 0),
@@ -131,7 +131,7 @@ impl<'t> Reader<'t> {
         let mut unescaped = Vec::new();
         self.at += 1;
         loop {
-            let rest = self.text.get(self.at..).unwrap_or_default();
+            let (_, rest) = self.text.split_at(self.at);
             let Some(length) = memchr::memchr2(b'"', b'\\', rest) else {
                 return Token::Wrong("unexpected end of string");
             };
@@ -283,7 +283,7 @@ fn number(text: &[u8]) -> (Token<'static>, usize) {
         Some(length) => text.len() - unsigned.len() + length,
         None => text.iter().take_while(of_number).count(),
     };
-    let digits = text.get(..length).unwrap_or_default();
+    let (digits, _) = text.split_at(length);
     let digits = std::str::from_utf8(digits).unwrap_or_default();
     match digits.parse() {
         Ok(number) => (Token::Number(number), length),

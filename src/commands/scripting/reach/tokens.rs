@@ -66,7 +66,7 @@ fn quoted(quote: u8, text: &[u8]) -> (&[u8], &[u8]) {
         ends
     });
     let (string, rest) = text.split_at(end.unwrap_or(text.len()));
-    (string, rest.get(1..).unwrap_or_default())
+    (string, rest.strip_prefix(&[quote]).unwrap_or(rest))
 }
 
 /// A string in long brackets, such as `[==[ ... ]==]`, and what follows it.
@@ -76,5 +76,5 @@ fn long_text(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let text = text.strip_prefix(b"[")?;
     let close = [b"]", level, b"]"].concat();
     let (string, rest) = text.split_at(memchr::memmem::find(text, &close).unwrap_or(text.len()));
-    Some((string, rest.get(close.len()..).unwrap_or_default()))
+    Some((string, rest.strip_prefix(&*close).unwrap_or(rest)))
 }

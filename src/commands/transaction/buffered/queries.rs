@@ -241,9 +241,9 @@ fn bulks(mut reply: &[u8]) -> Vec<&[u8]> {
         let length = usize::try_from(line_number(line))
             .ok()
             .filter(|_| line.starts_with(b"$"));
-        if let Some((bulk, rest)) = length.and_then(|length| rest.split_at_checked(length)) {
+        if let Some((bulk, [_, _, rest @ ..])) = length.and_then(|it| rest.split_at_checked(it)) {
             all.push(bulk);
-            reply = rest.get(2..).unwrap_or_default();
+            reply = rest;
         }
     }
     all

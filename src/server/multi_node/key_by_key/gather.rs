@@ -215,7 +215,7 @@ async fn on_copies(
     touched.cold_sort_by_key(|one| matches!(one, Touched::Gone { .. }));
     // A script may run for seconds, so its keys may have changed. Check the later keys now, because a conflict after
     // the first write cannot be retried.
-    let later = touched.get(1..).unwrap_or_default();
+    let (_, later) = touched.split_at(touched.len().min(1));
     check_unchanged(sub, later, &copies).await?;
     let mut has_written = false;
     for one in &touched {
