@@ -121,8 +121,9 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let (opening, connecting) = (Opening::default(), Connecting::default());
     if let Some(listener) = http {
         let credentials = config.tls.credentials.clone().filter(|_| config.http.tls);
-        let node = (Arc::clone(&opening), Arc::clone(&connecting));
-        crate::http::serve_with(node, listener, credentials).context("the http port")?;
+        let (opening, connecting) = (Arc::clone(&opening), Arc::clone(&connecting));
+        crate::http::serve_with(opening, connecting, listener, credentials)
+            .context("the http port")?;
     }
     let alone = !args.found && config.peer.seeds.is_empty() && config.peer.port == 0;
     let peers = config.peer_port();

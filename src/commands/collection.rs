@@ -138,7 +138,8 @@ pub fn last_count(argv: Argv<'_>) -> usize {
 }
 
 /// The ranks from `start` to `stop` of a list or a sorted set.
-pub fn reach_of_ranks(kind: Kind, (start, stop): (i64, i64), asking: Asking<'_>) -> Reach {
+pub fn reach_of_ranks(kind: Kind, ranks: (i64, i64), asking: Asking<'_>) -> Reach {
+    let (start, stop) = ranks;
     let len = asking.collection.count(kind);
     let within = |at: i64, behind: i64| {
         let at = if at < 0 { at + len as i64 } else { at };
@@ -186,9 +187,10 @@ impl Draw {
     pub fn among(
         self,
         keys: &mut Locked<'_>,
-        (key, kind): (&[u8], Kind),
+        collection: (&[u8], Kind),
         len: usize,
     ) -> Result<Vec<usize>, CommandError> {
+        let (key, kind) = collection;
         let mut ranks = self.ranks(len, &mut keys.stage.sampler)?;
         keys.draw(key, kind, &mut ranks);
         Ok(ranks)

@@ -35,7 +35,7 @@ use super::error::CommandError;
 use super::registry::Command;
 use super::spec::Trait;
 use super::transaction;
-use super::unread::{NO_OWNER, must_refuse};
+use super::unread::check_unread;
 use super::{audit, blocking, cluster, notifications, pubsub, scripting, sort};
 use crate::membership::Capability;
 use crate::node::status::stats::WorkerStats;
@@ -107,22 +107,24 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         placed: (Argv<'_>, Option<Place>),
         out: &mut Vec<u8>,
     ) -> Ended {
+        let (argv, place) = placed;
         // A request that has been reported has been checked too: this is a part of it, a retry or a forwarded copy.
         if self.node.users.need_checks() && !session.is_reported {
-            return self.execute_guarded(session, placed, out);
+            return self.execute_guarded(session, argv, place, out);
         }
-        self.execute_permitted(session, placed, out)
+        self.execute_permitted(session, argv, place, out)
     }
 
     /// Runs a request that needs no further ACL check, and applies CLIENT REPLY to its reply.
     fn execute_permitted(
         &mut self,
         session: &mut Session,
-        placed: (Argv<'_>, Option<Place>),
+        argv: Argv<'_>,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
         let start = out.len();
-        let ended = self.tracked(session, placed, out);
+        let ended = self.tracked(session, argv, place, out);
         self.stage.ahead.clear();
         self.stage.command.pushes.clear();
         self.stage.reset_route();
@@ -146,7 +148,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     ) -> Result<&'static Command, Ended> {
         let command = match lookup::look_up(argv) {
             Ok(command) => command,
-            Err(error) => return Err(self.refuse(session, (None, argv), &error, out)),
+            Err(error) => return Err(self.refuse(session, None, argv, &error, out)),
         };
         if let Err(mut error) = lookup::check(session, command, argv)
             && !lookup::admit_anonymous(self.node, session, command, argv)
@@ -154,16 +156,16 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             if transaction::is_exec(command) {
                 error = transaction::abort(session, &error);
             }
-            return Err(self.refuse_at_entry(session, (command, argv), &error, out));
+            return Err(self.refuse_at_entry(session, command, argv, &error, out));
         }
         if (session.handle.is_cluster_client
             || self.node.steering.isolation.disconnects(&session.handle))
-            && let Some(diversion) = cluster::redirect(self.node, session, (command, argv))
+            && let Some(diversion) = cluster::redirect(self.node, session, command, argv)
         {
             return Err(match diversion {
                 cluster::Diversion::Wait => Ended::Hold,
                 cluster::Diversion::Refuse(why) => {
-                    self.refuse_at_entry(session, (command, argv), &why, out)
+                    self.refuse_at_entry(session, command, argv, &why, out)
                 }
             });
         }
@@ -173,7 +175,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             Trait::AuditedInBulk,
         ]) && let Err(error) = admit_rare(self.node, session, command, argv)
         {
-            return Err(self.refuse_at_entry(session, (command, argv), &error, out));
+            return Err(self.refuse_at_entry(session, command, argv, &error, out));
         }
         if self.elsewhere.is_some()
             && !scripting::missing_scripts(&self.node.scripts, command, argv).is_empty()
@@ -193,9 +195,9 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 transaction::check_seats(self.node, command)
             };
             if let Err(error) =
-                admitted.and_then(|()| transaction::queue(self.node, session, (command, argv)))
+                admitted.and_then(|()| transaction::queue(self.node, session, command, argv))
             {
-                return Err(self.refuse(session, (Some(command), argv), &error, out));
+                return Err(self.refuse(session, Some(command), argv, &error, out));
             }
             Reply::new(out, session.protocol).simple("QUEUED");
             return Err(Ended::Replied);
@@ -208,21 +210,23 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     fn refuse_at_entry(
         &self,
         session: &mut Session,
-        (command, argv): (&Command, Argv<'_>),
+        command: &Command,
+        argv: Argv<'_>,
         error: &CommandError,
         out: &mut Vec<u8>,
     ) -> Ended {
         if command.is_offered(self.node) {
-            return self.refuse(session, (Some(command), argv), error, out);
+            return self.refuse(session, Some(command), argv, error, out);
         }
-        self.refuse(session, (None, argv), &unknown::unknown_command(argv), out)
+        self.refuse(session, None, argv, &unknown::unknown_command(argv), out)
     }
 
     /// Validates and routes a request, and runs it if the router chooses this node.
     fn checked(
         &mut self,
         session: &mut Session,
-        (argv, place): (Argv<'_>, Option<Place>),
+        argv: Argv<'_>,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
         let command = match self.admitted(session, argv, out) {
@@ -230,7 +234,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             Err(ended) => return ended,
         };
         if self.held(session, command, argv)
-            || scripting::moves(self.node, session, (command, argv), self.instant)
+            || scripting::moves(self.node, session, command, argv, self.instant)
         {
             return Ended::Hold;
         }
@@ -275,7 +279,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                     if transaction::is_exec(command) {
                         transaction::forget(session);
                     }
-                    return self.refuse(session, (Some(command), argv), &error, out);
+                    return self.refuse(session, Some(command), argv, &error, out);
                 }
             }
         }
@@ -290,12 +294,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         // The client's node has checked only its own indexes.
         let admitted = super::search::check_full(self.node, session, (command, argv));
         if let Err(error) = admitted.and_then(|()| self.may_write(command, argv.span())) {
-            return self.refuse(session, (Some(command), argv), &error, out);
+            return self.refuse(session, Some(command), argv, &error, out);
         }
         if command.write {
             copy_ahead(self.stage, argv);
         }
-        self.run_here(session, command, (argv, place), out)
+        self.run_here(session, command, argv, place, out)
     }
 
     /// Locks the command's keys, and runs it unless data must be fetched first.
@@ -303,7 +307,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         &mut self,
         session: &mut Session,
         command: &'static Command,
-        (argv, place): (Argv<'_>, Option<Place>),
+        argv: Argv<'_>,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
         let (writes, database) = (self.stage.writes, session.database);
@@ -315,10 +320,10 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             stats: self.stats,
         };
         let keys = &mut context.keys;
-        if let Err(busy) = lock(self.node, keys, command, (argv, place)) {
+        if let Err(busy) = lock(self.node, keys, command, argv, place) {
             drop(context);
             return match busy_error(self.node, session, busy) {
-                Some(error) => self.refuse(session, (Some(command), argv), &error, out),
+                Some(error) => self.refuse(session, Some(command), argv, &error, out),
                 None => Ended::Hold,
             };
         }
@@ -345,25 +350,17 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             if before == Before::Again {
                 return Ended::Again;
             }
-            if must_refuse(
-                (self.node, context.session),
-                (&[(command, argv)], &[]),
-                elsewhere.unread(),
-            ) {
+            let (calls, unread) = (&[(command, argv)], elsewhere.unread());
+            if let Err(error) = check_unread(self.node, context.session, calls, &[], unread) {
                 drop(context);
-                return self.refuse(
-                    session,
-                    (Some(command), argv),
-                    &CommandError::text(NO_OWNER),
-                    out,
-                );
+                return self.refuse(session, Some(command), argv, &error, out);
             }
         }
         let waits = self.elsewhere.is_some();
         if context.session.is_tracking && !waits {
-            tracked::expire_before_read(&mut context, (command, argv));
+            tracked::expire_before_read(&mut context, command, argv);
         }
-        let ended = run_timed(command, &mut context, argv, (&mut self.instant, waits));
+        let ended = run_timed(command, &mut context, argv, &mut self.instant, waits);
         // A script that must load another key first has not run.
         if let Some(elsewhere) = &mut self.elsewhere
             && !command.own_copy
@@ -450,7 +447,7 @@ pub fn run(
     argv: Argv<'_>,
     instant: &mut Instant,
 ) -> Ended {
-    run_timed(command, context, argv, (instant, false))
+    run_timed(command, context, argv, instant, false)
 }
 
 /// Calls the command's handler, and reports the call to MONITOR and the statistics. `waits`: the reply may wait for
@@ -459,7 +456,8 @@ fn run_timed(
     command: &'static Command,
     context: &mut Context<'_>,
     argv: Argv<'_>,
-    (instant, waits): (&mut Instant, bool),
+    instant: &mut Instant,
+    waits: bool,
 ) -> Ended {
     let before = context.reply.len();
     let handle = &context.session.handle;
@@ -471,8 +469,8 @@ fn run_timed(
         count_look_ups(command, context, argv);
     }
     context.keys.no_touch = context.session.no_touch;
-    tracked::track_read(context, (command, argv), waits);
-    let is_unseen = command.is(Trait::WritesGroups) && tracked::is_unseen(context, (command, argv));
+    tracked::track_read(context, command, argv, waits);
+    let is_unseen = command.is(Trait::WritesGroups) && tracked::is_unseen(context, command, argv);
     let unseen_from = is_unseen.then(|| context.keys.stage.notices.mark());
     let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
         notifications::run(command, context, argv)
@@ -522,7 +520,7 @@ fn run_timed(
     };
     if !context.session.again {
         let waits = waits || matches!(ended, Ended::Wait(Wait::Keys(_)));
-        count((command, argv), context, instant, (failed, waits));
+        count(command, argv, context, instant, failed, waits);
     }
     ended
 }

@@ -108,7 +108,8 @@ impl Growth {
     pub(super) fn admit(
         &mut self,
         context: &mut Context<'_>,
-        (command, argv): (&Command, Argv<'_>),
+        command: &Command,
+        argv: Argv<'_>,
     ) -> Result<(), CommandError> {
         let adds = command.denyoom || command.publishes;
         let acts = adds || command.write;

@@ -82,7 +82,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     }
     let named = named(context.node, command, argv, context.keys.database);
     let mut keys: Vec<Key<'_>> = named
-        .map(|key| inspect_before(&mut context.keys, key))
+        .map(|(database, key)| inspect_before(&mut context.keys, database, key))
         .collect();
     let writes = context.keys.stage.writes;
     context.keys.stage.command.events = Some(Vec::new());
@@ -118,7 +118,7 @@ pub(super) fn run(command: &'static Command, context: &mut Context<'_>, argv: Ar
     outcome
 }
 
-fn inspect_before<'a>(locked: &mut Locked<'_>, (database, name): (Database, &'a [u8])) -> Key<'a> {
+fn inspect_before<'a>(locked: &mut Locked<'_>, database: Database, name: &'a [u8]) -> Key<'a> {
     let selected = std::mem::replace(&mut locked.database, database);
     let existed = locked.exists(name).unwrap_or(true);
     // For a transaction, only the seat knows whether the expiry has been published.

@@ -72,7 +72,7 @@ impl Value {
         expiry: Option<WallMs>,
     ) -> Result<(), Refusal> {
         match self {
-            Self::Stream(value) => replace(keys, (key, Kind::Stream), expiry, |change| {
+            Self::Stream(value) => replace(keys, key, Kind::Stream, expiry, |change| {
                 stream::payload::restore(change, value);
             }),
             Self::ExpiringHash(fields, deadlines) => {
@@ -145,7 +145,7 @@ pub(super) fn put(
         Restored::Hash(_) => Kind::Hash,
         Restored::SortedSet(..) => Kind::SortedSet,
     };
-    replace(keys, (key, kind), expiry, |change| match value {
+    replace(keys, key, kind, expiry, |change| match value {
         Restored::String(_) => {}
         Restored::List(elements) => change.fill_list(origin(elements.iter()), elements.iter()),
         Restored::Set(members) => {
@@ -182,7 +182,8 @@ pub(super) fn origin(words: impl Iterator<Item = impl Deref<Target = [u8]>>) -> 
 
 fn replace(
     keys: &mut Locked<'_>,
-    (key, kind): (&[u8], Kind),
+    key: &[u8],
+    kind: Kind,
     expiry: Option<WallMs>,
     fill: impl FnOnce(&mut Change<'_, '_>),
 ) -> Result<(), Refusal> {

@@ -137,11 +137,14 @@ impl Scratch {
     /// Runs a command on copies. Returns `None` if a partial collection lacks elements, which are then recorded in
     /// `again`. An invalid copy yields an error for the client.
     pub fn run(
-        (node, stats): (&Node, &WorkerStats),
+        worker: (&Node, &WorkerStats),
         session: &mut Session,
-        (command, argv): (&'static Command, Argv<'_>),
-        (held, again): (&[Held], &mut Again),
+        call: (&'static Command, Argv<'_>),
+        copies: (&[Held], &mut Again),
     ) -> Result<Option<Made>, String> {
+        let (node, stats) = worker;
+        let (command, argv) = call;
+        let (held, again) = copies;
         let real = &node.keyspace;
         let keyspace = Keyspace::new(Founding {
             partitions: 1,
@@ -158,7 +161,7 @@ impl Scratch {
         keyspace.adopt_policies(real);
         let mut write_batch = WriteBatch::unlogged();
         let now = node.clock.wall();
-        let before = fill(&keyspace, now, &mut write_batch, (held, again.random_seed))?;
+        let before = fill(&keyspace, now, &mut write_batch, held, again.random_seed)?;
         write_batch.sampler = Sampler::seeded(again.random_seed);
         let mut reply = Vec::new();
         let mut keys = Locked::new(&keyspace, session.database, now, &mut write_batch);
@@ -191,14 +194,15 @@ impl Scratch {
                 published: Vec::new(),
             }));
         }
-        let then = (held, &*before, again.random_seed);
         Ok(Some(Made {
             reply,
             touched: changed(
                 &keyspace,
                 now,
                 &mut write_batch,
-                then,
+                held,
+                &*before,
+                again.random_seed,
                 command.is(Trait::Unites),
             )?,
             published: write_batch.published,
@@ -211,7 +215,8 @@ fn fill(
     keyspace: &Keyspace,
     now: WallMs,
     write_batch: &mut WriteBatch,
-    (held, serial): (&[Held], u64),
+    held: &[Held],
+    serial: u64,
 ) -> Result<Vec<u64>, String> {
     let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
     keys.lock_all();
@@ -240,7 +245,9 @@ fn changed(
     keyspace: &Keyspace,
     now: WallMs,
     write_batch: &mut WriteBatch,
-    (held, before, serial): (&[Held], &[u64], u64),
+    held: &[Held],
+    before: &[u64],
+    serial: u64,
     unites: bool,
 ) -> Result<Vec<Touched>, String> {
     let mut keys = Locked::new(keyspace, Database(0), now, write_batch);

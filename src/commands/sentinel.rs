@@ -147,14 +147,18 @@ fn describe_master(context: &mut Context<'_>, name: &str) {
         ("quorum", "1"),
     ];
     match known {
-        Some(known) => describe(&mut context.reply, sentinels.address(known), known, &fields),
+        Some(known) => {
+            let (host, port) = sentinels.address(known);
+            describe(&mut context.reply, host, port, known, &fields);
+        }
         None => context.reply.map(0),
     }
 }
 
 fn describe(
     reply: &mut Reply<'_>,
-    (host, port): (&str, u16),
+    host: &str,
+    port: u16,
     known: &NodeInfo,
     fields: &[(&str, &str)],
 ) {
@@ -201,7 +205,7 @@ fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             ("slave-priority", "100"),
             ("slave-repl-offset", "0"),
         ];
-        describe(&mut context.reply, (host, port), known, &fields);
+        describe(&mut context.reply, host, port, known, &fields);
     }
     Ok(Flow::Done)
 }
@@ -223,14 +227,14 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.reply.array(others.len());
     // Redisson drops sentinels that are down, and would keep only the one that is cut off.
     let is_cut_off = is_cut_off(&routing);
-    for (known, address) in others {
+    for (known, (host, port)) in others {
         let flags = if known.reachable || is_cut_off {
             "sentinel"
         } else {
             "s_down,sentinel,disconnected"
         };
         let fields = [("name", known.name.as_str()), ("flags", flags)];
-        describe(&mut context.reply, address, known, &fields);
+        describe(&mut context.reply, host, port, known, &fields);
     }
     Ok(Flow::Done)
 }

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::CommandError;
 use super::dispatch::named;
 use super::transaction::in_databases;
 use super::{Command, Dependence, Placement, is_script, placement, resolve};
@@ -15,30 +16,34 @@ use crate::types::Database;
 pub(crate) const NO_OWNER: &str =
     "CLUSTERDOWN no owner of this key can be read; nothing was written";
 
-/// Whether commands that are about to run in place must be refused.
+/// Refuses commands that are about to run in place if they depend on an `unread` key, and counts the refusal.
 #[inline]
-pub(super) fn must_refuse(
-    asker: (&Node, &Session),
-    request: (&[(&'static Command, Argv<'_>)], &[Watched]),
+pub(super) fn check_unread(
+    node: &Node,
+    session: &Session,
+    commands: &[(&'static Command, Argv<'_>)],
+    watched: &[Watched],
     unread: &[(Database, Box<[u8]>)],
-) -> bool {
+) -> Result<(), CommandError> {
     let is_unread = |database, key: &[u8]| {
         unread
             .binary_search_by(|it| (it.0, &*it.1).cmp(&(database, key)))
             .is_ok()
     };
-    let is_refused = !unread.is_empty() && depends_on(asker, request, is_unread);
-    if is_refused {
-        asker.0.stats.peers.unreachable.fetch_add(1, Relaxed);
+    if unread.is_empty() || !depends_on(node, session, commands, watched, is_unread) {
+        return Ok(());
     }
-    is_refused
+    node.stats.peers.unreachable.fetch_add(1, Relaxed);
+    Err(CommandError::text(NO_OWNER))
 }
 
 /// Whether these commands of a session, or its WATCH, depend on the value of a key for which `is_unread` is true.
 #[cold]
 fn depends_on(
-    (node, session): (&Node, &Session),
-    (commands, watched): (&[(&'static Command, Argv<'_>)], &[Watched]),
+    node: &Node,
+    session: &Session,
+    commands: &[(&'static Command, Argv<'_>)],
+    watched: &[Watched],
     is_unread: impl Fn(Database, &[u8]) -> bool,
 ) -> bool {
     let (chosen, policies) = (reads_of(session), node.keyspace.policies.load());
@@ -67,7 +72,7 @@ pub(crate) fn tolerates_unread(
             || is_script(command) && placement(node, command, *argv) != Placement::Declared
     });
     reads_of(session) == Some(Reads::Available)
-        || !has_undeclared && !depends_on((node, session), (&commands, watched), |_, _| true)
+        || !has_undeclared && !depends_on(node, session, &commands, watched, |_, _| true)
 }
 
 fn reads_of(session: &Session) -> Option<Reads> {

@@ -97,7 +97,8 @@ impl Control {
     }
 
     /// Sets a fact (a gossiped last-writer-wins register) with a fresh timestamp.
-    pub(super) fn set_fact(&mut self, (name, value): (Bytes, Bytes)) {
+    pub(super) fn set_fact(&mut self, fact: (Bytes, Bytes)) {
+        let (name, value) = fact;
         let hlc = self.node.keyspace.tick(self.node.clock.wall());
         let change = Change::FactSet { name, value, hlc };
         self.gossip(GossipInput::Changed(change));

@@ -136,7 +136,7 @@ async fn maintain_connection(
         until_sent(&node, to).await;
         let dialled = match successor.take() {
             Some(dialled) => Ok(dialled),
-            None => path::connect(&node, (to, &address), (Class::Control, 0)).await,
+            None => path::connect(&node, to, &address, (Class::Control, 0)).await,
         };
         match dialled {
             Ok(mut dialled) if !node.observe(dialled.established.peer_hlc) => {
@@ -164,7 +164,7 @@ async fn maintain_connection(
                     biased;
                     () = exchange(&node, to, stream, &mut frames, &events) => {}
                     () = until_send_cut(&node, to) => {}
-                    next = path::successor(&node, (to, path), (Class::Control, 0)) => {
+                    next = path::successor(&node, to, path, (Class::Control, 0)) => {
                         successor = Some(next);
                         continue;
                     }

@@ -164,7 +164,7 @@ async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
         return false;
     }
     let limit = limit + handshake_time(node, to, via);
-    let dialled = path::dial(node, (to, via), (Class::Control, 0), limit).await;
+    let dialled = path::dial(node, to, via, (Class::Control, 0), limit).await;
     dialled.is_ok_and(|dialled| dialled.established.peer == to)
 }
 

@@ -41,12 +41,13 @@ impl Https {
 
 /// Serves until the process ends, on a thread of its own.
 pub fn serve(opening: Opening, listener: std::net::TcpListener) -> std::io::Result<()> {
-    serve_with((opening, Connecting::default()), listener, None)
+    serve_with(opening, Connecting::default(), listener, None)
 }
 
 /// Like [`serve`], and serves HTTPS if there are credentials.
 pub(crate) fn serve_with(
-    (opening, connecting): (Opening, Connecting),
+    opening: Opening,
+    connecting: Connecting,
     listener: std::net::TcpListener,
     credentials: Option<Arc<Credentials>>,
 ) -> std::io::Result<()> {

@@ -133,7 +133,8 @@ fn descend<'v, 'p>(
 /// JSON.SET. Returns whether it has written.
 pub(crate) fn set(
     document: &mut Value,
-    (path, value): (&Path, &Value),
+    path: &Path,
+    value: &Value,
     condition: Condition,
     budget: &mut Budget,
 ) -> Result<bool, JsonError> {
@@ -146,25 +147,27 @@ pub(crate) fn set(
     if !matches.is_empty() {
         return Ok(condition != Condition::IfMissing);
     }
-    Ok(condition != Condition::IfPresent && add_member(document, (path, value), budget)?)
+    Ok(condition != Condition::IfPresent && add_member(document, path, value, budget)?)
 }
 
 /// JSON.MERGE. Returns whether it has written.
 pub(crate) fn merge(
     document: &mut Value,
-    (path, patch): (&Path, &Value),
+    path: &Path,
+    patch: &Value,
     budget: &mut Budget,
 ) -> Result<bool, JsonError> {
     let matches = each(document, path, budget, |found, budget| {
         values::merge(found, patch, budget)
     })?;
-    Ok(!matches.is_empty() || add_member(document, (path, patch), budget)?)
+    Ok(!matches.is_empty() || add_member(document, path, patch, budget)?)
 }
 
 /// Adds the member that a path without a match names, if its parent is an object.
 fn add_member(
     document: &mut Value,
-    (path, value): (&Path, &Value),
+    path: &Path,
+    value: &Value,
     budget: &mut Budget,
 ) -> Result<bool, JsonError> {
     if !path.is_static() {

@@ -213,7 +213,7 @@ fn work_that_outgrows_its_input_is_charged() {
     let written = Writer::new(format, &mut budget(10_000)).value(&document);
     assert_eq!(written, Err(JsonError::TooCostly));
     let (all, long) = (path("$..*"), "a".repeat(200_000).into());
-    let mut set = |budget| edit::set(&mut document, (&all, &long), Condition::Always, budget);
+    let mut set = |budget| edit::set(&mut document, &all, &long, Condition::Always, budget);
     let (mut slow, mut full) = (budget(10_000), Budget::new(|_| false));
     assert_eq!(set(&mut slow), Err(JsonError::TooCostly));
     assert_eq!(set(&mut full), Err(JsonError::NoMemory));
@@ -252,7 +252,7 @@ fn set_replaces_matches_or_adds_one_member() {
         ("$..b", Always, Err(JsonError::NotStatic)),
     ] {
         let (mut document, budget) = (value(before), &mut Budget::default());
-        let written = edit::set(&mut document, (&path(source), &0.into()), condition, budget);
+        let written = edit::set(&mut document, &path(source), &0.into(), condition, budget);
         assert_eq!(written, expected.clone().map(|it| it.is_some()), "{source}");
         assert_eq!(text(&document), expected.ok().flatten().unwrap_or(before));
     }
@@ -301,7 +301,7 @@ fn nested_matches_are_all_edited_although_their_parents_move_them() {
 fn merge_patches_objects_and_replaces_the_rest() {
     let mut document = value(r#"{"a":1,"b":{"c":2,"d":[3]},"e":4,"f":5}"#);
     let patch = value(r#"{"a":null,"b":{"d":[null],"x":null},"e":{"g":{"h":null}},"i":6}"#);
-    let merged = edit::merge(&mut document, (&path("$"), &patch), &mut Budget::default());
+    let merged = edit::merge(&mut document, &path("$"), &patch, &mut Budget::default());
     assert_eq!(merged, Ok(true));
     let expected = r#"{"b":{"c":2,"d":[null]},"e":{"g":{}},"f":5,"i":6}"#;
     assert_eq!(text(&document), expected);
@@ -335,7 +335,7 @@ fn array_operations_accept_any_index() {
         ((4, 9), "[]"),
     ] {
         let mut trimmed = array();
-        values::trim(&mut trimmed, range, budget).unwrap();
+        values::trim(&mut trimmed, range.0, range.1, budget).unwrap();
         assert_eq!(text(&trimmed.into()), expected, "{range:?}");
     }
     assert_eq!(
@@ -355,7 +355,7 @@ fn array_operations_accept_any_index() {
         ("1", (-3, 2), Some(1)),
         ("1", (2, 0), None),
     ] {
-        let found = values::position(&array(), &value(wanted), range, budget);
+        let found = values::position(&array(), &value(wanted), range.0, range.1, budget);
         assert_eq!(found, Ok(expected), "{wanted} {range:?}");
     }
 }

@@ -63,7 +63,8 @@ pub(super) fn copy(value: &Value, budget: &mut Budget) -> Result<Value, JsonErro
 
 /// Compares two values, without regard to the order of members. `same_number` decides whether 3 equals 3.0.
 pub(super) fn equal(
-    (left, right): (&Value, &Value),
+    left: &Value,
+    right: &Value,
     same_number: fn(&Number, &Number) -> bool,
     budget: &mut Budget,
 ) -> Result<bool, JsonError> {
@@ -71,8 +72,8 @@ pub(super) fn equal(
     match (left, right) {
         (Value::Number(left), Value::Number(right)) => Ok(same_number(left, right)),
         (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
-            for pair in left.iter().zip(right) {
-                if !equal(pair, same_number, budget)? {
+            for (left, right) in left.iter().zip(right) {
+                if !equal(left, right, same_number, budget)? {
                     return Ok(false);
                 }
             }
@@ -82,7 +83,7 @@ pub(super) fn equal(
             for (name, member) in left {
                 budget.spend_on_text(name.len())?;
                 match right.get(name) {
-                    Some(other) if equal((member, other), same_number, budget)? => {}
+                    Some(other) if equal(member, other, same_number, budget)? => {}
                     _ => return Ok(false),
                 }
             }
@@ -189,7 +190,8 @@ pub(crate) fn pop(
 /// Keeps the elements from `start` to `stop`, both included, and returns the new length.
 pub(crate) fn trim(
     array: &mut Vec<Value>,
-    (start, stop): (i64, i64),
+    start: i64,
+    stop: i64,
     budget: &mut Budget,
 ) -> Result<usize, JsonError> {
     budget.spend(array.len() / MOVES_PER_STEP)?;
@@ -203,7 +205,8 @@ pub(crate) fn trim(
 pub(crate) fn position(
     array: &[Value],
     wanted: &Value,
-    (start, stop): (i64, i64),
+    start: i64,
+    stop: i64,
     budget: &mut Budget,
 ) -> Result<Option<usize>, JsonError> {
     let stop = match stop {
@@ -212,7 +215,7 @@ pub(crate) fn position(
     };
     let start = nearest(start, array.len()).unwrap_or(0);
     for (index, element) in array.iter().enumerate().take(stop).skip(start) {
-        if equal((element, wanted), Number::eq, budget)? {
+        if equal(element, wanted, Number::eq, budget)? {
             return Ok(Some(index));
         }
     }

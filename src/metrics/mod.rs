@@ -81,7 +81,7 @@ impl Page {
 
     /// One sample, with the values of the metric's labels.
     pub fn sample(&mut self, metric: Metric, labels: &[&str], value: impl Display) {
-        self.line((metric, ""), labels, None, value);
+        self.line(metric, "", labels, None, value);
     }
 
     /// The buckets, the sum and the count of one histogram.
@@ -94,16 +94,17 @@ impl Page {
                 _ if bucket == Histogram::BUCKETS - 1 => "+Inf".to_owned(),
                 _ => ((1u64 << bucket) as f64 / 1e6).to_string(),
             };
-            self.line((metric, "_bucket"), labels, Some(&bound), count);
+            self.line(metric, "_bucket", labels, Some(&bound), count);
         }
         let seconds = histogram.nanos as f64 / 1e9;
-        self.line((metric, "_sum"), labels, None, seconds);
-        self.line((metric, "_count"), labels, None, count);
+        self.line(metric, "_sum", labels, None, seconds);
+        self.line(metric, "_count", labels, None, count);
     }
 
     fn line(
         &mut self,
-        (metric, suffix): (Metric, &str),
+        metric: Metric,
+        suffix: &str,
         labels: &[&str],
         bound: Option<&str>,
         value: impl Display,

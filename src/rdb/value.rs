@@ -66,7 +66,8 @@ pub(super) enum Decoded {
 
 /// Takes a value off the front of `input`. `None`: it is damaged, or `pieces` has stopped the decoder.
 pub(super) fn read<'a>(
-    (kind, dialect): (u8, Dialect),
+    kind: u8,
+    dialect: Dialect,
     templates: &Templates,
     input: &mut impl Input<'a>,
     pieces: &mut Pieces<'_>,
@@ -97,7 +98,8 @@ pub(super) fn unknown_type(kind: u8, dialect: Dialect) -> Option<String> {
     let mut may_grow = |_, _| true;
     let mut nothing = Metered::new(&[], &mut may_grow);
     match read(
-        (kind, dialect),
+        kind,
+        dialect,
         &Templates::default(),
         &mut nothing,
         &mut pieces,
@@ -177,7 +179,7 @@ impl Value {
         let body = unmarked.filter(|_| may_have_mark).unwrap_or(body);
         let (&kind, body) = body.split_first().ok_or(RestoreError::Format)?;
         let mut body = Metered::new(body, may_grow);
-        match read((kind, dialect), &Templates::default(), &mut body, pieces) {
+        match read(kind, dialect, &Templates::default(), &mut body, pieces) {
             Some(Decoded::Value(Self::Stream(value))) => Ok(Self::Stream(
                 stream::read_trailer(value, body.rest).ok_or(RestoreError::Format)?,
             )),

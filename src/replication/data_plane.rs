@@ -246,7 +246,8 @@ impl DataPlane {
     }
 
     /// The outcome of the operations `first..=last`. The range must not be empty.
-    pub fn fate(&self, to: NodeIndex, (first, last): (u64, u64)) -> DeliveryStatus {
+    pub fn fate(&self, to: NodeIndex, numbers: (u64, u64)) -> DeliveryStatus {
+        let (first, last) = numbers;
         self.link_of(to)
             .map_or(DeliveryStatus::Lost, |link| link.fate(first, last))
     }

@@ -27,7 +27,8 @@ enum Awaited {
     Word(Sent),
     /// The answers to all of these digest reads.
     Words(Sent),
-    /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::copies` for them.
+    /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::copies` for
+    /// them.
     Copy(Sent, usize),
 }
 
@@ -106,9 +107,10 @@ impl DataPlane {
     pub fn poll(
         &mut self,
         pending: &mut PendingReplies,
-        (now, deadline): (Instant, Instant),
+        times: (Instant, Instant),
         context: &mut Context<'_>,
     ) -> Poll<()> {
+        let (now, deadline) = times;
         self.count_held_acks();
         pending.note_poll(now, deadline);
         let late = now >= deadline

@@ -59,7 +59,7 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
         );
         let dialled = match successor.take() {
             Some(dialled) => Ok(*dialled),
-            None => path::connect(&worker.node, (id, &address), purpose).await,
+            None => path::connect(&worker.node, id, &address, purpose).await,
         };
         if dialled.is_ok() {
             worker.node.time().until_heard().await;

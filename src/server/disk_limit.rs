@@ -142,7 +142,7 @@ async fn rest(durable: &DiskEngine, time: Duration, keys: u64) {
 
 /// Serves [`rpc::Shrink`]: evicts from the partitions that this node coordinates, until at most `kept` bytes are live
 /// in them.
-pub(super) async fn serve(worker: &Worker, (mut ids, kept): Share) {
+pub(super) async fn serve(worker: &Worker, mut ids: Vec<PartitionId>, kept: u64) {
     let node = &worker.node;
     let Some(durable) = &node.durable else {
         return;
@@ -316,8 +316,8 @@ impl Reclaimer<'_> {
             calls.send(worker, *seat, &rpc::Shrink::call(share));
         }
         worker.want_fan_out();
-        if let Some(own) = own {
-            serve(worker, own).await;
+        if let Some((ids, kept)) = own {
+            serve(worker, ids, kept).await;
         }
         let replies = calls.replies(worker, node.clock.now() + SHRINK_TIMEOUT);
         for (seat, reply) in shares.keys().zip(replies.await) {

@@ -202,7 +202,7 @@ impl Forwarded {
         let mut add_next = || {
             let ask = asks.next().filter(|_| !batch.is_full())?;
             if !ask.inner {
-                add_cold_keys(&mut batch, (ask.database, ask.words.argv()), |_, _| true);
+                add_cold_keys(&mut batch, ask.database, ask.words.argv(), |_, _| true);
             }
             Some(())
         };

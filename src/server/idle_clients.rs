@@ -51,7 +51,7 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let reply_bytes = handle.output_bytes.load(Ordering::Relaxed);
     handle
         .mailbox
-        .enforce(pubsub, (replies, reply_bytes), WallMs(now));
+        .enforce(pubsub, replies, reply_bytes, WallMs(now));
     let silent = now.saturating_sub(handle.active_ms.load(Ordering::Relaxed));
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)

@@ -207,7 +207,7 @@ async fn admit(node: &Arc<Node>, spread: &Arc<WorkerPool>, stream: Stream, peer:
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    hand_to_worker(node, spread, stream, (peer, local), "", Quota::Ordinary).await;
+    hand_to_worker(node, spread, stream, peer, local, "", Quota::Ordinary).await;
 }
 
 /// Which limit admits a connection.
@@ -221,7 +221,8 @@ async fn hand_to_worker(
     node: &Node,
     spread: &WorkerPool,
     stream: Stream,
-    (peer, local): (SocketAddr, SocketAddr),
+    peer: SocketAddr,
+    local: SocketAddr,
     name: &str,
     quota: Quota,
 ) {

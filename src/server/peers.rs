@@ -125,7 +125,7 @@ pub(crate) async fn run_outgoing(
             () = until_send_cut(&worker.node, id) => Broken::Cut,
             () = needless(worker, to) => Broken::Needless,
             () = reconnect::silent(worker, to) => Broken::Silent,
-            next = worker.next_connection(to, (id, path)) => Broken::Replaced(Box::new(next)),
+            next = worker.next_connection(to, id, path) => Broken::Replaced(Box::new(next)),
         }
     });
     let broken = tokio::select! {

@@ -167,7 +167,7 @@ impl Pipeline {
         let mut plane = worker.plane.borrow_mut();
         plane.refresh(write_batch);
         write_batch.fan_out(true);
-        let step = self.run_routed(session, &worker, (&mut plane, write_batch), instant);
+        let step = self.run_routed(session, &worker, &mut plane, write_batch, instant);
         write_batch.fan_out(false);
         // A client that was woken itself passes its turn on, and does not wait.
         let turn = self.held.turn.take();
@@ -188,7 +188,8 @@ impl Pipeline {
         &mut self,
         session: &mut Session,
         worker: &Worker,
-        (plane, write_batch): (&mut DataPlane, &mut WriteBatch),
+        plane: &mut DataPlane,
+        write_batch: &mut WriteBatch,
         instant: Instant,
     ) -> Step {
         let now = worker.node.clock.wall();
@@ -269,7 +270,7 @@ impl Pipeline {
                     }
                     let (router, database) = (dispatch.elsewhere.as_deref(), session.database);
                     lookahead.read(behind, &limits);
-                    lookahead.look(&worker.node.keyspace, (argv, behind), database, router)
+                    lookahead.look(&worker.node.keyspace, argv, behind, database, router)
                 });
                 Due {
                     argv,
@@ -299,7 +300,7 @@ impl Pipeline {
             };
             if let Some(router) = &mut dispatch.elsewhere {
                 let waiting = router.has_unplaced().then_some(span);
-                self.timings.ran((worker, session), argv, waiting);
+                self.timings.ran(worker, session, argv, waiting);
                 router.place(span);
             }
             self.end_once(session, once, &ended);

@@ -31,8 +31,10 @@ pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duratio
 /// client's writes.
 pub(crate) async fn wait(
     node: &Arc<Node>,
-    (session, stream): (&Session, &Stream),
-    (wait, copies): (Wait, u64),
+    session: &Session,
+    stream: &Stream,
+    wait: Wait,
+    copies: u64,
     reply: &mut Reply<'_>,
 ) {
     match wait {
@@ -63,7 +65,7 @@ pub(crate) async fn wait(
             let since = node.clock.now();
             let waited = || node.clock.now().saturating_duration_since(since);
             let is_client_gone = || is_client_gone(session, stream, waited());
-            walk_off_thread(node, (walk, database), is_client_gone, reply).await;
+            walk_off_thread(node, walk, database, is_client_gone, reply).await;
         }
         Wait::Kept { ticket, count } => {
             node.facts.until_kept(ticket).await;
@@ -110,7 +112,8 @@ pub(crate) async fn wait(
 /// reads can run in between, and the scan stops when its client leaves.
 pub(super) async fn walk_off_thread(
     node: &Arc<Node>,
-    (mut walk, database): (Walk, Database),
+    mut walk: Walk,
+    database: Database,
     is_client_gone: impl Fn() -> bool,
     reply: &mut Reply<'_>,
 ) {

@@ -135,14 +135,15 @@ impl Mailbox {
     /// Overflows the mailbox if it has exceeded the soft limit for too long. Call this about once a second.
     pub fn judge(&self, now: WallMs) {
         let limit = self.0.lock().limit();
-        self.enforce(limit, (OutputLimit::NORMAL, 0), now);
+        self.enforce(limit, OutputLimit::NORMAL, 0, now);
     }
 
     /// Like [`Self::judge`], but sets the limit on frames, and also checks the connection's unwritten replies.
     pub(crate) fn enforce(
         &self,
         frames: OutputLimit,
-        (replies, reply_bytes): (OutputLimit, u64),
+        replies: OutputLimit,
+        reply_bytes: u64,
         now: WallMs,
     ) {
         let mut state = self.0.lock();

@@ -152,7 +152,7 @@ pub fn simulate_application(seed: u64, wrong: Option<Wrong>) -> Outcome {
             Workload::Cache => cache::check(&run).await,
         }
     };
-    let outcome = Run::simulate((seed, random), (shape, delay), wrong, is_healthy, body);
+    let outcome = Run::simulate(seed, random, shape, delay, wrong, is_healthy, body);
     conditions::override_settings(None);
     outcome
 }
@@ -215,8 +215,10 @@ struct Run {
 impl Run {
     /// Runs `body` on machines that have not started yet.
     fn simulate(
-        (seed, random): (u64, Sampler),
-        (shape, delay): (Shape, Delay),
+        seed: u64,
+        random: Sampler,
+        shape: Shape,
+        delay: Delay,
         wrong: Option<Wrong>,
         is_healthy: bool,
         body: impl AsyncFnOnce(Rc<Self>) + 'static,

@@ -183,7 +183,8 @@ impl Dots {
     /// Stops tracking the values of a retired actor that faults have erased on all members. Does nothing while a member
     /// is down, because it may hold any of them. This oracle cannot see hints or cold keys, so only the clients' checks
     /// protect the values in those.
-    fn write_off(&mut self, machines: &[Machine], id: PartitionId, (actor, times): Stretch) {
+    fn write_off(&mut self, machines: &[Machine], id: PartitionId, stretch: Stretch) {
+        let (actor, times) = stretch;
         let members = machines.iter().filter(|it| it.belongs()).map(Machine::node);
         let Some(nodes) = members.collect::<Option<Vec<_>>>() else {
             return;
@@ -260,7 +261,8 @@ impl Dots {
     }
 }
 
-fn covers(stretches: &[Stretch], (actor, hlc): Name) -> bool {
+fn covers(stretches: &[Stretch], name: Name) -> bool {
+    let (actor, hlc) = name;
     let mut all = stretches.iter();
     all.any(|(whose, times)| *whose == actor && times.contains(&hlc))
 }

@@ -161,7 +161,7 @@ impl Drill<'_> {
     }
 
     async fn burst(&mut self, node: Host, each: Each, keys: &[String]) {
-        self.client.burst((node, Quorum::Usual), each, keys).await;
+        self.client.burst(node, Quorum::Usual, each, keys).await;
     }
 
     /// Heals the cluster and checks the final state. With strict quorums, it also checks the replies given during the
@@ -191,7 +191,7 @@ impl Drill<'_> {
         let held = self.director.held(&self.keys).await;
         let broken_from_ms = if is_strict { self.ordered_until_ms } else { 0 };
         self.director
-            .verdict(held, (broken_from_ms, u64::MAX, settled_from_ms));
+            .verdict(held, broken_from_ms, u64::MAX, settled_from_ms);
     }
 }
 

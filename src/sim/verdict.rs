@@ -196,7 +196,7 @@ impl Director {
         let broken_from_ms = self.broken_from_ms();
         let whole_from_ms = simulated_ms();
         let held = self.held(&read).await;
-        self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
+        self.verdict(held, broken_from_ms, whole_from_ms, settled_from_ms);
         self.write_all(&read, &mut rng).await;
         self.rest(healed + DRAINED.as_millis() as u64).await;
         self.drained();
@@ -204,7 +204,7 @@ impl Director {
         let held = self.held(&all).await;
         // Read only after collecting the owners' copies, because reads repair them.
         self.look(&all, &mut rng).await;
-        self.verdict(held, (broken_from_ms, whole_from_ms, settled_from_ms));
+        self.verdict(held, broken_from_ms, whole_from_ms, settled_from_ms);
         self.write_everywhere().await;
     }
 
@@ -219,7 +219,9 @@ impl Director {
     pub(super) fn verdict(
         &mut self,
         held: Told,
-        (broken_from_ms, whole_from_ms, settled_from_ms): (u64, u64, Option<u64>),
+        broken_from_ms: u64,
+        whole_from_ms: u64,
+        settled_from_ms: Option<u64>,
     ) {
         let mut events = self.notes.borrow().events.clone();
         events.retain(|event| held.held.contains_key(&event.key));

@@ -71,7 +71,8 @@ impl RequestLookahead {
     pub(crate) fn look(
         &mut self,
         keyspace: &Keyspace,
-        (present, mut behind): (Argv<'_>, &[u8]),
+        present: Argv<'_>,
+        mut behind: &[u8],
         database: Database,
         router: Option<&Router<'_>>,
     ) -> Option<Place> {
@@ -124,7 +125,7 @@ mod tests {
         let behind = [GET, b"ECHO c\n\n", GET, b"set d 1\n"].concat();
         let mut lookahead = RequestLookahead::default();
         lookahead.read(&behind, &Limits::unauthenticated());
-        let first = lookahead.look(keyspace, (present.argv(), &behind), Database(0), None);
+        let first = lookahead.look(keyspace, present.argv(), &behind, Database(0), None);
         let (mut places, mut pending) = (vec![first], behind.as_slice());
         while let Some(due) = lookahead.next(pending) {
             places.push(due.place);

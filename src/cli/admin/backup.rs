@@ -300,21 +300,15 @@ impl<'a> Backup<'a> {
         directory: &Location,
         out: &mut dyn Write,
     ) -> anyhow::Result<Copied> {
-        let (out, mut copied) = (&mut Writer::new(out)?, begun.copied);
+        let out = &mut Writer::new(out)?;
+        let mut copied = std::mem::take(&mut begun.copied);
         for words in &begun.header {
             out.about(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
         }
         if copied.instant.is_some() {
             self.read_snapshot(begun.base, out, &mut begun.progress)?;
         } else {
-            owners::copy(
-                (self.access, self.address),
-                (&begun.status, begun.map.as_slice()),
-                begun.only.as_deref(),
-                begun.cut_off,
-                out,
-                &mut copied,
-            )?;
+            owners::copy(self.access, self.address, &begun, out, &mut copied)?;
         }
         finish(out, &copied)?;
         (copied.records, copied.bytes) = (out.records, out.bytes);

@@ -139,7 +139,7 @@ impl Capacity {
         let own = client.call(&[&["INFO"][..], &SECTIONS].concat())?;
         let others = client.call(&[&["RING", "OTHERS", "INFO"][..], &SECTIONS].concat())?;
         let name = status.as_ref().map_or("the server", |it| &it.node);
-        let infos = Replies::<String>::read((name, &own), &others).answered;
+        let infos = Replies::<String>::read(name, &own, &others).answered;
         let share = |name: &str| {
             status.as_ref().map_or(1.0, |status| {
                 let named = status.nodes.iter().filter(|it| it.name == name);

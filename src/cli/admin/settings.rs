@@ -26,7 +26,7 @@ pub(super) fn read(client: &mut Client) -> anyhow::Result<Values> {
         bail!("CONFIG GET has returned no map");
     }
     let others = client.call(&["RING", "OTHERS", "RING", "SETTINGS"])?;
-    let others = Replies::<Settings>::read(("", &Value::Null), &others).answered;
+    let others = Replies::<Settings>::read("", &Value::Null, &others).answered;
     let (defaults, mut values) = (Config::default(), Values::new());
     for setting in SETTINGS.iter().filter(|it| is_saved(it)) {
         let Some(own) = own.field(setting.name).and_then(String::read) else {

@@ -37,7 +37,7 @@ fn infos(client: &mut Client, name: &str) -> anyhow::Result<Vec<(String, String)
     client.set_read_timeout(super::CONNECT_TIMEOUT)?;
     let own = client.call(&["INFO", "keyspace", "dynamo"])?;
     let others = client.call(&["RING", "OTHERS", "INFO", "keyspace", "dynamo"])?;
-    Ok(Replies::<String>::read((name, &own), &others).answered)
+    Ok(Replies::<String>::read(name, &own, &others).answered)
 }
 
 /// Rewords the status for people, and omits removed nodes that own nothing. The JSON keeps the words of the reply.

@@ -163,7 +163,8 @@ pub(in crate::commands) fn covers_prefixes(
 pub(in crate::commands) fn check_prefixes(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     schema: &Schema,
     needed: Access,
 ) -> Result<(), String> {
@@ -177,7 +178,8 @@ pub(in crate::commands) fn check_prefixes(
     record(
         node,
         session,
-        (Reason::Key, Origin::Client),
+        Reason::Key,
+        Origin::Client,
         name.as_bytes(),
         index,
     );
@@ -215,11 +217,11 @@ pub(in crate::commands) fn allows(
             "ERR Wrong number of args for redis.acl_check_cmd()",
         ));
     }
-    Ok(permits(context.node, context.session, (command, argv)))
+    Ok(permits(context.node, context.session, command, argv))
 }
 
 /// Whether the user's current rules allow a call. It logs no denial.
-fn permits(node: &Node, session: &mut Session, (command, argv): (&Command, Argv<'_>)) -> bool {
+fn permits(node: &Node, session: &mut Session, command: &Command, argv: Argv<'_>) -> bool {
     restricted(node, session).is_none_or(|user| denial(user, command, argv).is_none())
 }
 
@@ -227,7 +229,8 @@ fn permits(node: &Node, session: &mut Session, (command, argv): (&Command, Argv<
 pub(in crate::commands) fn would_pass(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
 ) -> bool {
     restricted(node, session).is_none_or(|user| {
         denial(user, command, argv).is_none() && check_sort(user, command, argv).is_ok()
@@ -237,8 +240,10 @@ pub(in crate::commands) fn would_pass(
 /// Checks a call against the session's cached rules, and logs a denial.
 #[inline]
 pub(in crate::commands) fn check(
-    (node, session): (&Node, &Session),
-    (command, argv): (&Command, Argv<'_>),
+    node: &Node,
+    session: &Session,
+    command: &Command,
+    argv: Argv<'_>,
     origin: Origin,
 ) -> Result<(), CommandError> {
     let Some(user) = &session.login.restricted else {
@@ -248,7 +253,7 @@ pub(in crate::commands) fn check(
         return check_sort(user, command, argv);
     };
     let name = user.name.as_bytes();
-    record(node, session, (denial.reason, origin), name, denial.object);
+    record(node, session, denial.reason, origin, name, denial.object);
     let prefix = match origin {
         Origin::Script => "ERR ACL failure in script:",
         Origin::Client | Origin::Multi => "NOPERM",
@@ -264,7 +269,8 @@ pub(in crate::commands) fn check_queued(
     if session.login.restricted.is_none() {
         return Ok(());
     }
-    queued(session).try_for_each(|call| check((node, session), call, Origin::Multi))
+    queued(session)
+        .try_for_each(|(command, argv)| check(node, session, command, argv, Origin::Multi))
 }
 
 /// A blocked command is checked again before it takes an element.
@@ -275,6 +281,6 @@ pub(crate) fn recheck(
 ) -> Result<(), CommandError> {
     refresh(node, session);
     resolve(argv).map_or(Ok(()), |command| {
-        check((node, session), (command, argv), Origin::Client)
+        check(node, session, command, argv, Origin::Client)
     })
 }

@@ -23,16 +23,18 @@ const TOO_MANY: CommandError = CommandError::text(
 pub(in crate::commands) fn authenticate(
     context: &mut Context<'_>,
     command: &[u8],
-    (name, password): (&[u8], &[u8]),
+    name: &[u8],
+    password: &[u8],
 ) -> Result<(), CommandError> {
-    log_in(context, command, (name, password))
+    log_in(context, command, name, password)
         .inspect_err(|error| audit::failed_login(context.node, context.session, name, error))
 }
 
 fn log_in(
     context: &mut Context<'_>,
     command: &[u8],
-    (name, password): (&[u8], &[u8]),
+    name: &[u8],
+    password: &[u8],
 ) -> Result<(), CommandError> {
     let (node, now, session) = (context.node, context.keys.now, &mut *context.session);
     // No user's rules have been applied to these subscriptions.
@@ -55,7 +57,7 @@ fn log_in(
             .failed(peer, &[name, b" ", password].concat(), now)
         {
             let origin = Origin::of(session);
-            record(node, session, (Reason::Auth, origin), name, command);
+            record(node, session, Reason::Auth, origin, name, command);
             return Err(WRONG);
         }
         session.closing = true;

@@ -17,7 +17,8 @@ const BYTES_KEPT: usize = 1_024;
 pub(super) fn record(
     node: &Node,
     session: &Session,
-    (reason, origin): (Reason, Origin),
+    reason: Reason,
+    origin: Origin,
     username: &[u8],
     object: &[u8],
 ) {

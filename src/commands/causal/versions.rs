@@ -88,7 +88,7 @@ fn write_meta(context: &mut Context<'_>, key: &[u8], record: &Record, history: &
     context.reply.array(all);
     for version in versions {
         context.reply.map(6);
-        write_version(context, (Kind::String, &version), version.value.as_deref());
+        write_version(context, Kind::String, &version, version.value.as_deref());
     }
     for (kind, length) in types {
         context.reply.map(2);
@@ -111,17 +111,13 @@ fn write_meta(context: &mut Context<'_>, key: &[u8], record: &Record, history: &
                 }
                 _ => bytes.to_vec(),
             });
-            write_version(context, (cell.kind, version), shown.as_deref());
+            write_version(context, cell.kind, version, shown.as_deref());
         }
     }
 }
 
 /// Writes the six map fields that describe a version, with `value` as its value.
-fn write_version(
-    context: &mut Context<'_>,
-    (kind, version): (Kind, &Version),
-    value: Option<&[u8]>,
-) {
+fn write_version(context: &mut Context<'_>, kind: Kind, version: &Version, value: Option<&[u8]>) {
     let now = context.keys.now;
     let actor = context
         .keys

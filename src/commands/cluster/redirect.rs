@@ -23,7 +23,8 @@ pub(in crate::commands) enum Diversion {
 pub(in crate::commands) fn redirect(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
 ) -> Option<Diversion> {
     // A part of a larger command, or a retry, has been accepted already.
     if session.is_reported || session.in_exec || command.own_copy {
@@ -31,10 +32,10 @@ pub(in crate::commands) fn redirect(
     }
     let routing = node.routing();
     if !is_cut_off(&routing) {
-        let moved = redirect_to_primary(node, &routing, session, (command, argv));
+        let moved = redirect_to_primary(node, &routing, session, command, argv);
         return moved.err().map(Diversion::Refuse);
     }
-    let slot = slot_without_quorum(node, &routing, session, (command, argv));
+    let slot = slot_without_quorum(node, &routing, session, command, argv);
     if node.steering.isolation.closes_silently(&session.handle) {
         // A client that reconnects sends PING first. PONG would make it choose this node, and fail a second time.
         let needs_others = slot.is_some() || command.is(Trait::ChecksHealth);
@@ -74,7 +75,8 @@ fn redirect_to_primary(
     node: &Node,
     routing: &RoutingTable,
     session: &Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
 ) -> Result<(), CommandError> {
     let mut slots = command.keys(argv).map(slot_of);
     let Some(slot) = slots.next().filter(|_| session.handle.is_cluster_client) else {
@@ -101,7 +103,8 @@ fn slot_without_quorum(
     node: &Node,
     routing: &RoutingTable,
     session: &Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
 ) -> Option<Slot> {
     // With LOCAL, an operator inspects this node's copy.
     if command.is(Trait::ReadsVersions) {

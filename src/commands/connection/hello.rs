@@ -30,7 +30,7 @@ pub(super) fn auth(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         (Some(user), Some(password), 3) => (user, password),
         _ => return Err(CommandError::Syntax),
     };
-    authenticate(context, argv.get(0).unwrap_or_default(), (user, password))?;
+    authenticate(context, argv.get(0).unwrap_or_default(), user, password)?;
     context.reply.ok();
     Ok(Flow::Done)
 }
@@ -59,8 +59,8 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             return Err(format!("ERR Syntax error in HELLO option '{option}'").into());
         }
     }
-    if let Some(credentials) = credentials {
-        authenticate(context, argv.get(0).unwrap_or_default(), credentials)?;
+    if let Some((user, password)) = credentials {
+        authenticate(context, argv.get(0).unwrap_or_default(), user, password)?;
     }
     if !context.session.authenticated
         && !context.node.config.load().client.sentinel_without_password

@@ -27,7 +27,8 @@ impl<'a> Earlier<'a> {
     /// writes.
     pub(in crate::commands) fn next(
         &mut self,
-        (node, keys): (&Node, &mut Locked<'_>),
+        node: &Node,
+        keys: &mut Locked<'_>,
         command: &Command,
         argv: Argv<'a>,
     ) -> Option<(Database, Box<[u8]>)> {
@@ -59,7 +60,8 @@ impl<'a> Earlier<'a> {
 /// Adds the keys of a request that has not run yet to a batch of disk reads. Skips the keys that fail `runs_here`.
 pub(crate) fn add_cold_keys(
     batch: &mut LoadBatch<'_>,
-    (database, argv): (Database, Argv<'_>),
+    database: Database,
+    argv: Argv<'_>,
     runs_here: impl Fn(&Command, &[u8]) -> bool,
 ) {
     let command = lookup::look_up(argv).ok();

@@ -27,7 +27,8 @@ impl<E> Dispatch<'_, E> {
     pub(super) fn refuse(
         &self,
         session: &mut Session,
-        (command, argv): (Option<&Command>, Argv<'_>),
+        command: Option<&Command>,
+        argv: Argv<'_>,
         error: &CommandError,
         out: &mut Vec<u8>,
     ) -> Ended {
@@ -59,7 +60,7 @@ impl<E> Dispatch<'_, E> {
         if self.elsewhere.is_some() {
             session.timing = Some(Timing::new(command.number, 0, error.is_some()));
         } else {
-            time_call((self.stats, session), command.number, 0, error.is_some());
+            time_call(self.stats, session, command.number, 0, error.is_some());
             latency_totals::defer(&mut session.unanswered, command);
         }
     }
@@ -115,10 +116,12 @@ fn observe(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
 
 /// Counts a command that has run here. `waits`: its reply may yet wait for other nodes, or for its keys.
 pub(super) fn count(
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     context: &mut Context<'_>,
     instant: &mut Instant,
-    (failed, waits): (bool, bool),
+    failed: bool,
+    waits: bool,
 ) {
     let started = std::mem::replace(instant, context.node.clock.now());
     let nanos = instant.duration_since(started).as_nanos() as u64;
@@ -133,7 +136,7 @@ pub(super) fn count(
         session.timing = Some(Timing::new(command.number, nanos, failed));
         return;
     }
-    time_call((stats, session), command.number, nanos, failed);
+    time_call(stats, session, command.number, nanos, failed);
     if session.script_since_us.is_none() {
         session.unanswered.nanos += nanos;
         if !session.in_exec {
@@ -141,7 +144,7 @@ pub(super) fn count(
         }
     }
     if context.node.is_slow(nanos) && !session.is_reported && !command.has(Flag::SkipSlowlog) {
-        note_slow(context.node, session, (command, argv), nanos);
+        note_slow(context.node, session, command, argv, nanos);
     }
 }
 
@@ -160,17 +163,13 @@ pub(crate) fn report_start(stats: &WorkerStats, session: &Session, command: &Com
 /// Records how long a command took. `request` is called only if it may be slow.
 #[inline]
 pub(crate) fn report_end<'a>(
-    (node, stats): (&Node, &WorkerStats),
+    node: &Node,
+    stats: &WorkerStats,
     session: &Session,
     timing: &Timing,
     request: impl FnOnce() -> Option<Argv<'a>>,
 ) {
-    time_call(
-        (stats, session),
-        timing.command,
-        timing.nanos,
-        timing.failed,
-    );
+    time_call(stats, session, timing.command, timing.nanos, timing.failed);
     if let Some(command) = Registry::get().by_number(timing.command) {
         latency_totals::record(stats, command, timing.nanos);
     }
@@ -187,13 +186,14 @@ pub(crate) fn report_end<'a>(
     // Redis logs the commands of an EXEC and not the EXEC. But the wait for the quorum belongs to none of them.
     let waited = transaction::is_exec(command) && timing.nanos > 0;
     if waited || !command.has(Flag::SkipSlowlog) {
-        note_slow(node, session, (command, request), timing.nanos);
+        note_slow(node, session, command, request, timing.nanos);
     }
 }
 
 /// Reports what a transaction's scripts have called, and the errors of all its commands.
 pub(crate) fn report_calls(
-    (node, stats): (&Node, &WorkerStats),
+    node: &Node,
+    stats: &WorkerStats,
     session: &mut Session,
     calls: &[Call],
 ) {
@@ -218,7 +218,8 @@ pub(crate) fn report_calls(
         }
         count_call(stats, call.command);
         time_call(
-            (stats, session),
+            stats,
+            session,
             call.command,
             call.nanos,
             call.error.is_some(),
@@ -233,7 +234,7 @@ pub(crate) fn report_calls(
 }
 
 #[cold]
-fn note_slow(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>), nanos: u64) {
+fn note_slow(node: &Node, session: &Session, command: &Command, argv: Argv<'_>, nanos: u64) {
     let redacted = redacted(command, argv);
     let shown = redacted.as_ref().map_or(argv, OwnedArgv::argv);
     let is_fast = command.has(Flag::Fast);
@@ -261,7 +262,7 @@ fn count_call(stats: &WorkerStats, number: u16) {
 }
 
 #[inline]
-fn time_call((stats, session): (&WorkerStats, &Session), number: u16, nanos: u64, failed: bool) {
+fn time_call(stats: &WorkerStats, session: &Session, number: u16, nanos: u64, failed: bool) {
     if let Some(of) = stats.commands.get(usize::from(number)) {
         of.nanos.add(nanos);
         if let Some(bucket) = of.buckets.get(Histogram::bucket_of(nanos)) {

@@ -84,11 +84,11 @@ pub fn foresee<'a>(
             }
         }
     }
-    if let (Some(named), Some((key, _)), Some(at)) = (named, last, keys.last())
+    if let (Some((kind, index)), Some((key, _)), Some(at)) = (named, last, keys.last())
         && following.len() > 3
     {
         keyspace.prefetch_within(*at, key, |collection| {
-            elements(collection, named, &following);
+            elements(collection, kind, index, &following);
         });
     }
     if keys.len() > 1 && may_move_deadlines {
@@ -100,7 +100,7 @@ pub fn foresee<'a>(
 }
 
 /// Prefetches the element in argument `at` of each call.
-fn elements(collection: &Collection, (kind, at): (Kind, usize), calls: &[Argv<'_>]) {
+fn elements(collection: &Collection, kind: Kind, at: usize, calls: &[Argv<'_>]) {
     // In a sorted set command, the last argument is a member, and a score may precede it.
     let is_sorted = kind == Kind::SortedSet;
     let names = calls

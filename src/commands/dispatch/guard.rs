@@ -19,11 +19,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     pub(super) fn execute_guarded(
         &mut self,
         session: &mut Session,
-        (argv, place): (Argv<'_>, Option<Place>),
+        argv: Argv<'_>,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
         if !self.node.users.have_rules() && !resolve(argv).is_some_and(search::concerns_indexes) {
-            return self.execute_permitted(session, (argv, place), out);
+            return self.execute_permitted(session, argv, place, out);
         }
         acl::refresh(self.node, session);
         if session.handle.killed.load(Acquire) {
@@ -49,7 +50,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         } else if let Ok(command) = lookup::look_up(argv)
             && command.is_offered(self.node)
             && lookup::check(session, command, argv).is_ok()
-            && let Err(mut error) = admit(self.node, session, (command, argv), is_within_rate)
+            && let Err(mut error) = admit(self.node, session, command, argv, is_within_rate)
                 .and_then(|()| growth.admit(self.node, session, (command, argv)))
         {
             if transaction::is_exec(command) {
@@ -64,12 +65,12 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         };
         if let Some((command, error)) = refusal {
             let start = out.len();
-            let ended = self.refuse(session, (command, argv), &error, out);
+            let ended = self.refuse(session, command, argv, &error, out);
             session.settle_reply(start, out);
             super::end_caching(session, argv);
             return ended;
         }
-        let ended = self.execute_permitted(session, (argv, place), out);
+        let ended = self.execute_permitted(session, argv, place, out);
         session.login.is_repeated = matches!(ended, Ended::Load(..) | Ended::Hold | Ended::Again);
         if !session.login.is_repeated {
             self.node.search.add_unindexed(growth.bound);
@@ -78,19 +79,19 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// Whether the user may run all calls of a batched request now. If so, counts them against the user's rate. A refusal is
-/// not recorded, because dispatch repeats the check.
+/// Whether the user may run all calls of a batched request now. If so, counts them against the user's rate. A refusal
+/// is not recorded, because dispatch repeats the check.
 pub(super) fn try_admit(
     node: &Node,
     session: &mut Session,
     calls: &[(&Command, Argv<'_>)],
 ) -> bool {
     let mut growth = search::IndexGrowth::default();
-    let is_permitted = |call: &(&Command, Argv<'_>)| {
-        !node.users.is_disabled(call.1)
-            && acl::would_pass(node, session, *call)
-            && !search::must_wait(node, session, *call)
-            && growth.admit(node, session, *call).is_ok()
+    let is_permitted = |&(command, argv): &(&Command, Argv<'_>)| {
+        !node.users.is_disabled(argv)
+            && acl::would_pass(node, session, command, argv)
+            && !search::must_wait(node, session, (command, argv))
+            && growth.admit(node, session, (command, argv)).is_ok()
     };
     if !calls.iter().all(is_permitted) || session.handle.killed.load(Acquire) {
         return false;
@@ -133,7 +134,8 @@ fn is_never_throttled(command: &Command) -> bool {
 fn admit(
     node: &Node,
     session: &Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     is_within_rate: bool,
 ) -> Result<(), CommandError> {
     if !is_within_rate
@@ -149,7 +151,7 @@ fn admit(
     }
     // ACL LOG shows the command among the client's fields.
     session.handle.last_command.store(command.number, Relaxed);
-    acl::check((node, session), (command, argv), Origin::of(session))?;
+    acl::check(node, session, command, argv, Origin::of(session))?;
     if transaction::is_exec(command) {
         acl::check_queued(node, session)?;
     }

@@ -20,7 +20,8 @@ pub(in crate::commands) fn lock(
     node: &Node,
     keys: &mut Locked<'_>,
     command: &Command,
-    (argv, place): (Argv<'_>, Option<Place>),
+    argv: Argv<'_>,
+    place: Option<Place>,
 ) -> Result<(), Busy> {
     if let Some(key) = command.only_key.and_then(|at| argv.get(at)) {
         return keys.try_lock_one(key, place.filter(|_| command.only_key == Some(1)));
@@ -30,7 +31,7 @@ pub(in crate::commands) fn lock(
         // The command locks one partition after the other by itself.
         KeySpec::All => node.keyspace.long_scripts.any_holder().map_or(Ok(()), Err),
         KeySpec::Sorted { .. } if sort::names_others(command, argv) => keys.try_lock_all(),
-        _ if scripting::locks_all(node, (command, argv), false) => keys.try_lock_all(),
+        _ if scripting::locks_all(node, command, argv, false) => keys.try_lock_all(),
         _ => {
             let mut all = command.keys(argv);
             match (all.next(), all.next()) {

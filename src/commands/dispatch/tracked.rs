@@ -19,7 +19,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     pub(super) fn tracked(
         &mut self,
         session: &mut Session,
-        (argv, place): (Argv<'_>, Option<Place>),
+        argv: Argv<'_>,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
         let is_tracked = session.is_tracking || session.writer.is_some();
@@ -29,7 +30,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 track_request(self.node, session, argv);
             }
         }
-        let ended = self.checked(session, (argv, place), out);
+        let ended = self.checked(session, argv, place, out);
         if is_tracked {
             self.stage.notices.cause = Cause::Other;
             if !ended.runs_again() {
@@ -52,34 +53,39 @@ pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
     let may_read = |command: &Command| command.spec.has(Flag::Readonly) || is_script(command);
     if is_exec(command) {
         let has_caching = queued(session).any(|(it, _)| it.is(Trait::SetsCaching));
-        for call in queued(session).filter(|(it, _)| may_read(it)) {
-            remember(node, session, call, has_caching);
+        for (command, argv) in queued(session).filter(|(it, _)| may_read(it)) {
+            remember(node, session, command, argv, has_caching);
         }
-        queued(session).for_each(|call| note_write(session, call));
+        queued(session).for_each(|(command, argv)| note_write(session, command, argv));
     } else if session.queue.is_none() {
-        note_write(session, (command, argv));
+        note_write(session, command, argv);
         if may_read(command) {
-            remember(node, session, (command, argv), false);
+            remember(node, session, command, argv, false);
         }
     }
 }
 
 /// Registers the keys of a command that is about to run here, unless it `was_routed`.
 #[inline]
-pub(super) fn track_read(context: &Context<'_>, call: (&Command, Argv<'_>), was_routed: bool) {
-    if !context.session.is_tracking || was_routed || is_script(call.0) {
+pub(super) fn track_read(
+    context: &Context<'_>,
+    command: &Command,
+    argv: Argv<'_>,
+    was_routed: bool,
+) {
+    if !context.session.is_tracking || was_routed || is_script(command) {
         return;
     }
-    if call.0.spec.has(Flag::Readonly) {
-        remember(context.node, context.session, call, false);
+    if command.spec.has(Flag::Readonly) {
+        remember(context.node, context.session, command, argv, false);
     } else if context.keys.runs_on_copies() {
-        note_write(context.session, call);
+        note_write(context.session, command, argv);
     }
 }
 
 /// Reports the expired strings of a read before it registers them, so that they stay tracked afterwards.
 #[inline(never)]
-pub(super) fn expire_before_read(context: &mut Context<'_>, (command, argv): (&Command, Argv<'_>)) {
+pub(super) fn expire_before_read(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) {
     let is_read = command.spec.has(Flag::Readonly) && !is_script(command);
     // Reaping appends to the commit log.
     if !is_read || context.node.holds(true, false) || context.node.refuses_writes() {
@@ -99,7 +105,7 @@ pub(super) fn expire_before_read(context: &mut Context<'_>, (command, argv): (&C
 
 /// Whether this write to consumer groups changes nothing that a client has cached. Only a single node knows that.
 #[inline(never)]
-pub(super) fn is_unseen(context: &mut Context<'_>, (command, argv): (&Command, Argv<'_>)) -> bool {
+pub(super) fn is_unseen(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> bool {
     let (tracking, keys) = (&context.node.keyspace.tracking, &mut context.keys);
     tracking.has_clients()
         && context.node.routing().alone
@@ -110,7 +116,7 @@ pub(super) fn is_unseen(context: &mut Context<'_>, (command, argv): (&Command, A
 
 /// Notes the keys of a write, so that its reply can wait for their invalidations.
 #[inline(never)]
-fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {
+fn note_write(session: &Session, command: &Command, argv: Argv<'_>) {
     if command.write {
         let keys = command.keys(argv).map(Box::from);
         session.handle.with_tracker(|it| it.written.extend(keys));
@@ -120,7 +126,7 @@ fn note_write(session: &Session, (command, argv): (&Command, Argv<'_>)) {
 /// Registers the keys of a read, if the client's tracking mode covers it. With `always`, the read counts as covered
 /// regardless of OPTIN and OPTOUT.
 #[inline(never)]
-fn remember(node: &Node, session: &Session, (command, argv): (&Command, Argv<'_>), always: bool) {
+fn remember(node: &Node, session: &Session, command: &Command, argv: Argv<'_>, always: bool) {
     let handle = &session.handle;
     let wants_keys = handle.with_tracker(|tracker| {
         let is_covered = always || tracker.covers_read(session.again || session.is_reported);

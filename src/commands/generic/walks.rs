@@ -210,7 +210,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             let fitting = step.keys.into_iter().filter(fits);
             fitting.for_each(|(key, _)| found.add(&key));
             (*cursor, *count) = (step.cursor, *count - wanted);
-            return end_page((*cursor, *count), found, &mine, reply);
+            return end_page(*cursor, *count, found, &mine, reply);
         }
         Walk::Conflicts {
             cursor,
@@ -227,7 +227,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             let step = scanner.step(Select::Conflicts(prefix), *cursor, wanted);
             step.keys.iter().for_each(|(key, _)| found.add(key));
             (*cursor, *count) = (step.cursor, *count - wanted);
-            return end_page((*cursor, *count), found, &mine, reply);
+            return end_page(*cursor, *count, found, &mine, reply);
         }
     }
     true
@@ -245,7 +245,8 @@ fn selection<'k>(node: &Node, kind: Option<&'k [u8]>) -> (Select<'static>, Optio
 
 /// Writes the reply of SCAN or CONFLICTS. Returns false if the scan needs another step first.
 fn end_page(
-    (cursor, count): (u64, usize),
+    cursor: u64,
+    count: usize,
     found: &Found,
     mine: &dyn Fn(PartitionId) -> bool,
     reply: &mut Reply<'_>,

@@ -74,7 +74,8 @@ fn event_of(ttl: Ttl, now: WallMs) -> EventKind {
 /// Changes the TTL of each field whose current expiry time passes `allows`, and replies with a number for each.
 fn change_ttls(
     context: &mut Context<'_>,
-    (key, fields): (&[u8], Fields<'_>),
+    key: &[u8],
+    fields: Fields<'_>,
     ttl: Ttl,
     allows: impl Fn(Option<WallMs>) -> bool,
 ) -> Outcome {
@@ -110,12 +111,12 @@ pub(super) fn expire(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> O
     let (fields, condition) = of_expire(argv)?;
     check_capability(context.node)?;
     let allows = |old| condition.is_none_or(|condition| condition.allows(old, at));
-    change_ttls(context, (key, fields), Ttl::Until(at), allows)
+    change_ttls(context, key, fields, Ttl::Until(at), allows)
 }
 
 pub(super) fn hpersist(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = hash_key(context, argv)?;
-    change_ttls(context, (key, Fields::alone(argv)?), Ttl::Clear, |_| true)
+    change_ttls(context, key, Fields::alone(argv)?, Ttl::Clear, |_| true)
 }
 
 pub(super) fn ttl(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> Outcome {

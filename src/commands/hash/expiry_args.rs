@@ -101,7 +101,8 @@ impl<'a> Fields<'a> {
 
     /// Parses FIELDS among other options, from argument `first` on. `option` takes one option, or returns false.
     fn among(
-        (argv, first): (Argv<'a>, usize),
+        argv: Argv<'a>,
+        first: usize,
         syntax: &Syntax,
         mut option: impl FnMut(&mut Args<'a>) -> Result<bool, CommandError>,
     ) -> Result<Self, CommandError> {
@@ -192,7 +193,7 @@ impl Condition {
 pub(super) fn of_expire(argv: Argv<'_>) -> Result<(Fields<'_>, Option<Condition>), CommandError> {
     use Condition::{Gt, Lt, Nx, Xx};
     let (mut condition, mut has_several) = (None, false);
-    let fields = Fields::among((argv, 3), &EXPIRE, |args| {
+    let fields = Fields::among(argv, 3, &EXPIRE, |args| {
         let Some(new) = one_of(args, [("NX", Nx), ("XX", Xx), ("GT", Gt), ("LT", Lt)]) else {
             return Ok(false);
         };
@@ -238,7 +239,7 @@ impl<'a> Options<'a> {
             (&GET, Ttl::Keep, "PERSIST", Ttl::Clear)
         };
         let (mut ttl, mut must_exist, mut key_must_exist) = (None, None, None);
-        let fields = Fields::among((argv, 2), syntax, |args| {
+        let fields = Fields::among(argv, 2, syntax, |args| {
             if is_set && let Some(wanted) = one_of(args, [("FXX", true), ("FNX", false)]) {
                 let twice =
                     CommandError::text("ERR Only one of FXX or FNX arguments can be specified");

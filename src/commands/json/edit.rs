@@ -58,7 +58,8 @@ impl<'a> Edit<'a> {
     fn reply<T>(
         &self,
         context: &mut Context<'_>,
-        (results, kind): (Vec<Option<T>>, &str),
+        results: Vec<Option<T>>,
+        kind: &str,
         write: impl Fn(&mut Reply<'_>, T),
     ) -> Outcome {
         if self.path.path.is_legacy() {
@@ -91,7 +92,7 @@ pub(super) fn toggle(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let results = edit.apply(context, toggle, Option::is_some)?;
     let is_legacy = edit.path.path.is_legacy();
-    edit.reply(context, (results, "a bool"), |reply, toggled| {
+    edit.reply(context, results, "a bool", |reply, toggled| {
         if is_legacy {
             reply.bulk(toggled.to_string().as_bytes());
         } else {
@@ -157,7 +158,7 @@ pub(super) fn strappend(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         _ => Ok(None),
     };
     let results = edit.apply(context, append, Option::is_some)?;
-    edit.reply(context, (results, "a string"), reply_length)
+    edit.reply(context, results, "a string", reply_length)
 }
 
 pub(super) fn arrappend(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -187,7 +188,7 @@ fn insert(
         found.as_array_mut().map(insert).transpose()
     };
     let results = edit.apply(context, insert, Option::is_some)?;
-    edit.reply(context, (results, "an array"), reply_length)
+    edit.reply(context, results, "an array", reply_length)
 }
 
 pub(super) fn arrpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -200,14 +201,10 @@ pub(super) fn arrpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         found.as_array_mut().map(pop).transpose()
     };
     let results = edit.apply(context, pop, |it| matches!(it, Some(Some(_))))?;
-    edit.reply(
-        context,
-        (results, "an array"),
-        |reply, popped| match popped {
-            Some(popped) => reply.bulk(&json::to_compact(&popped)),
-            None => reply.null(),
-        },
-    )
+    edit.reply(context, results, "an array", |reply, popped| match popped {
+        Some(popped) => reply.bulk(&json::to_compact(&popped)),
+        None => reply.null(),
+    })
 }
 
 pub(super) fn arrtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -215,9 +212,9 @@ pub(super) fn arrtrim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (start, stop) = (args.integer()?, args.integer()?);
     edit.need = Need::Trimmed { start, stop };
     let trim = |found: &mut Value, omitted: usize, budget: &mut Budget| {
-        let trim = |array| values::trim(array, (start, stop), budget).map(|it| it + omitted);
+        let trim = |array| values::trim(array, start, stop, budget).map(|it| it + omitted);
         found.as_array_mut().map(trim).transpose()
     };
     let results = edit.apply(context, trim, Option::is_some)?;
-    edit.reply(context, (results, "an array"), reply_length)
+    edit.reply(context, results, "an array", reply_length)
 }

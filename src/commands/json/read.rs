@@ -385,7 +385,7 @@ pub(super) fn arrindex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (key, path) = (args.bytes()?, PathArg::parse(Some(args.bytes()?))?);
     let wanted = json::parse_within(args.bytes()?, budget)?;
     let bound = |position| argv.get(position).map_or(Ok(0), integer);
-    let range = (bound(4)?, bound(5)?);
+    let (start, stop) = (bound(4)?, bound(5)?);
     Args::new(argv, 6).finish()?;
     let document = load(&mut context.keys, key, &path.path, Need::Everything, budget)?;
     let document = document.ok_or_else(|| path.missing())?;
@@ -404,7 +404,7 @@ pub(super) fn arrindex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     for found in matches {
         match found {
             Value::Array(elements) => {
-                let position = values::position(elements, &wanted, range, budget)?;
+                let position = values::position(elements, &wanted, start, stop, budget)?;
                 reply.integer(position.map_or(-1, |it| it as i64));
             }
             _ => reply.null(),

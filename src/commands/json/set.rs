@@ -53,7 +53,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else {
         match load(&mut context.keys, key, &path, Need::Shape, budget)? {
             Some(mut part) => {
-                edit::set(&mut part.value, (&part.path, &value), condition, budget)?.then_some(part)
+                edit::set(&mut part.value, &part.path, &value, condition, budget)?.then_some(part)
             }
             None if condition == Condition::IfPresent => None,
             None => return Err(NOT_AT_ROOT),
@@ -101,7 +101,8 @@ pub(super) fn mset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             };
             if !edit::set(
                 &mut part.value,
-                (&part.path, &value),
+                &part.path,
+                &value,
                 Condition::Always,
                 budget,
             )? {
@@ -134,7 +135,7 @@ pub(super) fn merge(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let stored = match load(&mut context.keys, key, &path, need, budget)? {
         Some(mut part) => {
-            if !edit::merge(&mut part.value, (&part.path, &patch), budget)? {
+            if !edit::merge(&mut part.value, &part.path, &patch, budget)? {
                 return ok_or_null(context, false);
             }
             part.into_stored(budget)?

@@ -45,12 +45,12 @@ pub(super) fn blmpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 /// The last argument is the time-out.
-fn shift_or_wait(context: &mut Context<'_>, argv: Argv<'_>, (from, to): (Side, Side)) -> Outcome {
+fn shift_or_wait(context: &mut Context<'_>, argv: Argv<'_>, from: Side, to: Side) -> Outcome {
     let last = argv.get(argv.len() - 1).unwrap_or_default();
     timeout(last, context.keys.now)?;
     let mut args = Args::new(argv, 1);
     let (source, destination) = (args.bytes()?, args.bytes()?);
-    match shift(context, (source, from), (destination, to))? {
+    match shift(context, source, from, destination, to)? {
         Some(element) => context.reply.bulk(&element),
         None => return Ok(Flow::Wait(Wait::Keys(Nothing::Null))),
     }
@@ -64,9 +64,10 @@ pub(super) fn sides(argv: Argv<'_>) -> Result<(Side, Side), CommandError> {
 }
 
 pub(super) fn blmove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    shift_or_wait(context, argv, sides(argv)?)
+    let (from, to) = sides(argv)?;
+    shift_or_wait(context, argv, from, to)
 }
 
 pub(super) fn brpoplpush(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    shift_or_wait(context, argv, (Side::Right, Side::Left))
+    shift_or_wait(context, argv, Side::Right, Side::Left)
 }

@@ -244,8 +244,10 @@ pub(super) fn lmpop(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 /// Pops from `source` and pushes to `destination`, which may be the same list. Returns `None` if the source is missing.
 pub(super) fn shift(
     context: &mut Context<'_>,
-    (source, from): (&[u8], Side),
-    (destination, to): (&[u8], Side),
+    source: &[u8],
+    from: Side,
+    destination: &[u8],
+    to: Side,
 ) -> Result<Option<Brief>, CommandError> {
     let room = context.room();
     let Some(list) = context.keys.list(source)? else {
@@ -273,12 +275,12 @@ pub(super) fn shift(
     Ok(Some(element))
 }
 
-fn shift_now(context: &mut Context<'_>, argv: Argv<'_>, (from, to): (Side, Side)) -> Outcome {
+fn shift_now(context: &mut Context<'_>, argv: Argv<'_>, from: Side, to: Side) -> Outcome {
     let (source, destination) = (
         argv.get(1).unwrap_or_default(),
         argv.get(2).unwrap_or_default(),
     );
-    match shift(context, (source, from), (destination, to))? {
+    match shift(context, source, from, destination, to)? {
         Some(element) => context.reply.bulk(&element),
         None => context.reply.null(),
     }
@@ -287,10 +289,10 @@ fn shift_now(context: &mut Context<'_>, argv: Argv<'_>, (from, to): (Side, Side)
 
 pub(super) fn lmove(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 3);
-    let sides = (Side::take(&mut args)?, Side::take(&mut args)?);
-    shift_now(context, argv, sides)
+    let (from, to) = (Side::take(&mut args)?, Side::take(&mut args)?);
+    shift_now(context, argv, from, to)
 }
 
 pub(super) fn rpoplpush(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    shift_now(context, argv, (Side::Right, Side::Left))
+    shift_now(context, argv, Side::Right, Side::Left)
 }

@@ -334,7 +334,7 @@ struct Side {
 
 impl Side {
     /// Applies one operation to both the node and the model.
-    fn step(&mut self, bench: &mut Bench, (what, at): (u8, Index), next: &mut u32) {
+    fn step(&mut self, bench: &mut Bench, what: u8, at: Index, next: &mut u32) {
         *next += 1;
         let (new, len) = (*next, self.elements.len());
         let place = if len == 0 { 0 } else { at.index(len) };
@@ -423,7 +423,7 @@ proptest! {
             for (side, what, at) in steps {
                 // Advance both clocks, so that all steps are ordered in time.
                 pair.iter().for_each(|bench| bench.pass(1));
-                sides[side].step(&mut pair[side], (what, at), &mut next);
+                sides[side].step(&mut pair[side], what, at, &mut next);
                 prop_assert_eq!(&Side::read(&mut pair[side]).elements, &sides[side].elements);
             }
             Bench::meet(&mut pair);

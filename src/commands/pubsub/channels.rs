@@ -20,7 +20,7 @@ enum What {
 }
 
 /// Confirms a subscription change. Like published messages, confirmations ignore CLIENT REPLY.
-fn confirm(context: &mut Context<'_>, (what, word): (What, &[u8]), name: Option<&[u8]>) {
+fn confirm(context: &mut Context<'_>, what: What, word: &[u8], name: Option<&[u8]>) {
     let session = &context.session;
     let count = match what {
         What::Channel | What::Pattern => session.channels.len() + session.patterns.len(),
@@ -115,7 +115,7 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
     for name in names {
         let bytes = Bytes::copy_from_slice(name);
         let is_new = names_of(context.session, what).insert(bytes.clone());
-        confirm(context, (what, word), Some(name));
+        confirm(context, what, word, Some(name));
         if is_new {
             context.session.subscribed_bytes += kept_bytes(name);
             let (pubsub, handle) = (&context.node.pubsub, &context.session.handle);
@@ -143,7 +143,7 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
         names_of(context.session, what).iter().cloned().collect()
     };
     if names.is_empty() {
-        confirm(context, (what, word), None);
+        confirm(context, what, word, None);
     }
     let id = context.session.handle.id;
     for name in names {
@@ -156,7 +156,7 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
             What::ShardChannel => context.node.pubsub.sunsubscribe(&name, id),
         }
         write_pending_pushes(context);
-        confirm(context, (what, word), Some(&name));
+        confirm(context, what, word, Some(&name));
     }
     publish_counts(context);
     Ok(Flow::Done)

@@ -55,9 +55,9 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         targets,
         nobody_stands_in_for,
         node: name_at(&routing, NodeIndex::ME),
-        record: describe(node, &routing, (&record, &floor), now),
+        record: describe(node, &routing, &record, &floor, now),
         kept: owed(&routing, &kept, now),
-        remembered: remembered(node, &routing, (&record, &floor), now),
+        remembered: remembered(node, &routing, &record, &floor, now),
         policy: policy(node, key),
     };
     explained.write(&mut context.reply);
@@ -85,7 +85,8 @@ fn policy(node: &Node, key: &[u8]) -> String {
 fn remembered(
     node: &Node,
     routing: &RoutingTable,
-    (record, floor): (&Record, &Floor),
+    record: &Record,
+    floor: &Floor,
     now: WallMs,
 ) -> Vec<String> {
     if record.is_empty() || !record.is_dead(now) {
@@ -171,7 +172,8 @@ fn targets(routing: &RoutingTable, route: &Route) -> (Vec<String>, Vec<String>) 
 fn describe(
     node: &Node,
     routing: &RoutingTable,
-    (record, floor): (&Record, &Floor),
+    record: &Record,
+    floor: &Floor,
     now: WallMs,
 ) -> LocalRecord {
     let actors = &*node.keyspace.actors.lock();

@@ -64,9 +64,9 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         .iter()
         .any(|known| !known.tls_address.is_empty());
     let nodes = routing.nodes.iter().enumerate().map(|(index, known)| {
-        let share = shares.get(index).copied().unwrap_or_default();
+        let (owned, seated) = shares.get(index).copied().unwrap_or_default();
         let kept = kept.get(&known.id).copied().unwrap_or_default();
-        member((index, known), (lacking > 0, has_tls), share, kept)
+        member(index, known, lacking > 0, has_tls, owned, seated, kept)
     });
     let ready = node.readiness();
     let max_clients = node.config.load().client.max_clients;
@@ -151,9 +151,12 @@ fn change(routing: &RoutingTable, report: Option<Report>) -> String {
 }
 
 fn member(
-    (index, known): (usize, &NodeInfo),
-    (repairing, has_tls): (bool, bool),
-    (owned, seated): (u64, u64),
+    index: usize,
+    known: &NodeInfo,
+    repairing: bool,
+    has_tls: bool,
+    owned: u64,
+    seated: u64,
     kept: Kept,
 ) -> Member {
     let drained = match known {

@@ -8,7 +8,8 @@ use super::library::raised;
 pub(super) type Argument<'a> = (&'a str, usize);
 
 /// Returns the error for an argument that a function cannot use.
-pub(super) fn bad(lua: &Lua, (function, at): Argument<'_>, why: &str) -> mlua::Error {
+pub(super) fn bad(lua: &Lua, argument: Argument<'_>, why: &str) -> mlua::Error {
+    let (function, at) = argument;
     raised(lua, &format!("bad argument #{at} to '{function}' ({why})"))
 }
 

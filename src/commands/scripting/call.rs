@@ -274,7 +274,7 @@ impl Calls<'_, '_> {
         let command = looked_up(self.context.node, argv)?;
         let Context { node, session, .. } = &mut *self.context;
         acl::refresh(node, session);
-        acl::check((node, session), (command, argv), Origin::Script)?;
+        acl::check(node, session, command, argv, Origin::Script)?;
         // PUBLISH has side effects too.
         if (command.write || command.tells) && self.flags.only_reads {
             let text = "ERR Write commands are not allowed from read-only scripts.";
@@ -289,7 +289,7 @@ impl Calls<'_, '_> {
             self.admit(command, argv)?;
         }
         let length = if command.denyoom { argv.span() } else { 0 };
-        let admitted = self.growth.admit(self.context, (command, argv));
+        let admitted = self.growth.admit(self.context, command, argv);
         if let Err(error) = admitted.and_then(|()| Ok(self.context.room().check_value(length)?)) {
             return Err(out_of_room(error.to_string().as_bytes()).unwrap_or(error));
         }
@@ -309,7 +309,7 @@ impl Calls<'_, '_> {
         let (from, protocol) = (self.context.reply.len(), self.context.reply.protocol());
         self.context.reply.set_protocol(self.protocol);
         let ended = if is_buffered {
-            buffered::call(self.context, (command, argv), true).map(|(ended, _)| ended)
+            buffered::call(self.context, command, argv, true).map(|(ended, _)| ended)
         } else {
             if let Some((first, place)) = self.first_key
                 && let Some(key) = argv.get(1).filter(|key| *key == first)

@@ -1,7 +1,7 @@
 //! FUNCTION: loads, lists and deletes libraries. FCALL runs a function like a script.
 //!
-//! A cluster client sends each change to every primary, and gossip may get there first. So on the cluster port, a change
-//! that has been made already succeeds.
+//! A cluster client sends each change to every primary, and gossip may get there first. So on the cluster port, a
+//! change that has been made already succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -112,7 +112,8 @@ fn registered(engine: &Engine, code: &[u8]) -> mlua::Result<Result<Vec<Function>
 
 fn add(
     libraries: &mut Libraries,
-    (name, library): (String, Library),
+    name: String,
+    library: Library,
     may_replace: bool,
 ) -> Result<(), String> {
     if libraries.remove(&name).is_some() && !may_replace {
@@ -130,7 +131,7 @@ fn add(
     Ok(())
 }
 
-fn is_loaded(libraries: &Libraries, (name, library): &(String, Library)) -> bool {
+fn is_loaded(libraries: &Libraries, name: &str, library: &Library) -> bool {
     libraries
         .get(name)
         .is_some_and(|it| it.code == library.code)
@@ -159,8 +160,9 @@ pub(super) fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let name: Box<[u8]> = compiled.0.as_bytes().into();
     let may_repeat = context.session.handle.is_cluster_client;
     let edit = |all: &mut Libraries| {
-        let is_repeated = may_repeat && is_loaded(all, &compiled);
-        add(all, compiled, may_replace || is_repeated)
+        let (name, library) = compiled;
+        let is_repeated = may_repeat && is_loaded(all, &name, &library);
+        add(all, name, library, may_replace || is_repeated)
     };
     if let Some(ticket) = node.functions.change(node, edit)? {
         return Ok(Flow::Wait(Wait::Loaded { ticket, name }));
@@ -227,7 +229,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let may_repeat = context.session.handle.is_cluster_client && policy == b"append";
     change(context, |all| {
-        compiled.retain(|library| !(may_repeat && is_loaded(all, library)));
+        compiled.retain(|(name, library)| !(may_repeat && is_loaded(all, name, library)));
         let is_replaced =
             |name: &String| policy == b"replace" && compiled.iter().any(|(new, _)| new == name);
         all.retain(|name, _| policy != b"flush" && !is_replaced(name));
@@ -236,7 +238,7 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
         compiled
             .into_iter()
-            .try_for_each(|library| add(all, library, false))
+            .try_for_each(|(name, library)| add(all, name, library, false))
     })
 }
 

@@ -17,21 +17,22 @@ use crate::resp::number::general;
 const USUAL_BYTES: usize = 512;
 
 /// What encoding needs at every level.
-type Encoder<'a> = (&'a Lua, &'a Settings);
+#[derive(Clone, Copy)]
+struct Encoder<'a> {
+    lua: &'a Lua,
+    settings: &'a Settings,
+}
 
 /// Encodes a value as JSON. Nested tables may be shared, so a small value can yield enormous output.
 pub(super) fn encode(lua: &Lua, value: &Value, settings: Settings) -> mlua::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(USUAL_BYTES);
-    put((lua, &settings), &mut out, value, 0)?;
+    let settings = &settings;
+    put(Encoder { lua, settings }, &mut out, value, 0)?;
     Ok(out)
 }
 
-fn put(
-    encoder @ (lua, settings): Encoder<'_>,
-    out: &mut Vec<u8>,
-    value: &Value,
-    depth: usize,
-) -> mlua::Result<()> {
+fn put(encoder: Encoder<'_>, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
+    let Encoder { lua, settings } = encoder;
     in_memory(out.len())?;
     match value {
         Value::Nil | Value::LightUserData(_) => out.extend_from_slice(b"null"),
@@ -57,7 +58,8 @@ fn put(
     Ok(())
 }
 
-fn put_number((lua, settings): Encoder<'_>, out: &mut Vec<u8>, number: f64) -> mlua::Result<()> {
+fn put_number(encoder: Encoder<'_>, out: &mut Vec<u8>, number: f64) -> mlua::Result<()> {
+    let Encoder { lua, settings } = encoder;
     if !number.is_finite() && settings.encode_invalid == 2 {
         out.extend_from_slice(b"null");
         return Ok(());
@@ -112,7 +114,8 @@ enum Keys {
 }
 
 /// Whether a table with so many indices is encoded as an array, and not as an object.
-fn is_array((lua, settings): Encoder<'_>, count: usize, last: usize) -> mlua::Result<bool> {
+fn is_array(encoder: Encoder<'_>, count: usize, last: usize) -> mlua::Result<bool> {
+    let Encoder { lua, settings } = encoder;
     let is_sparse = settings.sparse_ratio > 0
         && last > settings.sparse_safe
         && last > count * settings.sparse_ratio;
@@ -134,12 +137,12 @@ pub(super) fn index_of(key: &Value) -> Option<usize> {
 }
 
 fn put_table(
-    encoder @ (lua, _): Encoder<'_>,
+    encoder: Encoder<'_>,
     out: &mut Vec<u8>,
     table: &Table,
     depth: usize,
 ) -> mlua::Result<()> {
-    in_time(lua)?;
+    in_time(encoder.lua)?;
     let (start, mut keys) = (out.len(), Keys::Indices { count: 0, last: 0 });
     let put_pair = |out: &mut Vec<u8>, key: &Value, value: &Value| {
         out.push(if out.len() == start { b'{' } else { b',' });
@@ -182,7 +185,7 @@ fn put_table(
 }
 
 /// Writes the key of an object's member, and the colon.
-fn put_key(encoder @ (lua, _): Encoder<'_>, out: &mut Vec<u8>, key: &Value) -> mlua::Result<()> {
+fn put_key(encoder: Encoder<'_>, out: &mut Vec<u8>, key: &Value) -> mlua::Result<()> {
     match key {
         Value::String(text) => put_text(out, &text.as_bytes())?,
         Value::Integer(_) | Value::Number(_) => {
@@ -192,7 +195,7 @@ fn put_key(encoder @ (lua, _): Encoder<'_>, out: &mut Vec<u8>, key: &Value) -> m
         }
         _ => {
             let text = "Cannot serialise table: table key must be a number or string";
-            return Err(raised(lua, text));
+            return Err(raised(encoder.lua, text));
         }
     }
     out.push(b':');

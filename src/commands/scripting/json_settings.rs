@@ -125,10 +125,10 @@ fn instance(lua: &Lua, settings: &Shared) -> mlua::Result<Table> {
         create_from(lua, text.len(), || json::decode(lua, &text, own.get()))
     };
     table.set("decode", lua.create_function(decode)?)?;
-    for function in FUNCTIONS {
+    for (name, parameters) in FUNCTIONS {
         let own = Rc::clone(settings);
-        let set = move |lua: &Lua, values| configure(lua, &own, function, values);
-        table.set(function.0, lua.create_function(set)?)?;
+        let set = move |lua: &Lua, values| configure(lua, &own, name, parameters, values);
+        table.set(name, lua.create_function(set)?)?;
     }
     Ok(table)
 }
@@ -144,7 +144,8 @@ fn only_one<'v, T>(lua: &Lua, name: &str, values: &'v [T]) -> mlua::Result<&'v T
 fn configure(
     lua: &Lua,
     shared: &Shared,
-    (name, parameters): (&str, &[Parameter]),
+    name: &str,
+    parameters: &[Parameter],
     mut values: MultiValue,
 ) -> mlua::Result<MultiValue> {
     if values.len() > parameters.len() {

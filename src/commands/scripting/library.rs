@@ -198,7 +198,8 @@ fn rust_error_text(failed: &Value) -> String {
     }
 }
 
-fn log(lua: &Lua, (level, words): (i64, Variadic<LuaString>)) -> mlua::Result<()> {
+fn log(lua: &Lua, args: (i64, Variadic<LuaString>)) -> mlua::Result<()> {
+    let (level, words) = args;
     // The same large string may be passed thousands of times.
     in_memory(words.iter().map(|word| word.as_bytes().len()).sum())?;
     let mut text = Vec::new();
@@ -237,10 +238,8 @@ fn unpack(lua: &Lua, text: LuaString) -> mlua::Result<MultiValue> {
 }
 
 /// The offset of the next value, or -1 at the end, and then up to `limit` values.
-fn unpack_limit(
-    lua: &Lua,
-    (text, limit, offset): (LuaString, i32, Option<i32>),
-) -> mlua::Result<MultiValue> {
+fn unpack_limit(lua: &Lua, args: (LuaString, i32, Option<i32>)) -> mlua::Result<MultiValue> {
+    let (text, limit, offset) = args;
     let (bytes, offset) = (text.as_bytes(), offset.unwrap_or(0));
     let length = bytes.len();
     // Redis's `cmsgpack` also prints the length of the input as the "limit".

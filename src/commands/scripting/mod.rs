@@ -180,7 +180,8 @@ fn by_text(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> Outco
     run(
         context,
         Program::Script(&name, text),
-        (argv, keys),
+        argv,
+        keys,
         only_reads,
     )
 }
@@ -192,7 +193,8 @@ fn by_name(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> Outco
     run(
         context,
         Program::Script(&name, &text),
-        (argv, keys),
+        argv,
+        keys,
         only_reads,
     )
 }
@@ -213,7 +215,8 @@ fn by_function(context: &mut Context<'_>, argv: Argv<'_>, only_reads: bool) -> O
     run(
         context,
         Program::Function(&callable),
-        (argv, count_of_keys(argv)?),
+        argv,
+        count_of_keys(argv)?,
         only_reads,
     )
 }
@@ -261,7 +264,8 @@ fn admitted(
 fn run(
     context: &mut Context<'_>,
     program: Program<'_>,
-    (argv, keys): (Argv<'_>, usize),
+    argv: Argv<'_>,
+    keys: usize,
     only_reads: bool,
 ) -> Outcome {
     let (node, name) = (context.node, program.id());

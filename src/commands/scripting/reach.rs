@@ -73,7 +73,8 @@ fn traits(node: &Node, command: &Command, argv: Argv<'_>) -> Option<(Name, Trait
 /// Whether the call is a script that must lock every partition. A single node lets scripts use undeclared keys.
 pub(in crate::commands) fn locks_all(
     node: &Node,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     in_exec: bool,
 ) -> bool {
     // An earlier command of the EXEC may load an unknown script.
@@ -115,17 +116,19 @@ pub(in crate::commands) fn set_reads_many(
 pub(in crate::commands) fn moves(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&'static Command, Argv<'_>),
+    command: &'static Command,
+    argv: Argv<'_>,
     now: Instant,
 ) -> bool {
     (is_script(command) || session.queue.is_some())
-        && may_be_long(node, session, (command, argv), now)
+        && may_be_long(node, session, command, argv, now)
 }
 
 fn may_be_long(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&'static Command, Argv<'_>),
+    command: &'static Command,
+    argv: Argv<'_>,
     now: Instant,
 ) -> bool {
     let offer = session.script_move.offer;

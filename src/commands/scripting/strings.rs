@@ -52,7 +52,9 @@ fn start(lua: &Lua, function: &str, init: Value, length: usize) -> mlua::Result<
 fn search<const N: usize>(
     lua: &Lua,
     mut matcher: Matcher<'_>,
-    (from, least, most): (usize, usize, usize),
+    from: usize,
+    least: usize,
+    most: usize,
     head: impl FnOnce(&Matcher<'_>, &Range<usize>) -> [usize; N],
 ) -> mlua::Result<MultiValue> {
     let Some(found) = matcher.find(from).map_err(|error| failed(lua, error))? else {
@@ -71,10 +73,8 @@ fn search<const N: usize>(
     Ok(values)
 }
 
-fn find(
-    lua: &Lua,
-    (subject, pattern, init, is_plain): (Value, Value, Value, bool),
-) -> mlua::Result<MultiValue> {
+fn find(lua: &Lua, args: (Value, Value, Value, bool)) -> mlua::Result<MultiValue> {
+    let (subject, pattern, init, is_plain) = args;
     let subject = string(lua, ("find", 1), subject)?.as_bytes();
     let pattern = string(lua, ("find", 2), pattern)?.as_bytes();
     let from = start(lua, "find", init, subject.len())?;
@@ -88,42 +88,39 @@ fn find(
     }
     let is_in_time = || in_time(lua).is_ok();
     let matcher = Matcher::new(&subject, &pattern, true, &is_in_time);
-    search(lua, matcher, (from, 0, usize::MAX), |_, found| {
+    search(lua, matcher, from, 0, usize::MAX, |_, found| {
         [found.start + 1, found.end]
     })
 }
 
-fn first_match(
-    lua: &Lua,
-    (subject, pattern, init): (Value, Value, Value),
-) -> mlua::Result<MultiValue> {
+fn first_match(lua: &Lua, args: (Value, Value, Value)) -> mlua::Result<MultiValue> {
+    let (subject, pattern, init) = args;
     let subject = string(lua, ("match", 1), subject)?.as_bytes();
     let pattern = string(lua, ("match", 2), pattern)?.as_bytes();
     let from = start(lua, "match", init, subject.len())?;
     let is_in_time = || in_time(lua).is_ok();
     let matcher = Matcher::new(&subject, &pattern, true, &is_in_time);
-    search(lua, matcher, (from, 1, usize::MAX), |_, _| [])
+    search(lua, matcher, from, 1, usize::MAX, |_, _| [])
 }
 
 /// Returns the offsets of the next search and of the match's start and end, then the captures; or nil.
 fn next_match(
     lua: &Lua,
-    (subject, pattern, from, may_anchor, first_only): (LuaString, LuaString, usize, bool, bool),
+    args: (LuaString, LuaString, usize, bool, bool),
 ) -> mlua::Result<MultiValue> {
+    let (subject, pattern, from, may_anchor, first_only) = args;
     let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
     let is_in_time = || in_time(lua).is_ok();
     let matcher = Matcher::new(&subject, &pattern, may_anchor, &is_in_time);
     let most = if first_only { 1 } else { usize::MAX };
-    search(lua, matcher, (from, 1, most), |matcher, found| {
+    search(lua, matcher, from, 1, most, |matcher, found| {
         [matcher.resume_after(found), found.start, found.end]
     })
 }
 
 /// `gsub` with a replacement string.
-fn substitute(
-    lua: &Lua,
-    (subject, pattern, template, most): (Value, Value, Value, Value),
-) -> mlua::Result<(LuaString, i32)> {
+fn substitute(lua: &Lua, args: (Value, Value, Value, Value)) -> mlua::Result<(LuaString, i32)> {
+    let (subject, pattern, template, most) = args;
     let original = string(lua, ("gsub", 1), subject)?;
     let pattern = string(lua, ("gsub", 2), pattern)?.as_bytes();
     let most = match most {
@@ -189,7 +186,8 @@ fn expand<'a>(
     in_memory(out.len())
 }
 
-fn rep(lua: &Lua, (text, times): (Value, Value)) -> mlua::Result<LuaString> {
+fn rep(lua: &Lua, args: (Value, Value)) -> mlua::Result<LuaString> {
+    let (text, times) = args;
     let text = string(lua, ("rep", 1), text)?.as_bytes();
     let times = usize::try_from(int(lua, ("rep", 2), times)?).unwrap_or(0);
     in_memory(text.len().saturating_mul(times))?;

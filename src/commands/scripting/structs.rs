@@ -139,7 +139,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-fn pack(lua: &Lua, (format, mut values): (Value, MultiValue)) -> mlua::Result<LuaString> {
+fn pack(lua: &Lua, args: (Value, MultiValue)) -> mlua::Result<LuaString> {
+    let (format, mut values) = args;
     let text = string(lua, ("pack", 1), format)?.as_bytes();
     let (mut format, mut out, mut at) = (Format::new(lua, "pack", &text), Vec::new(), 1);
     while let Some(field) = format.next()? {
@@ -177,7 +178,8 @@ fn pack(lua: &Lua, (format, mut values): (Value, MultiValue)) -> mlua::Result<Lu
     lua.create_string(out)
 }
 
-fn unpack(lua: &Lua, (format, data, start): (Value, Value, Value)) -> mlua::Result<MultiValue> {
+fn unpack(lua: &Lua, args: (Value, Value, Value)) -> mlua::Result<MultiValue> {
+    let (format, data, start) = args;
     let text = string(lua, ("unpack", 1), format)?.as_bytes();
     let data = string(lua, ("unpack", 2), data)?.as_bytes();
     let start = if start.is_nil() {

@@ -33,11 +33,13 @@ const DIVERGENCE: &str =
     "It has a time limit, and [further rules](scripts.md#scripts-on-a-cluster) on a cluster.";
 
 const fn runs(
-    (name, (args, traits)): (&'static str, Source),
+    name: &'static str,
+    source: Source,
     since: &'static str,
     summary: &'static str,
     run: Run,
 ) -> CommandSpec {
+    let (args, traits) = source;
     CommandSpec {
         name,
         arity: -3,
@@ -204,28 +206,32 @@ const FUNCTION: &[CommandSpec] = &[
 ];
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    runs(("eval", BY_TEXT), "2.6.0", "Runs a Lua script.", eval),
+    runs("eval", BY_TEXT, "2.6.0", "Runs a Lua script.", eval),
     runs(
-        ("evalsha", BY_HASH),
+        "evalsha",
+        BY_HASH,
         "2.6.0",
         "Runs a cached Lua script by its SHA-1.",
         evalsha,
     ),
     only_reads(runs(
-        ("eval_ro", BY_TEXT),
+        "eval_ro",
+        BY_TEXT,
         "7.0.0",
         "Runs a read-only Lua script.",
         eval_ro,
     )),
     only_reads(runs(
-        ("evalsha_ro", BY_HASH),
+        "evalsha_ro",
+        BY_HASH,
         "7.0.0",
         "Runs a cached read-only Lua script by its SHA-1.",
         evalsha_ro,
     )),
-    runs(("fcall", BY_FUNCTION), "7.0.0", "Runs a function.", fcall),
+    runs("fcall", BY_FUNCTION, "7.0.0", "Runs a function.", fcall),
     only_reads(runs(
-        ("fcall_ro", BY_FUNCTION),
+        "fcall_ro",
+        BY_FUNCTION,
         "7.0.0",
         "Runs a read-only function.",
         fcall_ro,

@@ -45,7 +45,8 @@ impl SearchCall {
     pub(crate) fn parse(
         node: &Node,
         session: &mut Session,
-        (command, argv): (&Command, Argv<'_>),
+        command: &Command,
+        argv: Argv<'_>,
     ) -> Result<Self, String> {
         let verb = Verb::find(command).ok_or("ERR this is no search command")?;
         match verb {
@@ -92,9 +93,9 @@ impl SearchCall {
         };
         let definition = definition.map_err(|error| error.to_string())?;
         let schema = Arc::clone(&definition.schema);
-        check_prefixes(node, session, (command, argv), &schema, access)?;
+        check_prefixes(node, session, command, argv, &schema, access)?;
         if let (Verb::UpdateAlias, Some(former)) = (verb, catalog.aliased(name)) {
-            check_prefixes(node, session, (command, argv), &former.schema, access)?;
+            check_prefixes(node, session, command, argv, &former.schema, access)?;
         }
         let query = |request| Self::Query(definition.clone(), Arc::new(request));
         let call = match verb {

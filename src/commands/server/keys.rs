@@ -50,7 +50,7 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
             reply.set(1 + words.len());
             key_range(1, 1, 1, READ, reply);
             for word in words {
-                begin_search_after((word, from), DESTINATION, reply);
+                begin_search_after(word, from, DESTINATION, reply);
                 find_keys("range", &ONE_KEY, reply);
             }
         }
@@ -62,7 +62,7 @@ pub(super) fn key_specs(spec: &CommandSpec, reply: &mut Reply<'_>) {
         }
         KeySpec::Streams { from } => {
             reply.set(1);
-            begin_search_after(("STREAMS", from), READ, reply);
+            begin_search_after("STREAMS", from, READ, reply);
             find_keys(
                 "range",
                 &[("lastkey", -1), ("keystep", 1), ("limit", 2)],
@@ -150,7 +150,7 @@ fn begin_search(index: u8, usage: &[&str], reply: &mut Reply<'_>) {
 }
 
 /// The search for keys behind a word.
-fn begin_search_after((word, from): (&str, u8), usage: &[&str], reply: &mut Reply<'_>) {
+fn begin_search_after(word: &str, from: u8, usage: &[&str], reply: &mut Reply<'_>) {
     begin(usage, "keyword", reply);
     reply.map(2);
     reply.bulk(b"keyword");

@@ -111,7 +111,7 @@ fn read_all(
                 .into_iter()
                 .filter(|(name, _)| names.insert(name.clone()))
             {
-                let [first, second] = databases.map(|database| read(node, keys, (database, &name)));
+                let [first, second] = databases.map(|database| read(node, keys, database, &name));
                 let values = [first?, second?];
                 bytes += values
                     .iter()
@@ -140,7 +140,8 @@ fn read_all(
 fn read(
     node: &Node,
     keys: &mut Locked<'_>,
-    (database, name): (Database, &[u8]),
+    database: Database,
+    name: &[u8],
 ) -> Result<Option<Value>, Refusal> {
     keys.database = database;
     keys.forget_places();

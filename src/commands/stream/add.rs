@@ -186,7 +186,7 @@ pub(super) fn xadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     (state.last, state.added) = (id, state.added.saturating_add(1));
     change.put_encoded(&name::run(run), state.encode());
     if let Some(message) = message {
-        idempotent::record(&mut change, (message, id), now_ms)?;
+        idempotent::record(&mut change, message, id, now_ms)?;
     }
     let trimmed = options
         .trim
@@ -295,7 +295,8 @@ fn replace_totals(change: &mut Change<'_, '_>, header: Header) -> Read<()> {
     for (name, group) in ahead {
         let group = moved(
             change,
-            (&name, &group),
+            &name,
+            &group,
             group.last_delivered,
             group.entries_read,
         );

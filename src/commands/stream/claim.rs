@@ -112,7 +112,8 @@ impl<'a> Claim<'a> {
             .is_none();
         touch(
             &mut change,
-            (group.name, self.consumer),
+            group.name,
+            self.consumer,
             self.now_ms,
             !claimed.is_empty(),
         );
@@ -166,7 +167,7 @@ pub(super) fn xclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let last = claim.parse_options(Args::new(argv, 5 + ids.len()))?;
     if last > group.state.last_delivered {
         let entries_read = group.state.entries_read;
-        group.state = moved(&mut change, (name, &group.state), last, entries_read);
+        group.state = moved(&mut change, name, &group.state, last, entries_read);
     }
     let mut claimed = Vec::new();
     for id in ids {
@@ -218,7 +219,8 @@ fn parse_scan(argv: Argv<'_>, now_ms: u64) -> Result<(Claim<'_>, (Id, usize)), C
 fn candidates(
     stream: Stream<'_>,
     group: (&[u8], &Group),
-    (start, count): (Id, usize),
+    start: Id,
+    count: usize,
 ) -> Read<Vec<Delivery>> {
     let pending: Vec<_> = stream
         .pending(group, start)
@@ -230,7 +232,7 @@ fn candidates(
 
 /// The parts of the stream that must be in memory for XAUTOCLAIM: its [`candidates`].
 pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    let (name, (_, scan)) = (
+    let (name, (_, (start, count))) = (
         Args::new(asking.argv, 2).bytes()?,
         parse_scan(asking.argv, 0)?,
     );
@@ -239,8 +241,8 @@ pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandEr
         let Some(group) = stream.group(name)? else {
             return Ok(());
         };
-        stream.require_pending(name, scan.0, scan.1 * ATTEMPTS_FACTOR + 1)?;
-        candidates(stream, (name, &group), scan).map(drop)
+        stream.require_pending(name, start, count * ATTEMPTS_FACTOR + 1)?;
+        candidates(stream, (name, &group), start, count).map(drop)
     })
 }
 
@@ -251,7 +253,7 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let missing = || no_key_or_group(key, name);
     let mut change = change(context, key)?.ok_or_else(missing)?;
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(missing)?;
-    let candidates = candidates(change.stream(), (name, &group.state), (start, count))?;
+    let candidates = candidates(change.stream(), (name, &group.state), start, count)?;
     let (mut claimed, mut deleted, mut next) = (Vec::new(), Vec::new(), Id::ZERO);
     for (attempts, ((key, pending), entry)) in candidates.into_iter().enumerate() {
         if attempts == count * ATTEMPTS_FACTOR || claimed.len() + deleted.len() == count {

@@ -68,7 +68,8 @@ fn clear(change: &mut Change<'_, '_>, group: &[u8]) {
 /// pending entries that only this record hides.
 pub(super) fn moved(
     change: &mut Change<'_, '_>,
-    (name, group): (&[u8], &Group),
+    name: &[u8],
+    group: &Group,
     start: Id,
     entries_read: Option<u64>,
 ) -> Group {
@@ -162,7 +163,7 @@ pub(super) fn setid(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     };
     let added = change.stream().totals()?.added;
     let entries_read = entries_read.map(|read| read.min(added));
-    let group = moved(&mut change, (name, &group), start, entries_read);
+    let group = moved(&mut change, name, &group, start, entries_read);
     change.put_encoded(&name::group(name), group.encode());
     drop(change);
     context.notify(('t', "xgroup-setid"), key);
@@ -191,7 +192,7 @@ pub(super) fn create_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     }
     let is_new = change.stream().consumer(name, consumer).is_none();
     if is_new {
-        touch(&mut change, (name, consumer), now_ms, false);
+        touch(&mut change, name, consumer, now_ms, false);
     }
     drop(change);
     context.notify_if(is_new, NEW_CONSUMER, key);

@@ -83,7 +83,8 @@ pub(super) fn duplicate(
 /// Records that a message has become an entry.
 pub(super) fn record(
     change: &mut Change<'_, '_>,
-    (message, id): (Message, Id),
+    message: Message,
+    id: Id,
     now_ms: u64,
 ) -> Read<()> {
     let producers = Producers::of(change.stream())?;
@@ -131,7 +132,7 @@ pub(super) fn xidmprecord(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
     let message = Message::new(producer, name);
     let known = Producers::of(change.stream())?.entry_of(message, now_ms);
     match known {
-        None => record(&mut change, (message, id), now_ms)?,
+        None => record(&mut change, message, id, now_ms)?,
         Some(known) if known == id => {}
         Some(_) => {
             return Err(CommandError::text(

@@ -98,12 +98,7 @@ fn change<'c, 'a>(
 }
 
 /// Records that a consumer was seen, and creates it if it is new. `is_active` means that it received entries.
-fn touch(
-    change: &mut Change<'_, '_>,
-    (group, consumer): (&[u8], &[u8]),
-    now_ms: u64,
-    is_active: bool,
-) {
+fn touch(change: &mut Change<'_, '_>, group: &[u8], consumer: &[u8], now_ms: u64, is_active: bool) {
     let before = change.stream().consumer(group, consumer);
     let active_ms = before.map_or(0, |before| before.active_ms);
     let after = Consumer {

@@ -172,7 +172,7 @@ impl<'a> Request<'a> {
     }
 
     /// Checks one key, its group and its ID, in Redis's order.
-    fn check(&self, keys: &mut Locked<'_>, (key, id): (&[u8], &[u8])) -> Result<(), CommandError> {
+    fn check(&self, keys: &mut Locked<'_>, key: &[u8], id: &[u8]) -> Result<(), CommandError> {
         let stream = keys.stream(key)?;
         if let Some((group, _)) = self.reader
             && !stream.map_or(Ok(false), |stream| stream.has_group(group))?
@@ -232,7 +232,7 @@ impl<'a> Request<'a> {
             (Some(group), Some(Position::Behind(id))) => {
                 let first = id.next().unwrap_or(id);
                 stream.require_matching(name, first, count, |_, it| it.belongs_to(consumer))?;
-                history(stream, (name, &group), (consumer, id), count).map(drop)
+                history(stream, (name, &group), consumer, id, count).map(drop)
             }
             _ => Ok(()),
         }
@@ -266,7 +266,8 @@ fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<
 fn history(
     stream: Stream<'_>,
     group: (&[u8], &Group),
-    (consumer, id): (&[u8], Id),
+    consumer: &[u8],
+    id: Id,
     count: usize,
 ) -> Read<Vec<Delivery>> {
     let all = stream.pending(group, id.next().unwrap_or(id));
@@ -300,8 +301,8 @@ pub(super) fn first_cold<'a>(
 pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let now_ms = context.keys.now.0;
     let request = Request::parse(argv, IS_GROUP, context.keys.now)?;
-    for stream in request.streams() {
-        request.check(&mut context.keys, stream)?;
+    for (key, id) in request.streams() {
+        request.check(&mut context.keys, key, id)?;
     }
     if request.reader.is_some() {
         check_capability(context.node)?;
@@ -421,7 +422,8 @@ impl GroupRead<'_, '_, '_> {
         if !is_quiet {
             touch(
                 self.change,
-                self.reader,
+                name,
+                consumer,
                 self.now_ms,
                 is_active || !claimed.is_empty(),
             );
@@ -496,8 +498,8 @@ impl GroupRead<'_, '_, '_> {
     fn again(&mut self, id: Id, reply: &mut Reply<'_>) -> Read<()> {
         let ((name, consumer), stream) = (self.reader, self.change.stream());
         let group = stream.group(name)?.unwrap_or_default();
-        let history = history(stream, (name, &group), (consumer, id), self.request.count)?;
-        touch(self.change, self.reader, self.now_ms, false);
+        let history = history(stream, (name, &group), consumer, id, self.request.count)?;
+        touch(self.change, name, consumer, self.now_ms, false);
         reply.array(history.len());
         for ((key, pending), entry) in history {
             let Some(entry) = entry else {

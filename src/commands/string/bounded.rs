@@ -77,7 +77,8 @@ impl<'a> Options<'a> {
     /// Parses LBOUND and UBOUND as numbers of the increment's kind.
     fn bounds<N: PartialOrd>(
         &self,
-        (least, greatest): (N, N),
+        least: N,
+        greatest: N,
         parse: fn(&[u8]) -> Option<N>,
         kind: &str,
     ) -> Result<(N, N), CommandError> {
@@ -98,7 +99,7 @@ impl<'a> Options<'a> {
     }
 
     /// The value to store, or `None` if the bounds refuse the sum.
-    fn bounded<N: PartialOrd>(&self, sum: N, (lower, upper): (N, N)) -> Option<N> {
+    fn bounded<N: PartialOrd>(&self, sum: N, lower: N, upper: N) -> Option<N> {
         if sum < lower {
             self.saturates.then_some(lower)
         } else if sum > upper {
@@ -122,7 +123,8 @@ impl<'a> Options<'a> {
     fn store(
         &self,
         context: &mut Context<'_>,
-        (key, deadline): (&[u8], Option<WallMs>),
+        key: &[u8],
+        deadline: Option<WallMs>,
         write: impl FnOnce(&mut Context<'_>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let had_ttl = context.keys.expiry_of(key)?.flatten().is_some();
@@ -140,18 +142,18 @@ impl<'a> Options<'a> {
     }
 
     fn add_integer(&self, context: &mut Context<'_>, key: &[u8], by: i64) -> Outcome {
-        let (lower, upper) = self.bounds((i64::MIN, i64::MAX), parse_i64, AN_INTEGER)?;
+        let (lower, upper) = self.bounds(i64::MIN, i64::MAX, parse_i64, AN_INTEGER)?;
         let deadline = self.deadline(context.keys.now)?;
         let old = context
             .keys
             .get(key)?
             .map_or(Ok(0), |it| integer(it.value))?;
         let sum = i128::from(old) + i128::from(by);
-        let stored = self.bounded(sum, (lower.into(), upper.into()));
+        let stored = self.bounded(sum, lower.into(), upper.into());
         let new = stored.map_or(old, |new| new as i64);
         let applied = new.checked_sub(old).ok_or(OVERFLOW)?;
         if stored.is_some() {
-            self.store(context, (key, deadline), |context| {
+            self.store(context, key, deadline, |context| {
                 context
                     .keys
                     .increment(key, |_: &[u8]| Ok::<_, CommandError>(new))?;
@@ -166,22 +168,26 @@ impl<'a> Options<'a> {
     }
 
     fn add_float(&self, context: &mut Context<'_>, key: &[u8], by: LongDouble) -> Outcome {
-        let widest = (LongDouble::MAX.negated(), LongDouble::MAX);
-        let bounds = self.bounds(widest, LongDouble::parse, A_FLOAT)?;
+        let (lower, upper) = self.bounds(
+            LongDouble::MAX.negated(),
+            LongDouble::MAX,
+            LongDouble::parse,
+            A_FLOAT,
+        )?;
         let deadline = self.deadline(context.keys.now)?;
         let text = context.keys.get(key)?.map_or(&b"0"[..], |it| it.value);
         let old = LongDouble::parse(text).ok_or(CommandError::NotFloat)?;
         if !old.is_finite() {
             return Err(CommandError::text("ERR value cannot be Infinity"));
         }
-        let stored = self.bounded(old.plus(by), bounds);
+        let stored = self.bounded(old.plus(by), lower, upper);
         let new = stored.unwrap_or(old);
         let (text, applied) = new
             .text()
             .zip(new.plus(old.negated()).text())
             .ok_or(OVERFLOW)?;
         if stored.is_some() {
-            self.store(context, (key, deadline), |context| {
+            self.store(context, key, deadline, |context| {
                 context.keys.set(key, &text, Deadline::Keep)?;
                 context.notify(('$', "incrbyfloat"), key);
                 Ok(())

@@ -312,7 +312,8 @@ impl Workspace {
     /// Runs the jobs in order, on fresh copies. Fails if a snapshot does not decode, or the copies do not fit.
     pub(crate) fn run<'j>(
         &mut self,
-        (node, stats): (&Node, &WorkerStats),
+        node: &Node,
+        stats: &WorkerStats,
         jobs: impl Iterator<Item = &'j Job> + Clone,
     ) -> Result<Trial, String> {
         let (arrivals, seed) = (node.observers.blocked.arrivals(), self.again.random_seed);

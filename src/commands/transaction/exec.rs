@@ -12,10 +12,9 @@ use crate::commands::elsewhere::{Before, Elsewhere};
 use crate::commands::growth::Growth;
 use crate::commands::registry::{Command, Registry};
 use crate::commands::spec::KeySpec;
-use crate::commands::unread::{NO_OWNER, must_refuse};
+use crate::commands::unread::check_unread;
 use crate::commands::{Trait, scripting, sort};
 use crate::node::keyspace::long_scripts::Busy;
-use crate::node::status::stats::WorkerStats;
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::resp::{Argv, Reply};
 use crate::session::Session;
@@ -111,9 +110,9 @@ fn run_unit<E: Elsewhere>(
         return Ended::Again;
     }
     let unread = dispatch.elsewhere.as_deref().map_or(&[][..], E::unread);
-    if must_refuse((node, session), (&planned, &session.watched), unread) {
+    if let Err(error) = check_unread(node, session, &planned, &session.watched, unread) {
         session.watched.clear();
-        Reply::new(out, session.protocol).error(NO_OWNER);
+        error.write(&mut Reply::new(out, session.protocol));
         return Ended::Replied;
     }
     if !unchanged(&mut locked, session) {
@@ -128,15 +127,14 @@ fn run_unit<E: Elsewhere>(
         elsewhere: dispatch.elsewhere.as_deref_mut(),
         writes,
     };
-    let ended = run_all(
-        (dispatch.node, dispatch.stats),
-        locked,
+    let context = Context {
+        keys: locked,
+        reply: Reply::new(out, session.protocol),
         session,
-        &planned,
-        out,
-        &mut dispatch.instant,
-        after,
-    );
+        node,
+        stats: dispatch.stats,
+    };
+    let ended = run_all(context, &planned, &mut dispatch.instant, after);
     if let Some(elsewhere) = &mut dispatch.elsewhere {
         elsewhere.keep(queue, watched);
     }
@@ -153,7 +151,7 @@ fn lock(
     if planned.iter().any(|(command, argv)| {
         command.spec.keys == KeySpec::All
             || sort::names_others(command, *argv)
-            || scripting::locks_all(node, (command, *argv), true)
+            || scripting::locks_all(node, command, *argv, true)
     }) {
         return locked.try_lock_all();
     }
@@ -282,7 +280,7 @@ fn first_cold(
     let mut earlier = dispatch::Earlier::default();
     let cold = queued.find_map(|(database, command, argv)| {
         locked.database = database;
-        earlier.next((node, locked), command, argv)
+        earlier.next(node, locked, command, argv)
     });
     locked.database = session.database;
     cold
@@ -308,30 +306,20 @@ fn supply(context: &mut Context<'_>, command: &Command, argv: Argv<'_>) -> Resul
     Ok(())
 }
 
-fn run_all<'a, E: Elsewhere>(
-    (node, stats): (&'a Node, &'a WorkerStats),
-    locked: Locked<'a>,
-    session: &'a mut Session,
+fn run_all<E: Elsewhere>(
+    mut context: Context<'_>,
     planned: &Planned<'_>,
-    out: &'a mut Vec<u8>,
     instant: &mut Instant,
     after: After<'_, E>,
 ) -> Ended {
-    let (reply, first) = (Reply::new(out, session.protocol), session.database);
-    let mut context = Context {
-        keys: locked,
-        session,
-        reply,
-        node,
-        stats,
-    };
+    let (node, first) = (context.node, context.session.database);
     // A multi-node EXEC may read a key with a nested EXEC, so save the flag.
     let in_exec = std::mem::replace(&mut context.session.in_exec, true);
     context.session.in_unit = true;
     let (mut close, mut growth) = (false, Growth::default());
     for (command, argv) in planned {
         context.keys.database = context.session.database;
-        let admitted = growth.admit(&mut context, (command, *argv));
+        let admitted = growth.admit(&mut context, command, *argv);
         if let Err(error) = admitted.and_then(|()| Ok(supply(&mut context, command, *argv)?)) {
             error.write(&mut context.reply);
             continue;

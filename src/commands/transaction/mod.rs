@@ -146,7 +146,8 @@ pub(super) fn check_seats(node: &Node, command: &Command) -> Result<(), CommandE
 pub(super) fn queue(
     node: &Node,
     session: &mut Session,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
 ) -> Result<(), CommandError> {
     if command.spec.has(Flag::NoMulti) {
         return Err(CommandError::text(

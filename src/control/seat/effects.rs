@@ -121,9 +121,10 @@ impl Seating {
         &mut self,
         now: MonoMs,
         hlc: Hlc,
-        (from, body): (NodeId, &[u8]),
+        message: (NodeId, &[u8]),
         acts: &mut Vec<Act>,
     ) {
+        let (from, body) = message;
         match decode(body) {
             Ok(message) => self.step(now, hlc, Input::Received { from, message }, acts),
             Err(error) => tracing::warn!(%from, %error, "malformed seat message"),

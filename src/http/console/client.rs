@@ -35,7 +35,8 @@ pub(super) struct Client {
 impl Client {
     pub(super) async fn connect(
         connector: &Connector,
-        (peer, local): (SocketAddr, SocketAddr),
+        peer: SocketAddr,
+        local: SocketAddr,
         credentials: Option<Credentials>,
     ) -> Result<Self, Failure> {
         let stream = connector.connect(peer, local).await;
@@ -124,7 +125,7 @@ impl Client {
     ) -> Result<Replies<T>, Failure> {
         let own = self.call(command, args).await?;
         let others = self.call(&format!("RING OTHERS {command}"), args).await?;
-        Ok(Replies::read((&self.name, &own), &others))
+        Ok(Replies::read(&self.name, &own, &others))
     }
 
     pub(super) async fn select(&mut self, database: u64) -> Result<(), Failure> {

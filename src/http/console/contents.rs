@@ -103,7 +103,8 @@ impl Contents {
 /// `kind` is the reply to TYPE.
 pub(super) async fn read(
     client: &mut Client,
-    (key, kind): (&[u8], &str),
+    key: &[u8],
+    kind: &str,
     page: &Position,
 ) -> Result<Contents, Failure> {
     match kind {

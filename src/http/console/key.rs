@@ -181,7 +181,7 @@ pub(super) async fn report(client: &mut Client, params: &Params) -> Result<Key, 
         let is_short = summary.length <= Some(VALUE_BYTES_MAX as u64);
         if !(is_string && has_versions && (is_short || report.siblings() > 1)) {
             report.contents = Some(Part::from(
-                contents::read(client, (key, kind), &position).await,
+                contents::read(client, key, kind, &position).await,
             ));
         }
         // GETVERSIONS lists the types only if there are several.
@@ -259,7 +259,8 @@ async fn inspect(client: &mut Client, key: &[u8]) -> Result<Key, Failure> {
     let elements = elements.collect();
     Ok(Key {
         versions: versions(
-            (&read.entries, &stale),
+            &read.entries,
+            &stale,
             held,
             now_ms,
             client.node.has_documents(),
@@ -338,7 +339,8 @@ fn age_ms(dot: &str, now_ms: u64) -> u64 {
 /// Lists the versions that the read returned, and then those that only some replicas hold. `stale` may have the values
 /// of the latter.
 pub(super) fn versions(
-    (current, stale): (&[Entry], &[Entry]),
+    current: &[Entry],
+    stale: &[Entry],
     replicas: &[Explained],
     now_ms: u64,
     has_documents: bool,

@@ -231,7 +231,7 @@ impl Console {
             .is_some_and(|it| node.needs_no_password(it));
         guard::check(&node.config.load(), is_open, peer.ip(), &head)?;
         let has_logged_in = credentials.is_some();
-        let client = &mut Client::connect(connector, (peer, self.local), credentials).await?;
+        let client = &mut Client::connect(connector, peer, self.local, credentials).await?;
         frame.node.clone_from(&client.name);
         frame.has_indexes = node.has_documents() && !node.search.definitions.catalog().is_empty();
         if let Some(user) = account.map(|it| it.user()) {

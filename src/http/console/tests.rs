@@ -290,7 +290,7 @@ fn replicas_that_differ_show_which_write_had_seen_which() {
         replica("d:4", &["d:4"], &[]),
     ];
     let current = ["a:9", "b:7", "c:3"].map(|dot| entry(dot, b"new"));
-    let all = versions((&current, &[entry("a:5", b"old")]), &replicas, 0, true);
+    let all = versions(&current, &[entry("a:5", b"old")], &replicas, 0, true);
     let facts = all.iter().map(|it| {
         (
             it.dot.as_str(),
@@ -318,7 +318,7 @@ fn a_hundred_large_siblings_are_all_shown_in_part() {
         .collect();
     let key = Key {
         key: Text::of_key(value.as_bytes()),
-        versions: versions((&current, &[]), &[], 0, true),
+        versions: versions(&current, &[], &[], 0, true),
         unanswered: unanswered(),
         ..Key::default()
     };

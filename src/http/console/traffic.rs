@@ -261,7 +261,7 @@ pub(super) async fn report(
 mod tests {
     use super::*;
 
-    fn info(name: &str, run: u8, (fast, slow): (u64, u64)) -> (String, String) {
+    fn info(name: &str, run: u8, fast: u64, slow: u64) -> (String, String) {
         let info = format!(
             "run_id:{name}{run}\r\nread_latency_buckets:0,0,{fast}\r\n\
              write_latency_buckets:0,0,0,0,0,0,0,0,0,0,{slow}\r\nsiblings_created:{slow}\r\n"
@@ -296,18 +296,14 @@ mod tests {
         let mut history = History::default();
         history.add(
             0,
-            &[
-                info("a", 1, (100, 0)),
-                info("b", 1, (0, 5)),
-                info("c", 1, (7, 7)),
-            ],
+            &[info("a", 1, 100, 0), info("b", 1, 0, 5), info("c", 1, 7, 7)],
         );
         // c has restarted, and d is new.
         let later = [
-            info("a", 1, (280, 0)),
-            info("b", 1, (0, 25)),
-            info("c", 2, (900, 0)),
-            info("d", 1, (900, 0)),
+            info("a", 1, 280, 0),
+            info("b", 1, 0, 25),
+            info("c", 2, 900, 0),
+            info("d", 1, 900, 0),
         ];
         history.add(500, &later);
         assert!(history.samples.is_empty());

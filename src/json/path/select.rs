@@ -182,7 +182,7 @@ impl<'v> Evaluator<'v, '_> {
             (Value::Number(left), Value::Number(right)) => order_numbers(left, right),
             _ => {
                 let same = |a: &Number, b: &Number| order_numbers(a, b) == Some(Ordering::Equal);
-                equal((left, right), same, self.budget)?.then_some(Ordering::Equal)
+                equal(left, right, same, self.budget)?.then_some(Ordering::Equal)
             }
         };
         Ok(order.is_some_and(|order| match operator {

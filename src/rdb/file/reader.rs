@@ -372,7 +372,8 @@ impl<R: Read> Reader<R> {
             emit: &mut |value| emit(value, false),
         };
         match value::read(
-            (kind, self.dialect),
+            kind,
+            self.dialect,
             &self.templates,
             &mut self.input,
             &mut pieces,

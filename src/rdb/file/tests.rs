@@ -192,7 +192,7 @@ fn a_large_collection_comes_in_bounded_pieces() {
     let set = dump_unpacked(&Restored::Set(all.clone()));
     for payload in [dump_list(all.iter()), set, stream::dump(&stream)] {
         let (mut writer, mut bytes) = (FileWriter::new(), Vec::new());
-        writer.key((Database(0), b"k"), &payload, None).unwrap();
+        writer.key(Database(0), b"k", &payload, None).unwrap();
         writer.finish(&mut bytes);
         let (mut marks, mut found) = (Vec::new(), Vec::new());
         let take = |item: Item<'_>| {
@@ -225,7 +225,7 @@ fn a_file_that_is_taken_in_parts_has_the_checksum_of_the_whole() {
     writer.library(b"code");
     for (database, key, deadline) in [(0, b"a", None), (2, b"b", Some(WallMs(5)))] {
         writer
-            .key((Database(database), key), &dump_string(b"v"), deadline)
+            .key(Database(database), key, &dump_string(b"v"), deadline)
             .unwrap();
         writer.take(&mut bytes);
     }

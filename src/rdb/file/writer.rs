@@ -45,7 +45,8 @@ impl FileWriter {
     /// Adds a key with the value of a DUMP payload. `None`: the payload is too short to be one.
     pub(crate) fn key(
         &mut self,
-        (database, key): (Database, &[u8]),
+        database: Database,
+        key: &[u8],
         payload: &[u8],
         deadline: Option<WallMs>,
     ) -> Option<()> {

@@ -106,7 +106,7 @@ impl Served {
         write_batch.notices.cause = Cause::Other;
         write_batch.ahead.clear();
         for (one, merged) in merged {
-            self.note(node, &one, merged);
+            self.note(node, &one, &merged);
         }
         None
     }
@@ -162,7 +162,7 @@ fn merge_now(
     let named = one.named;
     locked.database = named.database;
     let merge = |locked: &mut Locked<'_>| {
-        Some(one.merge(locked, actors)).filter(|(absorbed, _)| *absorbed != Ok(Absorbed::Cold))
+        Some(one.merge(locked, actors)).filter(|it| it.absorbed != Ok(Absorbed::Cold))
     };
     loop {
         let merged = merge(locked).or_else(|| locked.at_once((named.place(), named.key), merge));
@@ -176,7 +176,10 @@ fn merge_now(
                 .read_in_place(node, named.database, named.key)
                 .is_err()
         {
-            return (Err(CodecError::Unreadable.into()), false);
+            return Merged {
+                absorbed: Err(CodecError::Unreadable.into()),
+                is_shadowed: false,
+            };
         }
     }
 }

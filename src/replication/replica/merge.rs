@@ -66,8 +66,12 @@ impl Occupied {
     }
 }
 
-/// The result of a merge, and whether a sibling shadows the write.
-pub(super) type Merged = (Result<Absorbed, NotAbsorbed>, bool);
+/// The result of merging one operation.
+pub(super) struct Merged {
+    pub(super) absorbed: Result<Absorbed, NotAbsorbed>,
+    /// A sibling with a later timestamp hides the write from plain reads, so the seat must restamp it.
+    pub(super) is_shadowed: bool,
+}
 
 impl<'a> Operation<'a> {
     /// Iterates over already validated entries, numbering them from `first`.
@@ -133,7 +137,10 @@ impl<'a> Operation<'a> {
                 Ok(Absorbed::Known) => locked.hides(&incoming),
                 _ => false,
             };
-        (absorbed, is_shadowed)
+        Merged {
+            absorbed,
+            is_shadowed,
+        }
     }
 }
 
@@ -221,10 +228,10 @@ impl Served {
         drop(locked);
         write_batch.notices.cause = Cause::Other;
         write_batch.ahead.clear();
-        if merged.0 == Ok(Absorbed::Cold) {
+        if merged.absorbed == Ok(Absorbed::Cold) {
             return false;
         }
-        self.note(node, one, merged);
+        self.note(node, one, &merged);
         true
     }
 
@@ -243,18 +250,14 @@ impl Served {
     }
 
     /// Records an operation's result for the next acknowledgement.
-    pub(super) fn note(
-        &mut self,
-        node: &Node,
-        one: &Operation<'_>,
-        (absorbed, is_shadowed): Merged,
-    ) {
-        self.has_duplicate |= matches!(absorbed, Ok(Absorbed::Known)) && one.flags & PASSED_ON == 0;
-        if is_shadowed {
+    pub(super) fn note(&mut self, node: &Node, one: &Operation<'_>, merged: &Merged) {
+        self.has_duplicate |=
+            matches!(merged.absorbed, Ok(Absorbed::Known)) && one.flags & PASSED_ON == 0;
+        if merged.is_shadowed {
             self.shadowed.push(one.number);
         }
-        if let Err(error) = absorbed {
-            if error != NotAbsorbed::Unfounded {
+        if let Err(error) = &merged.absorbed {
+            if *error != NotAbsorbed::Unfounded {
                 tracing::error!(%error, "refused an operation from a peer");
             }
             self.refused.push(one.number);

@@ -71,7 +71,7 @@ impl Retryable for Running<'_> {
     fn add_cold_keys(&self, keys: &mut LoadBatch<'_>) {
         for (span, _) in self.batch.pending.to_retry() {
             if let Some(ask) = self.batch.asks.get(span.asked_from) {
-                add_cold_keys(keys, (ask.database, ask.words.argv()), |_, _| true);
+                add_cold_keys(keys, ask.database, ask.words.argv(), |_, _| true);
             }
         }
     }

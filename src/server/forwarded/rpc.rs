@@ -195,8 +195,8 @@ impl Forwarded {
             Request::Evict(keys) => {
                 rpc::Evict::reply(&eviction::serve(worker, self.peer, &keys).await?, out);
             }
-            Request::Shrink(share) => {
-                Box::pin(disk_limit::serve(worker, share)).await;
+            Request::Shrink((ids, kept)) => {
+                Box::pin(disk_limit::serve(worker, ids, kept)).await;
                 rpc::Shrink::reply(&(), out);
             }
             Request::Receipts(inquiry) => {

@@ -32,8 +32,8 @@ impl Forwarded {
     pub(super) async fn walk(self: Rc<Self>, ask: ForwardedRequest, walk: Walk) {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, protocol_of(&ask));
-        let (node, what) = (&self.worker.node, (walk, ask.database));
-        walk_off_thread(node, what, || self.is_over.get(), &mut reply).await;
+        let node = &self.worker.node;
+        walk_off_thread(node, walk, ask.database, || self.is_over.get(), &mut reply).await;
         drop(reply);
         self.send(ask.number, &out);
     }

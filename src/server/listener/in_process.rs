@@ -57,7 +57,8 @@ impl Connector {
             node,
             &self.spread,
             served,
-            (peer, local),
+            peer,
+            local,
             OPERATOR_NAME,
             quota,
         )

@@ -59,7 +59,7 @@ pub(super) fn offer(
             && has_room(&node)
             && stream.try_write(b"$12\r\ndynamo-admin\r\n").is_ok()
         {
-            hand_to_worker(&node, &spread, stream, (peer, local), "", Quota::Reserved).await;
+            hand_to_worker(&node, &spread, stream, peer, local, "", Quota::Reserved).await;
         } else {
             refuse(&node, &stream, FULL);
         }

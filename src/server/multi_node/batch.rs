@@ -1,6 +1,6 @@
 //! Runs a batch of pipelined requests (`commands/dispatch/batch.rs`) as one transaction, and then publishes their
-//! messages in one round. If safe writes need no order between their partitions, each partition has a transaction of its
-//! own, which commits in one round.
+//! messages in one round. If safe writes need no order between their partitions, each partition has a transaction of
+//! its own, which commits in one round.
 //!
 //! Redis too may run a pipeline without another client's command in between.
 
@@ -154,7 +154,7 @@ impl Request {
             }
             timing.nanos = self.nanos;
             timing.replied(&reply);
-            report_end((node, stats), sub.session, &timing, || Some(argv));
+            report_end(node, stats, sub.session, &timing, || Some(argv));
         }
         move_reply(&mut sub.parent.output, reply);
     }
@@ -167,7 +167,7 @@ impl Request {
         {
             show(node, sub.session, command, argv);
             let timing = report_start(stats, sub.session, command);
-            report_end((node, stats), sub.session, &timing, || Some(argv));
+            report_end(node, stats, sub.session, &timing, || Some(argv));
             let replies = sub.reply(|reply| {
                 reply.ok();
                 self.statements.iter().for_each(|_| reply.simple("QUEUED"));

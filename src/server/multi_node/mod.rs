@@ -81,7 +81,7 @@ pub(super) async fn run_next(sub: &mut Subrequests<'_>, split: Split, is_new: bo
             timing.nanos = (sub.now() - began).as_nanos() as u64;
         }
         timing.replied(&reply);
-        report_end((node, stats), sub.session, &timing, || Some(request.argv()));
+        report_end(node, stats, sub.session, &timing, || Some(request.argv()));
     }
     // An EXEC may have run CLIENT REPLY OFF.
     if sub.session.reply_mode == ReplyMode::On {

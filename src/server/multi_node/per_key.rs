@@ -38,7 +38,7 @@ pub(super) async fn run(
         if command.write && is_partial(&replies) {
             reply.error(PARTIAL_WRITE);
         } else {
-            combine(&replies, (join, &order), reply);
+            combine(&replies, join, &order, reply);
         }
     })
 }
@@ -73,7 +73,7 @@ pub(super) fn distinct<T: Ord + Clone>(items: impl Iterator<Item = T>) -> (Vec<T
 }
 
 /// Joins replies into one, or returns the first error. `order` lists the replies that [`Join::Concat`] shows.
-fn combine(replies: &[u8], (join, order): (Join, &[usize]), reply: &mut Reply<'_>) {
+fn combine(replies: &[u8], join: Join, order: &[usize], reply: &mut Reply<'_>) {
     let mut elements = Vec::new();
     let mut sum = 0;
     let mut left = replies;
@@ -117,7 +117,8 @@ mod tests {
         let mut out = Vec::new();
         combine(
             replies,
-            (join, &[0, 1, 2]),
+            join,
+            &[0, 1, 2],
             &mut Reply::new(&mut out, Protocol::Resp2),
         );
         out

@@ -36,7 +36,7 @@ const CHANGED: &str = "TRYAGAIN the matching documents kept changing during the 
 
 pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv<'_>) -> Vec<u8> {
     let ok = |()| b"+OK\r\n".to_vec();
-    let result = match SearchCall::parse(&sub.worker.node, sub.session, (command, argv)) {
+    let result = match SearchCall::parse(&sub.worker.node, sub.session, command, argv) {
         Ok(SearchCall::Create(definition)) => create(sub, definition).await.map(ok),
         Ok(SearchCall::Alter { old, altered }) => alter::run(sub, &old, altered).await.map(ok),
         Ok(SearchCall::Alias(change)) => change_alias(sub, change).await.map(ok),

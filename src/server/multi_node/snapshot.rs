@@ -171,7 +171,7 @@ async fn write_frozen(
         for (at, key) in exported? {
             let added = snapshot
                 .file
-                .key((at.database, &*at.key), &key.payload, key.deadline);
+                .key(at.database, &*at.key, &key.payload, key.deadline);
             added.ok_or(UNEXPECTED)?;
             snapshot.keys_with_siblings += u64::from(key.has_siblings);
         }
@@ -256,14 +256,14 @@ async fn write_keys(
             return Err(UNEXPECTED.to_owned());
         };
         let deadline = u64::try_from(*deadline).ok().map(WallMs);
-        let name = (sub.session.database, *key);
+        let database = sub.session.database;
         // DUMPKEY gives a document as a string.
         let document = match snapshot.has_documents.then(|| rdb::restore(payload)) {
             Some(Ok(Restored::String(stored))) => Some(rdb::dump_string_or_document(&stored)),
             _ => None,
         };
         let payload = document.as_ref().unwrap_or(payload);
-        let added = snapshot.file.key(name, payload, deadline);
+        let added = snapshot.file.key(database, key, payload, deadline);
         added.ok_or(UNEXPECTED)?;
         snapshot.keys_with_siblings += u64::from(*has_siblings == 1);
     }

@@ -118,7 +118,7 @@ impl Statement {
         show(&worker.node, sub.session, self.command, self.words.argv());
         match (self.role, self.executed.take()) {
             (Role::Executor, Some(executed)) => {
-                report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
+                report_calls(&worker.node, &worker.stats, sub.session, &executed.calls);
                 executed.reply
             }
             (Role::Message, _) => {

@@ -315,7 +315,7 @@ async fn conclude(sub: &mut Subrequests<'_>, mut committed: Committed) -> Vec<u8
         return Vec::new();
     };
     let worker = Rc::clone(&sub.worker);
-    report_calls((&worker.node, &worker.stats), sub.session, &executed.calls);
+    report_calls(&worker.node, &worker.stats, sub.session, &executed.calls);
     executed.published.append(&mut executed.published_after);
     publish::committed(sub, &executed.published, false, committed.turn).await;
     executed.reply

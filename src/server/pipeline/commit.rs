@@ -63,12 +63,10 @@ impl Pipeline {
 
     /// Reports the commands whose replies have waited for other nodes since this time.
     pub(crate) fn report_waited(&mut self, session: &Session, since: Instant, step: &Step) {
-        let (client, waited) = (
-            (&*self.worker, session),
-            self.worker.node.clock.now() - since,
-        );
+        let waited = self.worker.node.clock.now() - since;
         let runs_again = matches!(step, Step::Wait(Ended::Again));
-        self.timings.finish(client, &self.input, waited, runs_again);
+        self.timings
+            .finish(&self.worker, session, &self.input, waited, runs_again);
     }
 
     /// Whether a request that has run since this position of the input may have used a strong key.

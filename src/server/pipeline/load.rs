@@ -91,7 +91,7 @@ impl Pipeline {
 
     fn add_keys(&self, database: Database, batch: &mut LoadBatch<'_>, argv: Argv<'_>) {
         let (plane, keyspace) = (self.worker.plane.borrow(), &self.worker.node.keyspace);
-        add_cold_keys(batch, (database, argv), |command, key| {
+        add_cold_keys(batch, database, argv, |command, key| {
             plane.view.alone
                 || self.is_local
                 || plane.runs_here(command, keyspace.partition_of(key))

@@ -26,7 +26,8 @@ impl Timings {
     #[inline]
     pub(super) fn ran(
         &mut self,
-        (worker, session): (&Worker, &mut Session),
+        worker: &Worker,
+        session: &mut Session,
         argv: Argv<'_>,
         waiting: Option<Span>,
     ) {
@@ -38,9 +39,7 @@ impl Timings {
         }
         match waiting {
             Some(span) => self.waiting.push((span.asked_from, timing)),
-            None => report_end((&worker.node, &worker.stats), session, &timing, || {
-                Some(argv)
-            }),
+            None => report_end(&worker.node, &worker.stats, session, &timing, || Some(argv)),
         }
     }
 
@@ -59,7 +58,8 @@ impl Timings {
     /// Reports every command. `runs_again`: the next command was waiting too, and has yet to run.
     pub(super) fn finish(
         &mut self,
-        (worker, session): (&Worker, &Session),
+        worker: &Worker,
+        session: &Session,
         input: &[u8],
         waited: Duration,
         runs_again: bool,
@@ -71,7 +71,7 @@ impl Timings {
                 .filter(|_| worker.node.is_slow(timing.nanos));
             let parsed = rest.and_then(parse_first);
             let request = || Some(parsed.as_ref()?.0.argv(rest?));
-            report_end((&worker.node, &worker.stats), session, &timing, request);
+            report_end(&worker.node, &worker.stats, session, &timing, request);
         }
         self.waiting.shrink_to(KEPT);
         self.carried = if runs_again {

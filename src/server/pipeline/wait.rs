@@ -75,8 +75,8 @@ impl Pipeline {
                     wait_command::copies(&mut Subrequests::new(self, session, socket), &wait).await;
                 let start = self.output.len();
                 let mut reply = Reply::new(&mut self.output, session.protocol);
-                let (node, client) = (&self.worker.node, (&*session, &socket.stream));
-                suspend::wait(node, client, (wait, copies), &mut reply).await;
+                let node = &self.worker.node;
+                suspend::wait(node, session, &socket.stream, wait, copies, &mut reply).await;
                 drop(reply);
                 self.end_wait(session, audited, start);
             }

@@ -321,7 +321,7 @@ impl Attempt {
     ) -> Result<Option<Drafted>, Outcome> {
         let worker = Rc::clone(&self.worker);
         let (node, started) = (&worker.node, worker.node.clock.now());
-        let trial = workspace.run((node, &worker.stats), jobs.iter().map(|queued| &queued.job));
+        let trial = workspace.run(node, &worker.stats, jobs.iter().map(|queued| &queued.job));
         self.running += node.clock.now() - started;
         let (wanted, guessed, result) = match trial {
             Ok(Trial::Ran {

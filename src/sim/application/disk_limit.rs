@@ -145,7 +145,7 @@ pub fn simulate_disk_limit(seed: u64, variant: Variant) -> Outcome {
         }));
     }
     let random = Sampler::seeded(seed ^ 0xd15c);
-    let outcome = Run::simulate((seed, random), (shape, delay), variant.bug(), false, body);
+    let outcome = Run::simulate(seed, random, shape, delay, variant.bug(), false, body);
     conditions::override_settings(None);
     conditions::set_zones(None);
     outcome

@@ -139,7 +139,7 @@ pub fn simulate_long_outage(seed: u64, variant: Variant, cases: &str) -> Outcome
     };
     conditions::set_zones(Some(2));
     conditions::override_settings(Some(if has_disks { default_timers } else { in_memory }));
-    let outcome = Run::simulate((seed, random), (shape, delay), variant.bug(), false, body);
+    let outcome = Run::simulate(seed, random, shape, delay, variant.bug(), false, body);
     conditions::override_settings(None);
     conditions::set_zones(None);
     outcome
@@ -199,7 +199,8 @@ async fn check(run: &Rc<Run>, histories: &[Rc<History>], event: Event, idle_ms: 
     );
 }
 
-/// Plays all histories through one outage, in which the clients rest for `idle_ms`. Returns once the copies have converged.
+/// Plays all histories through one outage, in which the clients rest for `idle_ms`. Returns once the copies have
+/// converged.
 async fn outage(
     run: &Rc<Run>,
     histories: &[Rc<History>],

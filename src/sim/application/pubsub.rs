@@ -103,7 +103,7 @@ pub fn play_pubsub(seed: u64, machines: u8, incidents: Vec<Incident>, variant: V
         }
         subscribers.iter().for_each(tokio::task::JoinHandle::abort);
     };
-    Run::simulate((seed, random), (shape, delay), variant.bug(), false, body)
+    Run::simulate(seed, random, shape, delay, variant.bug(), false, body)
 }
 
 struct Clients {

@@ -1,7 +1,7 @@
 //! Random runs of `WRITES LOCAL` keys in zones that are 80 ms apart. All sites write the same keys.
 //!
-//! In half of the runs only the links between zones fail, so the guarantees of a healthy zone apply. In the others nodes
-//! fail too, and members may change. No disk is lost, because W is 1.
+//! In half of the runs only the links between zones fail, so the guarantees of a healthy zone apply. In the others
+//! nodes fail too, and members may change. No disk is lost, because W is 1.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ pub fn simulate_sites(seed: u64, variant: Variant) -> Outcome {
         conditions::override_settings(Some(|config| config.cluster.n = 4));
     }
     let random = Sampler::seeded(seed ^ 0x517e);
-    let outcome = Run::simulate((seed, random), (shape, delay), variant.bug(), false, body);
+    let outcome = Run::simulate(seed, random, shape, delay, variant.bug(), false, body);
     conditions::override_settings(None);
     conditions::set_zones(None);
     outcome

@@ -41,7 +41,8 @@ impl Client {
     /// Sends a burst and records its outcomes.
     pub(in crate::sim) async fn burst(
         &mut self,
-        (node, quorum): (u8, Quorum),
+        node: u8,
+        quorum: Quorum,
         each: Each,
         keys: &[String],
     ) {
@@ -72,7 +73,7 @@ impl Client {
                 Ended::Acknowledged if quorum == Quorum::Alone => Ended::Unknown,
                 ended => ended,
             };
-            if let Some(what) = self.done(each, (key, name), reply.ok()) {
+            if let Some(what) = self.done(each, key, name, reply.ok()) {
                 self.note(key, from, what, ended);
             }
         }
@@ -92,12 +93,7 @@ impl Client {
     }
 
     /// The history entry for a command, or `None` if the oracle does not check it.
-    fn done(
-        &mut self,
-        each: Each,
-        (key, name): (&str, String),
-        reply: Option<Reply>,
-    ) -> Option<What> {
+    fn done(&mut self, each: Each, key: &str, name: String, reply: Option<Reply>) -> Option<What> {
         let seen = self.contexts.get(key).map(|(_, seen)| seen.clone());
         let seen = Some(seen.unwrap_or_default());
         let read = |shown| What::Read { shown, all: false };

@@ -89,8 +89,9 @@ impl Drill<'_> {
         self.director.machine(self.first, Machine::put_back);
         self.director.machine(self.first, Machine::restart);
         wait_ms(2 * NOTICED_MS).await;
-        let alone = (self.first, Quorum::Alone);
-        self.client.burst(alone, Each::Sibling, &keys).await;
+        self.client
+            .burst(self.first, Quorum::Alone, Each::Sibling, &keys)
+            .await;
     }
 
     /// Two isolated nodes with lagging clocks write after the others have run FLUSHDB (F7).

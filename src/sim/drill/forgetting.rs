@@ -114,9 +114,12 @@ impl Drill<'_> {
         wait_ms(FORGOTTEN_MS + NOTICED_MS).await;
         self.strike(&Fault::Split(vec![self.first]));
         wait_ms(NOTICED_MS).await;
-        let alone = (self.first, Quorum::Alone);
-        self.client.burst(alone, Each::Sibling, &keys).await;
-        self.client.burst(alone, Each::Count, &counters).await;
+        self.client
+            .burst(self.first, Quorum::Alone, Each::Sibling, &keys)
+            .await;
+        self.client
+            .burst(self.first, Quorum::Alone, Each::Count, &counters)
+            .await;
     }
 
     /// An owner that has missed a write starts a repair, and is cut off again before it receives the write (G2).

@@ -31,23 +31,21 @@ impl Drill<'_> {
     pub(super) async fn moving(&mut self) {
         let (resting, written) = (self.fresh("p"), self.fresh("p"));
         let (first, second) = (self.first, self.second);
-        let at = (second, Quorum::Uneven);
-        self.client.burst(at, Each::Set, &resting).await;
+        self.client
+            .burst(second, Quorum::Uneven, Each::Set, &resting)
+            .await;
         let mut others = self.others.clone();
         others.push(second);
         self.slow(first, 80);
         let readers = [
-            self.meanwhile((others, Quorum::Uneven), Each::Get, resting, 30),
-            self.meanwhile(
-                (vec![first], Quorum::Uneven),
-                Each::Get,
-                written.clone(),
-                50,
-            ),
+            self.meanwhile(others, Quorum::Uneven, Each::Get, resting, 30),
+            self.meanwhile(vec![first], Quorum::Uneven, Each::Get, written.clone(), 50),
         ];
         lower_weight(second, first).await;
         while !readers.iter().all(JoinHandle::is_finished) {
-            self.client.burst(at, Each::Set, &written).await;
+            self.client
+                .burst(second, Quorum::Uneven, Each::Set, &written)
+                .await;
             wait_ms(20).await;
         }
     }
@@ -84,12 +82,13 @@ impl Drill<'_> {
                 .map(|tag| format!("p:{{{tag}}}{round}"))
                 .collect();
             keys.extend(new.clone());
-            bursts.push(self.beside((self.first, Quorum::Uneven), Each::Set, new));
+            bursts.push(self.beside(self.first, Quorum::Uneven, Each::Set, new));
             wait_ms(80).await;
         }
         self.keys.extend(keys.iter().cloned());
-        let at = (heir, Quorum::Uneven);
-        self.client.burst(at, Each::Get, &keys).await;
+        self.client
+            .burst(heir, Quorum::Uneven, Each::Get, &keys)
+            .await;
         for burst in bursts {
             finish(burst).await;
         }
@@ -99,8 +98,10 @@ impl Drill<'_> {
     /// switch to the new layout, while it is read under the old one.
     pub(super) async fn late_reader(&mut self) {
         let Some(cast) = self.cast() else { return };
-        let (key, writer) = (self.key(&cast, "p"), (self.first, Quorum::Uneven));
-        self.client.burst(writer, Each::Set, &key).await;
+        let key = self.key(&cast, "p");
+        self.client
+            .burst(self.first, Quorum::Uneven, Each::Set, &key)
+            .await;
         // A new owner needs two old owners, but reaches only one.
         let stay = [self.first, cast.kept];
         let apart = cast
@@ -123,18 +124,23 @@ impl Drill<'_> {
         apart.iter().for_each(|(new, old)| self.join(*new, *old));
         self.strike(&Fault::Split(vec![cast.last]));
         wait_ms(STEP_MS).await;
-        self.client.burst(writer, Each::Set, &key).await;
+        self.client
+            .burst(self.first, Quorum::Uneven, Each::Set, &key)
+            .await;
         wait_ms(1).await;
-        let reader = (cast.last, Quorum::Uneven);
-        self.client.burst(reader, Each::Get, &key).await;
+        self.client
+            .burst(cast.last, Quorum::Uneven, Each::Get, &key)
+            .await;
     }
 
     /// A node receives partitions over slow links, but learns of the change over a fast one. It is read as soon as it
     /// considers the change complete.
     pub(super) async fn slow_heir(&mut self) {
         let Some(cast) = self.cast() else { return };
-        let (keys, writer) = (self.fresh("p"), (self.first, Quorum::Uneven));
-        self.client.burst(writer, Each::Set, &keys).await;
+        let keys = self.fresh("p");
+        self.client
+            .burst(self.first, Quorum::Uneven, Each::Set, &keys)
+            .await;
         let heir = cast.outsiders.first().copied().unwrap_or(cast.kept);
         self.cut(self.first, heir);
         for owner in [cast.kept, cast.last] {
@@ -146,7 +152,8 @@ impl Drill<'_> {
             .await;
         self.until(2 * STEP_MS, |drill| !drill.waits_for_data(heir))
             .await;
-        let reader = (heir, Quorum::Uneven);
-        self.client.burst(reader, Each::Get, &keys).await;
+        self.client
+            .burst(heir, Quorum::Uneven, Each::Get, &keys)
+            .await;
     }
 }

@@ -24,8 +24,9 @@ impl Drill<'_> {
         self.strike(&Fault::Clock(self.first, FAR_AHEAD_MS));
         wait_ms(NOTICED_MS).await;
         self.burst(self.second, Each::Set, &keys).await;
-        let alone = (self.first, Quorum::Alone);
-        self.client.burst(alone, Each::Prolong, &keys).await;
+        self.client
+            .burst(self.first, Quorum::Alone, Each::Prolong, &keys)
+            .await;
     }
 
     /// The second node receives nothing from the first, whose clock is ahead, and writes after it (F5, F6).
@@ -43,20 +44,22 @@ impl Drill<'_> {
     /// Sends one burst in the background.
     pub(super) fn beside(
         &mut self,
-        at: (Host, Quorum),
+        host: Host,
+        quorum: Quorum,
         each: Each,
         keys: Vec<String>,
     ) -> JoinHandle<()> {
         let notes = Rc::clone(&self.director.notes);
-        let mut client = Client::new(104, at.0, self.rng.bits(), notes);
-        spawn_local(async move { client.burst(at, each, &keys).await })
+        let mut client = Client::new(104, host, self.rng.bits(), notes);
+        spawn_local(async move { client.burst(host, quorum, each, &keys).await })
     }
 
     /// Sends a burst every `apart_ms` to these nodes in turn, without waiting for replies. The task ends when all are
     /// answered.
     pub(super) fn meanwhile(
         &mut self,
-        (nodes, quorum): (Vec<Host>, Quorum),
+        nodes: Vec<Host>,
+        quorum: Quorum,
         each: Each,
         keys: Vec<String>,
         apart_ms: u64,
@@ -73,7 +76,7 @@ impl Drill<'_> {
                 let mut client = Client::new(104, node, seed, Rc::clone(&notes));
                 let keys = Rc::clone(&keys);
                 bursts.push(spawn_local(async move {
-                    client.burst((node, quorum), each, &keys).await;
+                    client.burst(node, quorum, each, &keys).await;
                 }));
                 wait_ms(apart_ms).await;
             }
@@ -86,7 +89,7 @@ impl Drill<'_> {
     /// Starts clients that increment through the first three nodes.
     async fn counting(&mut self) -> JoinHandle<()> {
         let (keys, nodes) = (self.fresh("n"), vec![self.first, self.second, self.third()]);
-        let clients = self.meanwhile((nodes, Quorum::Usual), Each::Count, keys, 60);
+        let clients = self.meanwhile(nodes, Quorum::Usual, Each::Count, keys, 60);
         wait_ms(300).await;
         clients
     }
@@ -132,13 +135,16 @@ impl Drill<'_> {
     /// The first node is read as soon as it restarts with an empty disk.
     pub(super) async fn emptied(&mut self) {
         let keys = self.fresh("p");
-        let at = (self.first, Quorum::Uneven);
-        self.client.burst(at, Each::Set, &keys).await;
+        self.client
+            .burst(self.first, Quorum::Uneven, Each::Set, &keys)
+            .await;
         self.strike(&Fault::Wipe(self.first));
         self.director.machine(self.first, Machine::restart);
         for _ in 0..20 {
             wait_ms(100).await;
-            self.client.burst(at, Each::Get, &keys).await;
+            self.client
+                .burst(self.first, Quorum::Uneven, Each::Get, &keys)
+                .await;
         }
     }
 }

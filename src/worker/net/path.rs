@@ -77,22 +77,25 @@ pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&NodeInfo) -> 
 /// Dials a peer on the given path.
 pub(crate) async fn dial(
     node: &Node,
-    (to, path): (NodeId, Path),
+    to: NodeId,
+    path: Path,
     purpose: Purpose,
     limit: Duration,
 ) -> Result<Dialled, DialError> {
     let address = look_up(node, path.unwrap_or(to), |known| known.peer_address.clone());
-    dial_at(node, &address, (to, path), purpose, limit).await
+    dial_at(node, &address, to, path, purpose, limit).await
 }
 
 /// Like `dial`, given the address of the first hop: the relay, or else the peer.
 async fn dial_at(
     node: &Node,
     address: &str,
-    (to, path): (NodeId, Path),
-    (class, worker): Purpose,
+    to: NodeId,
+    path: Path,
+    purpose: Purpose,
     limit: Duration,
 ) -> Result<Dialled, DialError> {
+    let (class, worker) = purpose;
     let local = local_of(node);
     let (stream, established) = match path {
         None => peer::dial(address, &local, class, worker, limit).await?,
@@ -109,15 +112,16 @@ async fn dial_at(
 /// table may not have yet.
 pub(crate) async fn connect(
     node: &Node,
-    (to, address): (NodeId, &str),
+    to: NodeId,
+    address: &str,
     purpose: Purpose,
 ) -> Result<Dialled, DialError> {
     loop {
         let path = of(node, to);
         let dialling = async {
             match path {
-                None => dial_at(node, address, (to, None), purpose, HANDSHAKE_TIMEOUT).await,
-                Some(_) => dial(node, (to, path), purpose, 2 * HANDSHAKE_TIMEOUT).await,
+                None => dial_at(node, address, to, None, purpose, HANDSHAKE_TIMEOUT).await,
+                Some(_) => dial(node, to, path, purpose, 2 * HANDSHAKE_TIMEOUT).await,
             }
         };
         tokio::select! {
@@ -129,14 +133,10 @@ pub(crate) async fn connect(
 }
 
 /// Waits until a connection on the path `current` is outdated, and returns its successor.
-pub(crate) async fn successor(
-    node: &Node,
-    (to, current): (NodeId, Path),
-    purpose: Purpose,
-) -> Dialled {
+pub(crate) async fn successor(node: &Node, to: NodeId, current: Path, purpose: Purpose) -> Dialled {
     loop {
         until(node, to, |known| known.condition.via != current).await;
-        match dial(node, (to, of(node, to)), purpose, 2 * HANDSHAKE_TIMEOUT).await {
+        match dial(node, to, of(node, to), purpose, 2 * HANDSHAKE_TIMEOUT).await {
             Ok(dialled) if dialled.established.peer == to => return dialled,
             _ => sleep(RETRY).await,
         }
@@ -146,12 +146,17 @@ pub(crate) async fn successor(
 impl Worker {
     /// Like [`successor`], for this worker's link. It also waits until the old connection has no unanswered command or
     /// the peer is down, because closing the connection would lose the outcome of a write.
-    pub(crate) async fn next_connection(&self, to: NodeIndex, current: (NodeId, Path)) -> Dialled {
+    pub(crate) async fn next_connection(
+        &self,
+        to: NodeIndex,
+        id: NodeId,
+        current: Path,
+    ) -> Dialled {
         const POLL: Duration = Duration::from_millis(1);
         let node = &self.node;
         loop {
             let purpose = (self.class(), self.spread.number_for_peers(self.number));
-            let next = successor(node, current, purpose).await;
+            let next = successor(node, id, current, purpose).await;
             let drain_timeout_ms = DRAIN_MS + 2 * node.routing().round_trip_ms();
             let until_ms = node.mono_ms() + drain_timeout_ms;
             while node.mono_ms() < until_ms {

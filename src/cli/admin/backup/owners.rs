@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
 
+use super::Begun;
 use super::{Copied, quorum, word};
 use crate::cli::admin::archive::{Writer, piece_of};
 use crate::cli::admin::progress::{Progress, size};
@@ -43,14 +44,14 @@ struct Backup<'a, 'w> {
 
 /// Copies the cluster with this RING STATUS and RING MAP, or `only` the node at `address`.
 pub(super) fn copy(
-    (access, address): (&Access, &str),
-    (status, map): (&Value, &[Value]),
-    only: Option<&str>,
-    cut_off: BTreeSet<String>,
+    access: &Access,
+    address: &str,
+    begun: &Begun<'_>,
     out: &mut Writer<'_>,
     copied: &mut Copied,
 ) -> anyhow::Result<()> {
-    let known = present(status)?;
+    let known = present(&begun.status)?;
+    let (map, only) = (begun.map.as_slice(), begun.only.as_deref());
     let place = |(place, node): (usize, &&Value)| Node {
         told: (*node).clone(),
         name: word(node, "name"),
@@ -68,14 +69,14 @@ pub(super) fn copy(
         nodes: known.iter().enumerate().map(place).collect(),
         access,
         hinted: BTreeMap::new(),
-        cut_off,
+        cut_off: begun.cut_off.clone(),
         copied,
         progress: Progress::start(),
         partition_count: map.len(),
     };
     // Each write reached W owners, so any N − W + 1 owners include one that has it.
-    let w = quorum(status, "w");
-    let enough = quorum(status, "n").saturating_sub(w) + 1;
+    let w = quorum(&begun.status, "w");
+    let enough = quorum(&begun.status, "n").saturating_sub(w) + 1;
     let partitions = map.len().clamp(1, usize::from(SLOTS)) as u16;
     // Read hints first. Otherwise a hint could be delivered and deleted after its owner was read.
     backup.hints(&known, only.is_some(), w, partitions)?;

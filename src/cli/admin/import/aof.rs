@@ -80,7 +80,7 @@ impl Part {
                 self.end = commands.offset;
                 pending_swaps
                     .drain(..)
-                    .for_each(|pair| swaps.exchange(pair));
+                    .for_each(|(a, b)| swaps.exchange(a, b));
             }
             progress.show(|| format!("checking: {} of {}", size(commands.offset), size(length)));
         }

@@ -58,9 +58,12 @@ impl Applier<'_> {
         // Without changes, the import can resume from the stored position, so no commit is needed.
         if !changes.is_empty() || self.journal.last.is_none() {
             let (changes, translator) = (std::mem::take(changes), &mut *self.translator);
-            let reached = (position, translator.postponed);
-            self.journal
-                .commit(&changes, reached, &mut translator.report)?;
+            self.journal.commit(
+                &changes,
+                position,
+                translator.postponed,
+                &mut translator.report,
+            )?;
         }
         self.applied = Some(position.clone());
         Ok(())

@@ -84,7 +84,8 @@ pub(in crate::cli::admin) fn page(reply: Value) -> anyhow::Result<(Vec<u8>, Vec<
 /// Runs `command` on each key, and returns the keys whose reply passes `test`.
 fn matching<'k>(
     link: &mut Link<'_>,
-    (database, keys): (u64, &'k [Vec<u8>]),
+    database: u64,
+    keys: &'k [Vec<u8>],
     command: &[u8],
     test: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<Vec<&'k [u8]>> {
@@ -107,14 +108,14 @@ fn restore_keys(link: &mut Link<'_>, database: u64, keys: &[Vec<u8>]) -> anyhow:
     let is_late = |reply: &Value| matches!(reply, Value::Integer(at) if *at >= DELAY_MS as i64);
     let mut batch = Batch::default();
     batch.select(database);
-    for key in matching(link, (database, keys), b"PEXPIRETIME", is_late)? {
+    for key in matching(link, database, keys, b"PEXPIRETIME", is_late)? {
         push_script(KEY_SCRIPT, key, &[], &mut batch);
     }
     link.run(&batch).map(drop)
 }
 
 fn restore_fields(link: &mut Link<'_>, database: u64, keys: &[Vec<u8>]) -> anyhow::Result<()> {
-    let hashes = matching(link, (database, keys), b"TYPE", |it| it.plain() == "hash")?;
+    let hashes = matching(link, database, keys, b"TYPE", |it| it.plain() == "hash")?;
     let mut open: Vec<_> = hashes.into_iter().map(|key| (key, b"0".to_vec())).collect();
     while !open.is_empty() {
         let (mut scans, mut scripts) = (Batch::default(), Batch::default());

@@ -141,12 +141,16 @@ impl<'a> Journal<'a> {
             let Some(last) = self.last.clone() else {
                 return Ok(());
             };
-            let same = (&last.position, last.postponed);
             let mut report = Report {
                 skipped: last.skipped,
                 ..Report::default()
             };
-            match self.commit(&Batch::default(), same, &mut report) {
+            match self.commit(
+                &Batch::default(),
+                &last.position,
+                last.postponed,
+                &mut report,
+            ) {
                 Err(error) if error.is::<Disturbed>() => {}
                 done => return done,
             }
@@ -157,7 +161,8 @@ impl<'a> Journal<'a> {
     pub(super) fn commit(
         &mut self,
         changes: &Batch,
-        (position, postponed): (&Position, Postponed),
+        position: &Position,
+        postponed: Postponed,
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let next = Entry {
@@ -184,7 +189,7 @@ impl<'a> Journal<'a> {
         self.last = Some(next);
         if has_failures {
             // The entry was encoded before these failures were known. An import that takes over needs their count.
-            return self.commit(&Batch::default(), (position, postponed), report);
+            return self.commit(&Batch::default(), position, postponed, report);
         }
         Ok(())
     }

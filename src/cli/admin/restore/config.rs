@@ -199,7 +199,8 @@ impl Differences {
         let names: BTreeSet<_> = saved.keys().chain(held.keys()).cloned().collect();
         for item in names {
             let (saved, held) = (saved.remove(&item), held.remove(&item));
-            if let Some(mut difference) = Difference::between(item, saved, held) {
+            let (kind, name) = item;
+            if let Some(mut difference) = Difference::between(kind, name, saved, held) {
                 difference.state = planner.plan(&difference);
                 all.push(difference);
             }

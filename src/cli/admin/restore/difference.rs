@@ -54,7 +54,8 @@ pub(super) struct Difference {
 impl Difference {
     /// `None` if both sides are the same.
     pub(super) fn between(
-        (kind, name): (Kind, Vec<u8>),
+        kind: Kind,
+        name: Vec<u8>,
         saved: Option<Words>,
         held: Option<Words>,
     ) -> Option<Self> {

@@ -46,7 +46,7 @@ impl<T> Replies<T> {
 
 impl<T: Field> Replies<T> {
     /// Joins one node's own reply and its reply to RING OTHERS.
-    pub(crate) fn read((name, own): (&str, &Value), others: &Value) -> Self {
+    pub(crate) fn read(name: &str, own: &Value, others: &Value) -> Self {
         let read = |reply: &Value| match reply {
             Value::Error(text) => Err(text.trim_start_matches("ERR ").to_owned()),
             reply => T::read(reply).ok_or_else(|| "unexpected reply".to_owned()),

@@ -48,8 +48,9 @@ enum Token<'t> {
 type Found<'t> = (Token<'t>, usize);
 
 #[cold]
-fn expected(lua: &Lua, what: &str, (found, at): &Found<'_>) -> mlua::Error {
-    let found = match found {
+fn expected(lua: &Lua, what: &str, found: &Found<'_>) -> mlua::Error {
+    let (token, at) = found;
+    let found = match token {
         Token::Text(_) => "T_STRING",
         Token::Number(_) => "T_NUMBER",
         Token::Boolean(_) => "T_BOOLEAN",

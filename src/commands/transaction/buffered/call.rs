@@ -31,7 +31,8 @@ pub(in crate::commands) struct Interrupt {
 /// number that identifies the seat's reply, which replaces this one.
 pub(in crate::commands) fn call(
     context: &mut Context<'_>,
-    (command, argv): (&'static Command, Argv<'_>),
+    command: &'static Command,
+    argv: Argv<'_>,
     is_from_script: bool,
 ) -> Result<(Ended, Option<u64>), Interrupt> {
     let (node, database) = (context.node, context.session.database);
@@ -47,7 +48,7 @@ pub(in crate::commands) fn call(
         return Ok((Ended::Replied, replay));
     }
     if !is_optimistic && !is_script(command) {
-        supply(context, (command, argv), is_from_script)?;
+        supply(context, command, argv, is_from_script)?;
     }
     let is_shown = is_from_script && node.is_monitored() && !command.spec.has(Flag::SkipMonitor);
     let draft = context.keys.stage.draft();
@@ -73,7 +74,7 @@ pub(in crate::commands) fn call(
         contexts: Vec::new(),
         refusals: Vec::new(),
     });
-    let replayed = replayed_key(context, (command, argv), is_from_script);
+    let replayed = replayed_key(context, command, argv, is_from_script);
     if let Some(key) = &replayed {
         Copies(&mut context.keys).flush(key);
     }
@@ -83,7 +84,7 @@ pub(in crate::commands) fn call(
     } else if subscribers::counts_subscribers(command) {
         subscribers::count(context, command, argv).ok_or_else(|| no_key(database))?
     } else if queries::is_query(command) {
-        queries::answer(context, (command, argv), is_from_script).ok_or_else(|| no_key(database))?
+        queries::answer(context, command, argv, is_from_script).ok_or_else(|| no_key(database))?
     } else {
         context.keys.forget_places();
         let writes = context.keys.stage.writes;
@@ -158,7 +159,8 @@ pub(super) fn no_key(database: Database) -> Interrupt {
 /// Installs the copies that a command uses, and checks that the excerpts have what it needs.
 fn supply(
     context: &mut Context<'_>,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     is_from_script: bool,
 ) -> Result<(), Interrupt> {
     let Context { node, keys, .. } = context;
@@ -208,7 +210,8 @@ fn supply(
 /// The key of a command that only the seat can run exactly, because a copy lacks the real versions.
 fn replayed_key(
     context: &mut Context<'_>,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     is_from_script: bool,
 ) -> Option<Key> {
     let key = || Some(Key::new(context.session.database, argv.get(1)?));

@@ -94,7 +94,7 @@ impl Job {
                 node,
                 stats,
             };
-            let ran = call(&mut context, (command, argv), false);
+            let ran = call(&mut context, command, argv, false);
             drop(context);
             debug_assert_eq!(write_batch.writes, 0, "nothing logs this batch");
             let draft = write_batch.draft();
@@ -145,7 +145,7 @@ pub(super) fn lock_and_note(
     let mut read_set = keys.stage.draft().read_set.take().unwrap_or_default();
     let is_suitable = only_reads(command)
         && !sort::names_others(command, argv)
-        && lock(node, keys, command, (argv, None)).is_ok()
+        && lock(node, keys, command, argv, None).is_ok()
         && keys
             .partitions()
             .all(|(id, _)| node.routing().route(id).mine);

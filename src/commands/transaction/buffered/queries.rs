@@ -64,7 +64,8 @@ pub(super) fn is_query(command: &Command) -> bool {
 /// Writes the reply. `None`: the connection has yet to run the query.
 pub(super) fn answer(
     context: &mut Context<'_>,
-    (command, argv): (&Command, Argv<'_>),
+    command: &Command,
+    argv: Argv<'_>,
     is_from_script: bool,
 ) -> Option<Ended> {
     if command.write {

@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
             node: self.node,
             stats: self.stats,
         };
-        let ran = match growth.admit(&mut context, (command, argv)) {
+        let ran = match growth.admit(&mut context, command, argv) {
             Ok(()) => {
                 // Scripts derive IDs and scores from TIME, so each command gets its own microsecond.
                 let shows_time =
@@ -160,7 +160,7 @@ impl<'a> Run<'a> {
                 context.session.script_since_us =
                     shows_time.then_some(since_us + self.commands_begun);
                 self.commands_begun += 1;
-                call(&mut context, (command, argv), false)
+                call(&mut context, command, argv, false)
             }
             Err(error) => {
                 error.write(&mut context.reply);

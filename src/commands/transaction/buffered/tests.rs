@@ -93,7 +93,7 @@ fn run_until_confirmed(
     let mut workspace = Workspace::new(&bench.node, replica, snapshots);
     for runs in 1..100 {
         let trial = workspace
-            .run((&bench.node, &bench.stats), jobs.iter())
+            .run(&bench.node, &bench.stats, jobs.iter())
             .unwrap();
         let Trial::Ran { wanted, result, .. } = trial else {
             panic!("a query");

@@ -49,7 +49,7 @@ pub(super) fn chart(
                 }
             }
             @for (class, samples, span_ms) in plots {
-                div class={ "plot " (class) } { (plot(title, (samples.as_slice(), span_ms), series, format)) }
+                div class={ "plot " (class) } { (plot(title, samples.as_slice(), span_ms, series, format)) }
             }
         }
     }
@@ -57,7 +57,8 @@ pub(super) fn chart(
 
 fn plot(
     title: &str,
-    (samples, span_ms): (&[Sample], u64),
+    samples: &[Sample],
+    span_ms: u64,
     series: &[Series],
     format: fn(f64) -> String,
 ) -> Markup {

@@ -158,7 +158,7 @@ impl Offer {
         };
         match worker.node.observers.blocked.remove(&call).await {
             Some(Ok(served)) => {
-                report_calls((&worker.node, &worker.stats), sub.session, &served.calls);
+                report_calls(&worker.node, &worker.stats, sub.session, &served.calls);
                 served.reply
             }
             Some(Err(error)) => transaction::refusal(sub, &error),

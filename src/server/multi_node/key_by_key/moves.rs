@@ -47,9 +47,9 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, name: &str, argv: Argv<'_>) -
     let run = async |words: &[&[u8]]| sub.call(words).await;
     let reply = match (name, words.as_slice()) {
         ("smove", [_, from, to, member]) => move_member(run, from, to, member).await,
-        ("rpoplpush", [_, from, to]) => move_element(run, (from, RIGHT), (to, LEFT)).await,
+        ("rpoplpush", [_, from, to]) => move_element(run, from, RIGHT, to, LEFT).await,
         ("lmove", [_, from, to, out, into]) => match (end(out), end(into)) {
-            (Some(out), Some(into)) => move_element(run, (from, out), (to, into)).await,
+            (Some(out), Some(into)) => move_element(run, from, out, to, into).await,
             _ => error("ERR syntax error"),
         },
         _ => return None,
@@ -91,8 +91,10 @@ async fn move_member(
 /// client was faster, and fails if the seat refused.
 async fn move_element(
     mut run: impl AsyncFnMut(&[&[u8]]) -> Value,
-    (from, out): (&[u8], End),
-    (to, into): (&[u8], End),
+    from: &[u8],
+    out: End,
+    to: &[u8],
+    into: End,
 ) -> Value {
     for _ in 0..TRIES_MAX {
         let element = match run(&[b"LINDEX", from, out.index]).await {
@@ -147,7 +149,7 @@ mod tests {
             },
             _ => panic!("{words:?}"),
         };
-        let reply = at_once(move_element(run, (b"from", LEFT), (b"to", RIGHT)));
+        let reply = at_once(move_element(run, b"from", LEFT, b"to", RIGHT));
         (reply, at)
     }
 

@@ -140,7 +140,7 @@ pub fn play_one_address(seed: u64, machines: u8, trials: Vec<Trial>, variant: Va
         }
         subscribers.iter().for_each(JoinHandle::abort);
     };
-    Run::simulate((seed, random), (shape, delay), variant.bug(), false, body)
+    Run::simulate(seed, random, shape, delay, variant.bug(), false, body)
 }
 
 /// The clients, with what `deploy/haproxy.cfg` does for them.

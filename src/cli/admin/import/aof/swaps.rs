@@ -24,7 +24,7 @@ impl Swaps {
         self.0.get(&database).copied().unwrap_or(database)
     }
 
-    pub(super) fn exchange(&mut self, (a, b): (u64, u64)) {
+    pub(super) fn exchange(&mut self, a: u64, b: u64) {
         let exchanged = [(a, self.get(b)), (b, self.get(a))];
         self.0.extend(exchanged);
     }
@@ -38,8 +38,8 @@ impl Swaps {
     /// Replaces the database numbers in a command with their destinations. Returns false for SELECT and SWAPDB, which
     /// are handled here and must not be sent.
     pub(super) fn redirect(&mut self, words: &mut [Vec<u8>], selected: &mut u64) -> bool {
-        if let Some(pair) = swapped(words) {
-            self.exchange(pair);
+        if let Some((a, b)) = swapped(words) {
+            self.exchange(a, b);
             return false;
         }
         match words {

@@ -120,11 +120,11 @@ impl Translator {
 
     fn rewrite(&mut self, name: &[u8], words: &[&[u8]], batch: &mut Batch) -> Option<()> {
         match (name, words) {
-            (b"set", _) => self.with_options(Owner::Key, words.split_at_checked(3)?, batch)?,
+            (b"set", _) => self.with_options(Owner::Key, words, 3, batch)?,
             (b"msetex", [_, count, ..]) => {
                 let pairs = usize::try_from(parse_i64(count)?).ok()?;
                 let head = pairs.checked_add(1)?.checked_mul(2)?;
-                self.with_options(Owner::Key, words.split_at_checked(head)?, batch)?;
+                self.with_options(Owner::Key, words, head, batch)?;
             }
             // The option only lets Redis round the floats of arrays, to save memory.
             (b"json.set", [_, _, _, _, options @ ..]) => {
@@ -138,7 +138,7 @@ impl Translator {
                 }
                 batch.push(&kept);
             }
-            (b"hsetex", _) => self.with_options(Owner::Field, words.split_at_checked(2)?, batch)?,
+            (b"hsetex", _) => self.with_options(Owner::Field, words, 2, batch)?,
             (b"setex" | b"psetex", [_, key, time, value]) => {
                 let at = self.deadline(Owner::Key, Unit::of(name)?.deadline(time)?);
                 batch.push(&[b"SET", key, value, b"PXAT", &at]);
@@ -165,9 +165,11 @@ impl Translator {
     fn with_options(
         &mut self,
         owner: Owner,
-        (head, mut rest): (&[&[u8]], &[&[u8]]),
+        words: &[&[u8]],
+        first_option: usize,
         batch: &mut Batch,
     ) -> Option<()> {
+        let (head, mut rest) = words.split_at_checked(first_option)?;
         let (mut words, mut deadline) = (head.to_vec(), None);
         while let Some((option, behind)) = rest.split_first() {
             let lower = option.to_ascii_lowercase();

@@ -47,7 +47,7 @@ fn a_large_hash_is_counted_from_an_excerpt() {
     let snapshots = read(&mut seat, vec![want]);
     let mut workspace = Workspace::new(&seat.node, None, snapshots);
     let reply = (0..10).find_map(|_| {
-        let trial = workspace.run((&seat.node, &seat.stats), jobs.iter());
+        let trial = workspace.run(&seat.node, &seat.stats, jobs.iter());
         let Ok(Trial::Ran { wanted, result, .. }) = trial else {
             panic!("{trial:?}");
         };
