@@ -153,10 +153,8 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
         files: Files::new(),
     };
     for (index, address) in machines.all().iter().enumerate() {
-        let (directory, config) = (
-            machines.folder(address),
-            plan.node_config(&machines, index)?,
-        );
+        let directory = machines.folder(address);
+        let config = plan.node_config(&machines, index)?;
         folder.put(&format!("{directory}/{SETTINGS}"), commented_file(&config));
         folder.put(
             &format!("{directory}/{BACKUP}"),

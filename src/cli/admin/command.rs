@@ -193,10 +193,8 @@ fn as_text(words: &[&str], answer: &Value) -> String {
 
 /// Advice for a word that is neither a verb nor a command.
 fn suggestion(word: &str) -> String {
-    let (admin, word) = (
-        AdminArgs::augment_args(Command::new("admin")),
-        word.to_lowercase(),
-    );
+    let admin = AdminArgs::augment_args(Command::new("admin"));
+    let word = word.to_lowercase();
     let verbs = admin.get_subcommands().map(Command::get_name);
     match verbs
         .map(|verb| (strsim::osa_distance(verb, &word), verb))

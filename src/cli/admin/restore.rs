@@ -333,10 +333,8 @@ fn check_bulk_limit(client: &mut Client, chain: &Chain) -> anyhow::Result<usize>
 /// Refuses to merge strong keys into a cluster with a member of release 0.3.0, which would drop them without an error.
 fn check_strong_keys(client: &mut Client, chain: &Chain, args: &RestoreArgs) -> anyhow::Result<()> {
     // A user who may not run these commands relies on the node's own check.
-    let (status, policies) = (
-        client.call(&["RING", "STATUS"])?,
-        client.call(&["POLICY", "LIST"])?,
-    );
+    let status = client.call(&["RING", "STATUS"])?;
+    let policies = client.call(&["POLICY", "LIST"])?;
     let (Some(capabilities), Value::Map(policies)) = (status.field("capabilities"), policies)
     else {
         return Ok(());

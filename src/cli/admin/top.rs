@@ -111,10 +111,8 @@ pub(super) fn top(target: &Target<'_>, args: &TopArgs) -> anyhow::Result<ExitCod
     if !args.hot {
         top.find_largest(&mut connect()?, args)?;
         if is_text {
-            let (gap, all) = (
-                if args.largest { "" } else { "\n" },
-                counted(top.measured, "key"),
-            );
+            let gap = if args.largest { "" } else { "\n" };
+            let all = counted(top.measured, "key");
             print_line(&format!(
                 "{gap}Largest of {all}\n{}",
                 show::table(&top.largest.to_value())

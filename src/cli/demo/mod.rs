@@ -59,10 +59,8 @@ pub(super) fn demo(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     ))?;
     print_line(&format!("console: {}", demo.nodes.console()))?;
     if let Some((files, _)) = &demo.nodes.tls {
-        let (ca, port) = (
-            ShellWord::new(files.ca.as_os_str().as_encoded_bytes()),
-            args.port,
-        );
+        let ca = ShellWord::new(files.ca.as_os_str().as_encoded_bytes());
+        let port = args.port;
         print_line(&format!(
             "connect with: redis-cli --tls --cacert {ca} -p {port}"
         ))?;

@@ -123,10 +123,8 @@ impl Procedure {
         if self.differs(self.balancer_stage, folder, |it| {
             [HAPROXY, AUTHORITY, BALANCER_IDENTITY].contains(&it)
         }) {
-            let (before, after) = (
-                format!("{PENDING}/{}", self.balancer_stage),
-                self.stage(folder),
-            );
+            let before = format!("{PENDING}/{}", self.balancer_stage);
+            let after = self.stage(folder);
             self.balancer_stage = self.stages.len() - 1;
             self.run(&["install_balancers", &before, &after, verb]);
         }

@@ -161,10 +161,8 @@ impl Tasks {
 
     /// Replaces all passwords of the default user.
     pub(super) fn change_password(&mut self, password: &str) -> anyhow::Result<()> {
-        let (nodes, rule) = (
-            self.folder.nodes()?,
-            format!("#{}", password_hash(password)),
-        );
+        let nodes = self.folder.nodes()?;
+        let rule = format!("#{}", password_hash(password));
         ensure!(
             nodes
                 .iter()

@@ -229,9 +229,8 @@ pub(super) fn first_cold<'a>(
     };
     let reach = |collection: &Collection| {
         let mut actors = keyspace.actors.read().clone();
-        let (secret, intern) = (ContextKey(keyspace.context_key), |actor| {
-            actors.intern(actor).0
-        });
+        let secret = ContextKey(keyspace.context_key);
+        let intern = |actor| actors.intern(actor).0;
         match decode_context(token, database, key, &secret, intern) {
             Ok(seen) if has(b"TYPE") || !collection.is_all_seen_by(&seen) => Reach::All,
             _ => Reach::Head,

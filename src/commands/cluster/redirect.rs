@@ -111,15 +111,11 @@ fn slot_without_quorum(
         return None;
     }
     let quorum = session.quorum_once.unwrap_or(session.quorum);
-    let (policies, writes) = (
-        node.keyspace.policies.load(),
-        is_to_write(node, command, argv),
-    );
+    let policies = node.keyspace.policies.load();
+    let writes = is_to_write(node, command, argv);
     let key = command.keys(argv).find(|key| {
-        let (route, policy) = (
-            routing.route(node.keyspace.partition_of(key)),
-            policies.of(key),
-        );
+        let route = routing.route(node.keyspace.partition_of(key));
+        let policy = policies.of(key);
         if routing.is_local(&node.keyspace, key, quorum.writes) {
             let route = routing.route_of_key(&node.keyspace, key, quorum.writes);
             let asked = if writes {

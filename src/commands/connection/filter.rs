@@ -38,10 +38,8 @@ impl<'a> Filter<'a> {
             );
         }
         while !args.is_done() {
-            let (name, value) = (
-                String::from_utf8_lossy(args.bytes()?).to_uppercase(),
-                args.bytes()?,
-            );
+            let name = String::from_utf8_lossy(args.bytes()?).to_uppercase();
+            let value = args.bytes()?;
             let inverted = name
                 .strip_prefix("NOT-")
                 .filter(|it| !matches!(*it, "SKIPME" | "MAXAGE" | "IDLE"));
@@ -100,10 +98,8 @@ fn test<'a>(
     filter: &str,
     value: &'a [u8],
 ) -> Result<Test<'a>, CommandError> {
-    let (text, me) = (
-        String::from_utf8_lossy(value).into_owned(),
-        context.session.handle.id,
-    );
+    let text = String::from_utf8_lossy(value).into_owned();
+    let me = context.session.handle.id;
     let test: Test<'a> = match filter {
         "ADDR" => Box::new(move |client| client.peer_text() == text),
         "LADDR" => Box::new(move |client| client.local_text() == text),
@@ -143,10 +139,8 @@ fn test<'a>(
             Box::new(move |client| client.id != me && client.active_ms.load(Relaxed) <= latest)
         }
         "DB" => {
-            let (database, last) = (
-                number("DB", value)?,
-                i64::from(context.node.config.load().client.databases) - 1,
-            );
+            let database = number("DB", value)?;
+            let last = i64::from(context.node.config.load().client.databases) - 1;
             if !(0..=last).contains(&database) {
                 return Err(format!("ERR DB number should be between 0 and {last}").into());
             }

@@ -15,10 +15,8 @@ use crate::resp::{Argv, Protocol};
 pub(super) fn auth(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (user, password) = match (argv.get(1), argv.get(2), argv.len()) {
         (Some(password), None, _) => {
-            let (default, config) = (
-                context.node.users.default.user(),
-                context.node.config.load(),
-            );
+            let default = context.node.users.default.user();
+            let config = context.node.config.load();
             if default.passwords.is_open(&config.client.password) {
                 return Err(CommandError::text(
                     "ERR AUTH <password> called without any password configured for the default \

@@ -44,10 +44,8 @@ pub(super) fn client_setname(context: &mut Context<'_>, argv: Argv<'_>) -> Outco
 }
 
 pub(super) fn client_setinfo(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (option, value) = (
-        argv.get(2).unwrap_or_default(),
-        argv.get(3).unwrap_or_default(),
-    );
+    let option = argv.get(2).unwrap_or_default();
+    let value = argv.get(3).unwrap_or_default();
     let shown = String::from_utf8_lossy(option).into_owned();
     let mut names = context.session.handle.names.lock();
     let (field, name) = if option.eq_ignore_ascii_case(b"lib-name") {

@@ -43,10 +43,8 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
     let command = Registry::get()
         .by_number(handle.last_command.load(Relaxed))
         .map_or("NULL", |command| command.full_name.as_str());
-    let (query, output) = (
-        handle.query_bytes.load(Relaxed),
-        handle.output_bytes.load(Relaxed),
-    );
+    let query = handle.query_bytes.load(Relaxed);
+    let output = handle.output_bytes.load(Relaxed);
     let mut line = String::new();
     // Writing to a string does not fail.
     let _ = write!(

@@ -216,10 +216,8 @@ pub(super) fn client_trackinginfo(context: &mut Context<'_>, _argv: Argv<'_>) ->
     let (flags, prefixes) = handle
         .with_tracker(|it| (flags(it), it.prefixes.clone()))
         .unzip();
-    let (flags, prefixes) = (
-        flags.unwrap_or_else(|| vec!["off"]),
-        prefixes.unwrap_or_default(),
-    );
+    let flags = flags.unwrap_or_else(|| vec!["off"]);
+    let prefixes = prefixes.unwrap_or_default();
     reply.map(3);
     reply.bulk(b"flags");
     reply.set(flags.len());

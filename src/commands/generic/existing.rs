@@ -82,10 +82,8 @@ fn rename_to(
     argv: Argv<'_>,
     replace: bool,
 ) -> Result<bool, CommandError> {
-    let (from, to) = (
-        argv.get(1).unwrap_or_default(),
-        argv.get(2).unwrap_or_default(),
-    );
+    let from = argv.get(1).unwrap_or_default();
+    let to = argv.get(2).unwrap_or_default();
     if !context.keys.exists(from)? {
         return Err(CommandError::NoSuchKey);
     }

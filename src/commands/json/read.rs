@@ -274,10 +274,8 @@ pub(super) fn objlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (
-        Read::new(&mut context.keys, argv, Need::Names)?,
-        &mut context.reply,
-    );
+    let mut read = Read::new(&mut context.keys, argv, Need::Names)?;
+    let reply = &mut context.reply;
     let Some(document) = &read.document else {
         return read.reply_without_key(reply);
     };
@@ -307,10 +305,8 @@ pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (
-        Read::new(&mut context.keys, argv, Need::Shape)?,
-        &mut context.reply,
-    );
+    let mut read = Read::new(&mut context.keys, argv, Need::Shape)?;
+    let reply = &mut context.reply;
     let matches = read
         .document
         .as_ref()
@@ -334,10 +330,8 @@ pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn resp(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (mut read, reply) = (
-        Read::new(&mut context.keys, argv, Need::Everything)?,
-        &mut context.reply,
-    );
+    let mut read = Read::new(&mut context.keys, argv, Need::Everything)?;
+    let reply = &mut context.reply;
     let Some(document) = &read.document else {
         reply.null();
         return Ok(Flow::Done);

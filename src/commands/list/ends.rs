@@ -276,10 +276,8 @@ pub(super) fn shift(
 }
 
 fn shift_now(context: &mut Context<'_>, argv: Argv<'_>, from: Side, to: Side) -> Outcome {
-    let (source, destination) = (
-        argv.get(1).unwrap_or_default(),
-        argv.get(2).unwrap_or_default(),
-    );
+    let source = argv.get(1).unwrap_or_default();
+    let destination = argv.get(2).unwrap_or_default();
     match shift(context, source, from, destination, to)? {
         Some(element) => context.reply.bulk(&element),
         None => context.reply.null(),

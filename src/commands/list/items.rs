@@ -264,10 +264,8 @@ pub(super) fn reach_of_index(asking: Asking<'_>) -> Result<Reach, CommandError> 
 
 /// The elements to load for LTRIM: those that it removes.
 pub(super) fn reach_of_trim(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    let (mut args, len) = (
-        Args::new(asking.argv, 2),
-        asking.collection.count(Kind::List),
-    );
+    let mut args = Args::new(asking.argv, 2);
+    let len = asking.collection.count(Kind::List);
     let kept = span(args.integer()?, args.integer()?, len);
     Ok(Reach::Ends(Kind::List, kept.start, len - kept.end))
 }

@@ -174,10 +174,8 @@ impl Catalog {
 
     /// The complete and checked backup that a job has taken in the run of the schedule that `began` belongs to.
     pub(in crate::cli::admin) fn taken_since(&self, began: WallMs, now: WallMs) -> Option<Name> {
-        let (first, last) = (
-            began.0.saturating_sub(SAME_RUN_MS),
-            began.max(now).0 + SAME_RUN_MS,
-        );
+        let first = began.0.saturating_sub(SAME_RUN_MS);
+        let last = began.max(now).0 + SAME_RUN_MS;
         let mut recent = self.complete.range(WallMs(first)..WallMs(last));
         recent.rfind(|it| it.1.is_checked()).map(|it| it.1.name)
     }
