@@ -1,15 +1,27 @@
-//! Dispatch: looks a command up, checks it, locks its keys, runs it and updates statistics. The commands of an EXEC
-//! take the same steps.
+//! Dispatch: takes one parsed request to its command's handler, or says why it cannot run yet.
 //!
-//! Client pipelines and forwarded batches call `Dispatch::execute_placed`. A request then passes through
-//! `execute_guarded` (ACL and rate limits, if any), `tracked` (client-side caching), `checked` (validation and
-//! routing), `run_here` (locks and cold keys) and `run_timed` (the command's handler).
+//! Client pipelines and forwarded batches call [`Dispatch::execute_placed`]. A request passes through these steps, each
+//! of which can end it:
+//!
+//! | Step | File | Job |
+//! |---|---|---|
+//! | `execute_guarded` | `dispatch/guard.rs` | Applies ACL rules and rate limits, if the node has any |
+//! | `execute_tracked` | `dispatch/tracked.rs` | Registers keys for client-side caching |
+//! | `admit` | `dispatch/admission.rs` | Finds the command, checks arity and AUTH, and queues it after MULTI |
+//! | `route` | this file | Lets the router forward, split or postpone it. A single node has no router |
+//! | `run_here` | this file | Locks its partitions, and checks that its keys are in memory |
+//! | `run_handler` | `dispatch/handler.rs` | Calls the handler, and counts the call |
+//!
+//! Dispatch never waits. It returns an [`Ended`] that names what is missing, and the caller dispatches the same request
+//! again afterwards. So every step before the handler must be safe to repeat.
 
+mod admission;
 mod batch;
 mod cold;
 mod count;
 pub(crate) mod foresee;
 mod guard;
+mod handler;
 mod locking;
 mod lookup;
 mod tracked;
@@ -20,24 +32,24 @@ pub(crate) use cold::add_cold_keys;
 pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};
 pub use foresee::{Foreseen, foresee};
+pub use handler::run;
 pub(in crate::commands) use locking::{busy_error, lock};
 pub(crate) use tracked::{end_caching, track_request};
 pub(in crate::commands) use unknown::{printed, wrong_subcommand};
 
-use std::sync::atomic::Ordering;
+use std::ops::ControlFlow;
 use std::time::Instant;
 
 use self::cold::first_cold;
-use self::count::{count, count_look_ups};
-use super::context::{Context, Flow, Outcome, Wait};
+use self::handler::{Caller, run_handler};
+use super::context::{Context, Wait};
 use super::elsewhere::{Alone, Before, Elsewhere, Routed};
 use super::error::CommandError;
 use super::registry::Command;
 use super::spec::Trait;
 use super::transaction;
 use super::unread::check_unread;
-use super::{audit, blocking, cluster, notifications, pubsub, scripting, sort};
-use crate::membership::Capability;
+use super::{pubsub, scripting, sort};
 use crate::node::status::stats::WorkerStats;
 use crate::node::{AHEAD_BYTES, Locked, Node, Place, WriteBatch};
 use crate::resp::{Argv, Reply};
@@ -124,7 +136,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         out: &mut Vec<u8>,
     ) -> Ended {
         let start = out.len();
-        let ended = self.tracked(session, argv, place, out);
+        let ended = self.execute_tracked(session, argv, place, out);
         self.stage.ahead.clear();
         self.stage.command.pushes.clear();
         self.stage.reset_route();
@@ -138,106 +150,24 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         ended
     }
 
-    /// Looks up and checks the command. If it is rejected or queued for EXEC, writes the reply and returns `Err`. It
-    /// also returns `Err` if the connection must fetch a script first.
-    fn admitted(
-        &mut self,
-        session: &mut Session,
-        argv: Argv<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<&'static Command, Ended> {
-        let command = match lookup::look_up(argv) {
-            Ok(command) => command,
-            Err(error) => return Err(self.refuse(session, None, argv, &error, out)),
-        };
-        if let Err(mut error) = lookup::check(session, command, argv)
-            && !lookup::admit_anonymous(self.node, session, command, argv)
-        {
-            if transaction::is_exec(command) {
-                error = transaction::abort(session, &error);
-            }
-            return Err(self.refuse_at_entry(session, command, argv, &error, out));
-        }
-        if (session.handle.is_cluster_client
-            || self.node.steering.isolation.disconnects(&session.handle))
-            && let Some(diversion) = cluster::redirect(self.node, session, command, argv)
-        {
-            return Err(match diversion {
-                cluster::Diversion::Wait => Ended::Hold,
-                cluster::Diversion::Refuse(why) => {
-                    self.refuse_at_entry(session, command, argv, &why, out)
-                }
-            });
-        }
-        if command.is_any([
-            Trait::NeedsRedis8,
-            Trait::NeedsDocuments,
-            Trait::AuditedInBulk,
-        ]) && let Err(error) = admit_rare(self.node, session, command, argv)
-        {
-            return Err(self.refuse_at_entry(session, command, argv, &error, out));
-        }
-        if self.elsewhere.is_some()
-            && !scripting::missing_scripts(&self.node.scripts, command, argv).is_empty()
-            && session.may_search_scripts()
-        {
-            session.script_search = ScriptSearch::Wanted;
-            return Err(Ended::Hold);
-        }
-        if command.write || super::is_script(command) {
-            session.write_window.note_write(self.instant);
-        }
-        if session.queue.is_some() && !command.is(Trait::NotQueued) {
-            // In a cluster, EXEC checks memory on the nodes that hold the keys.
-            let admitted = if self.elsewhere.is_none() {
-                self.may_write(command, argv.span())
-            } else {
-                transaction::check_seats(self.node, command)
-            };
-            if let Err(error) =
-                admitted.and_then(|()| transaction::queue(self.node, session, command, argv))
-            {
-                return Err(self.refuse(session, Some(command), argv, &error, out));
-            }
-            Reply::new(out, session.protocol).simple("QUEUED");
-            return Err(Ended::Replied);
-        }
-        Ok(command)
-    }
-
-    /// Refuses a request that was not admitted. A command that is not offered is unknown, whatever else is wrong.
-    #[cold]
-    fn refuse_at_entry(
-        &self,
-        session: &mut Session,
-        command: &Command,
-        argv: Argv<'_>,
-        error: &CommandError,
-        out: &mut Vec<u8>,
-    ) -> Ended {
-        if command.is_offered(self.node) {
-            return self.refuse(session, Some(command), argv, error, out);
-        }
-        self.refuse(session, None, argv, &unknown::unknown_command(argv), out)
-    }
-
     /// Validates and routes a request, and runs it if the router chooses this node.
-    fn checked(
+    fn route_and_run(
         &mut self,
         session: &mut Session,
         argv: Argv<'_>,
         place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
-        let command = match self.admitted(session, argv, out) {
+        let command = match self.admit(session, argv, out) {
             Ok(command) => command,
             Err(ended) => return ended,
         };
-        if self.held(session, command, argv)
+        if self.must_hold(session, command, argv)
             || scripting::moves(self.node, session, command, argv, self.instant)
         {
             return Ended::Hold;
         }
+        // The guard of a change of subscriptions must live until the command has run.
         let _change;
         if command.is_any([Trait::RunsInParts, Trait::ChangesSubscriptions]) {
             if command.is(Trait::RunsInParts) {
@@ -251,37 +181,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 _change = change;
             }
         }
-        if let Some(elsewhere) = &mut self.elsewhere {
-            let routed = if transaction::is_exec(command) {
-                elsewhere.route_exec(session)
-            } else {
-                elsewhere.route(session, command, argv)
-            };
-            match routed {
-                Routed::Here => {}
-                Routed::Sent => {
-                    if !session.is_reported {
-                        show(self.node, session, command, argv);
-                        session.timing = Some(report_start(self.stats, session, command));
-                    }
-                    if transaction::is_exec(command) {
-                        let queue = session.queue.take().unwrap_or_default();
-                        let databases = self.node.config.load().client.databases;
-                        let chosen = transaction::database_after(&queue, databases);
-                        session.database = chosen.unwrap_or(session.database);
-                        elsewhere.keep(queue, std::mem::take(&mut session.watched));
-                    }
-                    return Ended::Sent;
-                }
-                Routed::Split => return Ended::Split,
-                Routed::Again => return Ended::Again,
-                Routed::Refused(error) => {
-                    if transaction::is_exec(command) {
-                        transaction::forget(session);
-                    }
-                    return self.refuse(session, Some(command), argv, &error, out);
-                }
-            }
+        if let ControlFlow::Break(ended) = self.route(session, command, argv, out) {
+            return ended;
         }
         if transaction::is_exec(command) {
             let start = out.len();
@@ -302,6 +203,52 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         self.run_here(session, command, argv, place, out)
     }
 
+    /// Asks the router where a request runs. Dispatch continues only if it runs on this node now.
+    #[inline]
+    fn route(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        argv: Argv<'_>,
+        out: &mut Vec<u8>,
+    ) -> ControlFlow<Ended> {
+        let Some(router) = &mut self.elsewhere else {
+            return ControlFlow::Continue(());
+        };
+        let routed = if transaction::is_exec(command) {
+            router.route_exec(session)
+        } else {
+            router.route(session, command, argv)
+        };
+        ControlFlow::Break(match routed {
+            Routed::Here => return ControlFlow::Continue(()),
+            Routed::Sent => {
+                // The client's node reports a command, wherever it runs.
+                if !session.is_reported {
+                    show(self.node, session, command, argv);
+                    session.timing = Some(report_start(self.stats, session, command));
+                }
+                // The session leaves MULTI now. The router keeps the queue, because the seat may hand the EXEC back.
+                if transaction::is_exec(command) {
+                    let queue = session.queue.take().unwrap_or_default();
+                    let databases = self.node.config.load().client.databases;
+                    let chosen = transaction::database_after(&queue, databases);
+                    session.database = chosen.unwrap_or(session.database);
+                    router.keep(queue, std::mem::take(&mut session.watched));
+                }
+                Ended::Sent
+            }
+            Routed::Split => Ended::Split,
+            Routed::Again => Ended::Again,
+            Routed::Refused(error) => {
+                if transaction::is_exec(command) {
+                    transaction::forget(session);
+                }
+                self.refuse(session, Some(command), argv, &error, out)
+            }
+        })
+    }
+
     /// Locks the command's keys, and runs it unless data must be fetched first.
     fn run_here(
         &mut self,
@@ -311,7 +258,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Ended {
-        let (writes, database) = (self.stage.writes, session.database);
+        let (writes_before, database) = (self.stage.writes, session.database);
         let mut context = Context {
             keys: Locked::new(&self.node.keyspace, database, self.now, self.stage),
             reply: Reply::new(out, session.protocol),
@@ -327,12 +274,14 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 None => Ended::Hold,
             };
         }
+        // A handler never reads the disk (invariant 7). Returning releases the locks for the time of the load.
         if self.node.may_be_cold()
             && !keys.is_unlocked()
             && let Some((database, key)) = first_cold(self.node, keys, command, argv)
         {
             return Ended::Load(database, key.into());
         }
+        // SORT with patterns may derive any number of cold keys, so the connection gathers them.
         if self.node.may_be_cold()
             && let Some(key) = sort::first_cold(keys, command, argv)
         {
@@ -340,57 +289,42 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             keys.take_wanted(&key);
             return Ended::Split;
         }
-        if let Some(elsewhere) = self.elsewhere.as_mut().filter(|_| !command.own_copy) {
+        // The route was chosen without a lock. The seat may have moved since, or a transaction may hold a key.
+        if let Some(router) = self.elsewhere.as_mut().filter(|_| !command.own_copy) {
             let named = &mut named(self.node, command, argv, database);
             let before = if command.write {
-                elsewhere.before(keys, named)
+                router.before(keys, named)
             } else {
-                elsewhere.before_read(keys, named)
+                router.before_read(keys, named)
             };
             if before == Before::Again {
                 return Ended::Again;
             }
-            let (calls, unread) = (&[(command, argv)], elsewhere.unread());
+            let (calls, unread) = (&[(command, argv)], router.unread());
             if let Err(error) = check_unread(self.node, context.session, calls, &[], unread) {
                 drop(context);
                 return self.refuse(session, Some(command), argv, &error, out);
             }
         }
-        let waits = self.elsewhere.is_some();
-        if context.session.is_tracking && !waits {
+        let caller = match self.elsewhere {
+            Some(_) => Caller::Router,
+            None => Caller::Local,
+        };
+        if context.session.is_tracking && caller == Caller::Local {
             tracked::expire_before_read(&mut context, command, argv);
         }
-        let ended = run_timed(command, &mut context, argv, &mut self.instant, waits);
-        // A script that must load another key first has not run.
-        if let Some(elsewhere) = &mut self.elsewhere
+        let ended = run_handler(command, &mut context, argv, &mut self.instant, caller);
+        // The router notes the quorum that the reply needs, under the same locks. A script that must load another key
+        // first has not run.
+        if let Some(router) = &mut self.elsewhere
             && !command.own_copy
             && !matches!(ended, Ended::Load(..) | Ended::Hold)
         {
             let Context { keys, session, .. } = &mut context;
-            let wrote = keys.stage.has_acted(writes);
-            elsewhere.ran(session, keys, &mut command.keys(argv), wrote);
+            let wrote = keys.stage.has_acted(writes_before);
+            router.ran(session, keys, &mut command.keys(argv), wrote);
         }
         ended
-    }
-
-    /// Whether the command must be held back. EXEC's queue is inspected only while the node holds any commands back.
-    fn held(&self, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
-        let held = |(command, argv): (&Command, Argv<'_>)| {
-            self.node.holds(command.write, command.tells)
-                && !scripting::is_declared_read_only(self.node, command, argv)
-        };
-        let names_strong = |(command, argv): (&Command, Argv<'_>)| {
-            let policies = self.node.keyspace.policies.load();
-            policies.has_strong() && command.keys(argv).any(|key| policies.is_strong(key))
-        };
-        let any = |test: &dyn Fn((&Command, Argv<'_>)) -> bool| {
-            test((command, argv))
-                || transaction::is_exec(command) && transaction::queued(session).any(test)
-        };
-        self.node.holds(true, true)
-            && !command.no_auth
-            && any(&held)
-            && (self.node.holds_strong_writes() || !any(&names_strong))
     }
 
     /// Checks that memory, disk and the commit log can accept a write of this length.
@@ -404,30 +338,6 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 }
 
-/// The steps of admission that few commands need. The others skip them with one test of their traits.
-#[inline(never)]
-fn admit_rare(
-    node: &Node,
-    session: &mut Session,
-    command: &Command,
-    argv: Argv<'_>,
-) -> Result<(), CommandError> {
-    if command.is(Trait::NeedsRedis8) {
-        node.routing().require(Capability::Redis8Commands)?;
-    }
-    // The client's node has decided for a forwarded request. This node may hear of the setting later.
-    if command.is(Trait::NeedsDocuments) && !session.is_reported {
-        if !node.has_documents() {
-            return Err(unknown::unknown_command(argv));
-        }
-        node.routing().require(Capability::Documents)?;
-    }
-    if command.is(Trait::AuditedInBulk) {
-        audit::begin_bulk(node, session, command, argv);
-    }
-    Ok(())
-}
-
 /// Copies a write's large arguments before its partitions are locked, so that the copy blocks no other command.
 #[inline]
 pub(super) fn copy_ahead(write_batch: &mut WriteBatch, argv: Argv<'_>) {
@@ -438,91 +348,6 @@ pub(super) fn copy_ahead(write_batch: &mut WriteBatch, argv: Argv<'_>) {
     if argv.span() > AHEAD_BYTES {
         copy(write_batch, argv);
     }
-}
-
-/// Runs a command whose keys are locked. An error replaces any partial reply.
-pub fn run(
-    command: &'static Command,
-    context: &mut Context<'_>,
-    argv: Argv<'_>,
-    instant: &mut Instant,
-) -> Ended {
-    run_timed(command, context, argv, instant, false)
-}
-
-/// Calls the command's handler, and reports the call to MONITOR and the statistics. `waits`: the reply may wait for
-/// other nodes, so the connection completes the command's duration.
-fn run_timed(
-    command: &'static Command,
-    context: &mut Context<'_>,
-    argv: Argv<'_>,
-    instant: &mut Instant,
-    waits: bool,
-) -> Ended {
-    let before = context.reply.len();
-    let handle = &context.session.handle;
-    handle.last_command.store(command.number, Ordering::Relaxed);
-    if !context.session.again && !context.session.is_reported {
-        show(context.node, context.session, command, argv);
-    }
-    if command.looked_up.1 > 0 {
-        count_look_ups(command, context, argv);
-    }
-    context.keys.no_touch = context.session.no_touch;
-    tracked::track_read(context, command, argv, waits);
-    let is_unseen = command.is(Trait::WritesGroups) && tracked::is_unseen(context, command, argv);
-    let unseen_from = is_unseen.then(|| context.keys.stage.notices.mark());
-    let mut outcome: Outcome = if context.node.keyspace.events.is_on() {
-        notifications::run(command, context, argv)
-    } else {
-        (command.run)(context, argv)
-    };
-    if let Some(mark) = unseen_from {
-        context.keys.stage.notices.withdraw(mark);
-    }
-    if context.reply.is_too_long() {
-        outcome = Err(CommandError::text(context.reply.too_long_error()));
-    }
-    let failed = outcome.is_err();
-    let ended = match outcome {
-        Ok(Flow::Done) => {
-            if context.session.again && !context.keys.runs_on_copies() {
-                blocking::leave_wait_queues(command, context, argv);
-            }
-            Ended::Replied
-        }
-        Ok(Flow::Wait(Wait::Keys(nothing))) if !context.session.may_wait() => {
-            nothing.write(&mut context.reply);
-            Ended::Replied
-        }
-        Ok(Flow::Close) => Ended::Close,
-        Ok(Flow::Load(database, key)) => {
-            // The command replies when it runs again.
-            context.reply.truncate(before);
-            return Ended::Load(database, key);
-        }
-        Ok(Flow::Hold) => {
-            context.reply.truncate(before);
-            return Ended::Hold;
-        }
-        Ok(Flow::Wait(wait)) => Ended::Wait(wait),
-        Err(error) => {
-            let text = error.to_string();
-            // A transaction reports its commands once it has committed.
-            let is_counted = std::mem::take(&mut context.session.is_error_counted);
-            if !context.keys.runs_on_copies() && !is_counted {
-                context.node.stats.error(&text);
-            }
-            context.reply.truncate(before);
-            error.write(&mut context.reply);
-            Ended::Replied
-        }
-    };
-    if !context.session.again {
-        let waits = waits || matches!(ended, Ended::Wait(Wait::Keys(_)));
-        count(command, argv, context, instant, failed, waits);
-    }
-    ended
 }
 
 #[cfg(test)]

@@ -85,13 +85,16 @@ impl Command {
 
 /// All commands.
 pub struct Registry {
+    /// A command's number is its index.
     commands: Vec<Command>,
-    /// An open-addressing hash table from name prefixes to command numbers.
+    /// An open-addressing hash table from name prefixes to command numbers. It always has a free slot, which ends the
+    /// search for an unknown name.
     slots: Vec<Option<(Head, u16)>>,
 }
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::build);
 
+/// Several times the number of commands, so that most lookups probe one slot.
 const SLOTS: usize = 1_024;
 
 impl Registry {

@@ -71,7 +71,7 @@ impl Request {
 /// until that is complete. Do not reuse the reader after an error.
 #[derive(Debug, Default)]
 pub struct RequestReader {
-    /// Bytes of the request understood so far.
+    /// Bytes of the request understood so far. `position + scanned` never exceeds the length of the buffer.
     position: usize,
     /// Bytes from `position` on that are known not to end the line.
     scanned: usize,
@@ -88,6 +88,7 @@ enum Line {
         next: usize,
     },
     Malformed,
+    /// The line has exceeded its limit without an end.
     Endless,
     /// The line is incomplete.
     Open,
@@ -111,9 +112,9 @@ impl RequestReader {
             match buffer.first() {
                 None => return Ok(Progress::Incomplete { missing: 1 }),
                 Some(b'*') => {}
-                Some(_) => return self.inline(buffer, limits, request),
+                Some(_) => return self.parse_inline(buffer, limits, request),
             }
-            match self.line(buffer, limits) {
+            match self.parse_line(buffer, limits) {
                 Line::Open => return Ok(Progress::Incomplete { missing: 1 }),
                 Line::Endless => return Err(ProtocolError::TooBigMultibulkCount),
                 Line::Malformed => return Err(ProtocolError::InvalidMultibulkLength),
@@ -127,22 +128,22 @@ impl RequestReader {
                 }
             }
         }
-        self.arguments(buffer, limits, request)
+        self.parse_arguments(buffer, limits, request)
     }
 
-    fn arguments(
+    fn parse_arguments(
         &mut self,
         buffer: &[u8],
         limits: &Limits,
         request: &mut Request,
     ) -> Result<Progress, ProtocolError> {
         while self.remaining > 0 {
-            if self.bulk.is_none() && self.short_arguments(buffer, limits, request) {
+            if self.bulk.is_none() && self.parse_short_arguments(buffer, limits, request) {
                 break;
             }
             let length = match self.bulk.take() {
                 Some(length) => length,
-                None => match self.bulk_head(buffer, limits)? {
+                None => match self.parse_bulk_head(buffer, limits)? {
                     Some(length) => length,
                     None => return Ok(Progress::Incomplete { missing: 1 }),
                 },
@@ -169,8 +170,17 @@ impl RequestReader {
     }
 
     /// The fast path for complete arguments under 100 bytes, which nearly all are. Returns true if no argument remains.
+    ///
+    /// It reports no error: it stops before anything unusual, and leaves that to the general path. A fragmented
+    /// argument takes the general path too, so `fragmentation_never_changes_the_outcome` in `request/tests/laws.rs`
+    /// compares the two.
     #[inline]
-    fn short_arguments(&mut self, buffer: &[u8], limits: &Limits, request: &mut Request) -> bool {
+    fn parse_short_arguments(
+        &mut self,
+        buffer: &[u8],
+        limits: &Limits,
+        request: &mut Request,
+    ) -> bool {
         let buffer = buffer.get(..MAX_REQUEST_BYTES).unwrap_or(buffer);
         let (mut position, mut remaining) = (self.position, self.remaining);
         while remaining > 0
@@ -201,7 +211,7 @@ impl RequestReader {
 
     /// Consumes a `$length` line. Returns `None` if it is incomplete.
     #[inline]
-    fn bulk_head(
+    fn parse_bulk_head(
         &mut self,
         buffer: &[u8],
         limits: &Limits,
@@ -211,7 +221,7 @@ impl RequestReader {
             Some(b'$') => {}
             Some(&other) => return Err(ProtocolError::ExpectedBulk(other)),
         }
-        match self.line(buffer, limits) {
+        match self.parse_line(buffer, limits) {
             Line::Open => Ok(None),
             Line::Endless => Err(ProtocolError::TooBigBulkCount),
             Line::Malformed => Err(ProtocolError::InvalidBulkLength),
@@ -226,18 +236,18 @@ impl RequestReader {
 
     /// Parses the number between the type byte and the next CR LF.
     #[inline]
-    fn line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
+    fn parse_line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
         let (_, digits) = buffer.split_at(self.position + 1);
         if let Some((value, length)) = short_line(digits) {
             let next = self.position + 1 + length;
             return Line::Length { value, next };
         }
-        self.any_line(buffer, limits)
+        self.parse_any_line(buffer, limits)
     }
 
-    /// The slow path of `line`, for incomplete, overlong, signed, large or invalid numbers.
+    /// The slow path of `parse_line`, for incomplete, overlong, signed, large or invalid numbers.
     #[cold]
-    fn any_line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
+    fn parse_any_line(&mut self, buffer: &[u8], limits: &Limits) -> Line {
         let (_, line) = buffer.split_at(self.position);
         let (_, unseen) = line.split_at(self.scanned);
         let Some(found) = memchr(b'\r', unseen) else {
@@ -268,7 +278,7 @@ impl RequestReader {
         }
     }
 
-    fn inline(
+    fn parse_inline(
         &mut self,
         buffer: &[u8],
         limits: &Limits,

@@ -3,8 +3,10 @@
 mod excerpts;
 mod export;
 mod policy;
+mod put;
 mod quorum;
 mod table;
+mod token;
 mod versions;
 
 pub(crate) use export::{DumpString, Exported, export_key};

@@ -1,6 +1,6 @@
 //! Command table for versions, contexts, policies and quorums.
 
-use super::{excerpts, export, policy, quorum, versions};
+use super::{excerpts, export, policy, put, quorum, versions};
 use crate::commands::generic::walks;
 use crate::commands::{
     Acl, Arg, ArgKind, Cells, CommandSpec, Dependence, Flag, Group, Join, KeySpec, Plan, Scan,
@@ -105,10 +105,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             .maybe(),
             Arg::word("return", "RETURN").maybe(),
         ],
-        cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, true)),
+        cells: Cells::Own(|keys, argv| put::first_cold(keys, argv, 4)),
         traits: &[Trait::WritesVersions],
         dependence: |_| Dependence::Blind,
-        run: versions::putctx,
+        run: put::putctx,
         ..WRITE
     },
     CommandSpec {
@@ -124,10 +124,10 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             Arg::string("type").with("TYPE").maybe(),
             Arg::word("return", "RETURN").maybe(),
         ],
-        cells: Cells::Own(|keys, argv| versions::first_cold(keys, argv, false)),
+        cells: Cells::Own(|keys, argv| put::first_cold(keys, argv, 3)),
         traits: &[Trait::WritesVersions],
         dependence: |_| Dependence::Blind,
-        run: versions::delctx,
+        run: put::delctx,
         ..WRITE
     },
     CommandSpec {

@@ -106,7 +106,7 @@ pub(in crate::commands) fn first_cold<'a>(
         Cells::Own(first_cold) => first_cold(keys, argv),
         Cells::Reach(reach) => all.find(|key| {
             keys.request_reach(key, |collection| {
-                let is_read = collection.kinds().any(|kind| takes(command, kind))
+                let is_read = collection.kinds().any(|kind| accepts_kind(command, kind))
                     && replaced(command, argv) != Some(key);
                 let reach = is_read.then(|| reach(Asking { argv, collection }));
                 reach.and_then(Result::ok).unwrap_or(Reach::Head)
@@ -126,7 +126,7 @@ fn is_string_group(group: Group) -> bool {
 }
 
 /// Whether the command accepts a collection of this type.
-fn takes(command: &Command, kind: Kind) -> bool {
+fn accepts_kind(command: &Command, kind: Kind) -> bool {
     let combines = matches!(command.spec.cells, Cells::All | Cells::Walked { .. });
     match command.spec.group {
         Group::Hash => kind == Kind::Hash,
@@ -161,7 +161,8 @@ fn first_source<'a>(
 ) -> Option<&'a [u8]> {
     let replaced = replaced(command, argv);
     let sources = command.keys(argv).filter(|key| Some(*key) != replaced);
-    if sources.clone().all(|key| keys.partly(key).is_none()) || is_idle(node, keys, command, argv) {
+    if sources.clone().all(|key| keys.partly(key).is_none()) || is_no_op(node, keys, command, argv)
+    {
         return None;
     }
     let skipped = matches!(command.spec.cells, Cells::Walked { stores: true, .. });
@@ -173,7 +174,7 @@ fn first_source<'a>(
     let mut kinds = sources
         .iter()
         .filter_map(|key| keys.kind(key).ok().flatten());
-    if !kinds.all(|kind| takes(command, kind)) {
+    if !kinds.all(|kind| accepts_kind(command, kind)) {
         return None;
     }
     match command.spec.cells {
@@ -188,7 +189,7 @@ fn first_source<'a>(
 }
 
 /// Whether a RENAME, COPY or MOVE is a no-op: its destination is its source, or exists and may not be replaced.
-fn is_idle(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>) -> bool {
+fn is_no_op(node: &Node, keys: &mut Locked<'_>, command: &Command, argv: Argv<'_>) -> bool {
     if !command.is(Trait::Transfers) {
         return false;
     }

@@ -22,6 +22,14 @@ use crate::node::transaction::Call;
 use crate::resp::{Argv, OwnedArgv, Reply};
 use crate::session::{Session, Timing};
 
+/// When the duration of a command is recorded.
+#[derive(Clone, Copy)]
+pub(super) enum Report {
+    Now,
+    /// The reply may yet wait for other nodes or for its keys, so the connection records it.
+    WithReply,
+}
+
 impl<E> Dispatch<'_, E> {
     /// Answers a command that does not run, and aborts an open MULTI. `None`: there is no such command.
     pub(super) fn refuse(
@@ -114,14 +122,14 @@ fn observe(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) {
     }
 }
 
-/// Counts a command that has run here. `waits`: its reply may yet wait for other nodes, or for its keys.
+/// Counts a command that has run here. `instant` is its start, and becomes the start of the next command.
 pub(super) fn count(
     command: &Command,
     argv: Argv<'_>,
     context: &mut Context<'_>,
     instant: &mut Instant,
     failed: bool,
-    waits: bool,
+    report: Report,
 ) {
     let started = std::mem::replace(instant, context.node.clock.now());
     let nanos = instant.duration_since(started).as_nanos() as u64;
@@ -132,7 +140,7 @@ pub(super) fn count(
         return;
     }
     count_call(stats, command.number);
-    if waits {
+    if matches!(report, Report::WithReply) {
         session.timing = Some(Timing::new(command.number, nanos, failed));
         return;
     }

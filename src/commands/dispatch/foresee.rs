@@ -1,5 +1,8 @@
 //! Prefetching for pipelines: locates the keys of upcoming commands once, and warms the CPU cache with their memtable
 //! entries ([`Keyspace::prefetch`]).
+//!
+//! It applies if more than one request has arrived, and changes no result: a command without a location computes the
+//! same one. `each_request_comes_with_the_place_of_its_own_key` in `worker/lookahead.rs` checks that.
 
 use smallvec::SmallVec;
 
@@ -88,7 +91,7 @@ pub fn foresee<'a>(
         && following.len() > 3
     {
         keyspace.prefetch_within(*at, key, |collection| {
-            elements(collection, kind, index, &following);
+            prefetch_elements(collection, kind, index, &following);
         });
     }
     if keys.len() > 1 && may_move_deadlines {
@@ -100,7 +103,7 @@ pub fn foresee<'a>(
 }
 
 /// Prefetches the element in argument `at` of each call.
-fn elements(collection: &Collection, kind: Kind, at: usize, calls: &[Argv<'_>]) {
+fn prefetch_elements(collection: &Collection, kind: Kind, at: usize, calls: &[Argv<'_>]) {
     // In a sorted set command, the last argument is a member, and a score may precede it.
     let is_sorted = kind == Kind::SortedSet;
     let names = calls

@@ -42,7 +42,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         }
         let is_within_rate = std::mem::take(&mut login.is_repeated)
             || !session.authenticated
-            || count(login, self.instant);
+            || charge_request(login, self.instant);
         let mut growth = search::IndexGrowth::default();
         // Dispatch rejects an unknown or malformed call itself.
         let refusal = if self.node.users.is_disabled(argv) {
@@ -50,7 +50,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
         } else if let Ok(command) = lookup::look_up(argv)
             && command.is_offered(self.node)
             && lookup::check(session, command, argv).is_ok()
-            && let Err(mut error) = admit(self.node, session, command, argv, is_within_rate)
+            && let Err(mut error) = check_user(self.node, session, command, argv, is_within_rate)
                 .and_then(|()| growth.admit(self.node, session, (command, argv)))
         {
             if transaction::is_exec(command) {
@@ -111,7 +111,7 @@ pub(super) fn try_admit(
 }
 
 /// Counts a request. False: it exceeds the user's rate, and the connection pauses after it.
-fn count(login: &mut Login, now: Instant) -> bool {
+fn charge_request(login: &mut Login, now: Instant) -> bool {
     let Some(account) = &login.account else {
         return true;
     };
@@ -131,7 +131,7 @@ fn is_never_throttled(command: &Command) -> bool {
     command.spec.acl.iter().any(is_of_connection) || command.is(Trait::Unthrottled)
 }
 
-fn admit(
+fn check_user(
     node: &Node,
     session: &Session,
     command: &Command,

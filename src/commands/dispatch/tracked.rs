@@ -3,6 +3,7 @@
 //! On a cluster the read may run on another node, so the keys of a request are registered before it is routed. Every
 //! other read is registered where it runs: on a single node, in an EXEC, or in a script.
 
+use super::handler::Caller;
 use super::{Dispatch, Ended};
 use crate::commands::elsewhere::Elsewhere;
 use crate::commands::transaction::{is_exec, queued, resolve};
@@ -16,7 +17,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     /// Runs a request. For client-side caching, it attributes the request's writes to the client and, on a cluster,
     /// registers its keys first.
     #[inline]
-    pub(super) fn tracked(
+    pub(super) fn execute_tracked(
         &mut self,
         session: &mut Session,
         argv: Argv<'_>,
@@ -30,7 +31,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 track_request(self.node, session, argv);
             }
         }
-        let ended = self.checked(session, argv, place, out);
+        let ended = self.route_and_run(session, argv, place, out);
         if is_tracked {
             self.stage.notices.cause = Cause::Other;
             if !ended.runs_again() {
@@ -65,15 +66,10 @@ pub(crate) fn track_request(node: &Node, session: &Session, argv: Argv<'_>) {
     }
 }
 
-/// Registers the keys of a command that is about to run here, unless it `was_routed`.
+/// Registers the keys of a command that is about to run here, unless that was done before it was routed.
 #[inline]
-pub(super) fn track_read(
-    context: &Context<'_>,
-    command: &Command,
-    argv: Argv<'_>,
-    was_routed: bool,
-) {
-    if !context.session.is_tracking || was_routed || is_script(command) {
+pub(super) fn track_read(context: &Context<'_>, command: &Command, argv: Argv<'_>, caller: Caller) {
+    if !context.session.is_tracking || caller == Caller::Router || is_script(command) {
         return;
     }
     if command.spec.has(Flag::Readonly) {

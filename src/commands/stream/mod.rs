@@ -7,6 +7,7 @@
 //! every write that precedes one that it holds.
 
 mod add;
+mod blocks;
 mod claim;
 mod delete;
 mod group;
@@ -19,6 +20,7 @@ mod range;
 pub(super) mod read;
 mod release;
 mod reused_ids;
+mod runs;
 mod table;
 mod table_groups;
 mod trim;

@@ -1,29 +1,30 @@
 //! Trims a stream by MAXLEN or MINID, for XADD and XTRIM.
 //!
-//! With `~`, Redis removes only entire listpack blocks. Streams here have no blocks, so the trim computes where those
-//! of Redis would end.
+//! The *excess* is the oldest entries, up to the threshold. An exact trim removes all of it. With `~`, `blocks.rs`
+//! rounds it down as Redis would.
+//!
+//! A large stream is only partly in memory, and a [`Read`] fails if it needs another part. So dispatch first calls
+//! [`Trim::probe`], which makes the same reads and changes nothing, and loads what is missing.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
+use super::blocks::{remember_cut, round_to_blocks};
 use super::delete::{Groups, References};
-use crate::datatypes::encoding::packed_bytes;
+use super::runs::drop_runs_before;
 use crate::datatypes::stream::Id;
-use crate::node::clients::trimmed_blocks::Block;
 use crate::node::{Change, Node};
-use crate::record::stream::{Entry, Read, Run, Stream, name};
+use crate::record::stream::{Entry, Read, Stream, name};
 
-/// Without LIMIT, an approximate trim removes at most this many blocks, as in Redis.
-const DEFAULT_BLOCKS: usize = 100;
+/// Without LIMIT, an approximate trim removes at most this many entries, so that what it must load does not depend on
+/// the settings.
+pub(super) const DEFAULT_ENTRIES: usize = 10_000;
 
-/// It also removes at most this many entries, so that what it must load does not depend on the settings.
-const DEFAULT_ENTRIES: usize = 10_000;
-
+/// Which entries stay: the newest so many (MAXLEN), or those from an ID on (MINID).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Threshold {
     MaxLength(usize),
     MinId(Id),
 }
 
+/// The trimming options of a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Trim {
     pub(super) threshold: Threshold,
@@ -31,16 +32,26 @@ pub(super) struct Trim {
     pub(super) is_approximate: bool,
     /// `None`: the default of an approximate trim.
     pub(super) limit: Option<usize>,
+    /// KEEPREF, DELREF or ACKED: what happens to entries that are pending in a consumer group.
     pub(super) references: References,
 }
 
+/// Why the excess is computed.
+#[derive(Clone, Copy)]
+enum Pass {
+    /// To find what must be loaded, before the command adds this many entries.
+    Probe { added: usize },
+    /// To remove it. `is_gapless`: no entry of another writer is still on its way to this copy.
+    Remove { is_gapless: bool },
+}
+
 impl Trim {
-    /// Tries the reads of a trim after `coming` more entries are added, to find out what must be loaded.
-    pub(super) fn probe(self, stream: Stream<'_>, coming: usize) -> Read<()> {
-        let excess = self.excess(stream, coming, false)?;
+    /// Tries the reads of a trim after `added` more entries are added, to find out what must be loaded.
+    pub(super) fn probe(self, stream: Stream<'_>, added: usize) -> Read<()> {
+        let excess = self.find_excess(stream, Pass::Probe { added })?;
         // The ID of a new entry is unknown here.
         let may_reach_new = match self.references {
-            _ if coming == 0 => false,
+            _ if added == 0 => false,
             References::Keep => false,
             References::Delete => excess.len() == stream.length()?,
             References::Acknowledged => {
@@ -52,13 +63,17 @@ impl Trim {
         } else if self.references == References::Delete {
             require_references(stream, &excess)?;
         }
-        self.successor(stream, &excess).map(drop)
+        self.find_successor(stream, &excess).map(drop)
     }
 
     /// The entries that an exact trim removes.
-    fn excess(self, stream: Stream<'_>, coming: usize, is_gapless: bool) -> Read<Vec<Entry>> {
+    fn find_excess(self, stream: Stream<'_>, pass: Pass) -> Read<Vec<Entry>> {
+        let (added, is_gapless) = match pass {
+            Pass::Probe { added } => (added, false),
+            Pass::Remove { is_gapless } => (0, is_gapless),
+        };
         let (length, limit) = (
-            stream.length()? + coming,
+            stream.length()? + added,
             self.limit.unwrap_or(DEFAULT_ENTRIES),
         );
         let (last, count) = match self.threshold {
@@ -68,6 +83,8 @@ impl Trim {
         if self.references != References::Acknowledged {
             return stream.entries((Id::ZERO, last), false, count);
         }
+        // ACKED skips the entries that some group still needs. Their number is unknown, so the search doubles its range
+        // until it has enough others.
         let groups = Groups::of(stream, is_gapless)?;
         let (last, mut wanted) = (last.min(groups.delivered_until()), count);
         loop {
@@ -89,7 +106,7 @@ impl Trim {
     }
 
     /// The entry after the excess. Its size decides whether the last block ends before it.
-    fn successor(self, stream: Stream<'_>, excess: &[Entry]) -> Read<Option<Entry>> {
+    fn find_successor(self, stream: Stream<'_>, excess: &[Entry]) -> Read<Option<Entry>> {
         match excess.last().and_then(|last| last.key.id.next()) {
             Some(next) if self.is_by_blocks() => {
                 Ok(stream.entries((next, Id::MAX), false, 1)?.pop())
@@ -122,28 +139,20 @@ impl Trim {
 
     fn remove_entries(self, node: &Node, change: &mut Change<'_, '_>) -> Read<Vec<Entry>> {
         let is_gapless = self.references == References::Acknowledged && change.writer().is_gapless;
-        let mut doomed = self.excess(change.stream(), 0, is_gapless)?;
-        if self.is_by_blocks() && !doomed.is_empty() {
-            let blocks = Blocks::configured(node);
-            let most = doomed
-                .len()
-                .min(self.limit.unwrap_or(DEFAULT_BLOCKS * blocks.entries));
-            let successor = self.successor(change.stream(), &doomed)?;
-            doomed.extend(successor);
-            let cut = doomed
-                .first()
-                .and_then(|first| node.trimmed_blocks.before(first));
-            doomed.truncate(blocks.whole(cut, &doomed, most));
+        let mut removed = self.find_excess(change.stream(), Pass::Remove { is_gapless })?;
+        if self.is_by_blocks() && !removed.is_empty() {
+            let successor = self.find_successor(change.stream(), &removed)?;
+            round_to_blocks(node, &mut removed, successor, self.limit);
         }
-        if doomed.is_empty() {
-            return Ok(doomed);
+        if removed.is_empty() {
+            return Ok(removed);
         }
-        for entry in &doomed {
+        for entry in &removed {
             change.remove(&name::entry(entry.key));
         }
         self.references
-            .clear(change, doomed.iter().map(|entry| entry.key.id))?;
-        Ok(doomed)
+            .clear(change, removed.iter().map(|entry| entry.key.id))?;
+        Ok(removed)
     }
 }
 
@@ -153,147 +162,4 @@ fn require_references(stream: Stream<'_>, entries: &[Entry]) -> Read<()> {
         Some((first, last)) => stream.require_references(first.key.id, last.key.id),
         None => Ok(()),
     }
-}
-
-/// Records how much of their last block the removed entries have filled.
-fn remember_cut(node: &Node, removed: &[Entry]) {
-    let blocks = Blocks::configured(node);
-    let earlier = removed
-        .first()
-        .and_then(|first| node.trimmed_blocks.before(first));
-    let cut = removed
-        .iter()
-        .fold(earlier, |block, entry| Some(blocks.append(block, entry)));
-    if let Some((last, cut)) = removed.last().zip(cut) {
-        node.trimmed_blocks.insert(last.key, cut);
-    }
-}
-
-/// The limits of one block.
-#[derive(Clone, Copy)]
-struct Blocks {
-    entries: usize,
-    bytes: usize,
-}
-
-impl Blocks {
-    fn configured(node: &Node) -> Self {
-        let config = node.config.load();
-        let limit = |value: usize| if value == 0 { usize::MAX } else { value };
-        Self {
-            entries: limit(config.client.stream_node_max_entries).min(DEFAULT_ENTRIES),
-            bytes: limit(config.client.stream_node_max_bytes as usize),
-        }
-    }
-
-    /// The greatest number of entries, up to `most`, that make whole blocks. They continue the block `cut`.
-    fn whole(self, cut: Option<Block>, entries: &[Entry], most: usize) -> usize {
-        if entries.len() <= most {
-            return entries.len();
-        }
-        // Most XADDs leave less than a block to trim, and a rough size shows that.
-        let rough = entries.iter().chain(entries.first()).map(bytes_at_most);
-        if cut.is_none() && entries.len() <= self.entries && rough.sum::<usize>() < self.bytes {
-            return 0;
-        }
-        let (mut block, mut whole) = (cut, 0);
-        for (count, entry) in entries.iter().enumerate().take(most + 1) {
-            let grown = self.append(block, entry);
-            if grown.entries == 1 {
-                whole = count;
-            }
-            block = Some(grown);
-        }
-        whole
-    }
-
-    /// Adds an entry to the block, or to a new one if it does not fit. `rdb/stream.rs` describes the listpack whose size
-    /// this adds up.
-    fn append(self, block: Option<Block>, entry: &Entry) -> Block {
-        /// The listpack's header and end, and the block's two counts and terminator.
-        const EMPTY_BYTES: usize = 7 + 3 * 2;
-        const FLAGS_BYTES: usize = 2;
-        let (mut pairs, mut fields, mut raw_bytes, mut value_bytes) = (0, 0, 0, 0);
-        let mut words = entry.words();
-        while let Some((field, value)) = words.next().zip(words.next()) {
-            pairs += 1;
-            fields = xxh3_64_with_seed(field, fields);
-            raw_bytes += field.len() + value.len();
-            value_bytes += packed_bytes(value);
-        }
-        let field_bytes =
-            || integer_bytes(pairs) + entry.words().step_by(2).map(packed_bytes).sum::<usize>();
-        let id = entry.key.id;
-        let open =
-            block.filter(|it| it.entries < self.entries && it.bytes + raw_bytes < self.bytes);
-        let mut block = open.unwrap_or_else(|| Block {
-            first: id,
-            fields,
-            entries: 0,
-            bytes: EMPTY_BYTES + field_bytes(),
-        });
-        block.entries += 1;
-        block.bytes += FLAGS_BYTES
-            + integer_bytes(id.ms().wrapping_sub(block.first.ms()))
-            + integer_bytes(id.sequence().wrapping_sub(block.first.sequence()))
-            + value_bytes;
-        block.bytes += if fields == block.fields {
-            integer_bytes(pairs + 3)
-        } else {
-            field_bytes() + integer_bytes(2 * pairs + 4)
-        };
-        block
-    }
-}
-
-/// An upper bound on the size of an entry in a listpack, and on that of the header of a block that it begins.
-fn bytes_at_most(entry: &Entry) -> usize {
-    /// Flags, an ID and two counts.
-    const FRAMING_BYTES: usize = 2 + 2 * 10 + 2 * 5;
-    let words = entry
-        .words()
-        .map(|word| word.len() + if word.len() < 64 { 2 } else { 10 });
-    FRAMING_BYTES + words.sum::<usize>()
-}
-
-/// The size of a signed number in a listpack.
-fn integer_bytes(number: u64) -> usize {
-    match number {
-        0..128 => 2,
-        _ => packed_bytes(itoa::Buffer::new().format(number as i64).as_bytes()),
-    }
-}
-
-/// Removes the runs that end before the first entry. An empty stream keeps its last run. This only saves space, so it
-/// is left to a later XADD if the first entry is not loaded.
-pub(super) fn drop_emptied_runs(change: &mut Change<'_, '_>) -> Read<()> {
-    let Ok(first) = change.stream().entries((Id::ZERO, Id::MAX), false, 1) else {
-        return Ok(());
-    };
-    let last = change.stream().totals()?.last;
-    drop_runs_before(change, first.first().map_or(last, |entry| entry.key.id))
-}
-
-/// Removes the runs that end before an ID up to which the stream was trimmed. The header keeps their counts.
-///
-/// Only XADD may do this. The new header survives a concurrent DEL, so XTRIM would bring back an empty stream.
-fn drop_runs_before(change: &mut Change<'_, '_>, id: Id) -> Read<()> {
-    // The marker of XSETID has its greatest ID in `first` (`reused_ids.rs`).
-    let runs = change
-        .stream()
-        .runs()?
-        .filter(|(_, run)| run.last.max(run.first) < id);
-    let runs: Vec<(u64, Run)> = runs.collect();
-    // An entry that is still to arrive needs its run, or no group would look for it.
-    if runs.is_empty() || !change.writer().is_gapless {
-        return Ok(());
-    }
-    let mut header = change.stream().header()?;
-    for (number, run) in runs {
-        header.added = header.added.saturating_add(run.added);
-        header.last = header.last.max(run.last).max(run.first);
-        change.remove(&name::run(number));
-    }
-    change.put_encoded(&name::header(), header.encode());
-    Ok(())
 }

@@ -1,6 +1,6 @@
 //! MSET, MSETNX and MSETEX: all partitions of the keys are locked, so they are atomic on one node.
 
-use super::set::{options, put};
+use super::set::{parse_options, put};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Deadline;
@@ -53,7 +53,7 @@ pub(super) fn msetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let (pairs, options) = (
         argv.from(2).first(words),
-        options(Args::new(argv, 2 + words))?,
+        parse_options(Args::new(argv, 2 + words))?,
     );
     if options.get || options.expected.is_some() {
         return Err(CommandError::Syntax);

@@ -6,6 +6,8 @@ use crate::datatypes::{lcs as algorithm, string};
 use crate::node::Refusal;
 use crate::resp::Argv;
 
+/// Replies from this node's copy. In a cluster, the router then has R owners confirm that copy, and the command runs
+/// again if it was stale.
 pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if let Some(shown) = context.keys.get(argv.get(1).unwrap_or_default())? {
         context.reply.bulk(shown.value);

@@ -1,4 +1,7 @@
-//! SET and what became of its variants: SETEX PSETEX SETNX GETSET GETEX GETDEL.
+//! SET and its variants: SETEX, PSETEX, SETNX, GETSET, GETEX and GETDEL.
+//!
+//! A handler runs with its key locked and in memory, so a condition and its write are atomic. `Locked::set` assigns the
+//! version, and queues the write for the commit log and the replicas. The connection holds the reply back until then.
 
 use super::compare::Comparison;
 use super::expiry::{Until, until};
@@ -10,27 +13,33 @@ use crate::node::Deadline;
 use crate::resp::Argv;
 use crate::types::WallMs;
 
+/// The options of SET. At most one of the three conditions is set, and at most one of `keeps_ttl` and `until`.
 #[derive(Default)]
 pub(super) struct Options<'a> {
+    /// NX.
     pub(super) only_new: bool,
+    /// XX.
     pub(super) only_existing: bool,
+    /// IFEQ, IFNE, IFDEQ or IFDNE.
     pub(super) expected: Option<Comparison<'a>>,
+    /// GET: the reply is the old value.
     pub(super) get: bool,
-    keep: bool,
+    keeps_ttl: bool,
+    /// EX, PX, EXAT or PXAT. The amount is parsed later, so that a syntax error comes first.
     until: Option<(Until, &'a [u8])>,
 }
 
 impl Options<'_> {
     pub(super) fn deadline(&self, now: WallMs, command: &str) -> Result<Deadline, CommandError> {
         Ok(match self.until {
-            _ if self.keep => Deadline::Keep,
+            _ if self.keeps_ttl => Deadline::Keep,
             None => Deadline::Unset,
             Some((unit, amount)) => Deadline::At(until(unit, amount, now, command)?),
         })
     }
 }
 
-pub(super) fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
+pub(super) fn parse_options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
     let mut options = Options::default();
     while !args.is_done() {
         let is_conditional = options.only_new || options.only_existing;
@@ -46,8 +55,8 @@ pub(super) fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
         } else if args.take("GET") {
             options.get = true;
         } else if options.until.is_none() && args.take("KEEPTTL") {
-            options.keep = true;
-        } else if !options.keep
+            options.keeps_ttl = true;
+        } else if !options.keeps_ttl
             && let Some((unit, amount)) = Until::take(&mut args)?
             && options.until.is_none_or(|(named, _)| named == unit)
         {
@@ -62,15 +71,17 @@ pub(super) fn options(mut args: Args<'_>) -> Result<Options<'_>, CommandError> {
 pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (key, value) = (args.bytes()?, args.bytes()?);
+    // The fast path for a SET without options, for which every branch below is skipped.
+    // `set_takes_conditions_and_deadlines` in `tests.rs` runs both.
     if args.is_done() {
         put(context, key, value, Deadline::Unset)?;
         context.reply.ok();
         return Ok(Flow::Done);
     }
-    let options = options(args)?;
+    let options = parse_options(args)?;
     let deadline = options.deadline(context.keys.now, "set")?;
     // Write the old value to the reply before replacing it.
-    let replied = context.reply.len();
+    let reply_start = context.reply.len();
     if options.get {
         let shown = context.keys.get(key)?;
         looked_up(context.stats, shown.is_some());
@@ -94,7 +105,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     }
     put(context, key, value, deadline)?;
-    if context.reply.len() == replied {
+    if context.reply.len() == reply_start {
         context.reply.ok();
     }
     Ok(Flow::Done)
@@ -173,15 +184,15 @@ pub(super) fn getdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let key = args.bytes()?;
-    let (mut persist, mut named) = (false, None);
+    let (mut persist, mut ttl) = (false, None);
     while !args.is_done() {
-        if named.is_none() && args.take("PERSIST") {
+        if ttl.is_none() && args.take("PERSIST") {
             persist = true;
         } else if !persist
             && let Some((unit, amount)) = Until::take(&mut args)?
-            && named.is_none_or(|(other, _)| other == unit)
+            && ttl.is_none_or(|(other, _)| other == unit)
         {
-            named = Some((unit, amount));
+            ttl = Some((unit, amount));
         } else {
             return Err(CommandError::Syntax);
         }
@@ -191,7 +202,7 @@ pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         context.reply.null();
         return Ok(Flow::Done);
     }
-    let deadline = match named {
+    let deadline = match ttl {
         None => None,
         Some((unit, amount)) => Some(until(unit, amount, context.keys.now, "getex")?),
     };

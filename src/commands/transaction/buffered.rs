@@ -178,6 +178,7 @@ pub(crate) struct Complete {
     /// By job. `None`: a watched key has changed.
     pub(crate) results: Vec<Option<Vec<Executed>>>,
     pub(crate) effects: Vec<Effect>,
+    /// Some command may add data, so a seat that is out of memory refuses the effects.
     pub(crate) denyoom: bool,
     /// The subscribers that it has counted on this node.
     pub(crate) subscribers: BTreeMap<Audience, usize>,
@@ -229,7 +230,9 @@ pub(crate) enum Trial {
 /// What one attempt has read, and what all its runs share.
 #[derive(Debug)]
 pub(crate) struct Workspace {
+    /// The keys that are locked, as their seats have sent them.
     pub(crate) snapshots: Arc<BTreeMap<Key, Snapshot>>,
+    /// This node's own copies, from which a run takes its guesses.
     pub(crate) replica: Option<Replica>,
     /// The last run's guesses about keys that were not locked.
     pub(crate) guesses: BTreeMap<Key, Snapshot>,
@@ -387,14 +390,14 @@ impl Workspace {
             draft.expiring,
         );
         Ok(Trial::Ran {
-            wanted: self.wanted(lacking, &sources),
+            wanted: self.list_wants(lacking, &sources),
             guessed: draft.guessed,
             result,
         })
     }
 
     /// Asks for the guessed keys, and for the content of the `lacking` ones.
-    fn wanted(&mut self, lacking: BTreeSet<Key>, sources: &Sources) -> Vec<Want> {
+    fn list_wants(&mut self, lacking: BTreeSet<Key>, sources: &Sources) -> Vec<Want> {
         let guessed = self.guesses.keys().filter(|key| !lacking.contains(key));
         let mut wanted: Vec<Want> = guessed
             .map(|key| Self::first_want(self.replica.as_ref(), key.clone()))

@@ -1,0 +1,41 @@
+//! Converts between causal histories and the context tokens that clients hold. A token is signed for one key, so a
+//! client cannot supersede versions that it has never been shown. `Context` is unrelated: it is the state of the
+//! running command.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::commands::{CommandError, Context};
+use crate::version::{ContextKey, History, decode_context, encode_context};
+
+/// Encodes a history of this key as a context token.
+pub(super) fn encode_token(context: &Context<'_>, key: &[u8], history: &History) -> String {
+    let keyspace = context.keys.keyspace();
+    let actors = keyspace.actors.read();
+    let secret = ContextKey(keyspace.context_key);
+    encode_context(history, context.keys.database, key, &actors, &secret)
+}
+
+/// Decodes a client's context token. A foreign or forged token has no side effects.
+pub(super) fn decode_token(
+    context: &Context<'_>,
+    key: &[u8],
+    token: &[u8],
+) -> Result<History, CommandError> {
+    let keyspace = context.keys.keyspace();
+    let secret = ContextKey(keyspace.context_key);
+    // Persist a new actor before any record refers to it. If the log has failed, it rejects such a record too.
+    let intern = |actor| {
+        let kept = (!context.is_on_copies()).then(|| context.node.intern_actor(actor).ok());
+        kept.flatten()
+            .unwrap_or_else(|| keyspace.actors.intern(actor))
+    };
+    decode_context(token, context.keys.database, key, &secret, intern).map_err(|error| {
+        context
+            .node
+            .keyspace
+            .sums
+            .contexts_rejected
+            .fetch_add(1, Relaxed);
+        CommandError::from(format!("BADCTX {error}"))
+    })
+}
