@@ -81,6 +81,8 @@ impl Connection {
         Ok(Exit::Closed)
     }
 
+    /// The outer loop reads input. The inner loop runs it in batches, each of which is committed, settled and answered
+    /// before the next begins.
     async fn serve(&mut self) -> std::io::Result<Exit> {
         let (worker, socket) = (&*self.worker, &mut self.socket);
         let (session, pipeline) = (&mut self.session, &mut self.pipeline);

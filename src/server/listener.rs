@@ -308,7 +308,7 @@ fn start_worker(
 /// Creates a worker and starts its permanent tasks.
 pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Worker> {
     let worker = Worker::new(node, number, spread);
-    task::local("committer", Rc::clone(&worker).committer());
+    task::local("committer", Rc::clone(&worker).run_committer());
     task::local("silent", close_silent(Rc::clone(&worker)));
     if number == 0 {
         task::local("housekeeping", housekeeping(Rc::clone(&worker)));
@@ -391,7 +391,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
             });
         }
         WorkerMessage::Events(events) => {
-            task::local("ticker", Rc::clone(worker).ticker());
+            task::local("ticker", Rc::clone(worker).run_ticker());
             if worker.number == 0 {
                 // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();

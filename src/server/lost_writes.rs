@@ -111,11 +111,11 @@ impl Search<'_> {
         writes: &[&'w LostWrite],
     ) -> Vec<Outcome<'w>> {
         loop {
-            let reports = self.ask(owners, writes, Request::Report).await;
+            let reports = self.inquire(owners, writes, Request::Report).await;
             let mut outcomes = Vec::with_capacity(writes.len());
             let mut is_complete = true;
             for (index, write) in writes.iter().enumerate() {
-                let outcome = self.judge(write, index, &reports);
+                let outcome = self.judge_write(write, index, &reports);
                 is_complete &= outcome.is_some();
                 outcomes.push(outcome.unwrap_or_else(|| Outcome::unknown(write)));
             }
@@ -136,7 +136,9 @@ impl Search<'_> {
             return;
         }
         let writes: Vec<&LostWrite> = dependent.iter().map(|it| it.write).collect();
-        let reports = self.ask(&[owner].into(), &writes, Request::Spread).await;
+        let reports = self
+            .inquire(&[owner].into(), &writes, Request::Spread)
+            .await;
         if reports.is_empty() {
             for outcome in dependent {
                 outcome.finding = Finding::Unknown;
@@ -149,7 +151,7 @@ impl Search<'_> {
         owners: &BTreeSet<NodeIndex>,
         writes: &[&LostWrite],
     ) -> bool {
-        let reports = self.ask(owners, writes, Request::Report).await;
+        let reports = self.inquire(owners, writes, Request::Report).await;
         reports.values().flatten().any(|it| it.has_restarted)
     }
 
@@ -161,7 +163,7 @@ impl Search<'_> {
     }
 
     /// Judges the write at `index` of the reports. All of its partitions must agree. `None`: the caller must ask again.
-    fn judge<'w>(
+    fn judge_write<'w>(
         &self,
         write: &'w LostWrite,
         index: usize,
@@ -217,7 +219,7 @@ impl Search<'_> {
     }
 
     /// Asks these owners at once.
-    async fn ask(
+    async fn inquire(
         &self,
         owners: &BTreeSet<NodeIndex>,
         writes: &[&LostWrite],

@@ -2,6 +2,11 @@
 //!
 //! The owner appends to `input`, calls [`Pipeline::run`], [`Pipeline::commit`] and [`Pipeline::settle`], and takes
 //! `output`. There is no timer, channel or task per command.
+//!
+//! - `run` dispatches requests without waiting. Those of one call are a *batch*. Their replies are provisional.
+//! - `commit` waits until the commit log has the batch's writes.
+//! - `settle` waits for other nodes, replaces the replies that have changed, and retries requests.
+//! - `wait` deals with the request at which `run` has stopped, such as one with a cold key.
 
 mod commit;
 mod lease;
@@ -36,13 +41,17 @@ const REQUESTS_KEPT: usize = 128;
 
 pub(super) struct Pipeline {
     pub(super) worker: Rc<Worker>,
+    /// The progress of parsing the request at `executed`. `request` has its arguments so far.
     pub(super) reader: RequestReader,
     pub(super) request: Request,
     pub(super) input: Vec<u8>,
-    /// Bytes of `input` that have been executed.
+    /// Bytes of `input` that have been executed. It is at most its length, and always at the start of a request. Those
+    /// bytes stay until [`Self::trim`], because a retry parses its request again.
     pub(super) executed: usize,
     /// The length of the incomplete request at the end of `input`, as far as it is known.
     pub(super) next_bytes: usize,
+    /// The replies, in request order. None may be sent or moved while `uncommitted` or `pending` has an entry, because
+    /// those hold offsets into it.
     pub(super) output: Vec<u8>,
     /// The replies have outgrown what an idle connection keeps, so each batch takes `output` from the worker's pool.
     borrows_output: bool,
@@ -203,6 +212,7 @@ impl Pipeline {
             instant,
         };
         let consulted = std::mem::take(&mut self.consulted);
+        // A single node needs no router, unless transactions from its time in a cluster still lock keys.
         let is_alone_with_strong = plane.view.alone && plane.has_strong;
         let has_intents = is_alone_with_strong && plane.has_leftover_intents();
         if plane.view.alone && !has_intents || self.is_local {
@@ -245,7 +255,7 @@ impl Pipeline {
         mut dispatch: Dispatch<'_, Router<'_>>,
     ) -> Step {
         let mut limits = self.limits(session);
-        let mut trusted = session.authenticated;
+        let mut was_authenticated = session.authenticated;
         let lookahead = &mut *worker.lookahead.borrow_mut();
         lookahead.forget();
         loop {
@@ -263,14 +273,14 @@ impl Pipeline {
                 };
                 let (_, rest) = self.input.split_at(self.executed);
                 let argv = self.request.argv(rest);
-                let behind = rest.get(consumed..).filter(|behind| !behind.is_empty());
-                let place = behind.and_then(|behind| {
+                let later = Some(rest.split_at(consumed).1).filter(|later| !later.is_empty());
+                let place = later.and_then(|later| {
                     if let Some(router) = &mut dispatch.elsewhere {
                         router.note_pipelining();
                     }
                     let (router, database) = (dispatch.elsewhere.as_deref(), session.database);
-                    lookahead.read(behind, &limits);
-                    lookahead.look(&worker.node.keyspace, argv, behind, database, router)
+                    lookahead.read(later, &limits);
+                    lookahead.prefetch(&worker.node.keyspace, argv, later, database, router)
                 });
                 Due {
                     argv,
@@ -289,7 +299,7 @@ impl Pipeline {
                 );
                 return Step::Close;
             }
-            let (start, writes) = (self.output.len(), dispatch.stage.writes);
+            let (start, writes_before) = (self.output.len(), dispatch.stage.writes);
             let (once, database) = (session.quorum_once, session.database);
             let ended = dispatch.execute_placed(session, (argv, place), &mut self.output);
             let span = Span {
@@ -300,11 +310,11 @@ impl Pipeline {
             };
             if let Some(router) = &mut dispatch.elsewhere {
                 let waiting = router.has_unplaced().then_some(span);
-                self.timings.ran(worker, session, argv, waiting);
+                self.timings.report_run(worker, session, argv, waiting);
                 router.place(span);
             }
             self.end_once(session, once, &ended);
-            if dispatch.stage.writes != writes && dispatch.stage.logged {
+            if dispatch.stage.writes != writes_before && dispatch.stage.logged {
                 self.uncommitted.push(span);
                 self.group = worker.group();
             }
@@ -324,11 +334,12 @@ impl Pipeline {
                 waiting => return Step::Wait(waiting),
             }
             // Blocked clients get a pushed element before the next command sees it.
-            if self.output.len() > WRITE_EARLY_BYTES || dispatch.stage.ends_pass(writes) {
+            if self.output.len() > WRITE_EARLY_BYTES || dispatch.stage.ends_pass(writes_before) {
                 return Step::Write;
             }
-            if trusted != session.authenticated {
-                trusted = session.authenticated;
+            // The requests after an AUTH or a RESET were parsed ahead under the wrong limits.
+            if was_authenticated != session.authenticated {
+                was_authenticated = session.authenticated;
                 limits = self.limits(session);
                 lookahead.forget();
             }
@@ -382,7 +393,7 @@ impl Pipeline {
     #[inline]
     pub(super) fn borrow_output(&mut self) {
         if self.borrows_output && self.output.capacity() == 0 {
-            self.output = self.worker.take_buffer();
+            self.output = self.worker.buffers.take();
         }
     }
 
@@ -391,6 +402,7 @@ impl Pipeline {
     pub(super) fn return_output(&mut self) {
         if self
             .worker
+            .buffers
             .reclaim_output(&mut self.output, self.borrows_output)
         {
             self.borrows_output = true;
@@ -402,7 +414,9 @@ impl Pipeline {
     /// Frees the buffers between batches, except for an incomplete request and some room for replies.
     pub(super) fn trim(&mut self, session: &Session, socket: &Socket) {
         if self.executed == self.input.len() {
-            self.worker.give_buffer(std::mem::take(&mut self.input));
+            self.worker
+                .buffers
+                .give_back(std::mem::take(&mut self.input));
         } else if self.executed > 0 {
             self.input.drain(..self.executed);
         }

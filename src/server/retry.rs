@@ -37,7 +37,7 @@ pub(super) trait Retryable {
     fn protocol(&self) -> Protocol;
 
     /// Every reply of `pending` has its outcome. Called before any request is retried.
-    fn settled(&mut self, pending: &mut PendingReplies);
+    fn note_settled(&mut self, pending: &mut PendingReplies);
 
     /// Whether a lost write may run again. Only the node that has the client decides so.
     fn may_repeat(&self, _: Span, _: &SavedSession, _has_crashed: bool) -> bool {
@@ -94,7 +94,7 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
         {
             pending.fail_unregistered(&worker.plane.borrow());
         }
-        pipeline.settled(&mut pending);
+        pipeline.note_settled(&mut pending);
         if pending.retries() {
             // Routes change only once a failure is detected, so an immediate retry would fail again.
             if let Some(now) = pause_before_retry(worker, RETRY).await

@@ -92,7 +92,7 @@ impl Socket {
         pipeline: &mut Pipeline,
     ) -> io::Result<bool> {
         loop {
-            let event = self.event(session).await;
+            let event = self.next_event(session).await;
             if session.handle.killed.load(Ordering::Acquire) {
                 return Ok(false);
             }
@@ -123,24 +123,24 @@ impl Socket {
         release_invalidations(session);
         let is_borrowed = output.capacity() == 0;
         if is_borrowed {
-            *output = self.worker.take_buffer();
+            *output = self.worker.buffers.take();
         }
         if !session.handle.mailbox.drain(output) {
-            return Err(too_slow(session, TOO_MANY_PUSHES));
+            return Err(report_slow_client(session, TOO_MANY_PUSHES));
         }
         let has_frames = !output.is_empty();
         if has_frames {
             self.write(session, output).await?;
         }
         // A subscriber may never reach the end of a batch, where buffers are trimmed.
-        self.worker.reclaim_output(output, is_borrowed);
+        self.worker.buffers.reclaim_output(output, is_borrowed);
         if has_frames {
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    async fn event(&mut self, session: &Session) -> Event {
+    async fn next_event(&mut self, session: &Session) -> Event {
         let mailbox = &session.handle.mailbox;
         std::future::poll_fn(|context| {
             if mailbox.poll_ready(context) {
@@ -175,7 +175,7 @@ impl Socket {
             return Some(Ok(bytes));
         }
         if input.capacity() == 0 {
-            *input = self.worker.take_buffer();
+            *input = self.worker.buffers.take();
         }
         if input.capacity() - input.len() < READ_BYTES {
             input.reserve(READ_BYTES.max(input.len()));
@@ -259,24 +259,24 @@ impl Socket {
             release_invalidations(session);
             return Ok(());
         }
-        let written = output.len();
-        let mut from = 0;
-        while from < written {
-            let (_, rest) = output.split_at(from);
+        let length = output.len();
+        let mut sent = 0;
+        while sent < length {
+            let (_, rest) = output.split_at(sent);
             match self.stream.try_write(rest) {
-                Ok(some) => from += some,
+                Ok(count) => sent += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     let waiting = rest.len() as u64;
                     let handle = &session.handle;
                     handle.output_bytes.store(waiting, Ordering::Relaxed);
-                    self.writable(session).await?;
+                    self.await_writable(session).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
         let handle = &session.handle;
         handle.output_bytes.store(0, Ordering::Relaxed);
-        self.worker.stats.output_bytes.add(written as u64);
+        self.worker.stats.output_bytes.add(length as u64);
         output.clear();
         release_invalidations(session);
         Ok(())
@@ -284,15 +284,15 @@ impl Socket {
 
     /// Waits until the socket is writable, without a timeout, and buffers input meanwhile. Pending replies need no
     /// limit, because no command runs until they are written.
-    async fn writable(&mut self, session: &Session) -> io::Result<()> {
-        let mut sends = true;
+    async fn await_writable(&mut self, session: &Session) -> io::Result<()> {
+        let mut may_send_more = true;
         loop {
             let handle = &session.handle;
             if handle.killed.load(Ordering::Acquire) {
                 let writable = tokio::time::timeout(KILLED_WRITE_TIMEOUT, self.stream.writable());
                 return writable.await.map_err(|_| ErrorKind::TimedOut)?;
             }
-            let reads = sends && self.backlog.bytes() < buffer_limit(session);
+            let reads = may_send_more && self.backlog.bytes() < buffer_limit(session);
             let blocked = {
                 let mut writable = pin!(self.stream.writable());
                 std::future::poll_fn(|context| {
@@ -315,9 +315,9 @@ impl Socket {
             match blocked {
                 Blocked::Writable(writable) => return writable,
                 Blocked::Killed => {}
-                Blocked::Overflowed => return Err(too_slow(session, TOO_MANY_PUSHES)),
+                Blocked::Overflowed => return Err(report_slow_client(session, TOO_MANY_PUSHES)),
                 // A client that has closed only its sending half still gets its replies.
-                Blocked::Readable => sends = self.read_ahead(session)?,
+                Blocked::Readable => may_send_more = self.read_ahead(session)?,
             }
         }
     }
@@ -331,7 +331,7 @@ impl Socket {
             Err(error) => return Err(error),
         }
         if self.backlog.bytes() > AHEAD_BYTES_MAX {
-            return Err(too_slow(session, TOO_MANY_REQUESTS));
+            return Err(report_slow_client(session, TOO_MANY_REQUESTS));
         }
         Ok(true)
     }
@@ -368,7 +368,7 @@ impl Socket {
                     }
                 }
                 Event::Mail => {
-                    if let Some(woken) = self.mail(session).await {
+                    if let Some(woken) = self.handle_mail(session).await {
                         return woken;
                     }
                 }
@@ -381,7 +381,7 @@ impl Socket {
     }
 
     /// Handles a pushed frame or a signal.
-    async fn mail(&mut self, session: &mut Session) -> Option<Woken> {
+    async fn handle_mail(&mut self, session: &mut Session) -> Option<Woken> {
         let delivered = self.deliver(session, &mut Vec::new()).await;
         let handle = &session.handle;
         if delivered.is_err() || handle.killed.load(Ordering::Acquire) {
@@ -414,7 +414,7 @@ impl Socket {
     }
 }
 
-fn too_slow(session: &Session, why: &str) -> io::Error {
+fn report_slow_client(session: &Session, why: &str) -> io::Error {
     let handle = &session.handle;
     let peer = handle.peer;
     tracing::warn!(client = handle.id, %peer, "closed a client because it reads too slowly: {why}");

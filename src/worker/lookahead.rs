@@ -68,7 +68,7 @@ impl RequestLookahead {
     }
 
     /// Prefetches the keys of the current and the parsed requests. Returns the location of the current request's key.
-    pub(crate) fn look(
+    pub(crate) fn prefetch(
         &mut self,
         keyspace: &Keyspace,
         present: Argv<'_>,
@@ -125,7 +125,7 @@ mod tests {
         let behind = [GET, b"ECHO c\n\n", GET, b"set d 1\n"].concat();
         let mut lookahead = RequestLookahead::default();
         lookahead.read(&behind, &Limits::unauthenticated());
-        let first = lookahead.look(keyspace, present.argv(), &behind, Database(0), None);
+        let first = lookahead.prefetch(keyspace, present.argv(), &behind, Database(0), None);
         let (mut places, mut pending) = (vec![first], behind.as_slice());
         while let Some(due) = lookahead.next(pending) {
             places.push(due.place);

@@ -6,10 +6,12 @@
 //! - `pool`, `inbox`: the set of workers and their messages.
 //! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`, `lease`: traffic with peers.
 //! - `slow_disk`: commits on a disk that lags.
-//! - `backlog`, `lookahead`: client input.
+//! - `ticker`: the wait for quorums.
+//! - `backlog`, `lookahead`, `buffers`: client input and output.
 //! - `net`: socket utilities.
 
 pub(crate) mod backlog;
+mod buffers;
 pub(crate) mod durable_acks;
 mod flushes;
 pub(crate) mod inbox;
@@ -22,6 +24,7 @@ pub(crate) mod pool;
 mod replicate;
 pub(crate) mod rpc;
 mod slow_disk;
+mod ticker;
 pub(crate) mod transactions;
 
 use std::cell::{Cell, RefCell};
@@ -33,11 +36,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::commands::Registry;
-use crate::env::clock::sleep;
 use crate::node::status::stats::WorkerStats;
 use crate::node::{Committed, Node, Waiter, WriteBatch};
 use crate::peer::Class;
-use crate::replication::{DataPlane, PendingReplies};
+use crate::replication::DataPlane;
 use crate::session::Turn;
 use lookahead::RequestLookahead;
 use net::shared_writer::Wire;
@@ -51,11 +53,11 @@ pub(super) struct Worker {
     /// Assigns connections to workers.
     pub(super) spread: Arc<WorkerPool>,
     pub(super) stats: Arc<WorkerStats>,
-    /// Writes since the last group.
+    /// The writes of the group now being filled. Like `plane`, it is never borrowed across a wait.
     pub(super) write_batch: RefCell<WriteBatch>,
     /// The requests parsed ahead of the running one.
     pub(super) lookahead: RefCell<RequestLookahead>,
-    /// The group now being filled; committed groups have smaller numbers.
+    /// The group now being filled. It is greater than `committed` and `refused`, and none of the three ever falls.
     group: Cell<u64>,
     /// Groups up to here are committed.
     committed: Cell<u64>,
@@ -67,12 +69,9 @@ pub(super) struct Worker {
     pub(crate) commit_us: Cell<u64>,
     /// The tasks that wait for a commit.
     waiting: RefCell<Vec<Waker>>,
-    /// Wakes the `committer` task.
+    /// Wakes [`Self::run_committer`].
     wanted: Notify,
-    /// Starts the ticker when a request waits for other nodes.
-    waited_for: Notify,
-    /// How late the last tick was. It estimates how long requests wait before they are read.
-    late_us: Cell<u64>,
+    ticker: ticker::Ticker,
     /// When the oldest command with unsent output for peers ran.
     unsent_since: Cell<Option<Instant>>,
     /// The bytes of the current group that were sent early.
@@ -89,7 +88,7 @@ pub(super) struct Worker {
     /// Transactions across partitions that wait for the executor.
     pub(crate) transactions: transactions::TransactionQueue,
     lease_waiting: lease::Waiting,
-    buffers: RefCell<Vec<Vec<u8>>>,
+    pub(crate) buffers: buffers::BufferPool,
 }
 
 /// The limit on unacknowledged operations or unanswered requests per peer, in bytes. Further requests get `-TRYAGAIN`,
@@ -98,16 +97,6 @@ const LINK_IN_FLIGHT_MAX: usize = 32 << 20;
 
 /// The in-flight limit of the worker for large requests. It admits a few of them, or one of any length.
 const BULK_LINK_IN_FLIGHT_MAX: usize = 256 << 20;
-
-/// Buffers kept for reuse, and the largest worth keeping. A busy connection takes up to two.
-const BUFFERS_KEPT: usize = 128;
-const BUFFER_KEPT_BYTES: usize = 256 * 1024;
-
-/// An idle connection keeps this much room for replies, which is enough for a pipeline of short ones.
-const OUTPUT_KEPT_BYTES: usize = 2 * 1024;
-
-/// A buffer of replies returns to the pool with this much room at most.
-const OUTPUT_POOLED_BYTES: usize = 64 * 1024;
 
 impl Worker {
     pub(super) fn new(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Self> {
@@ -140,13 +129,12 @@ impl Worker {
             commit_us: Cell::new(0),
             waiting: RefCell::default(),
             wanted: Notify::new(),
-            waited_for: Notify::new(),
-            late_us: Cell::new(0),
+            ticker: ticker::Ticker::default(),
             unsent_since: Cell::new(None),
             in_pieces: Cell::new(0),
             piece: Cell::new(replicate::PIECE),
             lease_waiting: lease::Waiting::default(),
-            buffers: RefCell::default(),
+            buffers: buffers::BufferPool::default(),
         })
     }
 
@@ -206,12 +194,14 @@ impl Worker {
     }
 
     /// Commits groups for as long as the worker lives.
-    pub(super) async fn committer(self: Rc<Self>) {
+    pub(super) async fn run_committer(self: Rc<Self>) {
+        // Two batches alternate: commands fill one while the other is being committed.
         let mut spare = self.node.keyspace.write_batch(self.node.is_logged());
         loop {
             self.wanted.notified().await;
             // Let all ready connections run first, so that their writes join this group.
             tokio::task::yield_now().await;
+            // The copies leave first, so that the replicas commit while this node does.
             self.fan_out();
             self.in_pieces.set(0);
             let group = self.group.get();
@@ -250,106 +240,9 @@ impl Worker {
         fanout.is_some_and(|fanout| !fanout.filled.is_empty())
     }
 
-    /// Starts the ticker, which checks waiting requests and held acknowledgements.
-    pub(super) fn start_ticker(&self) {
-        self.waited_for.notify_one();
-    }
-
     /// Requests a group commit, which sends everything queued for peers.
     pub(super) fn want_fan_out(&self) {
         self.wanted.notify_one();
-    }
-
-    /// Waits until a pass is settled, or its time is up.
-    pub(super) async fn settle(&self, pending: &mut PendingReplies, deadline: Instant) {
-        if pending.wants_disk() {
-            // The peers fsync meanwhile.
-            let left = deadline.saturating_duration_since(self.node.clock.now());
-            if self.node.fsynced(Some(left)).await {
-                pending.own_synced();
-            }
-        }
-        std::future::poll_fn(|context| {
-            let mut plane = self.plane.borrow_mut();
-            let now = self.node.clock.now();
-            let polled = plane.poll(pending, (now, deadline), context);
-            if plane.take_asking() {
-                self.want_fan_out();
-            }
-            if polled.is_pending() {
-                self.start_ticker();
-            }
-            polled
-        })
-        .await;
-    }
-
-    /// Records the latency of a batch that was read at `asked`, with one clock reading. Only a cluster needs this, to
-    /// throttle its background work.
-    pub(super) fn answered(&self, asked: Instant) {
-        if self.plane.borrow().view.alone || self.spread.is_special(self.number) {
-            return;
-        }
-        let took = self.node.clock.now().saturating_duration_since(asked);
-        let took = took.as_micros() as u64;
-        self.stats.answered(took + self.late_us.get());
-    }
-
-    /// Runs the one timer that all waiting requests share.
-    pub(super) async fn ticker(self: Rc<Self>) {
-        const STEP: Duration = Duration::from_millis(10);
-        // Allows for timers being rounded up to whole milliseconds.
-        const ON_TIME: Duration = Duration::from_millis(12);
-        loop {
-            if !self.plane.borrow().is_waited_for() {
-                self.waited_for.notified().await;
-            }
-            let began = self.node.clock.now();
-            sleep(STEP).await;
-            let now = self.node.clock.now();
-            let took = now.saturating_duration_since(began);
-            let late = took.saturating_sub(ON_TIME);
-            self.late_us.set(late.as_micros() as u64);
-            let plane = &mut *self.plane.borrow_mut();
-            // Every connection may be waiting for a node that is marked down by now.
-            plane.refresh(&mut self.write_batch.borrow_mut());
-            if plane.check_stalls() {
-                self.want_fan_out();
-            }
-            plane.wake_due(now);
-        }
-    }
-
-    /// Takes a buffer from the pool, or a new one.
-    pub(super) fn take_buffer(&self) -> Vec<u8> {
-        self.buffers.borrow_mut().pop().unwrap_or_default()
-    }
-
-    /// Takes an empty buffer of replies away if it is too large for an idle connection, and returns whether it did.
-    /// Only a borrowed buffer goes to the pool, which would otherwise grow with the number of connections.
-    #[inline]
-    pub(super) fn reclaim_output(&self, output: &mut Vec<u8>, is_borrowed: bool) -> bool {
-        let is_reclaimed = output.capacity() > OUTPUT_KEPT_BYTES && output.is_empty();
-        if is_reclaimed {
-            let mut buffer = std::mem::take(output);
-            if is_borrowed {
-                buffer.shrink_to(OUTPUT_POOLED_BYTES);
-                self.give_buffer(buffer);
-            }
-        }
-        is_reclaimed
-    }
-
-    /// Gives a buffer back.
-    pub(super) fn give_buffer(&self, mut buffer: Vec<u8>) {
-        let mut buffers = self.buffers.borrow_mut();
-        if buffer.capacity() > 0
-            && buffer.capacity() <= BUFFER_KEPT_BYTES
-            && buffers.len() < BUFFERS_KEPT
-        {
-            buffer.clear();
-            buffers.push(buffer);
-        }
     }
 }
 

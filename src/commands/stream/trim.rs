@@ -41,7 +41,7 @@ pub(super) struct Trim {
 enum Pass {
     /// To find what must be loaded, before the command adds this many entries.
     Probe { added: usize },
-    /// To remove it. `is_gapless`: no entry of another writer is still on its way to this copy.
+    /// To remove it. `is_gapless`: this copy has every write that precedes one that it holds.
     Remove { is_gapless: bool },
 }
 

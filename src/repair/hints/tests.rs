@@ -76,7 +76,7 @@ fn run_by<F: Future<Output = ()>>(clock: Clock, act: impl FnOnce(Rc<Worker>) -> 
         let (sender, _receiver) = tokio::sync::mpsc::channel(1);
         let spread = WorkerPool::over(&[sender], true);
         let worker = Worker::new(node(clock), 0, Arc::new(spread));
-        task::local("committer", Rc::clone(&worker).committer());
+        task::local("committer", Rc::clone(&worker).run_committer());
         act(worker).await;
     });
 }
@@ -541,7 +541,7 @@ fn a_hint_for_this_node_stays_until_its_record_is_on_the_disk() {
 fn a_failed_call_has_a_reason() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
-        task::local("ticker", Rc::clone(&worker).ticker());
+        task::local("ticker", Rc::clone(&worker).run_ticker());
         let error = async || worker.call(OTHER, &rpc::Census::call(&())).await.err();
         set_routing(&worker, 1, &[NodeIndex::ME, THERE], true);
         assert_eq!(error().await, Some(RpcError::Unreachable));
@@ -559,7 +559,7 @@ fn a_failed_call_has_a_reason() {
 fn the_doctor_reports_a_job_that_keeps_failing_unless_its_peer_is_down() {
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1 << 40)));
     run_by(clock, |worker| async move {
-        task::local("ticker", Rc::clone(&worker).ticker());
+        task::local("ticker", Rc::clone(&worker).run_ticker());
         let finding_after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;
             let mut all = findings(&Facts::of(&worker.node)).into_iter();

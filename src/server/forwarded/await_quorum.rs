@@ -17,14 +17,20 @@ impl Forwarded {
     pub(super) async fn settle(&self, batch: &mut Batch) {
         let worker = &self.worker;
         // The batch waits together, so the longest timeout applies.
-        let shipped = worker.plane.borrow().view.request_timeout_ms;
-        let asked = batch.asks.iter().map(|ask| ask.quorum.timeout_ms);
-        let time_limit = asked.map(|ms| ms.unwrap_or(shipped)).max();
+        let default_ms = worker.plane.borrow().view.request_timeout_ms;
+        let timeouts = batch
+            .requests
+            .iter()
+            .map(|request| request.quorum.timeout_ms);
+        let time_limit = timeouts.map(|ms| ms.unwrap_or(default_ms)).max();
         // Finish before the sender's timeout, so that it learns the outcome.
-        let mut time_limit = time_limit.unwrap_or(shipped) * 9 / 10;
+        let mut time_limit = time_limit.unwrap_or(default_ms) * 9 / 10;
         time_limit += travel_ms(batch.output.len()) + work_ms(batch.pending.len());
         if worker.spread.is_large(worker.number) {
-            let words = batch.asks.iter().map(|ask| ask.words.argv().span());
+            let words = batch
+                .requests
+                .iter()
+                .map(|request| request.words.argv().span());
             time_limit += travel_ms(words.sum());
         }
         let deadline = worker.node.clock.now() + Duration::from_millis(time_limit);
@@ -35,10 +41,12 @@ impl Forwarded {
         running.commit().await;
         if worker.plane.borrow().has_long_links() {
             let (batch, mut frame) = (&*running.batch, Vec::new());
-            worker
-                .plane
-                .borrow()
-                .put_logged(self.peer, &batch.pending, &batch.asks, &mut frame);
+            worker.plane.borrow().put_logged(
+                self.peer,
+                &batch.pending,
+                &batch.requests,
+                &mut frame,
+            );
             self.wire.send(&mut frame);
         }
         retry::settle(worker, &mut running, deadline).await;
@@ -64,14 +72,14 @@ impl Retryable for Running<'_> {
         self.forwarded.session.borrow().protocol
     }
 
-    fn settled(&mut self, pending: &mut PendingReplies) {
+    fn note_settled(&mut self, pending: &mut PendingReplies) {
         self.batch.pending = pending.successor();
     }
 
     fn add_cold_keys(&self, keys: &mut LoadBatch<'_>) {
         for (span, _) in self.batch.pending.to_retry() {
-            if let Some(ask) = self.batch.asks.get(span.asked_from) {
-                add_cold_keys(keys, ask.database, ask.words.argv(), |_, _| true);
+            if let Some(request) = self.batch.requests.get(span.asked_from) {
+                add_cold_keys(keys, request.database, request.words.argv(), |_, _| true);
             }
         }
     }
@@ -100,7 +108,7 @@ impl Retryable for Running<'_> {
         out: &mut Vec<u8>,
     ) -> Option<ColdKey> {
         let (forwarded, batch) = (self.forwarded, &mut *self.batch);
-        let ask = batch.asks.get(span.asked_from)?;
+        let request = batch.requests.get(span.asked_from)?;
         let from = out.len();
         if how.refused {
             // The next node refused it. The node that has the client routes it again.
@@ -109,23 +117,16 @@ impl Retryable for Running<'_> {
             return None;
         }
         let mut consulted = how.consulted;
-        let ran = forwarded.with_tools(|tools| {
+        let ran = forwarded.with_context(|context| {
             let attempt = super::Attempt {
-                ask,
+                request,
                 index: span.asked_from,
                 foreseen: None,
                 compared: how.compared,
             };
-            forwarded.one(
-                attempt,
-                tools,
-                &mut batch.pending,
-                &mut consulted,
-                out,
-                from,
-            )
+            forwarded.run_request(attempt, context, &mut batch.pending, &mut consulted, out)
         });
-        let cold = match batch.ran(span.asked_from, ran) {
+        let cold = match batch.record(span.asked_from, ran) {
             Ended::Load(database, key) => Some((database, key)),
             Ended::Again | Ended::Hold => None,
             _ => return None,

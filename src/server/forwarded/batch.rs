@@ -25,7 +25,8 @@ pub(super) struct Ran {
 /// Commands that are committed and answered together.
 #[derive(Default)]
 pub(super) struct Batch {
-    pub(super) asks: Vec<ForwardedRequest>,
+    pub(super) requests: Vec<ForwardedRequest>,
+    /// Once the batch is settled, it holds exactly one reply for each request, in order.
     pub(super) output: Vec<u8>,
     /// The replies that wait for other nodes.
     pub(super) pending: PendingReplies,
@@ -41,9 +42,9 @@ pub(super) struct Batch {
     pub(super) stopped: Option<Ended>,
     /// The quorum reads made for the command that will run again.
     pub(super) consulted: Consulted,
-    /// The indexes of the `asks` that did not run here: see `Ran::refused`.
+    /// The indexes of the `requests` that did not run here: see `Ran::refused`.
     refused: BTreeSet<usize>,
-    /// `Ran::digest` for the first of the `asks`.
+    /// `Ran::digest` for the first of the `requests`.
     pub(super) digests: Vec<Option<u64>>,
 }
 
@@ -53,7 +54,7 @@ impl Batch {
         /// As long as `+OK`, with some room.
         const REPLY_BYTES: usize = 8;
         Self {
-            asks: Vec::with_capacity(commands),
+            requests: Vec::with_capacity(commands),
             output: Vec::with_capacity(commands * REPLY_BYTES),
             ..Self::default()
         }
@@ -73,19 +74,19 @@ impl Batch {
         self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && write_batch.is_long()
     }
 
-    /// Records the result of the command at index `place`.
-    pub(super) fn ran(&mut self, place: usize, ran: Ran) -> Ended {
+    /// Records the result of the command at index `index`.
+    pub(super) fn record(&mut self, index: usize, ran: Ran) -> Ended {
         self.wrote |= ran.wrote;
         self.writes += usize::from(ran.wrote);
         self.has_sent |= matches!(ran.ended, Ended::Sent);
         if ran.refused {
-            self.refuse(place);
+            self.refuse(index);
         }
-        if ran.digest.is_some() && self.digests.len() <= place {
+        if ran.digest.is_some() && self.digests.len() <= index {
             self.digests
-                .resize(self.asks.capacity().max(place + 1), None);
+                .resize(self.requests.capacity().max(index + 1), None);
         }
-        if let Some(digest) = self.digests.get_mut(place) {
+        if let Some(digest) = self.digests.get_mut(index) {
             *digest = ran.digest;
         }
         ran.ended
@@ -94,14 +95,16 @@ impl Batch {
     /// Whether the batch has only reads that their entry node confirms, so that it waits for nothing.
     pub(super) fn is_final(&self) -> bool {
         let confirmed = self.digests.iter().flatten().count();
-        confirmed > 0 && confirmed == self.asks.len() && !self.wrote && self.pending.is_empty()
+        confirmed > 0 && confirmed == self.requests.len() && !self.wrote && self.pending.is_empty()
     }
 
     /// If the last command published to other nodes, moves it to its own batch. Its reply starts at offset `from`.
-    pub(super) fn part_told(&mut self, from: usize) -> Option<Self> {
-        let pending = self.pending.part_told(self.asks.len().checked_sub(1)?)?;
+    pub(super) fn split_off_publisher(&mut self, from: usize) -> Option<Self> {
+        let pending = self
+            .pending
+            .part_told(self.requests.len().checked_sub(1)?)?;
         Some(Self {
-            asks: self.asks.pop().into_iter().collect(),
+            requests: self.requests.pop().into_iter().collect(),
             output: self.output.split_off(from),
             pending,
             wrote: self.wrote,
@@ -109,21 +112,21 @@ impl Batch {
         })
     }
 
-    /// Records that the command at index `place` did not run here.
-    pub(super) fn refuse(&mut self, place: usize) {
-        self.refused.insert(place);
+    /// Records that the command at index `index` did not run here.
+    pub(super) fn refuse(&mut self, index: usize) {
+        self.refused.insert(index);
     }
 
     /// Each command with its reply; `None`: it was not run here.
     pub(super) fn answers(&self) -> Vec<(u64, Option<&[u8]>)> {
         let mut left = self.output.as_slice();
-        let asks = self.asks.iter().enumerate();
-        let answers = asks.map(|(place, ask)| {
+        let requests = self.requests.iter().enumerate();
+        let answers = requests.map(|(index, request)| {
             let length = reply_length(left).unwrap_or(left.len());
             let (reply, rest) = left.split_at(length);
             left = rest;
-            let ran = !self.refused.contains(&place);
-            (ask.number, ran.then_some(reply))
+            let ran = !self.refused.contains(&index);
+            (request.number, ran.then_some(reply))
         });
         answers.collect()
     }
@@ -131,8 +134,8 @@ impl Batch {
     /// Replaces all replies with errors, because the commit log has failed.
     pub(super) fn log_failed(&mut self, plane: &mut DataPlane) {
         self.output.clear();
-        for ask in &self.asks {
-            Reply::new(&mut self.output, protocol_of(ask)).error(LOG_FAILED);
+        for request in &self.requests {
+            Reply::new(&mut self.output, protocol_of(request)).error(LOG_FAILED);
         }
         self.has_abandoned = self.has_sent;
         self.pending.give_up(plane);
@@ -173,7 +176,7 @@ mod tests {
         let mut batch = Batch::of(3);
         for number in [4, 5, 6] {
             batch.output.extend_from_slice(NOT_SEAT_REPLY);
-            batch.asks.push(ask(number));
+            batch.requests.push(ask(number));
         }
         batch.refuse(1);
         let reply = Some(NOT_SEAT_REPLY);

@@ -24,9 +24,11 @@ pub(super) fn is_too_late(ask: &ForwardedRequest, now_us: u64, default_timeout_m
 }
 
 /// Waits until no node may begin any of these commands. An error for a write that was passed on must not come sooner.
-pub(super) async fn wait_out(node: &Node, asks: &[ForwardedRequest]) {
+pub(super) async fn wait_out(node: &Node, requests: &[ForwardedRequest]) {
     let default_timeout_ms = node.routing().request_timeout_ms;
-    let deadlines = asks.iter().map(|ask| ask.deadline_us(default_timeout_ms));
+    let deadlines = requests
+        .iter()
+        .map(|ask| ask.deadline_us(default_timeout_ms));
     let left_us = deadlines.max().unwrap_or(0).saturating_sub(node.mono_us());
     sleep(Duration::from_micros(left_us) + Duration::from_millis(default_timeout_ms / 16)).await;
 }

@@ -73,7 +73,7 @@ impl Forwarded {
     }
 
     /// Serves an internal request. Its writes are committed before it is answered.
-    pub(super) fn inner(
+    pub(super) fn run_rpc(
         &self,
         ask: &ForwardedRequest,
         write_batch: &mut WriteBatch,
@@ -110,7 +110,7 @@ impl Forwarded {
     }
 
     /// Delivers the message if the request is PUBLISH or SPUBLISH, which older releases send to every node.
-    pub(super) fn plain_message(
+    pub(super) fn deliver_plain_message(
         &self,
         ask: &ForwardedRequest,
         output: &mut Vec<u8>,
@@ -226,7 +226,7 @@ impl Forwarded {
     async fn load_and_answer(&self, ask: &ForwardedRequest) -> Vec<u8> {
         let mut output = Vec::new();
         while let Ended::Load(database, key) =
-            self.with_tools(|tools| self.inner(ask, tools.write_batch, &mut output).ended)
+            self.with_context(|tools| self.run_rpc(ask, tools.write_batch, &mut output).ended)
         {
             self.worker.node.load(database, &key).await;
         }

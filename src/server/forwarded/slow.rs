@@ -15,8 +15,13 @@ use crate::server::suspend::walk_off_thread;
 impl Forwarded {
     /// Answers the batch's last command separately if it published to other nodes. It waits for the slowest node, which
     /// may itself be waiting for another command of the batch. Its reply starts at offset `from`.
-    pub(super) fn part_told(self: &Rc<Self>, batch: &mut Batch, from: usize, asked: Instant) {
-        if let Some(apart) = batch.part_told(from) {
+    pub(super) fn split_off_publisher(
+        self: &Rc<Self>,
+        batch: &mut Batch,
+        from: usize,
+        asked: Instant,
+    ) {
+        if let Some(apart) = batch.split_off_publisher(from) {
             self.begin(apart, VecDeque::new(), asked);
         }
     }

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use tokio::task::LocalSet;
 
+use super::batch::Ran;
+use super::deadline::is_too_late;
 use super::*;
 use crate::env::clock::sleep;
+use crate::resp::OwnedArgv;
 use crate::session::Quorum;
 use crate::types::Database;
 
@@ -50,7 +53,7 @@ fn commands_pause_while_the_peer_does_not_read_its_replies() {
         .enable_time()
         .start_paused(true)
         .build();
-    let asks = async {
+    let requests = async {
         let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
         let (wire, a_while) = (Rc::new(wire), Duration::from_secs(1));
         let forwarded =
@@ -73,7 +76,7 @@ fn commands_pause_while_the_peer_does_not_read_its_replies() {
         assert!(drained.is_err(), "the wire stands");
         assert_eq!((serving(), wire.left_bytes.get()), (0, 0));
     };
-    LocalSet::new().block_on(&runtime.expect("a runtime"), asks);
+    LocalSet::new().block_on(&runtime.expect("a runtime"), requests);
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn passed_on_commands_are_sent_in_one_piece() {
         let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
         for (ended, parts) in [(Ended::Replied, true), (Ended::Sent, false)] {
             let (mut batch, wrote, refused) = (Batch::default(), false, false);
-            batch.ran(
+            batch.record(
                 0,
                 Ran {
                     ended,
@@ -146,12 +149,12 @@ fn passed_on_commands_are_sent_in_one_piece() {
                 },
             );
             let mut left = (0..100).map(|_| ask(&["GET", "k"])).collect();
-            let has_parted = forwarded.with_tools(|tools| {
+            let stop = forwarded.with_context(|tools| {
                 worker.is_piece_due(tools.write_batch, tools.instant);
                 tools.instant += Duration::from_secs(1);
                 forwarded.run_piece(&mut left, &mut batch, tools)
             });
-            assert_eq!((has_parted, left.is_empty()), (parts, !parts));
+            assert_eq!((stop == Stop::PieceDue, left.is_empty()), (parts, !parts));
         }
     });
 }

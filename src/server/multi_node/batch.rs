@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::statement::{self, Role, Statement};
-use super::transaction::{Patience, STOPPING, exec_refusal, is_in_doubt, job, refusal, run_job};
+use super::transaction::{Patience, STOPPING, is_in_doubt, new_job, refuse, refuse_exec, run_job};
 use super::{Subrequests, publish};
 use crate::commands::sort::names_others;
 use crate::commands::{
@@ -129,8 +129,8 @@ impl Request {
         let (node, stats) = (&*worker.node, &*worker.stats);
         self.reply_to_multi(sub);
         let reply = match (&self.state, self.statements.as_mut_slice()) {
-            (State::Failed(error), _) if self.exec.is_some() => exec_refusal(sub, error),
-            (State::Failed(error), _) => refusal(sub, error),
+            (State::Failed(error), _) if self.exec.is_some() => refuse_exec(sub, error),
+            (State::Failed(error), _) => refuse(sub, error),
             (_, [only]) if self.exec.is_none() => only.conclude(sub).await,
             (_, all) => {
                 let mut out = sub.reply(|reply| reply.array(all.len()));
@@ -192,8 +192,8 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: 
     };
     let requests = std::iter::once(first).chain(followers);
     let mut requests: VecDeque<Request> = requests.map(Request::new).collect();
-    let (mut most, mut timeouts, mut patience) = (requests.len(), 0, Patience::Full);
-    let mut partitions = separate(&worker.node, &requests);
+    let (mut requests_max, mut timeouts, mut patience) = (requests.len(), 0, Patience::Full);
+    let mut partitions = group_by_partition(&worker.node, &requests);
     while reply_to_finished(sub, &mut requests).await && !requests.is_empty() {
         // Replies of an earlier commit may be large.
         let output = &mut sub.parent.output;
@@ -211,7 +211,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: 
         } else {
             let is_hopeless = timeouts >= TIMEOUTS_MAX && worker.node.has_only_safe_writes();
             let has_failed =
-                run_together(sub, &mut requests, &mut most, patience, is_hopeless).await;
+                run_together(sub, &mut requests, &mut requests_max, patience, is_hopeless).await;
             if has_failed {
                 patience = Patience::Spent;
             }
@@ -304,7 +304,7 @@ async fn abandon(sub: &mut Subrequests<'_>, mut requests: VecDeque<Request>) {
 
 /// The positions of the requests by partition, if several partitions may commit apart, each in one round. The rules are
 /// those of plain commands. Strong keys always keep the order of their pipeline, as in Redis.
-fn separate(
+fn group_by_partition(
     node: &Node,
     requests: &VecDeque<Request>,
 ) -> Option<BTreeMap<PartitionId, Vec<usize>>> {
@@ -334,11 +334,11 @@ fn separate(
         calls.push((command, argv, only));
     }
     // Each commit would keep its locks until the last one lets the connection publish.
-    let may_part = positions.len() > 1
+    let may_split = positions.len() > 1
         && !node.keyspace.events.is_on()
         && node.routing().supports(Capability::OneRound)
         && are_concurrent(node, calls.into_iter());
-    may_part.then_some(positions)
+    may_split.then_some(positions)
 }
 
 /// Runs the requests of each partition as one transaction, all at once. Returns whether one has failed.
@@ -364,19 +364,19 @@ async fn run_apart(
         has_failed |= !result.as_ref().is_ok_and(|it| !it.is_empty());
         let all = requests.iter_mut().enumerate();
         let own = all.filter_map(|(position, it)| positions.contains(&position).then_some(it));
-        record(&worker.node, own, result);
+        record_results(&worker.node, own, result);
     }
     let nanos = (sub.now() - began).as_nanos() as u64 / requests.len() as u64;
     requests.iter_mut().for_each(|it| it.nanos = nanos);
     has_failed
 }
 
-/// Runs up to `most` of the open requests as one transaction, and updates that number. Returns whether the transaction
-/// has failed.
+/// Runs up to `requests_max` of the open requests as one transaction, and updates that number. Returns whether the
+/// transaction has failed.
 async fn run_together(
     sub: &mut Subrequests<'_>,
     requests: &mut VecDeque<Request>,
-    most: &mut usize,
+    requests_max: &mut usize,
     patience: Patience,
     is_hopeless: bool,
 ) -> bool {
@@ -388,7 +388,7 @@ async fn run_together(
         publish::prepare(sub).await;
     }
     let open = requests.iter_mut().filter(|it| it.is_open());
-    let mut open: Vec<&mut Request> = open.take(*most).collect();
+    let mut open: Vec<&mut Request> = open.take(*requests_max).collect();
     let (began, job) = (sub.now(), divisible_job(sub, open.iter().map(|it| &**it)));
     let result = if is_hopeless {
         Err(UNANSWERED.to_owned())
@@ -409,13 +409,13 @@ async fn run_together(
         Err(error) => Err(error),
     };
     // If the run stopped before the last request, the next run is likely to stop as early.
-    let finished = record(
+    let finished = record_results(
         &sub.worker.node,
         open.iter_mut().map(|it| &mut **it),
         result,
     );
-    *most = finished.max(1);
-    let nanos = (sub.now() - began).as_nanos() as u64 / *most as u64;
+    *requests_max = finished.max(1);
+    let nanos = (sub.now() - began).as_nanos() as u64 / *requests_max as u64;
     open.into_iter()
         .take(finished)
         .for_each(|it| it.nanos = nanos);
@@ -423,7 +423,7 @@ async fn run_together(
 }
 
 /// Gives the requests of a transaction their results, and returns how many have got one.
-fn record<'r>(
+fn record_results<'r>(
     node: &Node,
     requests: impl Iterator<Item = &'r mut Request>,
     result: Result<Vec<Executed>, String>,
@@ -442,7 +442,7 @@ fn record<'r>(
 }
 
 fn divisible_job<'r>(sub: &Subrequests<'_>, requests: impl Iterator<Item = &'r Request>) -> Job {
-    let mut job = job(sub, Vec::new());
+    let mut job = new_job(sub, Vec::new());
     for request in requests {
         job.commands
             .extend(statement::for_executor(&request.statements));

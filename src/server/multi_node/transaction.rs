@@ -1,4 +1,8 @@
 //! A client's command, script or EXEC that runs as a transaction across partitions.
+//!
+//! This is the connection's side. It wraps the commands in a [`Job`], queues that with the worker's executor, and turns
+//! the result into replies. A job that needs a *query* (a command such as KEYS, which no locked key can answer) comes
+//! back here, and is queued again with the answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -56,7 +60,7 @@ pub(super) struct Committed {
 
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
-    let job = job(sub, vec![argv.into()]);
+    let job = new_job(sub, vec![argv.into()]);
     run_command(sub, job).await
 }
 
@@ -64,7 +68,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
 pub(super) async fn run_command(sub: &mut Subrequests<'_>, job: Job) -> Vec<u8> {
     match run_job(sub, job, Patience::Full).await {
         Ok(committed) => conclude(sub, committed.unwrap_or_default()).await,
-        Err(error) => refusal(sub, &error),
+        Err(error) => refuse(sub, &error),
     }
 }
 
@@ -87,7 +91,7 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
         let job = Job {
             watched: std::mem::take(&mut watched),
             channels: statement::channels(part).collect(),
-            ..job(sub, statement::for_executor(part).collect())
+            ..new_job(sub, statement::for_executor(part).collect())
         };
         let result = run_job(sub, job, Patience::Full).await;
         if result.as_ref().is_err_and(|error| is_in_doubt(error)) {
@@ -96,8 +100,8 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
         match result {
             Ok(Some(committed)) => conclude_all(sub, part, committed, &mut out).await,
             Ok(None) => return sub.reply(|reply| Nothing::NullArray.write(reply)),
-            Err(error) if has_run => part.iter().for_each(|_| out.extend(refusal(sub, &error))),
-            Err(error) => return exec_refusal(sub, &error),
+            Err(error) if has_run => part.iter().for_each(|_| out.extend(refuse(sub, &error))),
+            Err(error) => return refuse_exec(sub, &error),
         }
         has_run = true;
     }
@@ -105,17 +109,18 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
 }
 
 /// The reply to an EXEC that has failed as a whole.
-pub(super) fn exec_refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
+pub(super) fn refuse_exec(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
     if matches!(ErrorCode::of(error), ErrorCode::Oom | ErrorCode::Misconf) {
-        refusal(
+        refuse(
             sub,
             &format!("EXECABORT Transaction discarded because of: {error}"),
         )
     } else {
-        refusal(sub, error)
+        refuse(sub, error)
     }
 }
 
+/// Whether a transaction that has failed with this error may still commit.
 pub(super) fn is_in_doubt(error: &str) -> bool {
     ErrorCode::of(error) == ErrorCode::NoWriteQuorum
 }
@@ -143,7 +148,7 @@ async fn conclude_all(
 }
 
 /// The job of these commands in the client's session.
-pub(super) fn job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
+pub(super) fn new_job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
     let safe_writes = sub.worker.node.config.load().client.safe_writes;
     Job {
         commands,
@@ -321,7 +326,8 @@ async fn conclude(sub: &mut Subrequests<'_>, mut committed: Committed) -> Vec<u8
     executed.reply
 }
 
-pub(super) fn refusal(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
+/// Counts an error, and returns it as a reply.
+pub(super) fn refuse(sub: &Subrequests<'_>, error: &str) -> Vec<u8> {
     sub.worker.node.stats.error(error);
     sub.reply(|reply| reply.error(error))
 }

@@ -118,7 +118,7 @@ impl Pipeline {
             Step::Read | Step::Write | Step::Close if self.executed > QUICK_BYTES => {}
             Step::Read | Step::Write | Step::Close if self.executed > 0 => {
                 if let Some(asked) = self.read_at {
-                    self.worker.answered(asked);
+                    self.worker.record_latency(asked);
                 }
             }
             _ => {}
@@ -126,6 +126,7 @@ impl Pipeline {
         self.read_at = None;
     }
 
+    /// How long the current batch may wait for other nodes. A large or long batch gets extra time.
     pub(crate) fn timeout(&self, session: &Session) -> Duration {
         let default = self.worker.plane.borrow().view.request_timeout_ms;
         let own = session.quorum.timeout_ms.unwrap_or(default);
@@ -156,7 +157,7 @@ impl Pipeline {
         &mut self,
         session: &mut Session,
         span: Span,
-        how: RetryState,
+        state: RetryState,
         deadline: Instant,
         out: &mut Vec<u8>,
     ) -> Option<ColdKey> {
@@ -173,20 +174,20 @@ impl Pipeline {
         plane.refresh(write_batch);
         write_batch.fan_out(true);
         let mut pending = std::mem::take(&mut self.pending);
-        let repeat = how.asked.repeat.clone();
+        let repeat = state.asked.repeat.clone();
         let unknown = repeat.is_some().then(|| plane.unknown_outcome());
         // A deferred request runs once all before it have ended.
         let may_defer = pending.len() == self.deferred.len();
         let mut router = Router::new(&mut plane, &mut pending).allow_postponing();
-        router.set_sent_before(how.refused, repeat.as_deref().copied());
-        router.set_consulted(how.consulted);
-        router.set_compared(how.compared);
+        router.set_sent_before(state.refused, repeat.as_deref().copied());
+        router.set_consulted(state.consulted);
+        router.set_compared(state.compared);
         let instant: Instant = worker.node.clock.now();
         router.set_left(deadline.saturating_duration_since(instant));
         if !self.apply_lease(session, &mut router) {
             self.pending = pending;
             write_batch.fan_out(false);
-            if !how.silent {
+            if !state.silent {
                 // The connection withholds this error.
                 Reply::new(out, session.protocol).error(unknown.as_deref().unwrap_or(TOO_LATE));
             }
@@ -200,10 +201,10 @@ impl Pipeline {
             now: worker.node.clock.wall(),
             instant,
         };
-        let database = how.asked.database;
+        let database = state.asked.database;
         let writes = dispatch.stage.writes;
         let (mut ended, mut left) =
-            rerun_in_saved_state(session, how.asked, how.silent, |session| {
+            rerun_in_saved_state(session, state.asked, state.silent, |session| {
                 dispatch.execute(session, request.argv(asked), out)
             });
         let has_written = dispatch.stage.writes != writes && dispatch.stage.logged;
@@ -219,7 +220,7 @@ impl Pipeline {
         {
             out.truncate(start);
             worker.node.stats.unmet(&error);
-            if !how.silent {
+            if !state.silent {
                 Reply::new(out, session.protocol).error(&error);
             }
             ended = Ended::Replied;
@@ -228,7 +229,7 @@ impl Pipeline {
             if router.wants_confirmation() {
                 session.confirmation = Confirmation::Wanted;
             }
-            router.try_again(how.silent);
+            router.try_again(state.silent);
         }
         if ended == Ended::Split && may_defer {
             self.deferred.push(Deferred {
@@ -240,7 +241,7 @@ impl Pipeline {
                     unit: left.unit.take(),
                     repeat: None,
                 },
-                silent: how.silent,
+                silent: state.silent,
             });
         }
         router.keep_asked(SavedSession {
@@ -280,8 +281,8 @@ impl Retryable for Subrequests<'_> {
         self.session.protocol
     }
 
-    fn settled(&mut self, pending: &mut PendingReplies) {
-        self.parent.timings.settled(pending);
+    fn note_settled(&mut self, pending: &mut PendingReplies) {
+        self.parent.timings.note_replies(pending);
         if let Some(database) = pending.not_chosen(self.parent.executed) {
             self.session.database = database;
         }
@@ -294,11 +295,11 @@ impl Retryable for Subrequests<'_> {
     fn retry(
         &mut self,
         span: Span,
-        how: RetryState,
+        state: RetryState,
         by: Instant,
         out: &mut Vec<u8>,
     ) -> Option<ColdKey> {
-        self.parent.retry(self.session, span, how, by, out)
+        self.parent.retry(self.session, span, state, by, out)
     }
 
     fn add_cold_keys(&self, batch: &mut LoadBatch<'_>) {

@@ -24,7 +24,7 @@ pub(super) struct Timings {
 impl Timings {
     /// Reports the command that has just run. If its reply is `waiting`, the report waits too.
     #[inline]
-    pub(super) fn ran(
+    pub(super) fn report_run(
         &mut self,
         worker: &Worker,
         session: &mut Session,
@@ -44,7 +44,7 @@ impl Timings {
     }
 
     /// Updates the timings of the commands whose final reply is an error or a null.
-    pub(super) fn settled(&mut self, pending: &PendingReplies) {
+    pub(super) fn note_replies(&mut self, pending: &PendingReplies) {
         for (span, reply) in pending.failures_and_nulls() {
             let found = self
                 .waiting

@@ -1,5 +1,13 @@
 //! One attempt of a batch of transactions: lock and read, run until nothing is missing, then commit.
+//!
+//! 1. `draft.rs` runs the jobs on copies, and locks the keys that they turn out to use.
+//! 2. `commit_draft` hands the effects to [`Commit`], which decides the steps, and `follow` sends them to the seats.
+//!    `one_round.rs` replaces this for a commit in one round.
+//! 3. `clean_up` sends the steps that no client waits for.
+//!
+//! An attempt that fails before its commit has written nothing, so the executor may start another.
 
+mod draft;
 mod flush;
 mod guesses;
 mod observers;
@@ -11,13 +19,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
-
 pub(super) use self::guesses::Approach;
-use self::observers::{Observers, count_remote_subscribers, needs_place};
+use self::observers::Observers;
 use self::retention::Retention;
 use super::transport::{BRIEF_WAIT_MS, send};
-use crate::commands::{Complete, Executed, RunResult, Trial, Workspace, is_listing};
+use crate::commands::{Complete, Executed, Workspace};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
@@ -25,7 +31,6 @@ use crate::node::clients::blocked_calls::Claim;
 use crate::node::clients::lease::ClientLease;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::{Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
 use crate::protocol::transaction::effect::Effect;
@@ -38,20 +43,13 @@ use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
 use crate::session::ClientHandle;
-use crate::types::planted::{Wrong, inject, is_planted};
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
-use crate::worker::transactions::{Finish, Question, Queued};
+use crate::worker::transactions::Queued;
 
 /// Once a commit is proposed the executor keeps trying for at least this long, which outlasts a failover.
 const COMMIT_RETRY_MIN: Duration = Duration::from_secs(3);
-
-/// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run. It is at
-/// least six times the limit of one run.
-const DISCOVERY_MAX: Duration = Duration::from_secs(30);
-
-/// While the connection lists keys, the attempt renews its lease this often.
-const LISTING_RENEWAL: Duration = Duration::from_millis(100);
 
 /// A decision is deleted together with the worker's next commit, or after this long. That saves a round of messages.
 const FORGET_DELAY: Duration = Duration::from_millis(10);
@@ -262,215 +260,6 @@ impl Attempt {
         outcome
     }
 
-    /// Runs the jobs on copies. A run guesses the values of the keys that are not locked, and the numbers of
-    /// subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess. Only the
-    /// first run may precede the locks of the declared keys.
-    async fn draft(&mut self, jobs: &mut Vec<Queued>) -> Result<(Workspace, Drafted), Outcome> {
-        let worker = Rc::clone(&self.worker);
-        let (node, mut began) = (&worker.node, worker.node.clock.now());
-        let writers = worker.transactions.writers.borrow().clone();
-        let replica = Replica::of(node).map(|it| it.with_writers(writers));
-        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
-        workspace.clock.is_strong = self.terms.is_strong;
-        workspace.serves_blocked =
-            self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
-        if let [only] = jobs.as_mut_slice() {
-            self.survey(only, &mut workspace).await?;
-        }
-        if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
-            if let Some(drafted) = self.try_run(jobs, &mut workspace, true).await? {
-                return Ok((workspace, drafted));
-            }
-            self.avoid_guesses(jobs.iter().flat_map(|queued| &queued.keys));
-        }
-        let declared = jobs.iter().flat_map(|queued| &queued.keys);
-        let declared: BTreeSet<&Key> = declared
-            .filter(|it| !workspace.snapshots.contains_key(it))
-            .collect();
-        let declared = declared
-            .into_iter()
-            .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
-        let snapshots = self.lock(declared.collect()).await?;
-        workspace.learn(snapshots);
-        workspace.read_clock(node);
-        let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
-        let mut is_first_listing = self.surveyed.is_some();
-        let script_limit = Duration::from_millis(node.config.load().client.script_timeout_ms);
-        while node.clock.now() < began + DISCOVERY_MAX.max(6 * script_limit) {
-            // The copies may have shown that the run needs a longer lease.
-            self.lock(Vec::new()).await?;
-            let stopped_before = stopped(jobs);
-            if let Some(drafted) = self.try_run(jobs, &mut workspace, false).await? {
-                return Ok((workspace, drafted));
-            }
-            // A single listing of a large partition can take longer than all discovery.
-            if stopped(jobs) > stopped_before || std::mem::take(&mut is_first_listing) {
-                began = node.clock.now();
-            }
-        }
-        Err(Outcome::Refused(CONTENDED.to_owned()))
-    }
-
-    /// Runs the jobs once, and locks the keys that the commit cannot lock. `is_first`: no key is locked yet.
-    /// `None`: the run does not count.
-    async fn try_run(
-        &mut self,
-        jobs: &mut Vec<Queued>,
-        workspace: &mut Workspace,
-        is_first: bool,
-    ) -> Result<Option<Drafted>, Outcome> {
-        let worker = Rc::clone(&self.worker);
-        let (node, started) = (&worker.node, worker.node.clock.now());
-        let trial = workspace.run(node, &worker.stats, jobs.iter().map(|queued| &queued.job));
-        self.running += node.clock.now() - started;
-        let (wanted, guessed, result) = match trial {
-            Ok(Trial::Ran {
-                wanted,
-                guessed,
-                result,
-            }) if !(is_first && wanted.is_empty()) => (wanted, guessed, result),
-            Ok(Trial::Asks(index, query)) if !is_first => {
-                match (self.surveyed, jobs.first_mut()) {
-                    (Some(seat), Some(only)) if lists(&query) => {
-                        self.list(only, seat, query).await?;
-                    }
-                    _ => jobs.remove(index).finish(Finish::Asks(query)),
-                }
-                return Ok(None);
-            }
-            Err(error) if !is_first => return Err(Outcome::Refused(error)),
-            _ => return Ok(None),
-        };
-        // A listed key may have expired since. The run after its lock leaves it out.
-        let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
-        let commit = match &result {
-            // A place among the messages needs the locks. This node's seat takes them at once.
-            Some(RunResult::Complete(complete))
-                if !self.is_local(PartitionId(0)) && needs_place(node, jobs, complete) =>
-            {
-                None
-            }
-            Some(RunResult::Complete(complete))
-                if guessed.is_empty() && self.is_current(workspace) =>
-            {
-                self.commit_with_guesses(jobs, workspace, complete, &wanted)
-            }
-            _ => None,
-        };
-        let mut drafted = match (result, commit) {
-            (Some(RunResult::Complete(complete)), Some(commit)) => Drafted {
-                complete,
-                unlocked: wanted,
-                commit,
-            },
-            (result, _) => {
-                let (snapshots, counted) = tokio::join!(
-                    self.lock(wanted),
-                    count_remote_subscribers(&worker, guessed)
-                );
-                let holds = workspace.learn(snapshots?) && counted.values().all(|it| *it == 0);
-                inject!(Wrong::UndeclaredKeysAreAssumed, holds = true);
-                workspace.audiences.extend(counted);
-                let Some(complete) = self.accept(jobs, workspace, result.filter(|_| holds)) else {
-                    return Ok(None);
-                };
-                let commit = self.commit_with_guesses(jobs, workspace, &complete, &[]);
-                Drafted {
-                    complete,
-                    unlocked: Vec::new(),
-                    commit: commit.unwrap_or(CommitKind::Stepwise),
-                }
-            }
-        };
-        let is_held = self
-            .observers
-            .hold(node, jobs, workspace, &mut drafted.complete)
-            .await;
-        Ok(is_held.then_some(drafted))
-    }
-
-    /// Takes the result of a run whose keys are locked now, if its guesses were right. `None`: another run must follow.
-    fn accept(
-        &self,
-        jobs: &mut [Queued],
-        workspace: &mut Workspace,
-        result: Option<RunResult>,
-    ) -> Option<Complete> {
-        match result {
-            Some(RunResult::Complete(complete)) if self.is_current(workspace) => {
-                return Some(complete);
-            }
-            Some(RunResult::Stopped(script)) => {
-                let queued = jobs
-                    .get_mut(script.job)
-                    .expect("the run has had these jobs");
-                script.record_in(&mut queued.job);
-            }
-            None if !workspace.clock.is_worth_renewing() => {}
-            Some(RunResult::Complete(_)) | None => workspace.read_clock(&self.worker.node),
-        }
-        None
-    }
-
-    /// Prepares the seat of the only partition, if the job lists its keys there.
-    async fn survey(
-        &mut self,
-        queued: &mut Queued,
-        workspace: &mut Workspace,
-    ) -> Result<(), Outcome> {
-        let Some(locks) = queued.lister.as_ref().map(|it| it.locks) else {
-            return Ok(());
-        };
-        Arc::make_mut(&mut queued.job.answers).retain(|query, _| !lists(query));
-        if locks {
-            self.locked.insert(PartitionId(0));
-            workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
-        }
-        let answers = self
-            .send(vec![(PartitionId(0), Step::Survey { locks })])
-            .await;
-        if let [(_, Answer::Surveyed { seat })] = *answers {
-            self.surveyed = Some(seat);
-        }
-        failure(&answers).map_or(Ok(()), Err)
-    }
-
-    /// Has the job's connection run a listing at that seat.
-    async fn list(
-        &mut self,
-        queued: &mut Queued,
-        seat: NodeId,
-        query: Query,
-    ) -> Result<(), Outcome> {
-        let (reply, mut replied) = oneshot::channel();
-        let lister = queued.lister.as_ref().expect("the job has surveyed");
-        // If the connection has gone, or has not taken an earlier attempt's question, this drops `reply`.
-        let _ = lister.questions.try_send(Question {
-            query: query.clone(),
-            seat,
-            reply,
-        });
-        loop {
-            match tokio::time::timeout(LISTING_RENEWAL, &mut replied).await {
-                Ok(Ok(answer)) => {
-                    Arc::make_mut(&mut queued.job.answers).insert(query, answer);
-                    return Ok(());
-                }
-                Ok(Err(_)) => {
-                    self.setback = Setback::Fault;
-                    return Err(Outcome::Restart(UNANSWERED.to_owned()));
-                }
-                Err(_) => {
-                    let renewals = self
-                        .locked
-                        .iter()
-                        .map(|at| (*at, Step::Lock { keys: Vec::new() }));
-                    failure(&self.send(renewals.collect()).await).map_or(Ok(()), Err)?;
-                }
-            }
-        }
-    }
-
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
     async fn lock(&mut self, wanted: Vec<Want>) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
         let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
@@ -522,6 +311,7 @@ impl Attempt {
         Ok(all.into_iter().collect())
     }
 
+    /// Completes the plan with the reads and effects of each partition, and commits it.
     async fn commit(
         &mut self,
         mut workspace: Workspace,
@@ -610,6 +400,7 @@ impl Attempt {
         self.worker.plane.borrow().seat(partition) == Some(NodeIndex::ME)
     }
 
+    /// Does what the state machine asks for, from `next` on. It adds the time limits, because the machine has no clock.
     async fn follow(&mut self, mut commit: Commit, mut next: Next) -> Outcome {
         let worker = Rc::clone(&self.worker);
         let clock = &worker.node.clock;
@@ -659,6 +450,7 @@ impl Attempt {
         }
     }
 
+    /// Sends steps to their seats and waits for the answers. Notes where and why any have failed.
     async fn send(&mut self, mut steps: Steps) -> Answers {
         if let [(partition, Step::Pop { forgets, .. })] = steps.as_mut_slice() {
             let mut ended = self.worker.transactions.ended_pops.borrow_mut();
@@ -743,8 +535,4 @@ impl Attempt {
             });
         }
     }
-}
-
-fn lists(query: &Query) -> bool {
-    query.1.first().is_some_and(|name| is_listing(name))
 }

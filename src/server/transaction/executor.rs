@@ -1,4 +1,8 @@
 //! Runs the transactions of a worker's connections in batches, and restarts a batch until it commits or its time is up.
+//!
+//! A *job* is one client's transaction. The jobs that are ready together form a *batch*, which shares its locks and its
+//! commit. `execute` queues a job, `schedule` starts the batches, and `run` makes [`Attempt`]s. After a failed attempt,
+//! a batch splits, so that one blocked or refused job does not hold up the others.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -114,71 +118,49 @@ async fn count_result(
 ) -> Option<(Job, Finish)> {
     let (job, finish) = finished.await.ok()?;
     let stats = &node.transactions.stats;
-    match finish {
-        Finish::Committed(Some(ref executed)) => {
-            stats
-                .committed
-                .fetch_add(job.requests_in(executed) as u64, Relaxed);
+    match &finish {
+        Finish::Committed(executed) => {
+            let requests = executed.as_ref().map_or(1, |it| job.requests_in(it));
+            stats.committed.fetch_add(requests as u64, Relaxed);
         }
-        Finish::Committed(None) => drop(stats.committed.fetch_add(1, Relaxed)),
         Finish::Failed(_) => drop(stats.failed.fetch_add(1, Relaxed)),
         Finish::Asks(_) => {}
     }
     Some((job, finish))
 }
 
-/// The quorums that the client asks for, or else the strictest among the policies of the declared keys.
-fn quorums_of(worker: &Worker, keys: &[Key], asked: Quorum) -> Quorums {
-    let (routing, policies) = (worker.node.routing(), worker.node.keyspace.policies.load());
-    let is_strong = keys.iter().any(|key| policies.is_strong(&key.name));
-    // A strong key needs a majority instead of `cluster.w`.
-    let default_w = |key: &Key| {
-        if policies.is_strong(&key.name) {
-            1
-        } else {
-            routing.w
+/// The quorums that the client has chosen, or else the strictest among the policies of the declared keys.
+fn quorums_of(worker: &Worker, keys: &[Key], chosen: Quorum) -> Quorums {
+    let (routing, keyspace) = (worker.node.routing(), &worker.node.keyspace);
+    let policies = keyspace.policies.load();
+    let (mut r, mut w, mut dw) = (None, None, None);
+    let (mut is_strong, mut is_available) = (false, true);
+    for key in keys {
+        let policy = policies.of(&key.name);
+        let is_key_strong = policies.is_strong(&key.name);
+        // A strong key needs a majority instead of `cluster.w`.
+        let default_w = if is_key_strong { 1 } else { routing.w };
+        r = r.max(policy.r.or(Some(routing.r)));
+        w = w.max(policy.w.or(Some(default_w)));
+        dw = dw.max(policy.dw.or(Some(routing.dw)));
+        is_strong |= is_key_strong;
+        is_available &= chosen.reads.or(policy.reads) == Some(Reads::Available);
+    }
+    let mut r = chosen.r.or(r).unwrap_or(routing.r);
+    // If all keys allow available reads, R is at most the reachable owners of each.
+    if is_available {
+        for key in keys {
+            let owners = routing.owners_up(routing.route(keyspace.partition_of(&key.name)));
+            r = r.min(owners.max(1) as u8);
         }
-    };
-    let policies = || keys.iter().map(|key| policies.of(&key.name));
-    let r = keys.iter().zip(policies()).map(|(key, policy)| {
-        let r = asked.r.or(policy.r).unwrap_or(routing.r);
-        (
-            key,
-            r,
-            asked.reads.or(policy.reads) == Some(Reads::Available),
-        )
-    });
-    let r = read_quorum(worker, r);
-    let w = keys
-        .iter()
-        .zip(policies())
-        .map(|(key, policy)| policy.w.unwrap_or_else(|| default_w(key)))
-        .max();
-    let dw = policies()
-        .map(|policy| policy.dw.unwrap_or(routing.dw))
-        .max();
+    }
     Quorums {
-        r: r.or(asked.r).unwrap_or(routing.r),
-        w: asked.w.or(w).unwrap_or(routing.w),
-        dw: asked.dw.or(dw).unwrap_or(routing.dw),
-        request_timeout_ms: asked.timeout_ms.unwrap_or(routing.request_timeout_ms),
+        r,
+        w: chosen.w.or(w).unwrap_or(routing.w),
+        dw: chosen.dw.or(dw).unwrap_or(routing.dw),
+        request_timeout_ms: chosen.timeout_ms.unwrap_or(routing.request_timeout_ms),
         is_strong,
     }
-}
-
-/// The greatest R of the keys. If all of them allow available reads, it is at most the reachable owners of each.
-fn read_quorum<'k>(
-    worker: &Worker,
-    keys: impl Iterator<Item = (&'k Key, u8, bool)> + Clone,
-) -> Option<u8> {
-    let r = keys.clone().map(|(_, r, _)| r).max()?;
-    if !keys.clone().all(|(.., is_available)| is_available) {
-        return Some(r);
-    }
-    let (routing, keyspace) = (worker.node.routing(), &worker.node.keyspace);
-    let reachable =
-        keys.map(|(key, ..)| routing.owners_up(routing.route(keyspace.partition_of(&key.name))));
-    Some(reachable.fold(r, |r, owners| r.min(owners.max(1) as u8)))
 }
 
 /// Starts the batches that can start, once every connection that is ready has queued its job.
@@ -323,6 +305,8 @@ async fn run(
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
         split(running, &mut jobs, &attempt.failed_partitions);
+        // The reason for the failure decides how the next attempt differs. A *sloppy* one accepts coordinators that are
+        // not seated. A conflict needs no pause, because the next attempt waits for the locks.
         if error == STRONG_KEY {
             is_strong = true;
         } else if error == UNSEATED && !awaits_seats(node, &jobs, &attempt.failed_partitions) {

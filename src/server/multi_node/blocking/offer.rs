@@ -146,7 +146,7 @@ impl Offer {
         }
         let job = Job {
             blocked: Some(Arc::clone(call)),
-            ..transaction::job(sub, vec![argv.into()])
+            ..transaction::new_job(sub, vec![argv.into()])
         };
         transaction::run_command(sub, job).await
     }
@@ -161,7 +161,7 @@ impl Offer {
                 report_calls(&worker.node, &worker.stats, sub.session, &served.calls);
                 served.reply
             }
-            Some(Err(error)) => transaction::refusal(sub, &error),
+            Some(Err(error)) => transaction::refuse(sub, &error),
             None => own,
         }
     }

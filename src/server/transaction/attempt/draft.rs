@@ -1,0 +1,256 @@
+//! The first half of an attempt: runs the jobs on copies until one run has read only real values. That run is the
+//! *draft* of the commit. A script shows its keys only by running, so this can take several rounds of locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::observers::{count_remote_subscribers, needs_place};
+use super::{Attempt, CommitKind, Drafted, Setback};
+use crate::commands::{Complete, RunResult, Trial, Workspace, is_listing};
+use crate::node::transaction::{Query, Replica};
+use crate::protocol::transaction::Key;
+use crate::protocol::transaction::commit::{Outcome, failure};
+use crate::protocol::transaction::message::{Answer, CONTENDED, Snapshot, Step, UNANSWERED};
+use crate::types::planted::{Wrong, inject};
+use crate::types::{NodeId, PartitionId};
+use crate::worker::transactions::{Finish, Question, Queued};
+
+/// The time limit for finding all keys of an attempt. It stops a script that uses different keys in each run. It is at
+/// least six times the limit of one run.
+const DISCOVERY_MAX: Duration = Duration::from_secs(30);
+
+/// While the connection lists keys, the attempt renews its lease this often.
+const LISTING_RENEWAL: Duration = Duration::from_millis(100);
+
+/// Whether the declared keys are locked when a run begins.
+#[derive(Clone, Copy)]
+enum Locks {
+    NotTaken,
+    Held,
+}
+
+impl Attempt {
+    /// Runs the jobs on copies. A run guesses the values of the keys that are not locked, and the numbers of
+    /// subscribers. This fetches the real ones, and repeats the run until it completes with no wrong guess. Only the
+    /// first run may precede the locks of the declared keys.
+    pub(super) async fn draft(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+    ) -> Result<(Workspace, Drafted), Outcome> {
+        let worker = Rc::clone(&self.worker);
+        let (node, mut began) = (&worker.node, worker.node.clock.now());
+        let writers = worker.transactions.writers.borrow().clone();
+        let replica = Replica::of(node).map(|it| it.with_writers(writers));
+        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        workspace.clock.is_strong = self.terms.is_strong;
+        workspace.serves_blocked =
+            self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
+        if let [only] = jobs.as_mut_slice() {
+            self.survey(only, &mut workspace).await?;
+        }
+        if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
+            if let Some(drafted) = self.try_run(jobs, &mut workspace, Locks::NotTaken).await? {
+                return Ok((workspace, drafted));
+            }
+            self.avoid_guesses(jobs.iter().flat_map(|queued| &queued.keys));
+        }
+        let declared = jobs.iter().flat_map(|queued| &queued.keys);
+        let declared: BTreeSet<&Key> = declared
+            .filter(|it| !workspace.snapshots.contains_key(it))
+            .collect();
+        let declared = declared
+            .into_iter()
+            .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
+        let snapshots = self.lock(declared.collect()).await?;
+        workspace.learn(snapshots);
+        workspace.read_clock(node);
+        let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
+        let mut is_first_listing = self.surveyed.is_some();
+        let script_limit = Duration::from_millis(node.config.load().client.script_timeout_ms);
+        while node.clock.now() < began + DISCOVERY_MAX.max(6 * script_limit) {
+            // The copies may have shown that the run needs a longer lease.
+            self.lock(Vec::new()).await?;
+            let stopped_before = stopped(jobs);
+            if let Some(drafted) = self.try_run(jobs, &mut workspace, Locks::Held).await? {
+                return Ok((workspace, drafted));
+            }
+            // A single listing of a large partition can take longer than all discovery.
+            if stopped(jobs) > stopped_before || std::mem::take(&mut is_first_listing) {
+                began = node.clock.now();
+            }
+        }
+        Err(Outcome::Refused(CONTENDED.to_owned()))
+    }
+
+    /// Runs the jobs once, and locks the keys that the commit cannot lock. `None`: the run does not count, and another
+    /// must follow.
+    async fn try_run(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+        workspace: &mut Workspace,
+        locks: Locks,
+    ) -> Result<Option<Drafted>, Outcome> {
+        // Without locks, an error or a query may come from a stale copy, so only a run under locks reports one.
+        let is_locked = matches!(locks, Locks::Held);
+        let worker = Rc::clone(&self.worker);
+        let (node, started) = (&worker.node, worker.node.clock.now());
+        let trial = workspace.run(node, &worker.stats, jobs.iter().map(|queued| &queued.job));
+        self.running += node.clock.now() - started;
+        let (wanted, guessed, result) = match trial {
+            Ok(Trial::Ran {
+                wanted,
+                guessed,
+                result,
+            }) if is_locked || !wanted.is_empty() => (wanted, guessed, result),
+            Ok(Trial::Asks(index, query)) if is_locked => {
+                match (self.surveyed, jobs.first_mut()) {
+                    (Some(seat), Some(only)) if is_listing_query(&query) => {
+                        self.list(only, seat, query).await?;
+                    }
+                    _ => jobs.remove(index).finish(Finish::Asks(query)),
+                }
+                return Ok(None);
+            }
+            Err(error) if is_locked => return Err(Outcome::Refused(error)),
+            _ => return Ok(None),
+        };
+        // A listed key may have expired since. The run after its lock leaves it out.
+        let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
+        let commit = match &result {
+            // A place among the messages needs the locks. This node's seat takes them at once.
+            Some(RunResult::Complete(complete))
+                if !self.is_local(PartitionId(0)) && needs_place(node, jobs, complete) =>
+            {
+                None
+            }
+            Some(RunResult::Complete(complete))
+                if guessed.is_empty() && self.is_current(workspace) =>
+            {
+                self.commit_with_guesses(jobs, workspace, complete, &wanted)
+            }
+            _ => None,
+        };
+        let mut drafted = match (result, commit) {
+            (Some(RunResult::Complete(complete)), Some(commit)) => Drafted {
+                complete,
+                unlocked: wanted,
+                commit,
+            },
+            (result, _) => {
+                let (snapshots, counted) = tokio::join!(
+                    self.lock(wanted),
+                    count_remote_subscribers(&worker, guessed)
+                );
+                let guessed_right =
+                    workspace.learn(snapshots?) && counted.values().all(|it| *it == 0);
+                inject!(Wrong::UndeclaredKeysAreAssumed, guessed_right = true);
+                workspace.audiences.extend(counted);
+                let Some(complete) = self.accept(jobs, workspace, result.filter(|_| guessed_right))
+                else {
+                    return Ok(None);
+                };
+                let commit = self.commit_with_guesses(jobs, workspace, &complete, &[]);
+                Drafted {
+                    complete,
+                    unlocked: Vec::new(),
+                    commit: commit.unwrap_or(CommitKind::Stepwise),
+                }
+            }
+        };
+        let is_held = self
+            .observers
+            .hold(node, jobs, workspace, &mut drafted.complete)
+            .await;
+        Ok(is_held.then_some(drafted))
+    }
+
+    /// Takes the result of a run whose keys are locked now, if its guesses were right. `None`: another run must follow.
+    fn accept(
+        &self,
+        jobs: &mut [Queued],
+        workspace: &mut Workspace,
+        result: Option<RunResult>,
+    ) -> Option<Complete> {
+        match result {
+            Some(RunResult::Complete(complete)) if self.is_current(workspace) => {
+                return Some(complete);
+            }
+            Some(RunResult::Stopped(script)) => {
+                let queued = jobs
+                    .get_mut(script.job)
+                    .expect("the run has had these jobs");
+                script.record_in(&mut queued.job);
+            }
+            None if !workspace.clock.is_worth_renewing() => {}
+            Some(RunResult::Complete(_)) | None => workspace.read_clock(&self.worker.node),
+        }
+        None
+    }
+
+    /// Prepares the seat of the only partition, if the job lists its keys there.
+    async fn survey(
+        &mut self,
+        queued: &mut Queued,
+        workspace: &mut Workspace,
+    ) -> Result<(), Outcome> {
+        let Some(locks) = queued.lister.as_ref().map(|it| it.locks) else {
+            return Ok(());
+        };
+        Arc::make_mut(&mut queued.job.answers).retain(|query, _| !is_listing_query(query));
+        if locks {
+            self.locked.insert(PartitionId(0));
+            workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
+        }
+        let answers = self
+            .send(vec![(PartitionId(0), Step::Survey { locks })])
+            .await;
+        if let [(_, Answer::Surveyed { seat })] = *answers {
+            self.surveyed = Some(seat);
+        }
+        failure(&answers).map_or(Ok(()), Err)
+    }
+
+    /// Has the job's connection run a listing at that seat.
+    async fn list(
+        &mut self,
+        queued: &mut Queued,
+        seat: NodeId,
+        query: Query,
+    ) -> Result<(), Outcome> {
+        let (reply, mut replied) = oneshot::channel();
+        let lister = queued.lister.as_ref().expect("the job has surveyed");
+        // If the connection has gone, or has not taken an earlier attempt's question, this drops `reply`.
+        let _ = lister.questions.try_send(Question {
+            query: query.clone(),
+            seat,
+            reply,
+        });
+        loop {
+            match tokio::time::timeout(LISTING_RENEWAL, &mut replied).await {
+                Ok(Ok(answer)) => {
+                    Arc::make_mut(&mut queued.job.answers).insert(query, answer);
+                    return Ok(());
+                }
+                Ok(Err(_)) => {
+                    self.setback = Setback::Fault;
+                    return Err(Outcome::Restart(UNANSWERED.to_owned()));
+                }
+                Err(_) => {
+                    let renewals = self
+                        .locked
+                        .iter()
+                        .map(|at| (*at, Step::Lock { keys: Vec::new() }));
+                    failure(&self.send(renewals.collect()).await).map_or(Ok(()), Err)?;
+                }
+            }
+        }
+    }
+}
+
+fn is_listing_query(query: &Query) -> bool {
+    query.1.first().is_some_and(|name| is_listing(name))
+}

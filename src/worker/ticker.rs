@@ -1,0 +1,87 @@
+//! Times the requests that wait for other nodes. They share one tick of 10 ms, so that no request needs a timer of its
+//! own. The tick stops while nothing waits.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+use super::Worker;
+use crate::env::clock::sleep;
+use crate::replication::PendingReplies;
+
+#[derive(Default)]
+pub(super) struct Ticker {
+    /// Starts the ticks when a request begins to wait.
+    wanted: Notify,
+    /// How late the last tick was. It estimates how long requests wait before they are read.
+    late_us: Cell<u64>,
+}
+
+impl Worker {
+    /// Waits until a batch is settled, or its time is up.
+    pub(crate) async fn settle(&self, pending: &mut PendingReplies, deadline: Instant) {
+        if pending.wants_disk() {
+            // The peers fsync meanwhile.
+            let left = deadline.saturating_duration_since(self.node.clock.now());
+            if self.node.fsynced(Some(left)).await {
+                pending.own_synced();
+            }
+        }
+        std::future::poll_fn(|context| {
+            let mut plane = self.plane.borrow_mut();
+            let now = self.node.clock.now();
+            let polled = plane.poll(pending, (now, deadline), context);
+            if plane.take_asking() {
+                self.want_fan_out();
+            }
+            if polled.is_pending() {
+                self.start_ticker();
+            }
+            polled
+        })
+        .await;
+    }
+
+    /// Starts the ticker, which checks waiting requests and held acknowledgements.
+    pub(crate) fn start_ticker(&self) {
+        self.ticker.wanted.notify_one();
+    }
+
+    /// Runs the one timer that all waiting requests share.
+    pub(crate) async fn run_ticker(self: Rc<Self>) {
+        const STEP: Duration = Duration::from_millis(10);
+        // Allows for timers being rounded up to whole milliseconds.
+        const ON_TIME: Duration = Duration::from_millis(12);
+        loop {
+            if !self.plane.borrow().is_waited_for() {
+                self.ticker.wanted.notified().await;
+            }
+            let began = self.node.clock.now();
+            sleep(STEP).await;
+            let now = self.node.clock.now();
+            let took = now.saturating_duration_since(began);
+            let late = took.saturating_sub(ON_TIME);
+            self.ticker.late_us.set(late.as_micros() as u64);
+            let plane = &mut *self.plane.borrow_mut();
+            // Every connection may be waiting for a node that is marked down by now.
+            plane.refresh(&mut self.write_batch.borrow_mut());
+            if plane.check_stalls() {
+                self.want_fan_out();
+            }
+            plane.wake_due(now);
+        }
+    }
+
+    /// Records the latency of a batch that was read at `read_at`, with one clock reading. Only a cluster needs this, to
+    /// throttle its background work.
+    pub(crate) fn record_latency(&self, read_at: Instant) {
+        if self.plane.borrow().view.alone || self.spread.is_special(self.number) {
+            return;
+        }
+        let took = self.node.clock.now().saturating_duration_since(read_at);
+        let took = took.as_micros() as u64;
+        self.stats.answered(took + self.ticker.late_us.get());
+    }
+}
