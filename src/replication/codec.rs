@@ -15,6 +15,10 @@
 //!   ReadAnswer  items
 //!     item      number * 4 + result, then one log entry unless the result is `Equal`
 //! ```
+//!
+//! A frame is a header, optional *extensions* and a body. An extension is a tagged field that an older release skips.
+//! Each `put_` function appends to a buffer, and its `take_` counterpart consumes from a reader. Requests are numbered
+//! per link, and an answer carries the number of its request.
 
 pub(crate) mod epochs;
 pub(crate) mod forwarded;
@@ -66,6 +70,7 @@ pub(super) const READS_STRICT: u8 = 64;
 /// A forwarded command, borrowed from its frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandItem<'a> {
+    /// Any of the flags above.
     pub(super) flags: u8,
     /// The client's RESP version: 2 or 3.
     pub(crate) protocol: u8,
@@ -84,6 +89,7 @@ pub(crate) struct CommandItem<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Words<'a> {
     pub(super) count: u64,
+    /// Exactly `count` words, each after its length.
     bytes: &'a [u8],
 }
 
@@ -200,16 +206,17 @@ pub(crate) enum DigestReply {
     /// It holds no record.
     Nothing = 2,
     /// A large collection that differs. Its causal history follows, without elements.
-    Heard = 3,
+    History = 3,
 }
 
-/// A digest to compare.
+/// One request of a read frame. Its [`Purpose`] says which of the other fields count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadItem<'a> {
     pub(super) purpose: Purpose,
     pub(super) place: Place,
     pub(super) database: Database,
     pub(super) key: &'a [u8],
+    /// A hash of the versions in the sender's copy. 0: it has none.
     pub(super) digest: u64,
 }
 
@@ -223,6 +230,11 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub(super) fn take_bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
     let length = reader.varint()?;
     reader.bytes(length)
+}
+
+/// Returns a decoded value, unless bytes are left after it.
+pub(super) fn finish<T>(reader: &Reader<'_>, value: T) -> Result<T, Malformed> {
+    reader.is_empty().then_some(value).ok_or(Malformed)
 }
 
 pub(super) fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
@@ -360,18 +372,18 @@ pub(super) fn take_answer<'a>(
 }
 
 #[inline]
-pub(super) fn put_digest_reply(out: &mut Vec<u8>, number: u64, said: DigestReply) {
-    put_varint(out, number << 2 | said as u64);
+pub(super) fn put_digest_reply(out: &mut Vec<u8>, number: u64, reply: DigestReply) {
+    put_varint(out, number << 2 | reply as u64);
 }
 
 #[inline]
 pub(super) fn take_digest_reply(reader: &mut Reader<'_>) -> Result<(u64, DigestReply), Malformed> {
     let both = reader.varint()?;
-    let said = match both & 3 {
+    let reply = match both & 3 {
         0 => DigestReply::Equal,
         1 => DigestReply::Differs,
         2 => DigestReply::Nothing,
-        _ => DigestReply::Heard,
+        _ => DigestReply::History,
     };
-    Ok((both >> 2, said))
+    Ok((both >> 2, reply))
 }

@@ -1,6 +1,14 @@
-//! `DataPlane`: one worker's peer links and pending requests.
+//! `DataPlane`: one worker's side of the cluster as a coordinator. It has a [`Link`] to each peer, and the routing
+//! table under which the worker's commands run. It never leaves the worker's thread, and does no I/O.
 //!
-//! It never leaves the worker's thread. It wakes the tasks that wait for requests when answers arrive.
+//! The worker drives it in a cycle:
+//!
+//! 1. [`DataPlane::refresh`] adopts the latest routing table before a batch of commands.
+//! 2. The commands queue requests on the links, and their writes in the worker's write batch.
+//! 3. [`DataPlane::flush`] turns both into frames, once for each commit group. [`DataPlane::write`] hands them over.
+//! 4. [`DataPlane::received`] stores the peers' answers on the links, where the waiting replies find them.
+//!
+//! A write that a peer will never acknowledge goes to that peer's *missed list*, from which repair sends it later.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,9 +16,9 @@ use std::time::Duration;
 
 use super::codec::Malformed;
 use super::codec::framing::Marks;
-use super::codec::operations::{given_up, name_actors, stamps, take_ack};
+use super::codec::operations::{learn_actors, list_missed, stamps, take_ack};
 use super::early_replies::EarlyReplies;
-use super::link::in_flight::Standing;
+use super::link::in_flight::Status;
 use super::link::{DeliveryStatus, Link, ReplicaAnswer};
 use super::pipeline::Item;
 use super::quorum::acks::HeldAck;
@@ -30,15 +38,18 @@ pub struct DataPlane {
     pub(crate) node: Arc<Node>,
     /// The routing table for the current pipeline batch. The field keeps its released name.
     pub view: Arc<RoutingTable>,
+    /// By node index. It only grows, and the entry of this node is unused.
     links: Vec<Link>,
-    /// The links used since the last commit group. Only these can have frames to send or operations to abandon.
+    /// The links used since the last commit group, which are exactly those with `Link::flush_due` set. Only these can
+    /// have frames to send or operations to abandon.
     pub(super) flush_due: Vec<NodeIndex>,
     /// The limit on in-flight bytes per peer. Requests that would add more are refused.
     pub(super) in_flight_bytes_max: usize,
     /// The worker serves large requests. On other workers, a few long messages do not count towards the limit.
     pub(crate) is_bulk: bool,
-    /// Copy of the table of actors, by index.
+    /// A prefix of the node's table of actors, which only grows. The copy saves a lock for each digest.
     pub(super) actors: Vec<Actor>,
+    /// The tasks that wait for answers (`wakeups.rs`).
     pub(crate) waiting: Vec<Waiting>,
     /// Empty lists of pending replies, kept for reuse.
     pub(super) spare_lists: Vec<Vec<Item>>,
@@ -116,14 +127,14 @@ impl DataPlane {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
             self.early.adopt(&newest);
             self.is_free_of_intents = false;
-            for (place, node) in newest.nodes.iter().enumerate().skip(1) {
-                let to = NodeIndex(place as u16);
+            for (index, node) in newest.nodes.iter().enumerate().skip(1) {
+                let to = NodeIndex(index as u16);
                 // This marks every link as used, because the new table may require abandoning its operations.
                 let link = self.link(to);
                 if !node.reachable {
                     // A request that was sent although the peer was marked down waits for its reply.
                     if before.is_reachable(to) {
-                        link.abandoned();
+                        link.abandon_requests();
                     }
                     continue;
                 }
@@ -152,6 +163,7 @@ impl DataPlane {
         }
     }
 
+    /// Copies the actors that the node has met since the last call.
     pub(super) fn refresh_actors(&mut self) {
         let keyspace = &self.node.keyspace;
         if keyspace.actors_met() > self.actors.len() {
@@ -183,11 +195,11 @@ impl DataPlane {
 
     #[inline(never)]
     fn mark_link(&mut self, to: NodeIndex) {
-        let place = usize::from(to.0);
-        if place >= self.links.len() {
-            self.links.resize_with(place + 1, Link::default);
+        let index = usize::from(to.0);
+        if index >= self.links.len() {
+            self.links.resize_with(index + 1, Link::default);
         }
-        if let Some(link) = self.links.get_mut(place) {
+        if let Some(link) = self.links.get_mut(index) {
             link.flush_due = true;
             self.flush_due.push(to);
         }
@@ -238,7 +250,7 @@ impl DataPlane {
 
     /// The most unacknowledged bytes of any peer that is up.
     pub fn most_unacknowledged_bytes(&self) -> usize {
-        let peers = (1..self.links.len()).map(|place| NodeIndex(place as u16));
+        let peers = (1..self.links.len()).map(|index| NodeIndex(index as u16));
         let up = peers.filter(|to| self.is_up(*to));
         up.map(|to| self.unacknowledged_bytes(to))
             .max()
@@ -287,6 +299,7 @@ impl DataPlane {
         link.is_some_and(|link| link.lags || link.rebuilding_until_us > self.batch_us)
     }
 
+    /// Whether so much is in flight to the peer that new requests must wait.
     #[inline]
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
         let (link, limit) = (self.link_of(to), self.in_flight_bytes_max);
@@ -295,14 +308,14 @@ impl DataPlane {
         })
     }
 
-    /// Takes the answer to a digest read. If `last` is set, an unanswered read is abandoned.
-    pub(super) fn take_compared(
+    /// Takes the answer to a digest read. If `timed_out` is set, an unanswered read is abandoned.
+    pub(super) fn take_read_answer(
         &mut self,
         to: NodeIndex,
         number: u64,
-        last: bool,
-    ) -> Standing<ReplicaAnswer> {
-        self.link(to).reads.take(number, last)
+        timed_out: bool,
+    ) -> Status<ReplicaAnswer> {
+        self.link(to).reads.take(number, timed_out)
     }
 
     /// Handles a new connection to a peer.
@@ -394,6 +407,7 @@ impl DataPlane {
         used.any(|link| link.commands.pending_bytes() > 0)
     }
 
+    /// Encodes the requests of the links that are due, and returns whether any link has output.
     fn flush_links(&mut self, header: &Header) -> bool {
         let now_us = self.node.mono_us();
         self.follow_lease(now_us);
@@ -407,14 +421,14 @@ impl DataPlane {
             if node.replication.zone_lag.is_measured() {
                 link.update_gauge(now_us, || node.replication.zone_lag.register(*to));
             }
-            let speaks = !link.out.is_empty();
-            if speaks {
+            let has_output = !link.out.is_empty();
+            if has_output {
                 node.heartbeats().asked(*to, now_us);
                 link.silent_since_us.get_or_insert(now_us);
                 any = true;
             }
             // The next group may have to abandon the operations retained for a disconnected peer.
-            link.flush_due = speaks || !link.up && !link.is_idle();
+            link.flush_due = has_output || !link.up && !link.is_idle();
             link.flush_due
         });
         any
@@ -438,30 +452,30 @@ impl DataPlane {
     /// entries become durable with this group.
     fn note_missed(&mut self, write_batch: &mut WriteBatch) {
         let routing = Arc::clone(&self.view);
-        let mut noted = match &mut write_batch.fanout {
+        let mut missed = match &mut write_batch.fanout {
             Some(fanout) => std::mem::take(&mut fanout.missed),
             None => Vec::new(),
         };
         if !self.refused.is_empty() {
             write_batch.parts.forget();
         }
-        let fresh = noted.len();
-        noted.append(&mut self.refused);
+        let fresh = missed.len();
+        missed.append(&mut self.refused);
         for owner in &self.flush_due {
             // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
             let known = routing.node(*owner);
             let is_dialled = known.is_some_and(|known| known.linked && known.reachable);
             let link = self.links.get_mut(usize::from(owner.0));
             if let Some(link) = link.filter(|link| !link.up && !is_dialled) {
-                given_up(*owner, &routing, &link.give_up(), &mut noted);
+                list_missed(*owner, &routing, &link.give_up(), &mut missed);
             }
         }
-        if !noted.is_empty() {
+        if !missed.is_empty() {
             self.node
                 .keyspace
                 .handoff
-                .note(&routing, &noted, write_batch);
-            self.measure_missed(&noted, fresh);
+                .note(&routing, &missed, write_batch);
+            self.measure_missed(&missed, fresh);
         }
     }
 
@@ -475,7 +489,7 @@ impl DataPlane {
         if !self.node.observe(frame.header.hlc) {
             return Err(Malformed);
         }
-        self.link(from).heard();
+        self.link(from).note_frame();
         let now_us = self.node.mono_us();
         self.node.heartbeats().heard(from, now_us);
         self.node.heartbeats().heard_at(from, frame.header.hlc);
@@ -483,30 +497,28 @@ impl DataPlane {
             self.compare_clock(from, frame);
         }
         match frame.header.kind {
-            FrameKind::ACTORS => self.actors_named(from, frame.body)?,
+            FrameKind::ACTORS => {
+                let node = Arc::clone(&self.node);
+                learn_actors(&node, &mut self.link(from).actors, frame.body)?;
+            }
             FrameKind::ACK => {
                 let ack = take_ack(frame)?;
                 if !self.link(from).may_acknowledge(&ack) {
                     return Err(Malformed);
                 }
-                self.link(from).timer.acknowledged(ack.committed, now_us);
+                self.link(from).timer.handle_ack(ack.committed, now_us);
                 self.link(from).note_voter(ack.committed, frame);
-                self.acknowledged(from, ack);
+                self.handle_ack(from, ack);
             }
             FrameKind::ANSWER => {
                 for id in self.link(from).take_answers(frame, now_us)? {
                     self.early.logged.push((from, id));
                 }
             }
-            FrameKind::READ_ANSWER => self.compared(from, frame, write_batch)?,
+            FrameKind::READ_ANSWER => self.handle_read_answers(from, frame, write_batch)?,
             FrameKind::FAREWELL => self.link(from).handle_farewell(),
             _ => {}
         }
         Ok(())
-    }
-
-    fn actors_named(&mut self, from: NodeIndex, body: &[u8]) -> Result<(), Malformed> {
-        let node = Arc::clone(&self.node);
-        name_actors(&node, &mut self.link(from).actors, body)
     }
 }

@@ -3,6 +3,9 @@
 //! The seat reports that it has logged the write, which is the first of the two copies. The entry node's own copy is
 //! the second, if it is *clean* (`Holding::Clean`). The reply arrives with that copy, in its receipt. The report costs
 //! an extra message, so the seat sends it only if it has a high-latency link.
+//!
+//! A *receipt* is the reply of a forwarded write, which the seat sends to the replicas with the write. A copy is clean
+//! if the replica has committed it, and has seen no sign of another seat or of a later sibling.
 
 use super::codec::framing::put_extended;
 use super::codec::{Outcome, put_answer};
@@ -27,6 +30,7 @@ pub(super) struct EarlyReplies {
 }
 
 impl EarlyReplies {
+    /// Takes the round-trip times from a new routing table.
     pub(super) fn adopt(&mut self, routing: &RoutingTable) {
         self.has_long_links = routing
             .nodes
@@ -47,7 +51,7 @@ impl DataPlane {
         &self,
         peer: NodeId,
         pending: &PendingReplies,
-        asks: &[ForwardedRequest],
+        requests: &[ForwardedRequest],
         out: &mut Vec<u8>,
     ) {
         let peer = self.view.index_of(peer);
@@ -58,11 +62,11 @@ impl DataPlane {
                 && copies
                     .iter()
                     .all(|one| one.sent.iter().any(|(to, _)| Some(*to) == peer))
-                && let Some(ask) = asks.get(item.span.asked_from)
-                && ask.id.is_some()
-                && !ask.passed_on
+                && let Some(request) = requests.get(item.span.asked_from)
+                && request.id.is_some()
+                && !request.passed_on
             {
-                put_answer(&mut body, ask.number, Outcome::Logged, &[]);
+                put_answer(&mut body, request.number, Outcome::Logged, &[]);
             }
         }
         if !body.is_empty() {
@@ -87,7 +91,7 @@ impl DataPlane {
         logged.retain(|&(seat, id)| {
             if let Some(reply) = self.node.replication.receipts.take_early(id) {
                 self.link(seat)
-                    .answered(id.number, Answered::Reply(reply.into_vec().into()));
+                    .store_answer(id.number, Answered::Reply(reply.into_vec().into()));
             }
             self.link(seat).commands.is_waiting(id.number)
         });

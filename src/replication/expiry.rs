@@ -2,6 +2,9 @@
 //!
 //! Only the seat's copy has every acknowledged write. The other replicas wait for its delete
 //! (`node::keyspace::expiry`).
+//!
+//! The delete waits for a *grace period* after the expiry time, because an unreachable owner may have extended the TTL.
+//! For the same reason, only the seat publishes the notification of an expired key.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,32 +49,33 @@ impl DataPlane {
             (horizon.collection_grace_ms(now), horizon.keeps_fields())
         };
         let quorum = RemovalQuorum::confirmed(&node);
-        for one in overdue {
-            let mut locked = Locked::new(&node.keyspace, one.database, now, write_batch);
-            locked.lock_at(one.partition);
+        for due in overdue {
+            let mut locked = Locked::new(&node.keyspace, due.database, now, write_batch);
+            locked.lock_at(due.partition);
             // As for a command, the routing table must be current under the lock. Otherwise a node that claims the seat
             // could miss the delete.
             let is_newest = Arc::ptr_eq(&node.routing(), &self.view);
             // A transaction deletes a strong key (`server/transaction/expiry.rs`).
-            if !is_newest || self.expires_by_transaction(&one.key) {
+            if !is_newest || self.expires_by_transaction(&due.key) {
                 continue;
             }
-            if !coordinates(&self.view, one.partition) {
+            if !coordinates(&self.view, due.partition) {
                 drop(locked);
-                let late = WallMs(one.since.0.saturating_add(2 * node.keyspace.grace_ms()));
+                let late = WallMs(due.since.0.saturating_add(2 * node.keyspace.grace_ms()));
                 if node.keyspace.eviction.is_on() && late <= now {
-                    drop_overdue(&node.keyspace, write_batch, one);
+                    drop_overdue(&node.keyspace, write_batch, due);
                 }
                 continue;
             }
-            if !has_quorum(&quorum, &node.keyspace, &one.key) {
+            if !has_quorum(&quorum, &node.keyspace, &due.key) {
                 continue;
             }
             locked.stage.fan_out(true);
             let mut outcome =
-                locked.end(one, self.grace_for(one, grace_ms).max(grace_for_split_ms));
+                locked.end(due, self.grace_for(due, grace_ms).max(grace_for_split_ms));
+            // The collection lives on, but some of its fields may have expired.
             if outcome == Ended::Not && !keeps_fields {
-                match locked.reclaim_fields(&one.key, share) {
+                match locked.reclaim_fields(&due.key, share) {
                     Some(removed) => fields += removed as u64,
                     None => outcome = Ended::Cold,
                 }
@@ -80,11 +84,11 @@ impl DataPlane {
             drop(locked);
             match outcome {
                 Ended::Yes => {
-                    node.keyspace.events.note(EXPIRED, one.database, &one.key);
+                    node.keyspace.events.note(EXPIRED, due.database, &due.key);
                     ended += 1;
                 }
                 Ended::Not => {}
-                Ended::Cold => node.load_soon(one.database, &one.key),
+                Ended::Cold => node.load_soon(due.database, &due.key),
             }
         }
         let expired = &node.keyspace.sums.expired_keys;
@@ -96,16 +100,16 @@ impl DataPlane {
     pub(crate) fn needs_contact_for(&self, overdue: &[Overdue]) -> bool {
         let (node, keyspace) = (&self.node, &self.node.keyspace);
         let (alone, reachable) = (RemovalQuorum::alone(node), RemovalQuorum::reachable(node));
-        overdue.iter().any(|one| {
-            coordinates(&self.view, one.partition)
-                && !self.expires_by_transaction(&one.key)
-                && !alone.allows(keyspace, &one.key)
-                && reachable.allows(keyspace, &one.key)
+        overdue.iter().any(|due| {
+            coordinates(&self.view, due.partition)
+                && !self.expires_by_transaction(&due.key)
+                && !alone.allows(keyspace, &due.key)
+                && reachable.allows(keyspace, &due.key)
         })
     }
 
-    /// Whether expiry need not wait for unreachable members. A single node has none. A cache may lose any key, and needs
-    /// the memory.
+    /// Whether expiry need not wait for unreachable members. A single node has none. A cache may lose any key, and
+    /// needs the memory.
     fn ignores_splits(&self) -> bool {
         if is_planted(Wrong::CopiesEndThemselves) || is_planted(Wrong::StrongExpiresInPlace) {
             return true;
@@ -117,9 +121,9 @@ impl DataPlane {
 
     /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local
     /// key, and the delete would then remove live elements there. So it waits until that write can have arrived.
-    fn grace_for(&self, one: &Overdue, grace_ms: u64) -> u64 {
+    fn grace_for(&self, due: &Overdue, grace_ms: u64) -> u64 {
         let (node, routing) = (&self.node, &self.view);
-        if !routing.is_local(&node.keyspace, &one.key, None) {
+        if !routing.is_local(&node.keyspace, &due.key, None) {
             return grace_ms;
         }
         node.replication.zone_lag.wants_arrivals.notify_one();
@@ -130,7 +134,7 @@ impl DataPlane {
             .load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
-        if routing.reaches_every_zone(one.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
+        if routing.reaches_every_zone(due.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
             RETENTION_MS

@@ -67,6 +67,7 @@ impl FlushQuorum {
             if self.is_strong && !routing.is_majority(id, nodes.iter().copied()) {
                 return Err(NO_MAJORITY.to_owned());
             }
+            // `Some`: only this many nodes can take a copy, which is fewer than W.
             let copies = route
                 .short_of(self.w)
                 .map(|(_, it)| usize::from(it).min(nodes.len()))

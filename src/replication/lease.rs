@@ -1,5 +1,8 @@
-//! The data plane's part in the client lease (`node/clients/lease.rs`): it reads the clocks of peers, and keeps the
-//! writes that a lapse has overtaken from beginning or being restamped.
+//! The data plane's part in the client lease (`node/clients/lease.rs`).
+//!
+//! A load balancer gives up the connections of a node that has paused, and their clients write again elsewhere. The
+//! lease *lapses* when this node notices such a pause, which the clocks of its peers can reveal. An older write must
+//! then neither begin at a peer nor get a new timestamp, or it would supersede the client's later one.
 
 use super::codec::epochs::UPTIME;
 use super::data_plane::DataPlane;
@@ -24,7 +27,8 @@ impl DataPlane {
         }
     }
 
-    /// Call it before a frame gets the date `now_us`, and before a restamp.
+    /// Expires the pending writes if the lease has lapsed since the last call. Call it before a frame gets the date
+    /// `now_us`, and before a restamp.
     #[inline]
     pub(super) fn follow_lease(&mut self, now_us: u64) {
         if ClientLease(&self.node).is_on() {

@@ -15,7 +15,7 @@
 //!
 //! Some names recur in all files. The *entry node* is the node to which the client is connected. An *operation* is one
 //! log entry sent to a replica, and a *group* is all the writes that a worker commits together. A *unit* is an EXEC,
-//! or the writes that a replica must merge together. A flag named `last` means that the request's time is up.
+//! or the writes that a replica must merge together. A *digest* is a hash of a key's versions.
 //!
 //! - `route`: which path a command takes.
 //! - `pipeline`, `quorum`: what its reply waits for.
@@ -24,7 +24,9 @@
 //! - `replica`, `rpc`: the replica's side, and internal requests.
 //! - `early_replies`: one round trip on long links.
 //! - `lease`: writes that a load balancer may have given up.
-//! - `expiry`: expiry of collections.
+//! - `transaction`: the steps of a transaction at a seat.
+//! - `stalls`, `shedding`: silent and slow peers.
+//! - `expiry`, `flush_quorum`, `search`, `zone_lag`: the rules of those features that concern several nodes.
 //! - `codec`: the wire format.
 
 mod codec;

@@ -22,7 +22,7 @@ use super::data_plane::DataPlane;
 use super::link::in_flight::ReplyBytes;
 use super::quorum::read_batch::ReadBatch;
 use super::quorum::read_before_write::Consulted;
-use super::quorum::write::written;
+use super::quorum::write::settle_write;
 use crate::node::LOG_FAILED;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::receipts::Repeat;
@@ -79,13 +79,13 @@ pub struct RetryState {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Settled {
     /// The reply already in the output is final.
-    Stands,
+    Final,
     /// This reply replaces it.
     Reply(ReplyBytes),
     /// This error replaces it.
     Error(String),
     /// The read was stale, and runs again on the repaired copy. A forwarded one runs again without a witness.
-    Again,
+    Stale,
     /// The request did not run, and is routed again.
     Retry,
     /// An internal request never left, or its peer stopped without running it.
@@ -113,11 +113,12 @@ const MANY: usize = 32;
 /// The pending replies of one pipeline batch.
 #[derive(Debug, Default)]
 pub struct PendingReplies {
+    /// In request order. A request may have several items, which then share its span.
     pub(super) items: Vec<Item>,
     /// The reads that are confirmed together. They have no items, unless they fall back.
     pub(super) reads: Option<Box<ReadBatch>>,
     pub(super) order: Order,
-    /// The outcomes of the first items, by index. Items settle in order.
+    /// The outcomes of the first items, by index. Items settle in order, so it is never longer than `items`.
     pub(super) settled: Vec<Settled>,
     /// The replies that wait outside the output: those from other nodes, and those of deferred requests.
     gathered: Gathered,
@@ -125,14 +126,15 @@ pub struct PendingReplies {
     /// The indexes of the forwarded writes whose answers were lost, and may be recovered from receipts.
     lost: Vec<usize>,
     /// Published messages that peers have not confirmed yet, as node and request number.
-    pub(super) told: Vec<(NodeIndex, u64)>,
+    pub(super) pushes: Vec<(NodeIndex, u64)>,
+    /// Set if a quorum of peers must know of the batch's last published message (`publish.rs`).
     registering: Option<Box<Registering>>,
 }
 
 impl PendingReplies {
     /// Whether nothing is pending.
     pub fn is_empty(&self) -> bool {
-        self.items.is_empty() && self.told.is_empty() && self.reads.is_none()
+        self.items.is_empty() && self.pushes.is_empty() && self.reads.is_none()
     }
 
     /// Frees the room for more than so many requests.
@@ -149,12 +151,13 @@ impl PendingReplies {
         }
     }
 
+    /// Adds a wait that belongs to no session.
     pub(crate) fn push(&mut self, waits: Waits, span: Span) {
-        self.push_of(waits, span, SavedSession::default());
+        self.push_with_session(waits, span, SavedSession::default());
     }
 
     #[inline]
-    pub(super) fn push_of(&mut self, waits: Waits, span: Span, asked: SavedSession) {
+    pub(super) fn push_with_session(&mut self, waits: Waits, span: Span, asked: SavedSession) {
         if self.items.len() == FEW {
             self.items.reserve(MANY - FEW);
         }
@@ -162,7 +165,7 @@ impl PendingReplies {
     }
 
     /// Sets the session state of the last item. An EXEC keeps its commands.
-    pub(super) fn ask_last(&mut self, asked: SavedSession) {
+    pub(super) fn save_session(&mut self, asked: SavedSession) {
         if let Some(item) = self.items.last_mut() {
             let unit = item.asked.unit.take().or(asked.unit);
             item.asked = SavedSession { unit, ..asked };
@@ -170,7 +173,7 @@ impl PendingReplies {
     }
 
     /// Saves the commands and watched keys of the last item, an EXEC.
-    pub(super) fn keep_last(&mut self, queue: Queue, watched: Vec<Watched>) {
+    pub(super) fn save_exec(&mut self, queue: Queue, watched: Vec<Watched>) {
         if let Some(item) = self.items.last_mut() {
             item.asked.unit = Some(Box::new((Some(queue), watched)));
         }
@@ -221,7 +224,7 @@ impl PendingReplies {
         if let Some(reads) = given_up.reads {
             reads.forget(plane);
         }
-        for (to, number) in given_up.told {
+        for (to, number) in given_up.pushes {
             plane.link(to).commands.forget(number);
         }
     }
@@ -257,11 +260,7 @@ impl PendingReplies {
         self.order = Order::default();
         let answer = |settled| match settled {
             Settled::Reply(reply) => Some(reply.into_boxed_slice()),
-            Settled::Stands
-            | Settled::Error(_)
-            | Settled::Again
-            | Settled::Retry
-            | Settled::Unsent => None,
+            _ => None,
         };
         self.settled.drain(..).map(answer).collect()
     }
@@ -328,12 +327,12 @@ impl PendingReplies {
         }
     }
 
-    /// Processes the answers so far, and returns whether all replies are settled. `last` means that the time is up, so
-    /// open requests end.
-    pub(super) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
+    /// Processes the answers so far, and returns whether all replies are settled. `timed_out` means that the time is
+    /// up, so open requests end.
+    pub(super) fn advance(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
         // The batch comes first, because its fallback adds items.
         if let Some(mut reads) = self.reads.take() {
-            if !reads.advance(plane, last) {
+            if !reads.advance(plane, timed_out) {
                 self.reads = Some(reads);
                 return false;
             }
@@ -344,30 +343,33 @@ impl PendingReplies {
             self.settled.reserve(self.items.len());
         }
         while let Some([item, later @ ..]) = self.items.get_mut(self.settled.len()..) {
-            let is_late = last && !self.overtime.is_renewed();
-            let last =
+            // After the timeout, an item goes on waiting if a live peer still owes its answer (`overtime.rs`).
+            let is_late = timed_out && !self.overtime.is_renewed();
+            let timed_out =
                 is_late && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
             let mut is_lost = false;
             let settled = match &mut item.waits {
-                Waits::Written { copies, wanted } => written(plane, copies, *wanted, last),
+                Waits::Written { copies, wanted } => {
+                    settle_write(plane, copies, *wanted, timed_out)
+                }
                 Waits::Read(read) => read
-                    .advance(plane, last, is_late, || {
+                    .advance(plane, timed_out, is_late, || {
                         self.order.has_unlisted_write || precedes_write(later)
                     })
-                    .map(|it| self.order.kept_read(read.partitions(), it)),
-                Waits::Majority(write) => write.advance(plane, last),
+                    .map(|it| self.order.order_read(read.partitions(), it)),
+                Waits::Majority(write) => write.advance(plane, timed_out),
                 Waits::Votes(votes) => votes
                     .advance(
                         plane,
-                        last,
+                        timed_out,
                         later.iter_mut().filter_map(|it| it.waits.votes_mut()),
                     )
-                    .map(|it| self.order.kept_read(std::iter::once(votes.partition), it)),
-                Waits::Before(asked) => asked.advance(plane, last).then_some(Settled::Stands),
-                Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, last),
+                    .map(|it| self.order.order_read(std::iter::once(votes.partition), it)),
+                Waits::Consult(asked) => asked.advance(plane, timed_out).then_some(Settled::Final),
+                Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, timed_out),
                 Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
-                Waits::Retry { .. } => Some(self.overtime.await_retry(plane, last)),
-                Waits::TooFewNodes { error, .. } if last => {
+                Waits::Retry { .. } => Some(self.overtime.await_retry(plane, timed_out)),
+                Waits::TooFewNodes { error, .. } if timed_out => {
                     plane.fail_fast();
                     Some(Settled::Error(std::mem::take(error)))
                 }
@@ -380,21 +382,21 @@ impl PendingReplies {
                         &self.order,
                         &mut self.overtime,
                         is_exec,
-                        last,
+                        timed_out,
                         &mut is_lost,
                     )
                     .map(|it| {
                         self.order
-                            .kept(sent.write, sent.number, &sent.partitions, it)
+                            .order_forwarded(sent.write, sent.number, &sent.partitions, it)
                     })
-                    .map(|it| forwarded::bounded(it, &mut self.gathered))
+                    .map(|it| forwarded::bound_reply(it, &mut self.gathered))
                 }
             };
             let Some(mut settled) = settled else {
                 return false;
             };
             if item.asked.repeat.is_some() {
-                settled = lost::of_repeat(plane, settled);
+                settled = lost::mask_repeat_error(plane, settled);
             }
             if is_lost {
                 self.lost.push(self.settled.len());
@@ -403,7 +405,7 @@ impl PendingReplies {
             }
             self.settled.push(settled);
         }
-        self.is_publish_done(plane, last)
+        self.advance_pushes(plane, timed_out)
     }
 
     /// The replacement replies that are errors or null. An error that the wait itself produced is given as `-`.
@@ -437,8 +439,9 @@ impl PendingReplies {
         self.gathered = Gathered::default();
         self.lost.clear();
         self.order = Order::default();
-        let plain = settled.iter().all(|one| matches!(one, Settled::Stands));
-        if !plain {
+        // If no reply has changed, as for writes at their seat, the output needs no copy.
+        let is_unchanged = settled.iter().all(|one| matches!(one, Settled::Final));
+        if !is_unchanged {
             let old = std::mem::take(output);
             // Most forwarded replies are a status or a number.
             output.reserve(old.len() + 8 * items.len());
@@ -460,7 +463,7 @@ impl PendingReplies {
                     _ => (start == to, Consulted::default()),
                 };
                 let asked = item.asked;
-                let how = |compared| RetryState {
+                let state = |compared| RetryState {
                     compared,
                     refused,
                     consulted,
@@ -468,11 +471,11 @@ impl PendingReplies {
                     asked,
                 };
                 match settled {
-                    Settled::Stands => output.extend_from_slice(part(start..to)),
-                    Settled::Retry | Settled::Unsent => again(item.span, how(false), output),
+                    Settled::Final => output.extend_from_slice(part(start..to)),
+                    Settled::Retry | Settled::Unsent => again(item.span, state(false), output),
                     // Rerun a silent command too, because it may now have something to write. A forwarded read has
                     // compared nothing with this node's copy.
-                    Settled::Again => again(item.span, how(!refused), output),
+                    Settled::Stale => again(item.span, state(!refused), output),
                     _ if silent => {}
                     Settled::Reply(reply) => append_reply(output, &reply),
                     Settled::Error(text) => error(&text, output),

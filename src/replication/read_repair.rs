@@ -2,8 +2,14 @@
 //!
 //! Each side merges the other's versions. A key that is not fully in memory can be neither merged nor compared, so its
 //! answer is deferred until it is loaded.
+//!
+//! A replica that differs answers with its record and its *floor*, the times up to which it has seen every write. A
+//! local version that is below the floor and missing from the record was deleted, so the merge drops it. For a large
+//! collection, the replica sends only its causal history (`collections.rs`).
 
 pub(crate) mod collections;
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::codec::epochs::{DIGESTS, LOCKED, PROMISES, UNHEARD, take_number_list, take_promises};
 use super::codec::operations::record_entry;
@@ -22,13 +28,13 @@ use crate::resp::gathered_bytes_max;
 use crate::types::{ActorIndex, Database};
 use crate::version::Floor;
 use crate::version::wire::Reader;
-use collections::Ahead;
+use collections::PeerHistory;
 
 /// A replica's answer, deferred until its key is loaded from disk.
 #[derive(Debug)]
 pub struct DeferredAnswer {
     number: u64,
-    told: ReplicaAnswer,
+    answer: ReplicaAnswer,
     database: Database,
     key: Box<[u8]>,
     entry: Box<[u8]>,
@@ -62,21 +68,22 @@ impl DataPlane {
             // The read was abandoned.
             return true;
         }
-        let compared = self.differs(from, &late.entry, &late.actors, &late.floor, write_batch);
+        let compared =
+            self.merge_and_repair(from, &late.entry, &late.actors, &late.floor, write_batch);
         // The entry was validated on arrival.
         let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
             return false;
         };
-        let told = ReplicaAnswer {
+        let answer = ReplicaAnswer {
             compared,
-            ..late.told.clone()
+            ..late.answer.clone()
         };
-        self.link(from).compared(late.number, told);
+        self.link(from).store_read_answer(late.number, answer);
         true
     }
 
     /// Handles a frame of answers to digest reads: merges the records that differ, and stores each result on the link.
-    pub(super) fn compared(
+    pub(super) fn handle_read_answers(
         &mut self,
         from: NodeIndex,
         frame: &Parsed<'_>,
@@ -107,34 +114,35 @@ impl DataPlane {
         let mut answered = 0;
         while !reader.is_empty() {
             let promised = promises.next();
-            let (number, said) = codec::take_digest_reply(&mut reader)?;
-            let mut told = ReplicaAnswer {
+            let (number, reply) = codec::take_digest_reply(&mut reader)?;
+            let mut answer = ReplicaAnswer {
                 compared: Compared::Equal,
                 ahead: None,
                 promised,
                 digest: witness::take_digest(&mut digests, number)?,
-                heard: !unheard.contains(&number),
+                counts: !unheard.contains(&number),
             };
-            match said {
+            match reply {
                 // A transaction or a long script holds the key. The read runs again, at the seat.
-                DigestReply::Equal if locked.contains(&number) => told.compared = Compared::Grown,
+                DigestReply::Equal if locked.contains(&number) => answer.compared = Compared::Grown,
                 DigestReply::Equal => {}
                 DigestReply::Nothing | DigestReply::Differs => {
                     let entry = codec::take_bytes(&mut reader)?;
                     if !self.node.fits_copy(entry.len(), write_batch) {
                         // This node cannot learn the value, so the answer must not confirm its own copy.
-                        (told.heard, told.promised) = (false, Some(Epoch::NONE));
-                        self.link(from).compared(number, told);
+                        (answer.counts, answer.promised) = (false, Some(Epoch::NONE));
+                        self.link(from).store_read_answer(number, answer);
                         continue;
                     }
                     let (floor, link) = (floor_of(number), self.link_of(from));
                     let actors: &[ActorIndex] = link.map_or(&[], |link| link.actors.as_slice());
-                    let compared = self.differs(from, entry, actors, floor, write_batch)?;
+                    let compared =
+                        self.merge_and_repair(from, entry, actors, floor, write_batch)?;
                     let Some(compared) = compared else {
                         let (named, ..) = record_entry(entry).ok_or(Malformed)?;
                         let late = DeferredAnswer {
                             number,
-                            told,
+                            answer,
                             database: named.database,
                             key: named.key.into(),
                             entry: entry.into(),
@@ -144,23 +152,23 @@ impl DataPlane {
                         self.link(from).late.push(late);
                         continue;
                     };
-                    told.compared = compared;
+                    answer.compared = compared;
                 }
-                DigestReply::Heard => {
+                DigestReply::History => {
                     let entry = codec::take_bytes(&mut reader)?;
-                    let ahead = self.ahead(from, entry, floor_of(number))?;
-                    told.compared = Compared::Known;
-                    told.ahead = Some(Box::new(ahead));
+                    let ahead = self.decode_history(from, entry, floor_of(number))?;
+                    answer.compared = Compared::Known;
+                    answer.ahead = Some(Box::new(ahead));
                 }
             }
             answered = number;
-            self.link(from).compared(number, told);
+            self.link(from).store_read_answer(number, answer);
         }
         let now_us = self.node.mono_us();
         let link = self.link(from);
-        if let Some(left_us) = link.reads.stop_timing(answered) {
-            let took_us = now_us.saturating_sub(left_us);
-            link.latency.took(took_us);
+        if let Some(sent_us) = link.reads.stop_timing(answered) {
+            let took_us = now_us.saturating_sub(sent_us);
+            link.latency.record(took_us);
             link.timer.latencies.reads.record(took_us * 1_000, 1);
         }
         Ok(())
@@ -180,22 +188,27 @@ impl DataPlane {
     }
 
     /// Decodes a replica's causal history of a large collection that differs.
-    fn ahead(&mut self, from: NodeIndex, entry: &[u8], floor: &Floor) -> Result<Ahead, Malformed> {
+    fn decode_history(
+        &mut self,
+        from: NodeIndex,
+        entry: &[u8],
+        floor: &Floor,
+    ) -> Result<PeerHistory, Malformed> {
         let (named, place, record) = record_entry(entry).ok_or(Malformed)?;
-        let heard = translated_clock(record, &self.link(from).actors);
-        Ok(Ahead {
+        let history = translated_clock(record, &self.link(from).actors);
+        Ok(PeerHistory {
             database: named.database,
             place,
             key: named.key.into(),
-            heard: heard.map_err(|_| Malformed)?,
-            former: floor.clone(),
+            history: history.map_err(|_| Malformed)?,
+            floor: floor.clone(),
             since_us: Some(self.node.mono_us()),
         })
     }
 
     /// Merges a replica's differing record, and repairs the replica if it is behind. Returns `None` if the key must be
     /// loaded first, or a long script holds it.
-    fn differs(
+    fn merge_and_repair(
         &self,
         from: NodeIndex,
         entry: &[u8],
@@ -214,8 +227,8 @@ impl DataPlane {
             locked.stage.ahead.clear();
             return Ok(None);
         }
-        let ours_before = locked.digest_at(place, named.key, &self.actors);
-        if record.is_empty() && ours_before == Some(0) && !node.keyspace.flushed.load().is_empty() {
+        let own_digest = locked.digest_at(place, named.key, &self.actors);
+        if record.is_empty() && own_digest == Some(0) && !node.keyspace.flushed.load().is_empty() {
             // The copy that produced the reply has gone since, perhaps in a flush that preceded the read.
             return Ok(Some(Compared::Grown));
         }
@@ -231,9 +244,10 @@ impl DataPlane {
         // The replica has no record, and its floor proves that the local version was deleted.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));
         let is_known = matches!(absorbed, Ok(Absorbed::Known));
-        let behind = match absorbed {
+        // The replica needs a repair if this node may hold a version that its record lacks. A digest of 0 means none.
+        let is_behind = match absorbed {
             Ok(Absorbed::Known) => true,
-            Ok(Absorbed::Changed { .. }) => ours_before != Some(0) && !is_refuted,
+            Ok(Absorbed::Changed { .. }) => own_digest != Some(0) && !is_refuted,
             // The replica has no record, and its floor cannot prove any local version deleted.
             Ok(Absorbed::Cold)
                 if record.is_empty() && !SyncView(&locked).may_judge(place, named.key, floor) =>
@@ -247,16 +261,14 @@ impl DataPlane {
             }
         };
         // A pipeline can read one stale key many times. Anti-entropy makes up for a repair that is left out.
-        if behind
+        if is_behind
             && locked.stage.waiting_bytes() < gathered_bytes_max() / 2
             && let Some(record) = locked.copy_against(&incoming)
         {
             if let Some(fanout) = &mut locked.stage.fanout {
                 fanout.repair(from, named, &record);
             }
-            node.stats
-                .read_repairs
-                .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            node.stats.read_repairs.fetch_add(1, Relaxed);
         }
         // The replica's copy differs from the one that produced the reply. Rerun the read even if the merge changed
         // nothing: the newer version may have arrived by another path after the read.

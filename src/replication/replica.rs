@@ -2,6 +2,10 @@
 //!
 //! It merges the peer's operations, compares its digests and decodes its commands. A driver writes the answers from
 //! [`Served::out`]. Operations are acknowledged only after their group is committed.
+//!
+//! An *operation* is one entry of the peer's commit log, numbered per link. The driver (`server/peers/requests.rs`)
+//! passes each frame to [`Served::received`], commits the worker's write batch, and calls [`Served::committed`]. One
+//! acknowledgement covers all operations up to a number, and lists those that must not count towards W.
 
 mod answers;
 mod atomic_batch;
@@ -21,8 +25,8 @@ use self::merge::{Cold, Occupied, Operation};
 use self::reads::DeferredRead;
 use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
-use super::codec::forwarded::{ForwardedRequest, commands};
-use super::codec::operations::{Acknowledged, key_entry, name_actors, put_ack, put_flagged_ack};
+use super::codec::forwarded::{ForwardedRequest, take_commands};
+use super::codec::operations::{Acknowledged, key_entry, learn_actors, put_ack, put_flagged_ack};
 use super::data_plane::DataPlane;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::outbox::PASSED_ON;
@@ -50,6 +54,7 @@ pub struct Served {
     markers: Arc<Vec<crate::version::Floor>>,
     /// The number of the last operation received, committed or not.
     taken: u64,
+    /// The number of the last operation acknowledged. It never passes one that still waits for its key.
     acknowledged: u64,
     /// Refused since the last acknowledgement.
     refused: Vec<u64>,
@@ -68,7 +73,7 @@ pub struct Served {
     /// An operation has changed nothing, so its log entry may still be in another worker's write batch.
     pub(crate) has_duplicate: bool,
     /// The current frame was routed by a retired layout.
-    is_late: bool,
+    has_retired_layout: bool,
     /// Operations that wait for keys to load. Later operations are not acknowledged before them.
     cold: VecDeque<Cold>,
     occupied: Occupied,
@@ -88,34 +93,35 @@ impl Served {
         }
     }
 
-    /// Handles one frame. Commands go to `asks`: the driver runs them, in order.
+    /// Handles one frame. Commands go to `requests`: the driver runs them, in order.
     pub fn received(
         &mut self,
         plane: &mut DataPlane,
         frame: &Parsed<'_>,
         write_batch: &mut WriteBatch,
-        asks: &mut Vec<ForwardedRequest>,
+        requests: &mut Vec<ForwardedRequest>,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
         if !node.observe(frame.header.hlc) {
             return Err(Malformed);
         }
         let now = node.clock.wall();
-        self.is_late = frame.header.layout < plane.view.least;
+        self.has_retired_layout = frame.header.layout < plane.view.least;
         match frame.header.kind {
-            FrameKind::ACTORS => name_actors(&node, &mut self.actors, frame.body)?,
+            FrameKind::ACTORS => learn_actors(&node, &mut self.actors, frame.body)?,
             FrameKind::RECEIPTS => self.receipts.begin(frame)?,
             FrameKind::APPLY => {
-                self.stamps = stamps(frame)?;
+                let stamps = frame.extensions.get(epochs::STAMPS);
+                self.stamps = stamps.map_or(Ok(Epochs::new()), epochs::take_epochs)?;
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.has_wanted_disk |= self.wants_disk;
                 self.apply(&node, frame.body, write_batch, now)?;
             }
             // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
             // answer it asks other nodes, and learns the new layout meanwhile.
-            FrameKind::READ if self.is_late => {}
+            FrameKind::READ if self.has_retired_layout => {}
             FrameKind::READ => self.read(plane, frame, write_batch, now)?,
-            FrameKind::COMMAND => commands(frame, node.mono_us(), asks)?,
+            FrameKind::COMMAND => take_commands(frame, node.mono_us(), requests)?,
             _ => {}
         }
         Ok(())
@@ -136,6 +142,7 @@ impl Served {
         Ok(first..end)
     }
 
+    /// Handles the body of a frame of operations.
     fn apply(
         &mut self,
         node: &Node,
@@ -156,29 +163,23 @@ impl Served {
             let before = entries.len() - left.left();
             let Some(entry) = left.next() else { break };
             let entry = entry.map_err(|_| Malformed)?;
-            let united = skip_atomic_batch(&entry, &mut left);
+            let followers = skip_atomic_batch(&entry, &mut left);
             let after = entries.len() - left.left();
             let bytes = entries.get(before..after).expect("`left` only shrinks");
-            self.operation(
-                node,
-                &entry,
-                bytes,
-                number..=number + united,
-                write_batch,
-                now,
-            )?;
-            number += 1 + united;
+            let numbers = number..=number + followers;
+            self.handle_entry(node, &entry, bytes, numbers, write_batch, now)?;
+            number += 1 + followers;
         }
         if number != end {
             return Err(Malformed);
         }
         self.taken = self.taken.max(number - 1);
-        self.receipts.taken(self.taken);
+        self.receipts.store_if_complete(self.taken);
         Ok(())
     }
 
     /// Handles one operation or atomic batch: merges it, stores it as a hint, or queues it until its key is loaded.
-    fn operation(
+    fn handle_entry(
         &mut self,
         node: &Node,
         entry: &EntryRef<'_>,
@@ -187,7 +188,7 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
-        if self.is_late && entry.flags & PASSED_ON == 0 {
+        if self.has_retired_layout && entry.flags & PASSED_ON == 0 {
             // The current owners would miss this write (counterexample F11). The sender learns the layout by gossip.
             self.refused.extend(numbers);
             return Ok(());
@@ -215,7 +216,7 @@ impl Served {
                     }
                 }
             }
-            self.take(node, first, is_unit, bytes, write_batch, now);
+            self.merge_or_queue(node, first, is_unit, bytes, write_batch, now);
             return Ok(());
         }
         match entry.body {
@@ -276,7 +277,7 @@ impl Served {
                 (!node.is_logged()).then_some(epochs::DISKLESS),
             ]
         });
-        let acknowledged = Acknowledged {
+        let ack = Acknowledged {
             committed: number,
             synced,
             refused: std::mem::take(&mut self.refused),
@@ -285,19 +286,13 @@ impl Served {
                 .observed
                 .notices(&plane.node, self.peer.unwrap_or(NodeId(0))),
         };
-        self.acknowledge_receipts(plane, &acknowledged);
+        self.acknowledge_receipts(plane, &ack);
         let flags = flags.into_iter().flatten().flatten();
         // Either may mean that the writer was paused, and would now restamp or commit a request that is long over.
-        let is_superseded = !acknowledged.notices.is_empty() || !acknowledged.shadowed.is_empty();
+        let is_superseded = !ack.notices.is_empty() || !ack.shadowed.is_empty();
         let uptime = (is_superseded && ClientLease(&plane.node).is_on())
             .then(|| plane.node.mono_us().to_le_bytes());
-        put_flagged_ack(
-            &plane.header(),
-            &mut self.out,
-            &acknowledged,
-            flags,
-            uptime.as_ref(),
-        );
+        put_flagged_ack(&plane.header(), &mut self.out, &ack, flags, uptime.as_ref());
     }
 }
 
@@ -306,18 +301,9 @@ pub fn put_synced(plane: &DataPlane, number: u64, out: &mut Vec<u8>) {
     let acknowledged = Acknowledged {
         committed: number,
         synced: number,
-        refused: Vec::new(),
-        shadowed: Vec::new(),
-        notices: Epochs::new(),
+        ..Acknowledged::default()
     };
     put_ack(&plane.header(), out, &acknowledged);
-}
-
-fn stamps(frame: &Parsed<'_>) -> Result<Epochs, Malformed> {
-    match frame.extensions.get(epochs::STAMPS) {
-        Some(field) => epochs::take_epochs(field),
-        None => Ok(Epochs::new()),
-    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,16 @@
 //! Dispatch calls it through the trait `Elsewhere`, in three steps. `route` or `route_exec` chooses a `Path` and
 //! follows it. For a command that runs here, `before` or `before_read` checks under the partition lock that it may run.
 //! Afterwards, `ran` or `ran_reads` adds its quorum wait to the `PendingReplies`.
+//!
+//! | Step | Files |
+//! |---|---|
+//! | Choose a path | `path`, with `locate`, `atomicity`, `safe_writes`, `older_peers` and `reroute` |
+//! | Follow it | `forward`, `witness`, `precheck`, `postpone` |
+//! | Check under the lock | `seat_check`, `locks` |
+//! | Wait for a quorum | `quorum`, `read_batch` |
+//!
+//! `strong` and `zone` have all steps for strong and for local keys. A command runs *in place* if it works directly on
+//! this node's stored keys, and not on the copies of a transaction.
 
 mod atomicity;
 mod forward;
@@ -135,7 +145,7 @@ impl<'a> Router<'a> {
     fn follow(&mut self, path: Path, session: &Session, request: &Request<'_>) -> Routed {
         tracing::trace!(?path, places = ?self.command.places, "routing a request");
         let starts = matches!(path, Path::InPlace | Path::Forward(_) | Path::AwaitOwner);
-        if starts && !self.passes_fence(session, request) {
+        if starts && !self.try_pass_fence(session, request) {
             return Routed::Again;
         }
         match path {
@@ -186,6 +196,7 @@ impl<'a> Router<'a> {
         }
     }
 
+    /// Adds a wait to the current command, with the session state that a retry needs.
     #[inline]
     fn push(&mut self, waits: Waits) {
         self.command.unplaced += 1;
@@ -202,12 +213,13 @@ impl<'a> Router<'a> {
             once,
             ..SavedSession::default()
         };
-        self.pending.push_of(waits, Span::default(), asked);
+        self.pending
+            .push_with_session(waits, Span::default(), asked);
     }
 
     /// Whether a request may begin before the earlier ones of its pipeline have ended.
     #[inline]
-    fn passes_fence(&mut self, session: &Session, request: &Request<'_>) -> bool {
+    fn try_pass_fence(&mut self, session: &Session, request: &Request<'_>) -> bool {
         // A retry, a forwarded request or a subrequest has passed the fence already, on the client's connection.
         if self.hop.is_from_peer() || session.is_reported {
             return true;
@@ -248,6 +260,7 @@ impl Elsewhere for Router<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         // Every write in place passes this point under its partition's lock, however it was routed.
+        // The keys are collected only if some prefix is strong, because that check needs a pass of its own.
         let (all, mut checked);
         let named: &mut dyn Iterator<Item = (Database, &[u8])> = if self.plane.needs_majorities() {
             all = named.collect::<SmallVec<[_; 4]>>();
@@ -260,9 +273,9 @@ impl Elsewhere for Router<'_> {
             named
         };
         match self.attempt.repeat {
-            None if self.command.places.is_in_zone() => self.may_run_in_zone(keys, named, true),
-            None => self.may_write(keys, named),
-            Some(repeat) => self.may_repeat(keys, named, repeat),
+            None if self.command.places.is_in_zone() => self.check_zone_seat(keys, named, true),
+            None => self.admit_write(keys, named),
+            Some(repeat) => self.admit_repeat(keys, named, repeat),
         }
     }
 
@@ -272,7 +285,7 @@ impl Elsewhere for Router<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         if self.command.places.is_in_zone() {
-            return self.may_run_in_zone(keys, named, false);
+            return self.check_zone_seat(keys, named, false);
         }
         self.command.unread.clear();
         if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
@@ -302,7 +315,7 @@ impl Elsewhere for Router<'_> {
 
     fn keep(&mut self, queue: Queue, watched: Vec<Watched>) {
         if self.command.unplaced > 0 {
-            self.pending.keep_last(queue, watched);
+            self.pending.save_exec(queue, watched);
         }
     }
 

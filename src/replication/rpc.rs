@@ -114,7 +114,10 @@ fn serve(
             Err(error) => out.error(error),
         },
         Request::Floors(it) => {
-            Floors::reply(&Raw(gc::known(node, &it.partitions, &it.summaries)), out);
+            Floors::reply(
+                &Raw(gc::encode_floors(node, &it.partitions, &it.summaries)),
+                out,
+            );
         }
         Request::Activate(task) => Activate::reply(&activation_report(node, task), out),
         Request::Census(()) => match census_answer(node) {
@@ -185,12 +188,14 @@ pub fn bitmap(partitions: impl Iterator<Item = PartitionId>, of: u16) -> Box<[u8
     bits.into()
 }
 
+/// Whether a [`bitmap`] contains the partition.
 fn has(bitmap: &[u8], id: PartitionId) -> bool {
     bitmap
         .get(usize::from(id.0 / 8))
         .is_some_and(|byte| byte >> (id.0 % 8) & 1 == 1)
 }
 
+/// Encodes a time for each actor. As a flush's *marker*, it says which versions the flush removes.
 fn put_marker(out: &mut Vec<u8>, marker: &[(Actor, Hlc)]) {
     put_numbers(out, &[marker.len() as u64]);
     for (actor, hlc) in marker {

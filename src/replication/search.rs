@@ -3,6 +3,10 @@
 //!
 //! A seated node has every write that W owners acknowledged under its epoch or an earlier one. So its result counts if
 //! R owners have promised no later epoch, at some time after the query began.
+//!
+//! The driver calls [`Round::plan`] and [`Round::begin`], passes each report to [`Round::record`], and stops when
+//! [`Round::verdict`] is no longer open. Each partition has one *searcher*. Its owners are *witnesses*, which report
+//! only their promised epochs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,7 +101,9 @@ pub(crate) enum Verdict {
 /// One partition in a round.
 #[derive(Debug)]
 struct Part {
+    /// `None`: no owner is reachable.
     searcher: Option<NodeIndex>,
+    /// The role that the searcher must have for its result to count.
     authority: Authority,
     /// The epoch under which it was searched.
     epoch: Option<Epoch>,
@@ -144,6 +150,7 @@ impl Round {
         node == NodeIndex::ME || self.routing.is_reachable(node)
     }
 
+    /// Picks a partition's searcher, and the weakest authority that gives the query its consistency.
     fn choose(&self, partition: PartitionId, previous: Option<&Self>) -> Part {
         let (routing, consistency) = (&self.routing, self.consistency);
         let route = if consistency.is_local {
@@ -253,6 +260,7 @@ impl Round {
         self.pending.contains(&node)
     }
 
+    /// Judges the reports so far. It asks for a retry as soon as some partition can no longer get a result.
     pub(crate) fn verdict(&self) -> Verdict {
         for findings in &self.findings {
             if let Findings::Failed { error } = findings {

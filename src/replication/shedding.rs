@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::codec::operations::given_up;
+use super::codec::operations::list_missed;
 use super::data_plane::DataPlane;
 use crate::node::WriteBatch;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
@@ -24,9 +24,10 @@ impl DataPlane {
         let (count, ops) = batch.take_shared();
         batch.receipts.clear();
         self.link(to).skip_ops(batch.last, count);
-        given_up(to, &Arc::clone(&self.view), &[ops], &mut self.refused);
+        list_missed(to, &Arc::clone(&self.view), &[ops], &mut self.refused);
     }
 
+    /// Whether this replica is impaired, far behind, and the only member that is unwell.
     fn is_shed(&self, to: NodeIndex) -> bool {
         let is_unwell = |known: &&NodeInfo| {
             let condition = known.condition;

@@ -21,7 +21,7 @@ impl DataPlane {
         // Without the capability, round trips are unknown.
         let is_measured = self.view.supports(Capability::LinkHealth);
         let (now_us, mut has_changed) = (self.node.mono_us(), false);
-        for to in (1..self.links().len()).map(|place| NodeIndex(place as u16)) {
+        for to in (1..self.links().len()).map(|index| NodeIndex(index as u16)) {
             let Some(link) = self.link_of(to) else {
                 continue;
             };

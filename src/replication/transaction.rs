@@ -3,9 +3,13 @@
 //! A step follows the rules of any write. It runs only at the partition's coordinator, an unseated coordinator reads
 //! other replicas first, and the answer waits for W. The driver (`server/transaction/seat.rs`) does the waiting.
 //!
-//! The driver calls `Participant::attempt`, which adds its requests to other replicas to a `PendingReplies`. Once those have
-//! ended, `Participant::settle` makes the answer final, or clears it so that the driver tries again. See
+//! The driver calls `Participant::attempt`, which adds its requests to other replicas to a `PendingReplies`. Once those
+//! have ended, `Participant::settle` makes the answer final, or clears it so that the driver tries again. See
 //! `protocol::transaction` for the terms *intent*, *ledger* and *decision*.
+//!
+//! The *executor*, on the client's node, sends the steps. A seat stores its prepared writes as an intent in the
+//! partition's ledger, which is an internal key. A step's answer counts only if the seat has kept its *tenure* until
+//! the replicas have replied.
 
 mod confirmation;
 mod room;
@@ -66,6 +70,10 @@ pub(crate) fn are_concurrent<'a>(
 
 /// Keys to load from the disk.
 pub(crate) type ColdKeys = BTreeSet<(Database, Box<[u8]>)>;
+
+fn cold_keys(keys: impl IntoIterator<Item = Key>) -> ColdKeys {
+    keys.into_iter().map(|it| (it.database, it.name)).collect()
+}
 
 /// Does this node hold the partition's seat, with every acknowledged write in its copy?
 pub(crate) fn is_seated(routing: &RoutingTable, partition: PartitionId) -> bool {
@@ -348,7 +356,7 @@ impl Participant {
             } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
                 let refused = router
-                    .refusal(self.partition, terms.w)
+                    .precheck_step(self.partition, terms.w)
                     .map(|error| Answer::refused(&error));
                 refused.or_else(|| {
                     node.may_write(writes.denyoom, length, write_batch)
@@ -357,7 +365,7 @@ impl Participant {
                 })
             }
             Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => router
-                .refusal(self.partition, terms.w)
+                .precheck_step(self.partition, terms.w)
                 .map(|error| Answer::refused(&error)),
             Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
         };
@@ -394,10 +402,8 @@ impl Participant {
     ) -> Result<(), Wait> {
         let mut cold = ColdKeys::new();
         if Ledger::new(keys, self.partition).is_cold() {
-            cold.insert((
-                Database::INTERNAL,
-                keys.keyspace().ledger_key(self.partition).into(),
-            ));
+            let ledger = keys.keyspace().ledger_key(self.partition);
+            cold.insert((Database::INTERNAL, ledger.into()));
         }
         let named: Vec<&Key> = match &self.step {
             Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
@@ -413,7 +419,7 @@ impl Participant {
             _ => intent
                 .iter()
                 .flat_map(|intent| &intent.effects)
-                .map(|one| &one.effect.key)
+                .map(|it| &it.effect.key)
                 .collect(),
         };
         for key in &named {
@@ -434,7 +440,7 @@ impl Participant {
         if terms.is_strong && is_planted(Wrong::StrongRunsUnseated) {
             return Ok(());
         }
-        if router.may_run(keys, &mut named) == Before::Again {
+        if router.check_seat(keys, &mut named) == Before::Again {
             self.consulted = router.take_consulted();
             return Err(Wait::Replicas);
         }
@@ -451,68 +457,74 @@ impl Participant {
         is_logged: bool,
     ) {
         for (index, settled) in pending.take_settled() {
-            let Some(one) = all.get_mut(index) else {
-                continue;
-            };
-            if one.confirmation.is_pending {
-                if settled != Settled::Stands {
-                    one.answer = Some(Answer::retry(SEAT_MOVING));
-                }
-                continue;
-            }
-            if one.has_asked_replicas
-                && !one.releases
-                && matches!(one.step, Step::Resolve { .. } | Step::Revoke { .. })
-            {
-                if matches!(settled, Settled::Error(_) | Settled::Retry) {
-                    one.answer = Some(Answer::retry(UNANSWERED));
-                }
-                continue;
-            }
-            if one.answer.is_none() {
-                continue;
-            }
-            let reads = matches!(one.step, Step::Validate { .. });
-            match settled {
-                Settled::Stands | Settled::Reply(_) => {}
-                Settled::Error(error) if reads => one.answer = Some(Answer::Refused { error }),
-                Settled::Error(_) => one.answer = Some(Answer::Unreplicated),
-                Settled::Again => (one.answer, one.has_asked_replicas) = (None, true),
-                Settled::Retry | Settled::Unsent => one.answer = None,
+            if let Some(state) = all.get_mut(index) {
+                state.note_outcome(settled);
             }
         }
         let routing = plane.node.routing();
-        for one in all.iter_mut().filter(|one| one.answer.is_some()) {
-            let has_kept_tenure = one
-                .tenure
-                .take()
-                .is_none_or(|it| it.holds(&routing, one.partition));
-            inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
-            let writes = !matches!(
-                one.step,
-                Step::Lock { .. }
-                    | Step::LockPartition
-                    | Step::Survey { .. }
-                    | Step::Validate { .. }
-            );
-            let has_written = writes && one.answer.as_ref().is_some_and(Answer::is_success);
-            if !has_kept_tenure || has_written && !is_logged {
-                one.answer = Some(Answer::Unreplicated);
+        for state in all.iter_mut().filter(|state| state.answer.is_some()) {
+            state.finalize(&plane.node, &routing, terms, is_logged);
+        }
+    }
+
+    /// Adjusts the provisional answer to the outcome of one of its waits. Without an answer, the step runs again.
+    fn note_outcome(&mut self, settled: Settled) {
+        // The step has waited for a majority to confirm its epoch.
+        if self.confirmation.is_pending {
+            if settled != Settled::Final {
+                self.answer = Some(Answer::retry(SEAT_MOVING));
             }
-            if let Some(apply) = one.unconfirmed.take()
-                && one.answer.as_ref().is_some_and(Answer::is_success)
-            {
-                apply.acknowledged(&plane.node, &routing, one.partition);
+            return;
+        }
+        // The step has waited for reads, and runs again if they have succeeded.
+        if self.has_asked_replicas
+            && !self.releases
+            && matches!(self.step, Step::Resolve { .. } | Step::Revoke { .. })
+        {
+            if matches!(settled, Settled::Error(_) | Settled::Retry) {
+                self.answer = Some(Answer::retry(UNANSWERED));
             }
-            one.settle_awaited(&plane.node, terms);
-            one.settle_written();
-            if std::mem::take(&mut one.releases) {
-                plane
-                    .node
-                    .transactions
-                    .locks
-                    .release(terms.branch(one.partition));
-            }
+            return;
+        }
+        if self.answer.is_none() {
+            return;
+        }
+        let reads = matches!(self.step, Step::Validate { .. });
+        match settled {
+            Settled::Final | Settled::Reply(_) => {}
+            Settled::Error(error) if reads => self.answer = Some(Answer::Refused { error }),
+            Settled::Error(_) => self.answer = Some(Answer::Unreplicated),
+            Settled::Stale => (self.answer, self.has_asked_replicas) = (None, true),
+            Settled::Retry | Settled::Unsent => self.answer = None,
+        }
+    }
+
+    /// Withdraws the answer if this node has lost its tenure or its log, and ends the step or begins its next stage.
+    fn finalize(&mut self, node: &Node, routing: &RoutingTable, terms: &Terms, is_logged: bool) {
+        let has_kept_tenure = self
+            .tenure
+            .take()
+            .is_none_or(|it| it.holds(routing, self.partition));
+        inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
+        let writes = !matches!(
+            self.step,
+            Step::Lock { .. } | Step::LockPartition | Step::Survey { .. } | Step::Validate { .. }
+        );
+        let has_written = writes && self.answer.as_ref().is_some_and(Answer::is_success);
+        if !has_kept_tenure || has_written && !is_logged {
+            self.answer = Some(Answer::Unreplicated);
+        }
+        if let Some(apply) = self.unconfirmed.take()
+            && self.answer.as_ref().is_some_and(Answer::is_success)
+        {
+            apply.confirm(node, routing, self.partition);
+        }
+        self.settle_awaited(node, terms);
+        self.settle_written();
+        if std::mem::take(&mut self.releases) {
+            node.transactions
+                .locks
+                .release(terms.branch(self.partition));
         }
     }
 
@@ -534,12 +546,9 @@ impl Participant {
             Some(_) => HELD,
             None => UNANSWERED,
         };
-        (
-            self.partition,
-            self.merged
-                .or(self.answer)
-                .unwrap_or_else(|| Answer::retry(error)),
-        )
+        let answer = self.merged.or(self.answer);
+        let answer = answer.unwrap_or_else(|| Answer::retry(error));
+        (self.partition, answer)
     }
 }
 

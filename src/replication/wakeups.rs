@@ -14,7 +14,7 @@ use super::quorum::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
 
 /// Recipients, each with the request's number on its link.
-type Sent = SmallVec<[(NodeIndex, u64); 3]>;
+type Recipients = SmallVec<[(NodeIndex, u64); 3]>;
 
 /// The next event that a batch needs.
 #[derive(Debug)]
@@ -24,12 +24,12 @@ enum Awaited {
     /// The answer to this command.
     Answer(NodeIndex, u64),
     /// An answer to one of these digest reads.
-    Word(Sent),
+    AnyRead(Recipients),
     /// The answers to all of these digest reads.
-    Words(Sent),
-    /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::copies` for
+    AllReads(Recipients),
+    /// A change in the acknowledgements of a write: its recipients, and the last result of `DataPlane::count_acks` for
     /// them.
-    Copy(Sent, usize),
+    Ack(Recipients, usize),
 }
 
 /// A task to wake on an event or at its deadline.
@@ -48,7 +48,7 @@ impl Waiting {
         if let Some(reads) = &pending.reads {
             return Self {
                 waker,
-                awaited: Awaited::Words(reads.open().collect()),
+                awaited: Awaited::AllReads(reads.open().collect()),
                 deadline,
                 hedges_from_us: reads.next_hedge_us(plane),
             };
@@ -65,23 +65,23 @@ impl Waiting {
             _ => None,
         };
         let awaited = match open {
-            _ if witness.is_some() => Awaited::Word(Sent::from_slice(witness.as_slice())),
+            _ if witness.is_some() => Awaited::AnyRead(Recipients::from_slice(witness.as_slice())),
             Some(Waits::Sent(sent)) => Awaited::Answer(sent.to, sent.number),
             Some(Waits::Read(read)) if read.open().next().is_some() => {
-                Awaited::Word(read.open().collect())
+                Awaited::AnyRead(read.open().collect())
             }
-            Some(Waits::Votes(votes)) => Awaited::Word(Sent::from_slice(&votes.open)),
-            Some(Waits::Before(asked)) if !asked.sent.is_empty() => {
-                Awaited::Word(Sent::from_slice(&asked.sent))
+            Some(Waits::Votes(votes)) => Awaited::AnyRead(Recipients::from_slice(&votes.open)),
+            Some(Waits::Consult(asked)) if !asked.sent.is_empty() => {
+                Awaited::AnyRead(Recipients::from_slice(&asked.sent))
             }
             Some(Waits::Written { copies, wanted }) => {
                 // Every partition needs its quorum, so it is enough to watch the first that lacks it.
                 let is_short =
-                    |one: &&Copies| copies.len() == 1 || one.short(plane, *wanted).is_some();
+                    |one: &&Copies| copies.len() == 1 || one.shortfall(plane, *wanted).is_some();
                 let short = copies.iter().find(is_short);
-                short.map_or(Awaited::Anything, |one| plane.copy_of(one))
+                short.map_or(Awaited::Anything, |one| plane.next_ack(one))
             }
-            None => match pending.told.last() {
+            None => match pending.pushes.last() {
                 Some((to, number)) => Awaited::Answer(*to, *number),
                 None => Awaited::Anything,
             },
@@ -113,10 +113,10 @@ impl DataPlane {
         let (now, deadline) = times;
         self.count_held_acks();
         pending.note_poll(now, deadline);
-        let late = now >= deadline
+        let timed_out = now >= deadline
             && now >= deadline + self.timeout_extension()
-            && pending.is_out_of_time(self, now, deadline);
-        if pending.advance(self, late) {
+            && pending.check_overtime(self, now, deadline);
+        if pending.advance(self, timed_out) {
             return Poll::Ready(());
         }
         let waiting = Waiting::of(self, pending, deadline, context.waker().clone());
@@ -197,29 +197,29 @@ impl DataPlane {
             Awaited::Answer(to, number) => self.link_of(*to).is_none_or(|link| {
                 !link.commands.is_waiting(*number) && !self.is_held(*to, *number)
             }),
-            Awaited::Word(asked) => asked.iter().any(has_ended),
-            Awaited::Words(asked) => asked.iter().all(has_ended),
+            Awaited::AnyRead(asked) => asked.iter().any(has_ended),
+            Awaited::AllReads(asked) => asked.iter().all(has_ended),
             // A restamped write is acknowledged under other operation numbers.
-            Awaited::Copy(sent, copies) => {
-                self.copies(sent) != *copies
+            Awaited::Ack(sent, copies) => {
+                self.count_acks(sent) != *copies
                     || sent.iter().any(|one| self.restamps.is_restamped(*one))
             }
         }
     }
 
     /// The event that one more node acknowledges or fsyncs these operations.
-    fn copy_of(&self, copies: &Copies) -> Awaited {
+    fn next_ack(&self, copies: &Copies) -> Awaited {
         // Only the last operation's copies are counted. An earlier one may have fewer, so then any copy wakes the task.
         let had = if copies.count > 1 {
             0
         } else {
-            self.copies(&copies.sent)
+            self.count_acks(&copies.sent)
         };
-        Awaited::Copy(copies.sent.clone(), had)
+        Awaited::Ack(copies.sent.clone(), had)
     }
 
     /// Counts the nodes that have these operations. A node that has fsynced them counts twice.
-    fn copies(&self, sent: &[(NodeIndex, u64)]) -> usize {
+    fn count_acks(&self, sent: &[(NodeIndex, u64)]) -> usize {
         let has = |synced| {
             let those = sent.iter();
             those

@@ -1,6 +1,10 @@
 //! Reports a worker's undelivered operations, for the lag between zones.
 //!
 //! Invariant: a refused or abandoned operation leaves its link's gauge only after it is in a missed list.
+//!
+//! Each link has a *gauge*, from which other threads read the age and size of its unacknowledged operations. A write
+//! that the link gives up moves to the peer's *missed list*, and counts there. So no undelivered write is ever left
+//! out.
 
 use std::sync::Arc;
 

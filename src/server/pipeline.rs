@@ -214,7 +214,7 @@ impl Pipeline {
         let consulted = std::mem::take(&mut self.consulted);
         // A single node needs no router, unless transactions from its time in a cluster still lock keys.
         let is_alone_with_strong = plane.view.alone && plane.has_strong;
-        let has_intents = is_alone_with_strong && plane.has_leftover_intents();
+        let has_intents = is_alone_with_strong && plane.check_for_intents();
         if plane.view.alone && !has_intents || self.is_local {
             let from = self.executed;
             let step = self.run_all(session, worker, dispatch);

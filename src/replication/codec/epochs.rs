@@ -19,8 +19,11 @@
 //!
 //!   entries = count (varint), count × (partition (varint), hlc (varint), node (16 bytes))
 //! ```
+//!
+//! An *epoch* identifies one claim to a partition's seat. A replica's *promise* is the latest epoch that it has
+//! accepted. A *stamp* is the writer's epoch, and a *notice* tells the writer that the replica has promised another.
 
-use super::{Malformed, put_numbers};
+use super::{Malformed, finish, put_numbers};
 use crate::protocol::seat::{Epoch, MAX_PARTITIONS};
 use crate::types::{Hlc, NodeId, PartitionId};
 use crate::version::wire::{Reader, put_varint};
@@ -90,11 +93,7 @@ pub(in crate::replication) fn take_epochs(field: &[u8]) -> Result<Epochs, Malfor
         }
         epochs.push((PartitionId(id), take_epoch(&mut reader)?));
     }
-    if reader.is_empty() {
-        Ok(epochs)
-    } else {
-        Err(Malformed)
-    }
+    finish(&reader, epochs)
 }
 
 /// Encodes a list of request numbers, for the `SHADOWED`, `UNHEARD` and `LOCKED` extensions.
@@ -112,11 +111,7 @@ pub(in crate::replication) fn take_number_list(field: &[u8]) -> Result<Vec<u64>,
     for _ in 0..reader.varint()? {
         numbers.push(reader.varint()?);
     }
-    if reader.is_empty() {
-        Ok(numbers)
-    } else {
-        Err(Malformed)
-    }
+    finish(&reader, numbers)
 }
 
 /// Encodes the promised epoch of each read item's partition.

@@ -1,4 +1,7 @@
 //! Encodes and decodes forwarded commands and their replies.
+//!
+//! The client's node, or *entry node*, forwards a command with the session state that it needs, so the receiver keeps
+//! no state for each client. `route/forward.rs` builds the request, and `server/forwarded.rs` runs it.
 
 use super::framing::{put_extended, put_frame};
 use super::{CommandItem, Malformed, Outcome};
@@ -115,10 +118,10 @@ pub const NOT_SEAT_REPLY: &[u8] = b"-TRYAGAIN not the seat\r\n";
 const ITEM_BYTES_MIN: u64 = 8;
 
 /// Decodes the commands of a frame that arrived at `now_us`.
-pub(in crate::replication) fn commands(
+pub(in crate::replication) fn take_commands(
     frame: &Parsed<'_>,
     now_us: u64,
-    asks: &mut Vec<ForwardedRequest>,
+    requests: &mut Vec<ForwardedRequest>,
 ) -> Result<(), Malformed> {
     let since_us = clock_of(frame)?.map_or(now_us, |due_us| due_us.min(now_us));
     let origin = frame
@@ -131,7 +134,7 @@ pub(in crate::replication) fn commands(
     let mut rest = reader.rest();
     // The frame's size bounds the allocation, whatever count the peer claims.
     let fit = rest.len() as u64 / ITEM_BYTES_MIN;
-    asks.reserve(count.min(fit) as usize);
+    requests.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {
         let mut item: CommandItem<'_> = codec::take_command(&mut rest)?;
         let (id, repeat) = if item.flags & codec::MARKED == 0 {
@@ -140,8 +143,9 @@ pub(in crate::replication) fn commands(
             item.words.take_marks()?
         };
         let has_local_keys = item.protocol & codec::LOCAL_KEYS != 0;
+        // A write of local keys gets no receipt, and so needs no ID.
         let origin = origin.filter(|_| !has_local_keys);
-        asks.push(ForwardedRequest {
+        requests.push(ForwardedRequest {
             id: id.or(origin.map(|origin| RequestId { origin, number })),
             has_local_keys,
             repeat: repeat.map(Box::new),
@@ -166,6 +170,7 @@ pub(in crate::replication) fn commands(
                 },
             },
             since_us,
+            // These three consume the words in the order in which they were sent.
             writer: item.words.take_writer(),
             user: item.words.take_user(),
             words: item.words.to_owned(),

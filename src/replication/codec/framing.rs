@@ -1,6 +1,7 @@
-//! Splits batches of operations into frames.
+//! Splits a commit group's operations into frames. An *operation* is one log entry for a replica.
 //!
-//! A group is split between operations. A single operation, command or reply that exceeds a frame is sent in chunks.
+//! A group is split between operations. The writes of one command in a partition are an *atomic batch*, and stay in one
+//! frame so that the replica merges them together. Whatever still exceeds a frame is sent in chunks.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -11,10 +12,10 @@ use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, LongFrames, encode_long};
 use crate::store::log::Entries;
 use crate::version::wire::put_varint;
 
-/// Returns the position of the operation at index `place` of a group.
-pub(in crate::replication) fn operation(ops: &[u8], place: usize) -> Option<Range<usize>> {
+/// Returns the position of the operation at index `index` of a group.
+pub(in crate::replication) fn find_operation(ops: &[u8], index: usize) -> Option<Range<usize>> {
     let mut entries = Entries::new(ops);
-    for _ in 0..place {
+    for _ in 0..index {
         entries.next()?.ok()?;
     }
     let from = ops.len() - entries.left();
@@ -41,12 +42,13 @@ pub(in crate::replication) struct Marks<'a> {
 /// An atomic batch stays in one frame, up to `UNIT_BYTES`.
 pub(in crate::replication) fn encode_apply(
     header: &Header,
-    Marks { stamps, wants_disk }: Marks<'_>,
+    marks: Marks<'_>,
     numbers: RangeInclusive<u64>,
     ops: &SharedEntries,
     out: &mut Vec<u8>,
     long: &mut LongFrames,
 ) {
+    let Marks { stamps, wants_disk } = marks;
     let (first, last) = numbers.into_inner();
     let field = if stamps.is_empty() {
         Vec::new()
@@ -71,6 +73,7 @@ pub(in crate::replication) fn encode_apply(
                 out.extend_from_slice(&ops.joined(range));
             });
         }
+        // A long frame shares the group's values instead of copying them for each peer.
         let (mut numbers, mut body) = (Vec::new(), ops.parts(range));
         put_numbers(&mut numbers);
         body.insert(0, numbers.into());
@@ -81,6 +84,7 @@ pub(in crate::replication) fn encode_apply(
         return encode(first, last, 0..end);
     }
     let mut entries = Entries::new(&ops.buffer);
+    // The frame that is being filled begins at byte `from`, with operation `start`.
     let (mut from, mut number, mut start) = (0, first, first);
     loop {
         let before = end - entries.left();

@@ -1,4 +1,8 @@
 //! Wire format of operations, actors and acknowledgements.
+//!
+//! An *operation* is one entry of the coordinator's commit log, sent unchanged to a replica. Operations are numbered
+//! per link, and an acknowledgement covers all up to a number. Records name their writers (*actors*) by an index that
+//! is valid only on the sender, so each connection carries the sender's table of actors first.
 
 use smallvec::SmallVec;
 
@@ -15,7 +19,7 @@ use crate::peer::{FrameKind, Header, Parsed};
 use crate::record::Patch;
 use crate::replication::codec;
 use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef};
-use crate::types::{ActorIndex, KeyRef, NodeId};
+use crate::types::{Actor, ActorIndex, KeyRef, NodeId};
 use crate::version::wire::Reader;
 
 /// The data that an operation carries for its key.
@@ -69,28 +73,14 @@ pub(in crate::replication) fn key_entry_of(bytes: &[u8]) -> Option<(KeyRef<'_>, 
 
 /// Decodes a log entry that holds a full record. An empty record means that the key has none.
 pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(KeyRef<'_>, Place, &[u8])> {
-    let EntryRef { body, .. } = Entries::new(entry).next()?.ok()?;
-    let Body::Record {
-        partition,
-        database,
-        token,
-        key,
-        record,
-    } = body
-    else {
+    let (named, Payload::Record(record)) = key_entry_of(entry)? else {
         return None;
-    };
-    let named = KeyRef {
-        partition,
-        database,
-        token,
-        key,
     };
     Some((named, named.place(), record))
 }
 
 /// Maps a peer's actor indexes to this node's. New actors are persisted before any record uses them.
-pub(in crate::replication) fn name_actors(
+pub(in crate::replication) fn learn_actors(
     node: &Node,
     known: &mut Vec<ActorIndex>,
     body: &[u8],
@@ -104,6 +94,23 @@ pub(in crate::replication) fn name_actors(
         known.push(node.intern_actor(actor).map_err(|_| Malformed)?);
     }
     Ok(())
+}
+
+/// Sends the actors after the first `announced`, because records refer to them by index. `actors` only ever grows.
+#[inline]
+pub(in crate::replication) fn announce_actors(
+    header: &Header,
+    actors: &[Actor],
+    announced: &mut usize,
+    out: &mut Vec<u8>,
+) {
+    let (_, new) = actors.split_at(*announced);
+    if !new.is_empty() {
+        put_extended(header, FrameKind::ACTORS, &[], out, |out| {
+            codec::put_actors(out, *announced, new);
+        });
+        *announced = actors.len();
+    }
 }
 
 /// An acknowledgement.
@@ -195,7 +202,7 @@ pub(in crate::replication) fn stamps(routing: &RoutingTable, to: NodeIndex, ops:
 }
 
 /// Adds to `noted` the keys of operations that a peer will never acknowledge.
-pub(in crate::replication) fn given_up(
+pub(in crate::replication) fn list_missed(
     to: NodeIndex,
     routing: &RoutingTable,
     groups: &[SharedEntries],
@@ -210,6 +217,7 @@ pub(in crate::replication) fn given_up(
                 database: named.database,
                 token: named.token,
                 key: named.key.into(),
+                // A repair passes on an older write, so it adds nothing to the lag.
                 bytes: if entry.flags & PASSED_ON == 0 {
                     named.key.len() + data.len() + omitted_bytes
                 } else {
@@ -219,17 +227,12 @@ pub(in crate::replication) fn given_up(
         };
         if let Some(write) = key_entry(&entry) {
             note(to, write);
-            continue;
-        }
-        let Body::Opaque(bytes) = entry.body else {
-            continue;
-        };
-        let Some((owner, bytes)) = bytes.split_first_chunk::<16>() else {
-            continue;
-        };
-        // The fallback never stored this hint, so the owner has missed the write.
-        let owner = routing.index_of(NodeId(u128::from_le_bytes(*owner)));
-        if let (Some(owner), Some(write)) = (owner, key_entry_of(bytes)) {
+        } else if let Body::Opaque(hint) = entry.body
+            && let Some((owner, bytes)) = hint.split_first_chunk::<16>()
+            && let Some(owner) = routing.index_of(NodeId(u128::from_le_bytes(*owner)))
+            && let Some(write) = key_entry_of(bytes)
+        {
+            // The fallback never stored this hint, so the owner has missed the write.
             note(owner, write);
         }
     }

@@ -39,6 +39,7 @@ impl Purpose {
     #[inline]
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<(Self, Database), WireError> {
         let first = reader.byte()?;
+        // Each purpose is followed by a database in its low bits, or by `FOLLOWS`.
         let purpose = match first {
             0..=0x10 | 0x20 => Self::Compare,
             0x80..0x90 | 0xA0 => Self::Vote,

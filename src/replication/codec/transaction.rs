@@ -8,7 +8,7 @@ use crate::session::{Quorum, Reads, Session};
 use crate::types::Database;
 
 /// Encodes an EXEC: the watched keys, then each command preceded by its argument count.
-pub(in crate::replication) fn unit_words(session: &Session) -> Vec<Box<[u8]>> {
+pub(in crate::replication) fn encode_exec(session: &Session) -> Vec<Box<[u8]>> {
     let mut words: Vec<Box<[u8]>> = Vec::new();
     let number = |value: u64| -> Box<[u8]> { value.to_string().into_bytes().into() };
     words.push(number(session.watched.len() as u64));
@@ -64,4 +64,10 @@ pub(in crate::replication) const PLAIN: CommandItem<'static> = CommandItem {
     dw: 0,
     timeout_ms: 0,
     words: Words::NONE,
+};
+
+/// The options of a command that belongs to no session, and that the receiver runs whether or not it is a seat.
+pub(in crate::replication) const DIRECT: CommandItem<'static> = CommandItem {
+    flags: super::LOCAL,
+    ..PLAIN
 };

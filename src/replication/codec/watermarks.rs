@@ -8,11 +8,14 @@
 //!   read-answer   5   changes, to the end: sequence number, number of the item, partition, count,
 //!                     count x (actor's index, hlc + 1 or 0 for no entry)
 //! ```
+//!
+//! A *floor* gives, for each actor, the time up to which a replica has seen all its writes. So it lets the reader tell
+//! a version that the replica has deleted from one that it has never received.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Malformed, put_numbers};
+use super::{Malformed, finish, put_numbers};
 use crate::types::{ActorIndex, Hlc, PartitionId};
 use crate::version::Floor;
 use crate::version::wire::Reader;
@@ -140,11 +143,7 @@ pub(in crate::replication) fn take_floors(
         }
         floors.push((number, floor));
     }
-    if reader.is_empty() {
-        Ok(floors)
-    } else {
-        Err(Malformed)
-    }
+    finish(&reader, floors)
 }
 
 #[cfg(test)]

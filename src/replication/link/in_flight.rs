@@ -20,10 +20,13 @@ use crate::resp::{Gathered, SHORT_REPLY_BYTES, dropped_reply};
 pub(crate) struct Requests<T> {
     /// The encoded requests that are not in a frame yet.
     pending: Vec<u8>,
+    /// The number of the first request in `pending`. It is stale while `pending_count` is 0.
     pending_first: u64,
+    /// The pending requests are always the newest ones.
     pending_count: u64,
     /// The number of the newest request, which is at the back of `slots`.
     last: u64,
+    /// One slot for each consecutive number up to `last`. The first is never `Taken`.
     slots: VecDeque<Slot<T>>,
     /// Bytes of the requests that wait for their answers.
     waiting_bytes: usize,
@@ -38,17 +41,23 @@ struct TimedFrame {
     sent_us: u64,
 }
 
+/// The time during which a write's outcome must not be reported as unknown.
+#[derive(Clone, Copy, Debug)]
+enum Hold {
+    /// The request is not a write.
+    None,
+    /// The write is pending. Its hold will last this many microseconds.
+    For(u64),
+    /// The write is in a frame. Its hold ends at this time.
+    Until(u64),
+}
+
 #[derive(Debug)]
 enum Slot<T> {
     Waiting {
         /// The encoded size of the request.
         bytes: usize,
-        /// The hold, during which a write's outcome must not be reported as unknown. It has three states:
-        ///
-        /// - Zero: the request is not a write.
-        /// - While the write is pending: the duration of the hold, from `hold_last`.
-        /// - Once it is in a frame: the time at which the hold ends, from `start_holds`.
-        hold_us: u64,
+        hold: Hold,
     },
     /// A write that the peer is not expected to answer. The peer may still run it, and answer, until this time.
     Abandoned {
@@ -83,7 +92,7 @@ pub(crate) enum Answered {
 
 /// The status of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Standing<T> {
+pub(crate) enum Status<T> {
     Waiting,
     Answered(T),
     /// The request was never sent, so the caller may reroute it.
@@ -149,18 +158,17 @@ impl<T> Requests<T> {
         write(&mut self.pending);
         let bytes = self.pending.len() - before;
         self.waiting_bytes += bytes;
-        self.slots.push_back(Slot::Waiting { bytes, hold_us: 0 });
+        self.slots.push_back(Slot::Waiting {
+            bytes,
+            hold: Hold::None,
+        });
         self.last
     }
 
     /// Marks the request that was added last as a write. `hold_us` maps its size to the duration of its hold.
     pub(crate) fn hold_last(&mut self, hold_us: impl FnOnce(usize) -> u64) {
-        if let Some(Slot::Waiting {
-            bytes,
-            hold_us: slot,
-        }) = self.slots.back_mut()
-        {
-            *slot = hold_us(*bytes).max(1);
+        if let Some(Slot::Waiting { bytes, hold }) = self.slots.back_mut() {
+            *hold = Hold::For(hold_us(*bytes).max(1));
         }
     }
 
@@ -173,12 +181,10 @@ impl<T> Requests<T> {
             .rev()
             .take(self.pending_count as usize)
         {
-            if let Slot::Waiting {
-                hold_us: hold_us @ 1..,
-                ..
-            } = slot
+            if let Slot::Waiting { hold, .. } = slot
+                && let Hold::For(length_us) = *hold
             {
-                *hold_us = hold_us.saturating_add(from_us);
+                *hold = Hold::Until(length_us.saturating_add(from_us));
                 has_write = true;
             }
         }
@@ -187,12 +193,12 @@ impl<T> Requests<T> {
 
     /// Whether this is an unanswered write that the peer may still begin.
     pub(crate) fn is_held(&self, number: u64, now_us: impl FnOnce() -> u64) -> bool {
-        let is_pending = self.pending_count > 0 && number >= self.pending_first;
         match self.slot(number) {
-            Some(Slot::Waiting {
-                hold_us: hold_us @ 1..,
-                ..
-            }) => is_pending || now_us() < *hold_us,
+            Some(Slot::Waiting { hold, .. }) => match *hold {
+                Hold::None => false,
+                Hold::For(_) => true,
+                Hold::Until(until_us) => now_us() < until_us,
+            },
             Some(Slot::Abandoned { until_us }) => now_us() < *until_us,
             _ => false,
         }
@@ -202,19 +208,17 @@ impl<T> Requests<T> {
     #[cfg(test)]
     pub(crate) fn end_holds(&mut self) {
         for slot in &mut self.slots {
-            if let Slot::Waiting {
-                hold_us: until_us, ..
-            }
-            | Slot::Abandoned { until_us } = slot
-            {
-                *until_us = 0;
+            match slot {
+                Slot::Waiting { hold, .. } => *hold = Hold::None,
+                Slot::Abandoned { until_us } => *until_us = 0,
+                _ => {}
             }
         }
     }
 
     #[inline]
     fn slot(&self, number: u64) -> Option<&Slot<T>> {
-        self.slots.get(self.place(number)?)
+        self.slots.get(self.index_of(number)?)
     }
 
     /// The size of the requests for the next frame.
@@ -238,8 +242,8 @@ impl<T> Requests<T> {
     /// Replaces a request's slot and returns the old one.
     #[inline]
     fn replace(&mut self, number: u64, by: Slot<T>) -> Option<Slot<T>> {
-        let place = self.place(number)?;
-        let was = std::mem::replace(self.slots.get_mut(place)?, by);
+        let index = self.index_of(number)?;
+        let was = std::mem::replace(self.slots.get_mut(index)?, by);
         if let Slot::Waiting { bytes, .. } = was {
             self.waiting_bytes -= bytes;
         }
@@ -281,15 +285,17 @@ impl<T> Requests<T> {
         self.slots.len()
     }
 
+    /// The index of a request in `slots`. `None`: it has been removed.
     #[inline]
-    fn place(&self, number: u64) -> Option<usize> {
+    fn index_of(&self, number: u64) -> Option<usize> {
         let first = self.last + 1 - self.slots.len() as u64;
         usize::try_from(number.checked_sub(first)?).ok()
     }
 
+    /// Stores an answer, unless its request has ended.
     #[inline]
     pub(in crate::replication) fn answer(&mut self, number: u64, answer: T) {
-        let Some(slot) = self.place(number).and_then(|at| self.slots.get_mut(at)) else {
+        let Some(slot) = self.index_of(number).and_then(|at| self.slots.get_mut(at)) else {
             return;
         };
         match *slot {
@@ -307,18 +313,18 @@ impl<T> Requests<T> {
         self.trim();
     }
 
-    /// Takes the answer. If `is_last_try` is set, an unanswered request is discarded and reported as lost.
-    pub(in crate::replication) fn take(&mut self, number: u64, is_last_try: bool) -> Standing<T> {
-        if !is_last_try && self.is_waiting(number) {
-            return Standing::Waiting;
+    /// Takes the answer. If `timed_out` is set, an unanswered request is discarded and reported as lost.
+    pub(in crate::replication) fn take(&mut self, number: u64, timed_out: bool) -> Status<T> {
+        if !timed_out && self.is_waiting(number) {
+            return Status::Waiting;
         }
         let taken = self.replace(number, Slot::Taken);
         self.trim();
         match taken {
-            Some(Slot::Answered(answer)) => Standing::Answered(answer),
-            Some(Slot::Unsent) => Standing::Unsent,
+            Some(Slot::Answered(answer)) => Status::Answered(answer),
+            Some(Slot::Unsent) => Status::Unsent,
             Some(Slot::Waiting { .. } | Slot::Abandoned { .. } | Slot::Lost | Slot::Taken)
-            | None => Standing::Lost,
+            | None => Status::Lost,
         }
     }
 
@@ -360,7 +366,7 @@ impl<T> Requests<T> {
 
     /// Ends all open requests: those before `number` are lost, and the others are unsent.
     pub(super) fn lose_before(&mut self, number: u64) {
-        self.end_all(self.place(number).unwrap_or(0));
+        self.end_all(self.index_of(number).unwrap_or(0));
     }
 
     /// The number of the first request for the next frame. It is stale while no request is pending.
@@ -375,12 +381,12 @@ impl<T> Requests<T> {
 
     /// Ends all open requests. The peer may have run those in the first `sent_count` slots.
     fn end_all(&mut self, sent_count: usize) {
-        for (place, slot) in self.slots.iter_mut().enumerate() {
-            if let Slot::Waiting { hold_us, .. } = *slot {
-                *slot = match hold_us {
-                    _ if place >= sent_count => Slot::Unsent,
-                    0 => Slot::Lost,
-                    until_us => Slot::Abandoned { until_us },
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            if let Slot::Waiting { hold, .. } = *slot {
+                *slot = match hold {
+                    _ if index >= sent_count => Slot::Unsent,
+                    Hold::None | Hold::For(_) => Slot::Lost,
+                    Hold::Until(until_us) => Slot::Abandoned { until_us },
                 };
             }
         }

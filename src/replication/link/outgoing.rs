@@ -2,6 +2,9 @@
 //!
 //! A frame is *due* at the time when it should have reached the peer. Its *date* is that time on the peer's clock. The
 //! peer uses the date to refuse writes that arrive too late (see `request_age`).
+//!
+//! Commands wait on this node in three cases: the peer's clock is still unknown, the link is *stalled* because the peer
+//! is silent, or the connection is *draining* before it is replaced. A command that has not left can still be rerouted.
 
 use std::rc::Rc;
 
@@ -130,12 +133,12 @@ impl Link {
     ) -> bool {
         let is_awaited = self.commands.is_waiting(number);
         if number == CLOCK_PROBE {
-            self.dates.reading.told(shown_us, now_us);
+            self.dates.reading.record(shown_us, now_us);
             if now_us.saturating_sub(self.dates.probed_us) < PROMPT_US {
-                self.clock.told(shown_us, now_us);
+                self.clock.record(shown_us, now_us);
             }
         } else if is_awaited && self.grew_us.is_none() {
-            self.clock.told(shown_us, now_us);
+            self.clock.record(shown_us, now_us);
         }
         is_awaited
     }
@@ -177,6 +180,7 @@ impl Link {
         if self.dates.is_draining || self.is_stalled {
             return;
         }
+        // The frame queues behind the operations in flight, so their size delays it too.
         let bytes = self.unacknowledged_bytes() + self.commands.pending_bytes();
         let due_us = now_us + travel_ms(bytes) * 1_000;
         let due_us = self
@@ -187,7 +191,7 @@ impl Link {
         let has_write = self
             .commands
             .start_holds(due_us + self.clock.drift_us(due_us));
-        let clock = self.clock.shows(due_us).map(u64::to_le_bytes);
+        let clock = self.clock.estimate(due_us).map(u64::to_le_bytes);
         let is_probing = !self.dates.undated.is_empty();
         if is_probing || has_write && clock.is_none() {
             if !is_probing {
@@ -218,11 +222,8 @@ impl Link {
         self.dates.probed_us = now_us;
         put_extended(header, FrameKind::COMMAND, &[], &mut self.out, |out| {
             codec::put_numbers(out, &[CLOCK_PROBE, 1]);
-            codec::put_command(
-                out,
-                &PLAIN,
-                rpc::SettingsHash::call(&()).words().into_iter(),
-            );
+            let probe = rpc::SettingsHash::call(&());
+            codec::put_command(out, &PLAIN, probe.words().into_iter());
         });
     }
 
@@ -234,7 +235,7 @@ impl Link {
         }
         let origin = self.origin.map(u64::to_le_bytes);
         for (due_us, body) in self.dates.undated.drain(..) {
-            let clock = reading.shows(due_us).unwrap_or(0).to_le_bytes();
+            let clock = reading.estimate(due_us).unwrap_or(0).to_le_bytes();
             let (kind, extensions) = (
                 FrameKind::COMMAND,
                 extensions(Some(&clock), origin.as_ref()),
@@ -287,7 +288,7 @@ impl Link {
 
     /// Records that a frame has arrived, so the peer no longer counts as slow or silent.
     #[inline]
-    pub(in crate::replication) fn heard(&mut self) {
+    pub(in crate::replication) fn note_frame(&mut self) {
         (self.lags, self.is_stalled, self.silent_since_us) = (false, false, None);
     }
 
@@ -324,7 +325,7 @@ impl Link {
     }
 
     /// Ends all open requests, because the peer is considered down.
-    pub(crate) fn abandoned(&mut self) {
+    pub(crate) fn abandon_requests(&mut self) {
         // The scripts sent may have been lost, and either node may have missed a SCRIPT FLUSH.
         self.scripts.clear();
         self.reads.lose_all();
@@ -333,8 +334,8 @@ impl Link {
 
     /// Stores the answer to a digest read.
     #[inline]
-    pub(crate) fn compared(&mut self, number: u64, told: ReplicaAnswer) {
-        self.reads.answer(number, told);
+    pub(crate) fn store_read_answer(&mut self, number: u64, answer: ReplicaAnswer) {
+        self.reads.answer(number, answer);
     }
 
     /// Handles a frame of answers to commands. Returns the writes that the peer has only logged so far.
@@ -369,7 +370,7 @@ impl Link {
             if is_awaited {
                 self.replied_us = Some(now_us);
             }
-            self.answered(number, answered);
+            self.store_answer(number, answered);
         }
         self.unchecked_bytes += frame.body.len();
         if self.unchecked_bytes > UNCHECKED_ANSWER_BYTES {
@@ -380,7 +381,7 @@ impl Link {
     }
 
     /// Stores the answer to a forwarded command.
-    pub(crate) fn answered(&mut self, number: u64, answered: Answered) {
+    pub(crate) fn store_answer(&mut self, number: u64, answered: Answered) {
         if matches!(&answered, Answered::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript))
         {
             // The peer may have dropped the scripts that it was sent.

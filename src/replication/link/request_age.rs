@@ -57,10 +57,10 @@ pub(crate) struct PeerClock(Option<(u64, u64)>);
 
 impl PeerClock {
     /// Estimates the peer's clock. Returns `None` without a recent reading.
-    pub(super) fn shows(self, now_us: u64) -> Option<u64> {
-        let (shown_us, told_us) = self.0?;
-        let is_fresh = now_us.saturating_sub(told_us) < READING_VALID_US;
-        is_fresh.then(|| shown_us.saturating_add(now_us).saturating_sub(told_us))
+    pub(super) fn estimate(self, now_us: u64) -> Option<u64> {
+        let (shown_us, arrived_us) = self.0?;
+        let is_fresh = now_us.saturating_sub(arrived_us) < READING_VALID_US;
+        is_fresh.then(|| shown_us.saturating_add(now_us).saturating_sub(arrived_us))
     }
 
     /// Whether an answer has shown the clock.
@@ -72,13 +72,13 @@ impl PeerClock {
     pub(crate) fn drift_us(self, now_us: u64) -> u64 {
         let age_us = self
             .0
-            .map_or(0, |(_, told_us)| now_us.saturating_sub(told_us));
+            .map_or(0, |(_, arrived_us)| now_us.saturating_sub(arrived_us));
         age_us.min(READING_VALID_US) / DRIFT_PARTS
     }
 
     /// Records a reading. A delay makes the clock seem behind, so the least delayed reading is kept.
-    pub(in crate::replication) fn told(&mut self, shown_us: Option<u64>, now_us: u64) {
-        if shown_us > self.shows(now_us) {
+    pub(in crate::replication) fn record(&mut self, shown_us: Option<u64>, now_us: u64) {
+        if shown_us > self.estimate(now_us) {
             self.0 = shown_us.map(|shown_us| (shown_us, now_us));
         }
     }

@@ -7,9 +7,15 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use super::writes::{GIVEN_UP_KEPT, REFUSED_KEPT};
 use super::*;
+use crate::node::replication::shared_entries::SharedEntries;
+use crate::peer::FrameKind;
 use crate::peer::FrameReader;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::codec;
+use crate::replication::codec::framing::find_operation;
+use crate::replication::codec::operations::Acknowledged;
+use crate::replication::link::in_flight::Status;
 use crate::replication::link::request_age::clock_of;
 use crate::store::log::{Entries, append_record};
 use crate::types::{ClusterId, Database, Hlc, PartitionId, Token};
@@ -66,16 +72,16 @@ impl Link {
             let ops = body.rest();
             assert_eq!(Entries::new(ops).count() as u64, count);
             all.extend((0..count).map(|at| {
-                let op = operation(ops, at as usize).expect("it was counted");
+                let op = find_operation(ops, at as usize).expect("it was counted");
                 (first + at, ops[op].to_vec())
             }));
         }
         all
     }
 
-    fn told(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Shadowed>) {
+    fn record(&mut self, ack: &Acknowledged) -> (Vec<Vec<u8>>, Vec<Shadowed>) {
         assert!(self.may_acknowledge(ack));
-        let (back, shadowed) = self.acknowledged(ack);
+        let (back, shadowed) = self.handle_ack(ack);
         (joined(back), shadowed)
     }
 }
@@ -103,7 +109,7 @@ fn an_acknowledgement_covers_what_it_says() {
     let mut link = up();
     link.push(&[b"one"]);
     link.push(&[b"two".as_slice(), b"three"]);
-    link.told(&ack(2, 1));
+    link.record(&ack(2, 1));
     assert!(link.has(1, true) && link.has(2, false));
     assert!(!link.has(2, true) && !link.has(3, false));
     // A group is released only when all of it is acknowledged.
@@ -111,9 +117,9 @@ fn an_acknowledgement_covers_what_it_says() {
         link.unacknowledged_bytes(),
         op(b"two").len() + op(b"three").len()
     );
-    link.told(&ack(1, 0));
+    link.record(&ack(1, 0));
     assert!(link.has(2, false), "an older one takes nothing back");
-    link.told(&ack(3, 3));
+    link.record(&ack(3, 3));
     assert_eq!(link.unacknowledged_bytes(), 0);
 }
 
@@ -130,22 +136,22 @@ fn a_sent_command_counts_as_unsent_only_after_a_farewell() {
         link.disconnected();
         link.commands.take(number, false)
     };
-    assert_eq!(ended(Link::handle_farewell), Standing::Unsent);
-    assert_eq!(ended(|_| {}), Standing::Lost);
+    assert_eq!(ended(Link::handle_farewell), Status::Unsent);
+    assert_eq!(ended(|_| {}), Status::Lost);
 }
 
 #[test]
 fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
     let mut link = up();
     link.push(&[b"op".as_slice(); 8]);
-    let (back, _) = link.told(&Acknowledged {
+    let (back, _) = link.record(&Acknowledged {
         refused: vec![7],
         ..ack(8, 8)
     });
     assert_eq!(back, [op(b"op")], "it needs another home");
     assert!(link.has(6, true) && link.has(8, true) && !link.has(7, false));
     link.push(&[b"op"]);
-    link.told(&ack(9, 9));
+    link.record(&ack(9, 9));
     assert!(!link.has(7, false), "it never counts");
     assert_eq!(link.fate(7, 7), DeliveryStatus::Lost);
     assert_eq!(link.fate(6, 9), DeliveryStatus::Lost, "one of them");
@@ -153,7 +159,7 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
     // Negative control: the operation counts if it is not listed as refused.
     let mut careless = up();
     careless.push(&[b"op".as_slice(); 8]);
-    careless.told(&ack(8, 8));
+    careless.record(&ack(8, 8));
     assert!(careless.has(7, false));
 }
 
@@ -161,7 +167,7 @@ fn f8_an_acknowledgement_past_a_refused_operation_does_not_count_it() {
 fn a_shadowed_operation_counts_only_once_allowed() {
     let mut link = up();
     link.push(&[b"shadowed".as_slice(), b"plain"]);
-    let (back, shadowed) = link.told(&Acknowledged {
+    let (back, shadowed) = link.record(&Acknowledged {
         shadowed: vec![1],
         ..ack(2, 2)
     });
@@ -192,7 +198,7 @@ fn a_reconnect_resends_unacknowledged_operations_with_the_same_numbers() {
     link.push(&[b"a"]);
     link.push(&[b"b", b"c"]);
     assert_eq!(link.written().len(), 3);
-    link.told(&ack(1, 1));
+    link.record(&ack(1, 1));
     link.disconnected();
     link.push(&[b"d"]);
     assert_eq!(link.written(), [], "nobody is there");
@@ -218,7 +224,7 @@ fn later_acknowledgements_do_not_cover_abandoned_operations() {
     // Numbering continues, so the peer can distinguish c from operations that it may have received.
     assert_eq!(link.push(&[b"c"]), 3);
     assert_eq!(link.written(), [(3, op(b"c"))]);
-    link.told(&ack(3, 3));
+    link.record(&ack(3, 3));
     assert!(link.has(3, false) && !link.has(1, false) && !link.has(2, false));
 }
 
@@ -234,7 +240,7 @@ fn operations_abandoned_before_connecting_are_lost() {
     link.push(&[b"b"]);
     assert_eq!(link.fate(2, 2), DeliveryStatus::OnTheirWay);
     assert_eq!(link.fate(1, 2), DeliveryStatus::Lost);
-    link.told(&ack(2, 2));
+    link.record(&ack(2, 2));
     assert_eq!(link.fate(2, 2), DeliveryStatus::Committed);
     assert_eq!(link.fate(1, 1), DeliveryStatus::Lost);
 }
@@ -262,16 +268,16 @@ fn a_slow_peer_is_full_until_it_has_caught_up() {
     }
     assert_eq!(link.writes.last, 11);
     assert!(!link.is_behind(most), "it has only not acknowledged them");
-    link.told(&ack(1, 0));
+    link.record(&ack(1, 0));
     assert!(!link.is_full(most));
 
     let words: [&[u8]; 1] = [&[0; 1_000]];
     let number = link.command(&codec::transaction::PLAIN, words.into_iter());
     assert!(link.is_full(most.min(1_000)));
-    link.answered(number, Answered::Busy);
+    link.store_answer(number, Answered::Busy);
     assert!(!link.is_full(most));
     link.command(&codec::transaction::PLAIN, words.into_iter());
-    link.abandoned();
+    link.abandon_requests();
     assert!(!link.is_full(most), "nobody waits any more");
 }
 
@@ -336,7 +342,7 @@ fn forgotten_refusals_and_outages_never_count() {
     let mut link = up();
     for _ in 0..=REFUSED_KEPT {
         let last = link.push(&[b"x"]);
-        link.told(&Acknowledged {
+        link.record(&Acknowledged {
             refused: vec![last],
             ..ack(last, last)
         });
@@ -349,7 +355,7 @@ fn forgotten_refusals_and_outages_never_count() {
         link.give_up();
     }
     let last = link.push(&[b"z"]);
-    link.told(&ack(last, last));
+    link.record(&ack(last, last));
     assert!(link.has(last, true) && !link.has(first, true));
 }
 
@@ -423,7 +429,7 @@ proptest! {
                             _ => OperationState::Counts,
                         };
                     }
-                    let (back, shadowed) = link.told(&said);
+                    let (back, shadowed) = link.record(&said);
                     prop_assert_eq!((back.len(), shadowed.len()), (said.refused.len(), said.shadowed.len()));
                     covered = to;
                 }
@@ -522,7 +528,7 @@ fn a_write_that_waits_for_the_peers_clock_is_unsent_when_the_connection_breaks()
             link.flush(&HEADER, 0);
         }
         link.disconnected();
-        let is_unsent = |number| link.commands.take(number, false) == Standing::Unsent;
+        let is_unsent = |number| link.commands.take(number, false) == Status::Unsent;
         assert_eq!(
             [earlier, first, second].map(is_unsent),
             [false, !has_clock, !has_clock]
@@ -545,16 +551,16 @@ fn a_write_that_is_passed_on_keeps_its_deadline() {
 fn an_abandoned_write_is_held_past_its_deadline_and_can_still_be_answered() {
     let mut link = up();
     let [first, second] = [0, 0].map(|now_us| forward(&mut link, now_us, None));
-    link.abandoned();
+    link.abandon_requests();
     let is_held = |now_us: u64| link.commands.is_held(first, || now_us);
     assert_eq!(
         [750_000, 812_499, 812_500].map(is_held),
         [true, true, false]
     );
-    link.answered(second, Answered::Busy);
+    link.store_answer(second, Answered::Busy);
     assert!(!link.commands.is_held(second, || 0));
     assert_eq!(
         link.commands.take(second, false),
-        Standing::Answered(Answered::Busy)
+        Status::Answered(Answered::Busy)
     );
 }

@@ -26,7 +26,7 @@ impl Timer {
 
     /// The peer has committed all operations up to `committed`.
     #[inline]
-    pub(crate) fn acknowledged(&mut self, committed: u64, now_us: u64) {
+    pub(crate) fn handle_ack(&mut self, committed: u64, now_us: u64) {
         while let Some(&(last, sent_us)) = self.sent.front()
             && last <= committed
         {
@@ -52,9 +52,9 @@ mod tests {
         for (last, now_us) in [(2, 100), (2, 150), (5, 200), (9, 300)] {
             timer.sent(last, now_us);
         }
-        timer.acknowledged(8, 1_100);
+        timer.handle_ack(8, 1_100);
         timer.disconnected();
-        timer.acknowledged(9, 60_000_000);
+        timer.handle_ack(9, 60_000_000);
         let writes = timer.latencies.writes.snapshot();
         assert_eq!((writes.count(), writes.nanos), (2, 1_900_000));
     }

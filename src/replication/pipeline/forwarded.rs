@@ -1,4 +1,13 @@
-//! The outcome of a forwarded command.
+//! Turns a peer's answer to a forwarded command, or the lack of one, into the outcome for the client.
+//!
+//! | What has happened | Outcome |
+//! |---|---|
+//! | The peer has replied | That reply. A read with a witness runs again if their digests differ |
+//! | The peer has refused it, or it never left | A retry, because nothing was written |
+//! | A read is lost | A retry, unless a later write of the pipeline may have run |
+//! | A write is lost | An unknown outcome, which `lost.rs` may still resolve |
+//!
+//! Once the time is up, an error takes the place of each retry.
 
 use smallvec::SmallVec;
 
@@ -6,7 +15,7 @@ use super::lost::Tracer;
 use super::{Order, Overtime, PendingReplies, Settled, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::{Answered, Standing};
+use crate::replication::link::in_flight::{Answered, Status};
 use crate::replication::quorum::witness::Witness;
 use crate::resp::{ErrorCode, Gathered};
 use crate::types::planted::{Wrong, inject, is_planted};
@@ -21,6 +30,7 @@ const BUSY: &str = "TRYAGAIN the node that keeps this key is overloaded; nothing
 #[derive(Debug)]
 pub(crate) struct Sent {
     pub(crate) to: NodeIndex,
+    /// Its number on the link to that node.
     pub(crate) number: u64,
     pub(crate) write: bool,
     /// A read that lacks its quorum on that node is not forwarded again.
@@ -44,72 +54,69 @@ impl Sent {
         order: &Order,
         overtime: &mut Overtime,
         is_exec: bool,
-        last: bool,
+        timed_out: bool,
         is_lost: &mut bool,
     ) -> Option<Settled> {
         let (write, partitions) = (self.write, &self.partitions);
-        let mut last = last && !plane.is_growing(self.to);
+        let mut timed_out = timed_out && !plane.is_growing(self.to);
         let needed = self.needed_witness(plane);
-        if !last && needed.is_some_and(|it| it.is_expected(plane)) {
+        if !timed_out && needed.is_some_and(|it| it.keep_waiting(plane)) {
             return None;
         }
-        let answer = plane.take_answer(self.to, self.number, last);
-        if matches!(
-            answer,
-            Standing::Answered(Answered::NotSeat | Answered::Busy)
-        ) {
+        let answer = plane.take_answer(self.to, self.number, timed_out);
+        if matches!(answer, Status::Answered(Answered::NotSeat | Answered::Busy)) {
             overtime.note_refusal(plane);
-            last &= !overtime.is_renewed();
+            timed_out &= !overtime.is_renewed();
         }
-        let witness = self
-            .witness
-            .filter(|_| !matches!(answer, Standing::Waiting));
+        let witness = self.witness.filter(|_| !matches!(answer, Status::Waiting));
         let witnessed = witness.and_then(|it| it.finish(plane));
         Some(match answer {
-            Standing::Waiting => return None,
-            Standing::Answered(Answered::Unconfirmed { reply, digest }) => {
+            Status::Waiting => return None,
+            Status::Answered(Answered::Unconfirmed { reply, digest }) => {
                 inject!(Wrong::WitnessIsIgnored, witnessed = Some(digest));
                 if witnessed == Some(digest) {
                     Settled::Reply(reply)
                 } else {
-                    Settled::Again
+                    Settled::Stale
                 }
             }
-            Standing::Answered(Answered::Reply(reply)) => {
+            Status::Answered(Answered::Reply(reply)) => {
                 let is_short = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
-                if !write && is_short() && self.reroutes_read(plane, order, last) {
+                if !write && is_short() && self.try_reroute_read(plane, order, timed_out) {
                     return Some(Settled::Retry);
                 }
                 Settled::Reply(reply)
             }
-            Standing::Answered(Answered::NotSeat) if last => Settled::Error(SEAT_CHANGING.into()),
-            Standing::Answered(Answered::NotSeat) => {
+            Status::Answered(Answered::NotSeat) if timed_out => {
+                Settled::Error(SEAT_CHANGING.into())
+            }
+            Status::Answered(Answered::NotSeat) => {
                 if let Some(first) = partitions.first().filter(|_| write || is_exec)
                     && !order.is_in_zone(*first)
                 {
-                    plane.refused_by_seat(*first, self.to);
+                    plane.note_seat_refusal(*first, self.to);
                 }
                 if !write && self.precedes_returned_write(plane, order) {
-                    return Some(Settled::Again);
+                    return Some(Settled::Stale);
                 }
                 Settled::Retry
             }
-            Standing::Unsent if partitions.is_empty() && !last => Settled::Unsent,
-            Standing::Unsent | Standing::Answered(Answered::Busy) if !last => Settled::Retry,
-            Standing::Unsent => Settled::Error(UNREACHABLE.into()),
-            Standing::Answered(Answered::Busy) => Settled::Error(BUSY.into()),
-            Standing::Lost if write && !last && is_planted(Wrong::ForwardIsRepeated) => {
+            Status::Unsent if partitions.is_empty() && !timed_out => Settled::Unsent,
+            Status::Unsent | Status::Answered(Answered::Busy) if !timed_out => Settled::Retry,
+            Status::Unsent => Settled::Error(UNREACHABLE.into()),
+            Status::Answered(Answered::Busy) => Settled::Error(BUSY.into()),
+            Status::Lost if write && !timed_out && is_planted(Wrong::ForwardIsRepeated) => {
                 Settled::Retry
             }
-            Standing::Lost if write => {
+            Status::Lost if write => {
                 *is_lost = self.tracer.is_some();
                 Settled::Error(plane.unknown_outcome())
             }
             // Do not retry a read if a later write may have run, because the read would see that write.
-            Standing::Lost if !last && !order.is_overtaken(self.number, partitions) => {
+            Status::Lost if !timed_out && !order.is_overtaken(self.number, partitions) => {
                 Settled::Retry
             }
-            Standing::Lost => {
+            Status::Lost => {
                 Settled::Error(format!("NOQUORUM R={} not met (answered 0)", plane.view.r))
             }
         })
@@ -136,12 +143,12 @@ impl Sent {
     /// Decides whether a read for which the peer found fewer than R copies is routed again, and makes reads prefer
     /// other owners. A peer that has just returned can be reachable from here before it reaches them.
     #[cold]
-    fn reroutes_read(&self, plane: &mut DataPlane, order: &Order, last: bool) -> bool {
+    fn try_reroute_read(&self, plane: &mut DataPlane, order: &Order, timed_out: bool) -> bool {
         /// Several rounds of probes, in which the peer can find the other owners.
         const AVOID_US: u64 = 1_000_000;
         let is_rerouted = !self.partitions.is_empty()
             && !order.is_overtaken(self.number, &self.partitions)
-            && plane.retries_read(last || self.is_last_try);
+            && plane.try_read_again(timed_out || self.is_last_try);
         if is_rerouted {
             plane.link(self.to).lacks_quorum_until_us = plane.node.mono_us() + AVOID_US;
         }
@@ -160,7 +167,7 @@ impl PendingReplies {
         let is_refused = match settled {
             Settled::Reply(reply) => !reply.starts_with(b"*") || reply.starts_with(b"*-"),
             Settled::Error(_) => true,
-            Settled::Stands | Settled::Again | Settled::Retry | Settled::Unsent => false,
+            Settled::Final | Settled::Stale | Settled::Retry | Settled::Unsent => false,
         };
         (was_sent && is_last && is_refused).then_some(item.asked.database)
     }
@@ -168,7 +175,7 @@ impl PendingReplies {
 
 /// Replaces a reply with an error if the buffered replies of the batch would exceed the output limit.
 #[inline]
-pub(super) fn bounded(settled: Settled, gathered: &mut Gathered) -> Settled {
+pub(super) fn bound_reply(settled: Settled, gathered: &mut Gathered) -> Settled {
     match &settled {
         Settled::Reply(reply) => match gathered.admit(reply.len()) {
             Ok(()) => settled,

@@ -47,7 +47,11 @@ pub(crate) enum Finding {
 impl DataPlane {
     /// The tracer of a request that has just been queued. `None`: some member does not support receipts.
     #[inline]
-    pub(in crate::replication) fn tracer(&mut self, to: NodeIndex, number: u64) -> Option<Tracer> {
+    pub(in crate::replication) fn start_tracer(
+        &mut self,
+        to: NodeIndex,
+        number: u64,
+    ) -> Option<Tracer> {
         if !self.view.supports(Capability::Replies) {
             return None;
         }
@@ -102,7 +106,7 @@ impl PendingReplies {
         };
         // Receipts cannot confirm an fsync, a published message or the quorum of a second layout.
         let is_final = wanted.dw == 0
-            && self.told.is_empty()
+            && self.pushes.is_empty()
             && self.registering.is_none()
             && copies.iter().all(|one| one.shares.is_none());
         let w = if is_final { wanted.w } else { NO_REPLY };
@@ -147,6 +151,7 @@ impl PendingReplies {
         // The partitions in which a later write of the pipeline has run, or may have reached an owner.
         let mut overtaken: BTreeSet<PartitionId> = BTreeSet::new();
         let all = self.items.iter_mut().zip(&mut self.settled).enumerate();
+        // Newest first, because a repeat must not run after a later write of its partition.
         for (index, (item, settled)) in all.rev() {
             let Waits::Sent(sent) = &item.waits else {
                 continue;
@@ -188,7 +193,7 @@ impl PendingReplies {
 /// Turns any error of a repeated write into an unknown outcome. The error must not claim that nothing was written,
 /// because the first run may still become visible.
 #[cold]
-pub(super) fn of_repeat(plane: &DataPlane, settled: Settled) -> Settled {
+pub(super) fn mask_repeat_error(plane: &DataPlane, settled: Settled) -> Settled {
     match settled {
         Settled::Reply(reply) if !reply.starts_with(b"-") => Settled::Reply(reply),
         Settled::Reply(_) | Settled::Error(_) => Settled::Error(plane.unknown_outcome()),

@@ -2,6 +2,10 @@
 //!
 //! A read must see the connection's earlier writes, and none of its later ones. It must show no older state than an
 //! earlier read of its partition, even if that one runs again.
+//!
+//! The router records here what each request has done, and asks before it starts the next. Three things could change
+//! the order: a request takes another route than an earlier one, an earlier one is *postponed* or *refused* and so runs
+//! later, or an earlier read turns out to be stale and runs again.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +40,8 @@ pub(crate) struct Order {
     pub(super) has_unlisted_write: bool,
     /// A read of a strong key waits for votes.
     pub(in crate::replication) awaits_votes: bool,
-    /// The node that each partition's commands went to. Later commands go to the same node, or wait.
+    /// The node that each partition's commands went to, sorted by partition. Later commands go to the same node, or
+    /// wait.
     followed: SmallVec<[Followed; 4]>,
     /// The partitions in `followed` whose commands are on local keys.
     in_zone: BTreeSet<PartitionId>,
@@ -57,7 +62,8 @@ pub(crate) struct Order {
 impl Order {
     /// Records that a read of this key awaits confirmation from other owners.
     #[inline]
-    pub(in crate::replication) fn reads(&mut self, Place { partition, token }: Place) {
+    pub(in crate::replication) fn note_read(&mut self, key: Place) {
+        let Place { partition, token } = key;
         self.reads.push(token);
         if let Some(word) = self
             .read_partitions
@@ -95,8 +101,8 @@ impl Order {
     /// Where commands on this partition have gone.
     #[inline]
     pub(in crate::replication) fn followed(&self, partition: PartitionId) -> Option<NodeIndex> {
-        let place = self.find(partition).ok()?;
-        self.followed.get(place).map(|followed| followed.to)
+        let index = self.find(partition).ok()?;
+        self.followed.get(index).map(|followed| followed.to)
     }
 
     /// Records that a command went to `to`. `written` is its request number if it writes, or 0.
@@ -107,18 +113,18 @@ impl Order {
         written: u64,
     ) {
         match self.find(partition) {
-            Ok(place) => {
-                if let Some(followed) = self.followed.get_mut(place) {
+            Ok(index) => {
+                if let Some(followed) = self.followed.get_mut(index) {
                     followed.written = followed.written.max(written);
                 }
             }
-            Err(place) => {
+            Err(index) => {
                 let followed = Followed {
                     partition,
                     to,
                     written,
                 };
-                self.followed.insert(place, followed);
+                self.followed.insert(index, followed);
             }
         }
     }
@@ -145,8 +151,8 @@ impl Order {
     /// The request number of the last write that was forwarded to one of these partitions, or 0.
     #[inline]
     pub(super) fn last_write(&self, partitions: &[PartitionId]) -> u64 {
-        let places = partitions.iter().filter_map(|at| self.find(*at).ok());
-        let followed = places.filter_map(|place| self.followed.get(place));
+        let indexes = partitions.iter().filter_map(|at| self.find(*at).ok());
+        let followed = indexes.filter_map(|index| self.followed.get(index));
         followed.map(|it| it.written).max().unwrap_or(0)
     }
 
@@ -182,7 +188,7 @@ impl Order {
 
     /// Adjusts a forwarded command's outcome to preserve order. A read that followed a refused write in its partition
     /// is retried after that write. `number` is the command's request number.
-    pub(super) fn kept(
+    pub(super) fn order_forwarded(
         &mut self,
         write: bool,
         number: u64,
@@ -198,30 +204,31 @@ impl Order {
             Settled::Reply(_) if self.has_refused(partitions) => Settled::Retry,
             // The reads after it keep their replies, because they could see the later write.
             Settled::Retry if self.is_overtaken(number, partitions) => Settled::Retry,
-            settled => self.kept_read(partitions.iter().copied(), settled),
+            settled => self.order_read(partitions.iter().copied(), settled),
         }
     }
 
     /// Adjusts a read's outcome. Once a read runs again, so do the later reads of its partitions.
     #[inline]
-    pub(super) fn kept_read(
+    pub(super) fn order_read(
         &mut self,
         partitions: impl Iterator<Item = PartitionId>,
         settled: Settled,
     ) -> Settled {
         match settled {
-            Settled::Stands | Settled::Reply(_) if self.reread.is_empty() => settled,
+            Settled::Final | Settled::Reply(_) if self.reread.is_empty() => settled,
             Settled::Error(_) | Settled::Unsent => settled,
             settled => self.reread(&partitions.collect::<Vec<_>>(), settled),
         }
     }
 
+    /// The rare case of `order_read`: this read or an earlier one runs again.
     #[cold]
     fn reread(&mut self, partitions: &[PartitionId], settled: Settled) -> Settled {
-        if is_planted(Wrong::LaterReadStands) && settled == Settled::Stands {
+        if is_planted(Wrong::LaterReadStands) && settled == Settled::Final {
             return settled;
         }
-        let has_reply = matches!(settled, Settled::Stands | Settled::Reply(_));
+        let has_reply = matches!(settled, Settled::Final | Settled::Reply(_));
         if has_reply && !partitions.iter().any(|it| self.reread.contains(it)) {
             return settled;
         }
@@ -230,7 +237,7 @@ impl Order {
                 self.reread.push(*partition);
             }
         }
-        if has_reply { Settled::Again } else { settled }
+        if has_reply { Settled::Stale } else { settled }
     }
 
     /// The constraints for the remaining commands of the same batch.
@@ -273,28 +280,36 @@ mod tests {
     fn a_read_after_an_unconfirmed_read_runs_again() {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
-        let mut settle =
-            |partition, write, settled| order.kept(write, 1, &[PartitionId(partition)], settled);
+        let mut settle = |partition, write, settled| {
+            order.order_forwarded(write, 1, &[PartitionId(partition)], settled)
+        };
         assert_eq!(settle(7, false, reply()), reply());
-        assert_eq!(settle(7, false, Settled::Again), Settled::Again);
-        assert_eq!(settle(7, false, reply()), Settled::Again);
+        assert_eq!(settle(7, false, Settled::Stale), Settled::Stale);
+        assert_eq!(settle(7, false, reply()), Settled::Stale);
         assert_eq!(settle(7, true, reply()), reply(), "it has written");
         assert_eq!(settle(3, false, reply()), reply());
         let both = [PartitionId(7), PartitionId(3)];
-        assert_eq!(order.kept(false, 1, &both, reply()), Settled::Again);
-        assert_eq!(order.kept(false, 1, &both[1..], reply()), Settled::Again);
+        assert_eq!(
+            order.order_forwarded(false, 1, &both, reply()),
+            Settled::Stale
+        );
+        assert_eq!(
+            order.order_forwarded(false, 1, &both[1..], reply()),
+            Settled::Stale
+        );
     }
 
     #[test]
     fn a_confirmed_read_follows_an_earlier_one_that_runs_again() {
-        for cause in [|| Settled::Again, || Settled::Retry] {
+        for cause in [|| Settled::Stale, || Settled::Retry] {
             let mut order = Order::default();
-            let mut settle =
-                |partition, settled| order.kept_read([PartitionId(partition)].into_iter(), settled);
-            assert_eq!(settle(7, Settled::Stands), Settled::Stands);
+            let mut settle = |partition, settled| {
+                order.order_read([PartitionId(partition)].into_iter(), settled)
+            };
+            assert_eq!(settle(7, Settled::Final), Settled::Final);
             assert_eq!(settle(7, cause()), cause());
-            assert_eq!(settle(7, Settled::Stands), Settled::Again);
-            assert_eq!(settle(3, Settled::Stands), Settled::Stands);
+            assert_eq!(settle(7, Settled::Final), Settled::Stale);
+            assert_eq!(settle(3, Settled::Final), Settled::Final);
         }
     }
 
@@ -303,15 +318,25 @@ mod tests {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let (one, other) = ([PartitionId(7)], [PartitionId(3)]);
-        assert_eq!(order.kept(false, 1, &one, reply()), reply(), "before it");
-        assert_eq!(order.kept(true, 1, &one, Settled::Retry), Settled::Retry);
-        assert_eq!(order.kept(false, 1, &one, reply()), Settled::Retry);
         assert_eq!(
-            order.kept(true, 1, &one, reply()),
+            order.order_forwarded(false, 1, &one, reply()),
+            reply(),
+            "before it"
+        );
+        assert_eq!(
+            order.order_forwarded(true, 1, &one, Settled::Retry),
+            Settled::Retry
+        );
+        assert_eq!(
+            order.order_forwarded(false, 1, &one, reply()),
+            Settled::Retry
+        );
+        assert_eq!(
+            order.order_forwarded(true, 1, &one, reply()),
             reply(),
             "it has written"
         );
-        assert_eq!(order.kept(false, 1, &other, reply()), reply());
+        assert_eq!(order.order_forwarded(false, 1, &other, reply()), reply());
         let next = order.successor();
         let refused = [7, 3].map(|partition| next.has_refused(&[PartitionId(partition)]));
         assert_eq!(refused, [true, false]);

@@ -4,6 +4,9 @@
 //! every request unless the link breaks. So a request to a peer that is still reachable is slow, not lost.
 //!
 //! A request also outlasts its timeout behind a transaction that still has its lease, and while this node holds writes.
+//!
+//! There are two extensions. In *overtime*, a request keeps waiting for an answer that a live peer owes. A *renewal*
+//! gives the retries one more timeout, because the wait has used up theirs.
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +28,7 @@ pub(crate) const GRACE_FROM_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Overtime {
+    /// False if the client has set its own timeout, which is final.
     is_allowed: bool,
     /// The timeout has passed, but by less than `OVERTIME_MAX`.
     pub(super) is_running: bool,
@@ -76,11 +80,11 @@ impl Overtime {
 
     /// Decides about a request that could not run again yet. Its first run would have waited for a flush or a pause
     /// without a limit, so that time should not fail a retry.
-    pub(super) fn await_retry(&mut self, plane: &DataPlane, last: bool) -> Settled {
+    pub(super) fn await_retry(&mut self, plane: &DataPlane, timed_out: bool) -> Settled {
         if plane.node.holds(true, false) {
             self.renew(plane);
         }
-        if last && !self.is_renewed() {
+        if timed_out && !self.is_renewed() {
             Settled::Error(TOO_LATE.to_owned())
         } else {
             Settled::Retry
@@ -92,17 +96,17 @@ impl Overtime {
         &mut self,
         plane: &DataPlane,
         ticket: &Ticket,
-        last: bool,
+        timed_out: bool,
     ) -> Option<Settled> {
         let is_free = ticket.poll_free();
         if !ticket.has_met_orphan() {
             self.renew(plane);
         }
-        let has_timed_out = !is_free && last && !self.is_renewed();
+        let has_timed_out = !is_free && timed_out && !self.is_renewed();
         if has_timed_out {
             ticket.time_out();
         }
-        (is_free || has_timed_out).then_some(Settled::Stands)
+        (is_free || has_timed_out).then_some(Settled::Final)
     }
 }
 
@@ -139,7 +143,7 @@ impl PendingReplies {
 
     /// Called once the deadline has passed. Returns whether the requests that no live node works on must end.
     #[cold]
-    pub(in crate::replication) fn is_out_of_time(
+    pub(in crate::replication) fn check_overtime(
         &mut self,
         plane: &DataPlane,
         now: Instant,
@@ -194,7 +198,7 @@ impl Waits {
                 copies.iter().any(|it| owes_copy(it, wanted.dw > 0))
             }
             Self::Majority(write) => owes_copy(&write.copies, write.needs_disk),
-            Self::Before(_)
+            Self::Consult(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)

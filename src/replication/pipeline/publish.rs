@@ -2,13 +2,16 @@
 //!
 //! As with PUBLISH, the reply waits for delivery. This keeps a client's messages in order, and stops it from publishing
 //! faster than the nodes receive.
+//!
+//! A message is *registered* once a quorum of peers knows of it. A node whose subscribers have missed it can then find
+//! that out even if this node fails. If that is required, no write is acknowledged before its messages are registered.
 
 use smallvec::SmallVec;
 
 use super::{Item, PendingReplies, Settled, Span, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::{Answered, Standing};
+use crate::replication::link::in_flight::{Answered, Status};
 use crate::types::planted::{Wrong, is_planted};
 
 const UNREGISTERED: &str = "NOQUORUM W=majority not met (too few nodes have its messages); the write may still become visible";
@@ -18,7 +21,7 @@ const UNREGISTERED: &str = "NOQUORUM W=majority not met (too few nodes have its 
 pub(super) struct Registering {
     requests: SmallVec<[(NodeIndex, u64); 2]>,
     quorum: usize,
-    /// The answers to those requests that were in `told`.
+    /// The answers to those requests that were in `pushes`.
     answers: usize,
 }
 
@@ -30,6 +33,7 @@ impl Registering {
 }
 
 impl PendingReplies {
+    /// Requires `quorum` answers to these pushes. They register all earlier messages too.
     pub(in crate::replication) fn await_registration(
         &mut self,
         requests: SmallVec<[(NodeIndex, u64); 2]>,
@@ -63,22 +67,25 @@ impl PendingReplies {
     /// Withdraws the acknowledgements of the batch's writes, because any of them may have such a message.
     pub(crate) fn fail_unregistered(&mut self, plane: &DataPlane) {
         for (item, settled) in self.items.iter().zip(&mut self.settled) {
-            if matches!(item.waits, Waits::Written { .. }) && *settled == Settled::Stands {
+            if matches!(item.waits, Waits::Written { .. }) && *settled == Settled::Final {
                 plane.node.stats.unmet(UNREGISTERED);
                 *settled = Settled::Error(UNREGISTERED.to_owned());
             }
         }
     }
 
-    /// Whether every recipient has answered or gone. `last` means that the time is up.
-    pub(super) fn is_publish_done(&mut self, plane: &mut DataPlane, last: bool) -> bool {
-        while let Some((to, number)) = self.told.pop() {
-            match (plane.take_answer(to, number, last), &mut self.registering) {
-                (Standing::Waiting, _) => {
-                    self.told.push((to, number));
+    /// Whether every recipient has answered or gone.
+    pub(super) fn advance_pushes(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
+        while let Some((to, number)) = self.pushes.pop() {
+            match (
+                plane.take_answer(to, number, timed_out),
+                &mut self.registering,
+            ) {
+                (Status::Waiting, _) => {
+                    self.pushes.push((to, number));
                     return false;
                 }
-                (Standing::Answered(Answered::Reply(reply)), Some(registering)) => {
+                (Status::Answered(Answered::Reply(reply)), Some(registering)) => {
                     registering.answers += usize::from(registering.counts((to, number), &reply));
                 }
                 _ => {}
@@ -90,7 +97,7 @@ impl PendingReplies {
     /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies
     /// then need not wait for delivery.
     pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
-        if self.told.is_empty() && self.registering.is_none() {
+        if self.pushes.is_empty() && self.registering.is_none() {
             return None;
         }
         self.order.note_unlisted_write();
@@ -105,7 +112,7 @@ impl PendingReplies {
         });
         Some(Self {
             items: item.into_iter().collect(),
-            told: std::mem::take(&mut self.told),
+            pushes: std::mem::take(&mut self.pushes),
             registering: self.registering.take(),
             ..Self::default()
         })

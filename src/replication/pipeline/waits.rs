@@ -12,7 +12,7 @@ use crate::replication::quorum::majority::Majority;
 use crate::replication::quorum::read::Read;
 use crate::replication::quorum::read_before_write::{Consulted, ReadBeforeWrite};
 use crate::replication::quorum::votes::Votes;
-use crate::replication::quorum::write::{Copies, Wanted};
+use crate::replication::quorum::write::{Copies, WriteQuorum};
 
 /// What a reply waits for.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) enum Waits {
     /// W copies of each write, DW of them fsynced.
     Written {
         copies: SmallVec<[Copies; 1]>,
-        wanted: Wanted,
+        wanted: WriteQuorum,
     },
     /// Confirmation that other owners hold the same data.
     Read(Read),
@@ -29,7 +29,7 @@ pub(crate) enum Waits {
     /// Confirmation that the seat of a strong key has not been replaced.
     Votes(Votes),
     /// The quorum read before a write. This item has no reply.
-    Before(ReadBeforeWrite),
+    Consult(ReadBeforeWrite),
     /// Nothing: the request is retried once the reads before it have finished.
     Retry {
         consulted: Consulted,
@@ -74,7 +74,7 @@ impl Waits {
     pub(super) fn forget(&mut self, plane: &mut DataPlane) {
         match self {
             Self::Read(read) => read.forget(plane),
-            Self::Before(asked) => plane.forget_reads(&mut asked.sent),
+            Self::Consult(read) => plane.forget_reads(&mut read.sent),
             Self::Sent(sent) => {
                 plane.link(sent.to).commands.forget(sent.number);
                 if let Some(witness) = sent.witness {

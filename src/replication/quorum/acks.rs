@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::codec::operations::{Acknowledged, given_up};
+use crate::replication::codec::operations::{Acknowledged, list_missed};
 use crate::replication::data_plane::DataPlane;
 use crate::types::planted::{Wrong, is_planted};
 
@@ -22,7 +22,7 @@ pub(crate) struct HeldAck {
 impl DataPlane {
     /// Counts an acknowledgement. One with a notice, and all later ones from that peer, wait until the seat state
     /// machine has handled the notice.
-    pub(in crate::replication) fn acknowledged(&mut self, from: NodeIndex, ack: Acknowledged) {
+    pub(in crate::replication) fn handle_ack(&mut self, from: NodeIndex, ack: Acknowledged) {
         let last_held = self.held_acks.iter().rev().find(|held| held.from == from);
         let ticket = match (ack.notices.is_empty(), self.view.node(from)) {
             (false, Some(peer)) => Some(self.node.seats.promised(peer.id, &ack.notices)),
@@ -53,7 +53,7 @@ impl DataPlane {
 
     /// Advances the peer's link. Queues its shadowed writes for a restamp, and its refused ones for the missed lists.
     fn count_ack(&mut self, from: NodeIndex, ack: &Acknowledged) {
-        let (refused, shadowed) = self.link(from).acknowledged(ack);
+        let (refused, shadowed) = self.link(from).handle_ack(ack);
         if is_planted(Wrong::ShadowedWriteCounts) {
             for write in shadowed {
                 self.link(from).count_shadowed(write.number);
@@ -64,7 +64,7 @@ impl DataPlane {
         if !refused.is_empty() {
             // The peer's disk is full or its log has failed. It has missed these writes as if it were down.
             let routing = Arc::clone(&self.view);
-            given_up(from, &routing, &refused, &mut self.refused);
+            list_missed(from, &routing, &refused, &mut self.refused);
         }
         self.measure_acknowledged(from);
     }

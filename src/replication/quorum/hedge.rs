@@ -1,6 +1,9 @@
-//! Hedged reads and deadline extensions.
+//! Decides how long to wait for a peer.
 //!
-//! Decides how long a read waits for one replica before it asks another, and when a large transfer extends a timeout.
+//! A read asks only as many replicas as it needs. If one is late, the read *hedges*: it asks another, and takes the
+//! first answer. The delay follows the measured latency of the peers, so that few reads hedge in a healthy cluster.
+//!
+//! A timeout is extended while a large transfer is in progress, and while the peer may still begin a forwarded write.
 
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::{Answered, Standing};
+use crate::replication::link::in_flight::{Answered, Status};
 
 /// The minimum hedge delay. Any machine can pause for 2 ms.
 pub(in crate::replication) const HEDGE_MIN_US: u64 = 2_000;
@@ -58,15 +61,15 @@ impl DataPlane {
 
     /// Whether the peer is late with this read. The time counts from sending, so a slow local batch is not blamed on
     /// the peer.
-    pub(super) fn is_kept_waiting(&self, to: NodeIndex, number: u64) -> bool {
+    pub(super) fn is_late(&self, to: NodeIndex, number: u64) -> bool {
         let sent = self
             .link_of(to)
             .and_then(|link| link.reads.sent_at_and_backlog(number));
-        sent.is_some_and(|(at_us, questions)| {
+        sent.is_some_and(|(at_us, backlog)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
             // Most reads fail the first test, which avoids computing the hedge delay.
             waited_us > HEDGE_MIN_US
-                && waited_us > self.hedge_delay_us(to) + questions * PER_REQUEST_US
+                && waited_us > self.hedge_delay_us(to) + backlog * PER_REQUEST_US
         })
     }
 
@@ -79,11 +82,11 @@ impl DataPlane {
             let sent = self
                 .link_of(to)
                 .and_then(|link| link.reads.sent_at_and_backlog(number));
-            let (at_us, questions) = sent.unwrap_or((self.batch_us, 0));
+            let (at_us, backlog) = sent.unwrap_or((self.batch_us, 0));
             if self.batch_us < at_us + HEDGE_MIN_US {
                 at_us + HEDGE_MIN_US
             } else {
-                at_us + self.hedge_delay_us(to) + questions * PER_REQUEST_US
+                at_us + self.hedge_delay_us(to) + backlog * PER_REQUEST_US
             }
         });
         each.min()
@@ -114,18 +117,18 @@ impl DataPlane {
         grew_us.is_some_and(|at_us| self.node.mono_us() < at_us + GROWS_WITHIN_US)
     }
 
-    /// Takes the answer to a forwarded command. `last`: the caller's time is up.
+    /// Takes the answer to a forwarded command.
     pub(crate) fn take_answer(
         &mut self,
         to: NodeIndex,
         number: u64,
-        last: bool,
-    ) -> Standing<Answered> {
-        let is_given_up = last || !self.link(to).commands.is_waiting(number);
+        timed_out: bool,
+    ) -> Status<Answered> {
+        let is_given_up = timed_out || !self.link(to).commands.is_waiting(number);
         if is_given_up && self.is_held(to, number) {
-            return Standing::Waiting;
+            return Status::Waiting;
         }
-        self.link(to).commands.take(number, last)
+        self.link(to).commands.take(number, timed_out)
     }
 
     /// Whether this is an unanswered write that the peer may still begin. Its client must not get an error yet.

@@ -1,4 +1,7 @@
 //! The write quorum of strong keys: a majority of the owners has fsynced the write within its seat's epoch.
+//!
+//! Any two majorities share an owner, so the next seat finds the write. Fallbacks do not count, and neither does an
+//! owner that has lost data.
 
 use super::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
@@ -24,14 +27,19 @@ pub(crate) struct Majority {
 }
 
 impl Majority {
-    /// Settles the write once it has its majority, or can no longer get one. `last` means that the time is up.
-    pub(in crate::replication) fn advance(&self, plane: &DataPlane, last: bool) -> Option<Settled> {
+    /// Settles the write once it has its majority, or can no longer get one.
+    pub(in crate::replication) fn advance(
+        &self,
+        plane: &DataPlane,
+        timed_out: bool,
+    ) -> Option<Settled> {
         // An acknowledgement with a notice counts only once the newest routing table reflects it (see `acks`).
         let routing = plane.node.routing();
         let is_seat = routing.seats.strong_epoch(self.partition) == Some(self.epoch);
         inject!(Wrong::StrongIgnoresTenure, is_seat = true);
         let own =
             (self.is_durable && plane.node.rebuild_state().may_vote()).then_some(NodeIndex::ME);
+        // With `counts_pending`, it asks whether the copies that may still be acknowledged would be enough.
         let is_met = |counts_pending: bool| {
             let others = self.copies.sent.iter().filter(|(to, newest)| {
                 let oldest = newest + 1 - u64::from(self.copies.count);
@@ -45,8 +53,8 @@ impl Majority {
             routing.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
         };
         if is_seat && is_met(false) {
-            return Some(Settled::Stands);
+            return Some(Settled::Final);
         }
-        (last || !is_seat || !is_met(true)).then(|| Settled::Error(UNMET.to_owned()))
+        (timed_out || !is_seat || !is_met(true)).then(|| Settled::Error(UNMET.to_owned()))
     }
 }

@@ -26,7 +26,7 @@ impl Latency {
     }
 
     /// Adds a sample.
-    pub(in crate::replication) fn took(&mut self, us: u64) {
+    pub(in crate::replication) fn record(&mut self, us: u64) {
         let step = (self.0 / STEP_PART).max(1);
         if us > self.0 {
             self.0 = (self.0 + 99 * step).min(us.max(self.0));
@@ -46,7 +46,7 @@ mod tests {
         let mut x = 1u64;
         for _ in 0..100_000 {
             x = x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            latency.took((x >> 33) % 10_000);
+            latency.record((x >> 33) % 10_000);
         }
         assert!((9_500..10_000).contains(&latency.p99_us()), "{latency:?}");
     }

@@ -1,6 +1,11 @@
-//! The read quorum: asks other replicas about the keys that a command has read, and counts their answers.
+//! The read quorum: has other replicas confirm the copy from which a command has already built its reply.
 //!
-//! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count.
+//! [`Read::add`] sends each key's *digest*, a hash of its versions, to R − 1 other owners. [`Read::advance`] counts
+//! their answers. If all are equal, the reply is final. A replica that differs sends its record, `read_repair.rs`
+//! merges that, and the command runs again.
+//!
+//! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count. If
+//! too few owners are reachable, the read asks the *fallbacks* that hold their hints.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,10 +16,10 @@ use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::{Place, Policies, Policy};
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::link::in_flight::Status;
 use crate::replication::link::{Compared, Link};
 use crate::replication::pipeline::Settled;
-use crate::replication::read_repair::collections::Ahead;
+use crate::replication::read_repair::collections::PeerHistory;
 use crate::replication::transaction::is_seated;
 use crate::session::{Quorum, Reads};
 use crate::types::{Database, PartitionId, Writes};
@@ -74,6 +79,7 @@ pub(in crate::replication) fn best_owner(
         let distance = routing
             .node(to)
             .map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
+        // Among equals, prefer a peer that gets a frame anyway.
         let needs_message = !plane.link_of(to).is_some_and(Link::has_unsent);
         let rank = (lags, !is_seat, distance, needs_message);
         if best.is_none_or(|(least, _)| rank < least) {
@@ -187,7 +193,7 @@ impl Key {
     /// Asks another owner if too many requests are late. Returns whether a later hedge is possible.
     fn hedge(&mut self, plane: &mut DataPlane) -> bool {
         let open = self.open.iter();
-        let late = open.filter(|(to, number)| plane.is_kept_waiting(*to, *number));
+        let late = open.filter(|(to, number)| plane.is_late(*to, *number));
         let late: SmallVec<[NodeIndex; 2]> = late.map(|(to, _)| *to).collect();
         if self.open.len() - late.len() >= usize::from(self.needed) {
             return self.needed > 0;
@@ -219,9 +225,9 @@ pub(crate) struct Read {
     /// The greatest R of the keys.
     r: u8,
     /// Set if fewer than R replicas of some key could be asked. It holds their number, and this attempt fails.
-    short: Option<u8>,
+    too_few_asked: Option<u8>,
     /// A replica had a different copy or reported a lock, so the command must run again.
-    again: bool,
+    must_rerun: bool,
     /// Some replica had what this node lacked. Otherwise those that differed may only have been behind.
     has_grown: bool,
     /// No hedge before this time, in microseconds.
@@ -229,7 +235,7 @@ pub(crate) struct Read {
     /// No owner is left for a hedge.
     is_exhausted: bool,
     /// Replicas' histories of large collections. The read waits until the local copies cover them.
-    ahead: Vec<Ahead>,
+    ahead: Vec<PeerHistory>,
     /// The read may run again if too few replicas are reachable.
     may_postpone: bool,
     writes: Writes,
@@ -251,9 +257,10 @@ impl Read {
         &mut self,
         plane: &mut DataPlane,
         item: &ReadItem<'_>,
-        ReadQuorum { r, is_available }: ReadQuorum,
+        quorum: ReadQuorum,
         counts_own: bool,
     ) {
+        let ReadQuorum { r, is_available } = quorum;
         let mut key = Key {
             needed: r.saturating_sub(u8::from(counts_own)),
             is_available,
@@ -274,7 +281,7 @@ impl Read {
             key.ask_fallbacks(plane);
         }
         if key.is_short() {
-            self.short = Some(u8::from(counts_own) + key.open.len() as u8);
+            self.too_few_asked = Some(u8::from(counts_own) + key.open.len() as u8);
         }
         self.r = self.r.max(r);
         if !key.open.is_empty() {
@@ -312,13 +319,13 @@ impl Read {
     /// Whether too few replicas could be asked, and the read may therefore run again.
     #[inline]
     pub(in crate::replication) fn may_wait_for_owners(&self) -> bool {
-        self.may_postpone && self.short.is_some()
+        self.may_postpone && self.too_few_asked.is_some()
     }
 
     /// Whether the reply is final as it is.
     #[inline]
     pub(in crate::replication) fn is_needless(&self) -> bool {
-        self.keys.is_empty() && self.short.is_none()
+        self.keys.is_empty() && self.too_few_asked.is_none()
     }
 
     /// The open requests.
@@ -340,21 +347,21 @@ impl Read {
         }
     }
 
-    /// Processes the answers so far. Returns `None` if more are needed. `last` means that the time is up.
+    /// Processes the answers so far. Returns `None` if more are needed.
     /// `is_late`: the timeout has passed, though overtime may still let open requests finish.
     /// `precedes_write`: a later request of the pipeline has written.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut DataPlane,
-        last: bool,
+        timed_out: bool,
         is_late: bool,
         precedes_write: impl FnOnce() -> bool,
     ) -> Option<Settled> {
         if self.is_confirmed(plane) {
             self.forget(plane);
-            return Some(Settled::Stands);
+            return Some(Settled::Final);
         }
-        let settled = self.outcome(plane, last, is_late)?;
+        let settled = self.count_answers(plane, timed_out, is_late)?;
         self.forget(plane);
         if plane.node.keyspace.tracking.is_on() {
             self.report_unconfirmed(plane);
@@ -362,23 +369,25 @@ impl Read {
         // A second run would come after that write. It is needless at a seat, whose copy was current.
         let was_current =
             || !self.has_grown && self.partitions().all(|it| is_seated(&plane.view, it));
-        if settled == Settled::Again && was_current() && precedes_write() {
-            return Some(Settled::Stands);
+        if settled == Settled::Stale && was_current() && precedes_write() {
+            return Some(Settled::Final);
         }
         Some(settled)
     }
 
-    /// The usual case, which needs no counting: each key has asked one owner, and that owner has the same copy.
+    /// The fast path, which needs no counting: each key has asked one owner, and that owner has the same copy. The
+    /// general path would lower `needed` to 0 and find nothing else to do. `replication/tests/quorums.rs` runs both,
+    /// with equal and with stale replicas.
     #[inline]
     fn is_confirmed(&self, plane: &DataPlane) -> bool {
         let is_equal = |key: &Key| match (key.open.as_slice(), key.asked.len(), key.needed) {
             (&[(to, number)], 1, 1) => {
                 let answer = plane.link_of(to).and_then(|link| link.reads.peek(number));
-                answer.is_some_and(|it| it.heard && it.compared == Compared::Equal)
+                answer.is_some_and(|it| it.counts && it.compared == Compared::Equal)
             }
             _ => false,
         };
-        self.short.is_none() && self.keys.iter().all(is_equal)
+        self.too_few_asked.is_none() && self.keys.iter().all(is_equal)
     }
 
     /// For client-side caching, marks the reads that the seat did not answer as unconfirmed. Invalidates each such key
@@ -392,6 +401,7 @@ impl Read {
         }
     }
 
+    /// The error of a read that has fewer than R answers.
     fn unmet(&self, answered: u8) -> Settled {
         let (r, answered) = (self.r, answered.min(self.r.saturating_sub(1)));
         Settled::Error(format!("NOQUORUM R={r} not met (answered {answered})"))
@@ -399,23 +409,30 @@ impl Read {
 
     /// The outcome if too few replicas are reachable.
     fn retry_or_fail(&self, plane: &mut DataPlane, answered: u8, is_late: bool) -> Settled {
-        if self.may_postpone && plane.retries_read(is_late) {
+        if self.may_postpone && plane.try_read_again(is_late) {
             Settled::Retry
         } else {
             self.unmet(answered)
         }
     }
 
-    fn outcome(&mut self, plane: &mut DataPlane, last: bool, is_late: bool) -> Option<Settled> {
-        if let Some(answered) = self.short {
+    /// The general path of [`Self::advance`].
+    fn count_answers(
+        &mut self,
+        plane: &mut DataPlane,
+        timed_out: bool,
+        is_late: bool,
+    ) -> Option<Settled> {
+        if let Some(answered) = self.too_few_asked {
             return Some(self.retry_or_fail(plane, answered, is_late));
         }
-        let is_final = self.take_answers(plane, last);
+        let is_hopeless = self.take_answers(plane, timed_out);
+        // Some request has ended without an answer that counts. A retry can choose another owner.
         if self.keys.iter().any(Key::is_short) {
             return Some(
-                if is_final || last && self.keys.iter().any(|key| key.has_fallback) {
+                if is_hopeless || timed_out && self.keys.iter().any(|key| key.has_fallback) {
                     self.retry_or_fail(plane, 1, is_late)
-                } else if last {
+                } else if timed_out {
                     self.unmet(1)
                 } else {
                     Settled::Retry
@@ -430,53 +447,52 @@ impl Read {
             return None;
         }
         debug_assert!(self.keys.iter().all(|key| key.needed == 0));
-        self.ahead.retain_mut(|copy| !copy.has_caught_up(plane));
+        self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         if !self.ahead.is_empty() {
             let is_available = self.keys.iter().all(|key| key.is_available);
-            return last.then(|| {
-                if is_available {
-                    Settled::Stands
-                } else {
-                    self.unmet(1)
-                }
-            });
+            return match (timed_out, is_available) {
+                (false, _) => None,
+                (true, true) => Some(Settled::Final),
+                (true, false) => Some(self.unmet(1)),
+            };
         }
         // A fallback reports what it has seen, not whether its copy is the same.
         let mut by_fallback = self.keys.iter().filter(|key| key.has_fallback).peekable();
         let is_current =
             by_fallback.peek().is_some() && by_fallback.all(|key| key.is_unchanged(plane));
-        Some(if self.again && !is_current {
-            Settled::Again
+        Some(if self.must_rerun && !is_current {
+            Settled::Stale
         } else {
-            Settled::Stands
+            Settled::Final
         })
     }
 
     /// Counts the answers that have arrived. Returns whether some key lacks an answer that no reachable node has.
-    fn take_answers(&mut self, plane: &mut DataPlane, last: bool) -> bool {
-        let mut is_final = false;
+    fn take_answers(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
+        let mut is_hopeless = false;
         for key in &mut self.keys {
             for (to, number) in std::mem::take(&mut key.open) {
-                match plane.take_compared(to, number, last) {
-                    Standing::Waiting => key.open.push((to, number)),
-                    Standing::Answered(told) if told.heard => {
+                match plane.take_read_answer(to, number, timed_out) {
+                    Status::Waiting => key.open.push((to, number)),
+                    Status::Answered(answer) if answer.counts => {
                         key.needed = key.needed.saturating_sub(1);
                         key.seat = key.seat.filter(|seat| *seat != to);
-                        self.again |= matches!(told.compared, Compared::Grown | Compared::Known);
-                        self.has_grown |= told.compared == Compared::Grown;
-                        self.ahead.extend(told.ahead.map(|ahead| *ahead));
+                        self.must_rerun |=
+                            matches!(answer.compared, Compared::Grown | Compared::Known);
+                        self.has_grown |= answer.compared == Compared::Grown;
+                        self.ahead.extend(answer.ahead.map(|ahead| *ahead));
                     }
                     // The node holds nothing of the key, and there is no other node to ask.
-                    Standing::Answered(_) if key.has_fallback => is_final = true,
-                    Standing::Answered(_) => {
+                    Status::Answered(_) if key.has_fallback => is_hopeless = true,
+                    Status::Answered(_) => {
                         // The replica has lost data. A retry asks another owner first.
                         let now_us = plane.node.mono_us();
-                        plane.link(to).lacks(now_us);
+                        plane.link(to).note_data_loss(now_us);
                     }
-                    Standing::Lost | Standing::Unsent => {}
+                    Status::Lost | Status::Unsent => {}
                 }
             }
-            if key.is_available && last {
+            if key.is_available && timed_out {
                 key.needed = 0;
             } else if key.is_available && key.is_short() {
                 key.ask_owners(plane);
@@ -486,6 +502,6 @@ impl Read {
                 plane.forget_reads(&mut key.open);
             }
         }
-        is_final
+        is_hopeless
     }
 }

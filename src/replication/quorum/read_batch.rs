@@ -4,6 +4,10 @@
 //! the same versions of every key in that leaf. So that owner looks up no key, and reads nothing from its disk.
 //!
 //! A batch can only confirm. Any other key falls back to [`Read`], which compares digests, repairs and hedges.
+//!
+//! This fast path applies to pipelined or multi-key reads with R = 2 on an owner (`route/read_batch.rs`). A key whose
+//! leaf is not confirmed is *doubted*. `replication/tests/read_batches.rs` checks that a batch shows the same writes
+//! and makes the same repairs as reads key by key.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +20,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::leaves::{LEAVES_MAX, Leaf, request};
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::{Item, SavedSession, Span, Waits};
 use crate::session::Quorum;
 use crate::types::{Database, Token, Writes};
@@ -68,6 +72,7 @@ struct Request {
 #[derive(Debug, Default)]
 pub(crate) struct ReadBatch {
     commands: Vec<Command>,
+    /// The keys of all commands, in order. `names` has their names back to back.
     keys: Vec<Key>,
     names: Vec<u8>,
     /// The number of keys that are in a request.
@@ -185,28 +190,32 @@ impl ReadBatch {
         if peer.is_seat { self.seats_due_us } else { 0 }
     }
 
-    /// Processes the answers so far, and returns whether no request is left. `last` means that the time is up.
-    pub(in crate::replication) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
+    /// Processes the answers so far, and returns whether no request is left.
+    pub(in crate::replication) fn advance(
+        &mut self,
+        plane: &mut DataPlane,
+        timed_out: bool,
+    ) -> bool {
         debug_assert_eq!(self.sent, self.keys.len());
         for request in std::mem::take(&mut self.open) {
             let (to, number) = (request.peer.to, request.number);
             let is_late = plane.link(to).reads.is_waiting(number)
                 && self.earliest_hedge_us(request.peer) <= plane.node.mono_us()
-                && plane.is_kept_waiting(to, number);
+                && plane.is_late(to, number);
             if is_late {
                 // The fallback and later reads ask it last, until it answers.
                 plane.link(to).lags = true;
                 let hedged = &plane.node.stats.hedged_reads;
                 hedged.fetch_add(request.count as u64, Relaxed);
             }
-            match plane.take_compared(to, number, last || is_late) {
-                Standing::Waiting => self.open.push(request),
-                Standing::Answered(answer) => {
+            match plane.take_read_answer(to, number, timed_out || is_late) {
+                Status::Waiting => self.open.push(request),
+                Status::Answered(answer) => {
                     let doubted = self.doubt(request, answer.digest.unwrap_or(0));
                     let (confirmed, now_us) = (request.count - doubted, plane.batch_us);
                     plane.read_batches.breaker.count(confirmed, doubted, now_us);
                 }
-                Standing::Lost | Standing::Unsent => {
+                Status::Lost | Status::Unsent => {
                     self.doubt(request, 0);
                 }
             }
@@ -245,6 +254,7 @@ impl ReadBatch {
         plane.read_batches.recycle(self);
     }
 
+    /// Gives each command that may run again a [`Read`] of its own, which compares the digests of its doubted keys.
     #[cold]
     fn fall_back(&self, plane: &mut DataPlane, items: &mut Vec<Item>) {
         let (unbatched, mut keys_from, mut name_from) = (items.len(), 0, 0);
@@ -289,12 +299,8 @@ impl ReadBatch {
                     if digest.is_none() {
                         unknown.insert(place.token);
                     }
-                    read.add(
-                        plane,
-                        &item(digest.unwrap_or(UNKNOWN_DIGEST)),
-                        BATCH_QUORUM,
-                        true,
-                    );
+                    let item = item(digest.unwrap_or(UNKNOWN_DIGEST));
+                    read.add(plane, &item, BATCH_QUORUM, true);
                 } else if unsettled.contains(&place.partition) {
                     read.add_confirmed(&item(UNKNOWN_DIGEST));
                 }

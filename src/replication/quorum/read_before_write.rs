@@ -3,6 +3,9 @@
 //! An unseated coordinator reads N − W + 1 owners, itself included, so that it sees every acknowledged write
 //! (`docs/internals/seats.md`). If it has claimed the seat, only answers that promise its epoch count. Otherwise any
 //! answer counts.
+//!
+//! The command does not run on its first attempt. That starts one [`ReadBeforeWrite`] for each key, whose answers are
+//! merged into this node's copy. [`Consulted`] then tells the next attempt that the reads are done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use crate::node::{Locked, Place};
 use crate::protocol::seat::{Epoch, SeatMap};
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
-use crate::replication::read_repair::collections::Ahead;
+use crate::replication::link::in_flight::Status;
+use crate::replication::read_repair::collections::PeerHistory;
 use crate::types::{Database, NodeId, PartitionId, Token};
 
 /// The keys of a command for which an owner has answered. The reads fill it, and the command's next run checks it.
@@ -30,6 +33,7 @@ impl Heard {
     }
 }
 
+/// Two are equal if they share one set.
 impl PartialEq for Heard {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -90,6 +94,7 @@ pub(crate) struct ReadBeforeWrite {
     pub(in crate::replication) database: Database,
     pub(in crate::replication) key: Box<[u8]>,
     pub(in crate::replication) digest: u64,
+    /// Open requests: the owner, and the number on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 2]>,
     /// Reachable owners without a connection. They are asked once one connects, which the write would have to wait for
     /// anyway.
@@ -101,7 +106,7 @@ pub(crate) struct ReadBeforeWrite {
     /// The epoch that answers must promise.
     pub(in crate::replication) epoch: Option<Epoch>,
     /// Copies that have seen more than this node's.
-    pub(in crate::replication) ahead: Vec<Ahead>,
+    pub(in crate::replication) ahead: Vec<PeerHistory>,
 }
 
 impl ReadBeforeWrite {
@@ -138,9 +143,13 @@ impl ReadBeforeWrite {
     }
 
     /// Processes the answers so far. Returns true if there are enough, or no more will arrive, and this node has
-    /// caught up with the replicas that are ahead. With `last`, the time is up, and it does not wait to catch up.
-    pub(in crate::replication) fn advance(&mut self, plane: &mut DataPlane, last: bool) -> bool {
-        if last || self.unlinked.iter().any(|to| plane.is_up(*to)) {
+    /// caught up with the replicas that are ahead. With `timed_out`, the time is up, and it does not wait to catch up.
+    pub(in crate::replication) fn advance(
+        &mut self,
+        plane: &mut DataPlane,
+        timed_out: bool,
+    ) -> bool {
+        if timed_out || self.unlinked.iter().any(|to| plane.is_up(*to)) {
             for to in std::mem::take(&mut self.unlinked) {
                 if plane.is_up(to) {
                     self.ask(plane, to);
@@ -150,36 +159,38 @@ impl ReadBeforeWrite {
         self.unlinked
             .retain(|to| plane.node.routing().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
-            let standing = plane.take_compared(to, number, last || self.wanted == 0);
-            if let (Standing::Answered(told), Some(heard)) = (&standing, &self.heard) {
-                if !told.heard {
+            let standing = plane.take_read_answer(to, number, timed_out || self.wanted == 0);
+            if let (Status::Answered(answer), Some(heard)) = (&standing, &self.heard) {
+                if !answer.counts {
                     continue;
                 }
                 heard.0.lock().insert((self.database, self.place.token));
             }
             match standing {
-                Standing::Waiting => self.sent.push((to, number)),
-                Standing::Answered(told) if self.epoch.is_none() || told.promised == self.epoch => {
+                Status::Waiting => self.sent.push((to, number)),
+                Status::Answered(answer)
+                    if self.epoch.is_none() || answer.promised == self.epoch =>
+                {
                     self.wanted = self.wanted.saturating_sub(1);
-                    self.ahead.extend(told.ahead.map(|ahead| *ahead));
+                    self.ahead.extend(answer.ahead.map(|ahead| *ahead));
                 }
                 // The replica has lost data, and is not authoritative until it is rebuilt.
-                Standing::Answered(told) if told.promised == Some(Epoch::NONE) => {}
+                Status::Answered(answer) if answer.promised == Some(Epoch::NONE) => {}
                 // This node's claim has not reached the replica yet.
-                Standing::Answered(_) if self.holds(plane) && !last => self.ask(plane, to),
-                Standing::Answered(_) | Standing::Lost | Standing::Unsent => {}
+                Status::Answered(_) if self.holds_claim(plane) && !timed_out => self.ask(plane, to),
+                Status::Answered(_) | Status::Lost | Status::Unsent => {}
             }
         }
         if self.wanted > 0 && !(self.sent.is_empty() && self.unlinked.is_empty()) {
             return false;
         }
         plane.forget_reads(&mut self.sent);
-        self.ahead.retain_mut(|copy| !copy.has_caught_up(plane));
-        self.ahead.is_empty() || last
+        self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
+        self.ahead.is_empty() || timed_out
     }
 
     /// Does this node still hold the claim that it reads for?
-    fn holds(&self, plane: &DataPlane) -> bool {
+    fn holds_claim(&self, plane: &DataPlane) -> bool {
         let seats = &plane.node.routing().seats;
         Some(seats.promised(self.place.partition)) == self.epoch
     }

@@ -1,10 +1,16 @@
-//! Waits for a write that was given a new timestamp.
+//! Gives a write a later timestamp if a replica reports that it is *shadowed*.
 //!
-//! A write is restamped when a replica reports that a sibling with a later timestamp shadows it. The client gets its
-//! reply when the restamped write has W acknowledgements.
+//! A plain read shows the sibling with the latest timestamp. So a replica may hold a sibling that this node has not
+//! seen, from a clock that was ahead, and that would hide the new write from its own client. That replica's
+//! acknowledgement does not count. This node *restamps* the write in its next commit group, and the client gets its
+//! reply when the replacement has W acknowledgements.
+//!
+//! Invariant: no write is restamped once its client may have got an error, because it could supersede that client's
+//! next write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
@@ -16,7 +22,15 @@ use crate::replication::link::Shadowed;
 /// The number of restamped writes to track. A request times out long before this many follow it.
 const KEPT: usize = 10_000;
 
-/// A shadowed write cannot be restamped: its deadline has passed, or its key has left the table or cannot be read.
+/// What has become of a shadowed write.
+enum Restamped {
+    /// These copies have the later timestamp.
+    Replaced(Copies),
+    /// A later local write supersedes it, and is itself restamped if it is shadowed.
+    Superseded,
+}
+
+/// A shadowed write cannot be restamped: its deadline has passed, or its key has left the memtable or cannot be read.
 struct CannotRestamp;
 
 /// Shadowed writes and their restamped replacements.
@@ -63,7 +77,7 @@ impl Restamps {
         }
     }
 
-    /// Prevents these writes from being restamped. Their client gets an unknown outcome and may write restamps, and a
+    /// Prevents these writes from being restamped. Their client gets an unknown outcome and may write again, and a
     /// later restamp would supersede that acknowledged write.
     pub(in crate::replication) fn give_up(&mut self, copies: &Copies) {
         let later = self.latest(copies);
@@ -80,10 +94,7 @@ impl Restamps {
     /// Notes the deadline of a forwarded write in the group that is being filled. Its client may get an error soon
     /// after that time, without this node's knowledge, so the write must not be restamped later.
     pub(crate) fn limit(&mut self, deadline_us: u64) {
-        self.deadline_us = Some(
-            self.deadline_us
-                .map_or(deadline_us, |earlier| earlier.min(deadline_us)),
-        );
+        self.deadline_us = Some(deadline_us.min(self.take_deadline()));
     }
 
     /// Takes the time until which the writes of the group that was being filled may be restamped.
@@ -164,11 +175,11 @@ impl DataPlane {
         self.follow_lease(self.node.mono_us());
         for (from, write) in std::mem::take(&mut self.restamps.shadowed) {
             match self.restamp_one(write_batch, &write.entry, write.restamp_until_us) {
-                Ok(Some(copies)) => self
-                    .restamps
-                    .record_replacement((from, write.number), copies),
-                // A later local write supersedes it, and is itself restamped if it is shadowed.
-                Ok(None) => self.link(from).count_shadowed(write.number),
+                Ok(Restamped::Replaced(copies)) => {
+                    self.restamps
+                        .record_replacement((from, write.number), copies);
+                }
+                Ok(Restamped::Superseded) => self.link(from).count_shadowed(write.number),
                 // The acknowledgement never counts, because readers may see the sibling.
                 Err(CannotRestamp) => {}
             }
@@ -180,7 +191,7 @@ impl DataPlane {
         write_batch: &mut WriteBatch,
         entry: &[u8],
         until_us: u64,
-    ) -> Result<Option<Copies>, CannotRestamp> {
+    ) -> Result<Restamped, CannotRestamp> {
         let (named, place, sent) = record_entry(entry).ok_or(CannotRestamp)?;
         let node = Arc::clone(&self.node);
         let now = node.clock.wall();
@@ -199,16 +210,13 @@ impl DataPlane {
         let fanout = write_batch.fanout.as_mut().ok_or(CannotRestamp)?;
         fanout.touched.clear();
         if !is_restamped.ok_or(CannotRestamp)? {
-            return Ok(None);
+            return Ok(Restamped::Superseded);
         }
-        node.stats
-            .hidden_writes
-            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        node.stats.hidden_writes.fetch_add(1, Relaxed);
         let routing = Arc::clone(&fanout.view);
         let route = routing.route(place.partition);
-        Ok(Some(Copies::sent_along(route, 1, |to| {
-            fanout.batch(to).last
-        })))
+        let copies = Copies::sent_along(route, 1, |to| fanout.batch(to).last);
+        Ok(Restamped::Replaced(copies))
     }
 
     /// Records that the worker has begun to commit its group. Later restamps belong to the next group.

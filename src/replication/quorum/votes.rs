@@ -5,6 +5,9 @@
 //!
 //! For a read in place, a seat asks only one owner if the two are a majority. It asks the others if that one fails or
 //! is late.
+//!
+//! An *epoch* identifies one claim to the seat, and an owner's *vote* is the latest epoch that it has promised. A new
+//! seat needs a majority too, so the votes prove that no other seat can have written before the read.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,7 +21,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::Settled;
 use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
 
@@ -30,6 +33,7 @@ pub(crate) struct Votes {
     epoch: Option<Epoch>,
     /// Open requests: the owner, and the number on its link.
     pub(in crate::replication) open: SmallVec<[(NodeIndex, u64); 2]>,
+    /// The other owners that have promised no later epoch, each at most once.
     granted: SmallVec<[NodeIndex; 4]>,
     /// The one owner that this seat has asked, while it can still ask the others.
     first_choice: Option<NodeIndex>,
@@ -130,36 +134,36 @@ impl Votes {
         votes
     }
 
-    /// Counts the answers so far. Without a majority the read must run again. `is_last_try` means that the time is up.
+    /// Counts the answers so far. Without a majority the read must run again.
     /// `later` has the votes of the pipeline's later reads.
     pub(in crate::replication) fn advance<'v>(
         &mut self,
         plane: &mut DataPlane,
-        is_last_try: bool,
+        timed_out: bool,
         later: impl Iterator<Item = &'v mut Self>,
     ) -> Option<Settled> {
         for (to, number) in std::mem::take(&mut self.open) {
-            match plane.take_compared(to, number, is_last_try) {
-                Standing::Waiting => self.open.push((to, number)),
-                Standing::Answered(told) => self.count(plane, to, told.promised),
-                Standing::Lost | Standing::Unsent => {}
+            match plane.take_read_answer(to, number, timed_out) {
+                Status::Waiting => self.open.push((to, number)),
+                Status::Answered(answer) => self.count(plane, to, answer.promised),
+                Status::Lost | Status::Unsent => {}
             }
         }
         if self.is_majority(plane) {
             plane.forget_reads(&mut self.open);
-            return Some(Settled::Stands);
+            return Some(Settled::Final);
         }
-        if !is_last_try && self.first_choice.is_some() {
+        if !timed_out && self.first_choice.is_some() {
             self.hedge(plane, later);
         }
-        self.open.is_empty().then_some(Settled::Again)
+        self.open.is_empty().then_some(Settled::Stale)
     }
 
     /// Asks the other owners if the first has failed or is late. So do the later reads that wait for the same owner, or
     /// each would take a round trip of its own.
     fn hedge<'v>(&mut self, plane: &mut DataPlane, later: impl Iterator<Item = &'v mut Self>) {
         if let Some(&(to, number)) = self.open.first() {
-            if !plane.is_kept_waiting(to, number) {
+            if !plane.is_late(to, number) {
                 return;
             }
             // Later reads ask it last, until it answers.
@@ -180,12 +184,13 @@ impl Votes {
             .and_then(|_| plane.hedges_from_us(self.open.iter().copied()))
     }
 
+    /// Counts one owner's answer. No promise means that it denies its vote.
     fn count(&mut self, plane: &mut DataPlane, from: NodeIndex, promised: Option<Epoch>) {
         let Some(promised) = promised.filter(|it| *it != Epoch::NONE) else {
             if self.first_choice.is_some() {
                 // It has lost its data, so the next reads ask another owner.
                 let now_us = plane.node.mono_us();
-                plane.link(from).lacks(now_us);
+                plane.link(from).note_data_loss(now_us);
             }
             return;
         };

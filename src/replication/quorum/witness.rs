@@ -12,7 +12,7 @@ use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::codec::{Malformed, Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
-use crate::replication::link::in_flight::Standing;
+use crate::replication::link::in_flight::Status;
 use crate::types::Database;
 use crate::version::wire::{Reader, put_varint};
 
@@ -42,11 +42,11 @@ impl Witness {
     }
 
     /// Whether the answer is still worth waiting for. Later reads avoid a witness that is late.
-    pub(in crate::replication) fn is_expected(self, plane: &mut DataPlane) -> bool {
+    pub(in crate::replication) fn keep_waiting(self, plane: &mut DataPlane) -> bool {
         if !plane.link(self.to).reads.is_waiting(self.number) {
             return false;
         }
-        let is_late = plane.is_kept_waiting(self.to, self.number);
+        let is_late = plane.is_late(self.to, self.number);
         if is_late {
             plane.link(self.to).lags = true;
             plane.node.stats.hedged_reads.fetch_add(1, Relaxed);
@@ -56,9 +56,9 @@ impl Witness {
 
     /// Ends the request, and returns the digest if it has arrived and counts.
     pub(in crate::replication) fn finish(self, plane: &mut DataPlane) -> Option<u64> {
-        match plane.take_compared(self.to, self.number, true) {
-            Standing::Answered(answer) => answer.digest,
-            Standing::Waiting | Standing::Lost | Standing::Unsent => None,
+        match plane.take_read_answer(self.to, self.number, true) {
+            Status::Answered(answer) => answer.digest,
+            Status::Waiting | Status::Lost | Status::Unsent => None,
         }
     }
 }

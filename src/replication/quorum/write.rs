@@ -1,6 +1,10 @@
 //! Write quorum: counts the acknowledgements of a write.
 //!
 //! A write needs W copies. During a layout change, it needs W in each live layout.
+//!
+//! A write goes to each replica as numbered *operations*, and a replica acknowledges all up to a number. So nothing is
+//! counted as acknowledgements arrive: [`Copies`] keeps the numbers, and compares them with the links when its reply is
+//! polled.
 
 use std::sync::Arc;
 
@@ -13,7 +17,7 @@ use crate::types::planted::{Wrong, inject};
 
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct WriteQuorum {
     /// The number of copies required.
     pub(crate) w: u8,
     /// How many of them are to be fsynced.
@@ -64,24 +68,25 @@ impl Copies {
     }
 
     /// Returns the copy counts if a quorum is not met, or `None` if all are met.
-    pub(in crate::replication) fn short(
+    pub(in crate::replication) fn shortfall(
         &self,
         plane: &DataPlane,
-        wanted: Wanted,
+        wanted: WriteQuorum,
     ) -> Option<CopyCounts> {
         let shortfall = |copies: &Self| {
             let restamped = plane.restamps.latest(copies);
             restamped
                 .as_ref()
                 .unwrap_or(copies)
-                .short_of_last(plane, wanted)
+                .shortfall_of_last(plane, wanted)
         };
         let short = shortfall(self);
+        // The last operation stands for all, unless a replica has left one out. Then each is checked on its own.
         if self.count <= 1 || short.is_some() || self.all_count(plane) {
             return short;
         }
         (1..self.count)
-            .filter_map(|n| shortfall(&self.before(n)))
+            .filter_map(|n| shortfall(&self.nth_before_last(n)))
             .min()
     }
 
@@ -89,13 +94,13 @@ impl Copies {
     pub(in crate::replication) fn is_met_by_others(
         &self,
         plane: &DataPlane,
-        wanted: Wanted,
+        wanted: WriteQuorum,
     ) -> bool {
         let others = Self {
             own: false,
             ..self.clone()
         };
-        others.short(plane, wanted).is_none()
+        others.shortfall(plane, wanted).is_none()
     }
 
     /// Whether no operation was refused, shadowed or abandoned. If so, a node that has the last one has them all.
@@ -105,7 +110,7 @@ impl Copies {
     }
 
     /// The copies of the single operation `n` before the last.
-    fn before(&self, n: u32) -> Self {
+    fn nth_before_last(&self, n: u32) -> Self {
         let sent = self.sent.iter();
         Self {
             count: 1,
@@ -114,18 +119,18 @@ impl Copies {
         }
     }
 
-    /// Like `short`, for the last operation only. Checks each live layout.
-    fn short_of_last(&self, plane: &DataPlane, wanted: Wanted) -> Option<CopyCounts> {
+    /// Like `shortfall`, for the last operation only. Checks each live layout.
+    fn shortfall_of_last(&self, plane: &DataPlane, wanted: WriteQuorum) -> Option<CopyCounts> {
         let Some(shares) = &self.shares else {
-            return self.short_of(plane, wanted, self.own, |_| true);
+            return self.shortfall_in_layout(plane, wanted, self.own, |_| true);
         };
         let short = shares.iter().filter_map(|share| {
-            let wanted = Wanted {
+            let wanted = WriteQuorum {
                 w: wanted.w.min(share.n),
                 dw: wanted.dw.min(share.n),
                 ..wanted
             };
-            self.short_of(plane, wanted, self.own && share.own, |to| {
+            self.shortfall_in_layout(plane, wanted, self.own && share.own, |to| {
                 share.to.contains(&to)
             })
         });
@@ -133,10 +138,10 @@ impl Copies {
     }
 
     /// Checks the quorum of one layout. `own` and `counts` say whether this node and each peer count in it.
-    fn short_of(
+    fn shortfall_in_layout(
         &self,
         plane: &DataPlane,
-        wanted: Wanted,
+        wanted: WriteQuorum,
         own: bool,
         counts: impl Fn(NodeIndex) -> bool,
     ) -> Option<CopyCounts> {
@@ -156,26 +161,26 @@ impl Copies {
     }
 }
 
-/// Settles a write once W distinct nodes have each operation and DW have fsynced it, or when the time is up (`last`).
-pub(crate) fn written(
+/// Settles a write once W distinct nodes have each operation and DW have fsynced it, or when the time is up.
+pub(crate) fn settle_write(
     plane: &mut DataPlane,
     copies: &[Copies],
-    wanted: Wanted,
-    last: bool,
+    wanted: WriteQuorum,
+    timed_out: bool,
 ) -> Option<Settled> {
     let had = copies
         .iter()
-        .filter_map(|copies| copies.short(plane, wanted));
+        .filter_map(|copies| copies.shortfall(plane, wanted));
     let Some(CopyCounts { acked, fsynced }) = had.min() else {
-        return Some(Settled::Stands);
+        return Some(Settled::Final);
     };
-    if !last {
+    if !timed_out {
         return None;
     }
     for one in copies {
         plane.restamps.give_up(one);
     }
-    let Wanted { w, dw, .. } = wanted;
+    let WriteQuorum { w, dw, .. } = wanted;
     let unmet = if acked < w {
         format!("W={w} not met (acked {acked})")
     } else {

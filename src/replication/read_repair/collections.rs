@@ -14,24 +14,24 @@ const CATCH_UP_WAIT_US: u64 = 50_000;
 
 /// A replica's copy that has seen writes which the local copy may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ahead {
+pub(crate) struct PeerHistory {
     pub(in crate::replication) database: Database,
     pub(in crate::replication) place: Place,
     pub(in crate::replication) key: Box<[u8]>,
     /// The replica's causal history of the key.
-    pub(in crate::replication) heard: History,
+    pub(in crate::replication) history: History,
     /// The replica's floor, limited to the time before the collection's first version.
-    pub(in crate::replication) former: Floor,
+    pub(in crate::replication) floor: Floor,
     /// When the answer arrived. `None` once a repair has been requested.
     pub(in crate::replication) since_us: Option<u64>,
 }
 
-impl Ahead {
+impl PeerHistory {
     /// Whether the local copy has caught up. Requests a repair if that takes too long.
-    pub(in crate::replication) fn has_caught_up(&mut self, plane: &DataPlane) -> bool {
+    pub(in crate::replication) fn poll_caught_up(&mut self, plane: &DataPlane) -> bool {
         let node = &plane.node;
         let keyspace = &node.keyspace;
-        let all = (&self.heard, &self.former);
+        let all = (&self.history, &self.floor);
         if keyspace.has_heard(self.database, self.place, &self.key, all) {
             return true;
         }

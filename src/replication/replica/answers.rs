@@ -1,4 +1,7 @@
 //! `Answers`: builds the frame with which a replica answers digest reads.
+//!
+//! Each request gets one entry in the body, which says "equal" or carries a record. The other kinds of answer were
+//! added later. They say "equal" there too, and an extension of the frame gives their real meaning (`codec/epochs.rs`).
 
 use std::sync::Arc;
 
@@ -23,9 +26,12 @@ pub(super) struct Answers {
     body: Vec<u8>,
     /// The number of answers in `body`.
     count: usize,
+    /// By position in `body`. It may be shorter, and `Epoch::NONE` fills its gaps.
     promises: Vec<Epoch>,
+    /// The requests whose answers do not count towards R.
     unheard: Vec<u64>,
     pub(super) floors: Vec<(u64, Arc<Floor>)>,
+    /// The requests whose keys a transaction or a script holds.
     locked: Vec<u64>,
     pub(super) floor_changes: Vec<u8>,
     digests: Vec<u8>,
@@ -48,7 +54,7 @@ impl Answers {
     }
 
     /// Attaches a promise to the next answer.
-    pub(super) fn promise(&mut self, epoch: Epoch) {
+    pub(super) fn put_promise(&mut self, epoch: Epoch) {
         self.promises.resize(self.count, Epoch::NONE);
         self.promises.push(epoch);
     }
@@ -59,24 +65,24 @@ impl Answers {
     }
 
     #[inline]
-    pub(super) fn equal(&mut self) {
+    pub(super) fn put_equal(&mut self) {
         self.count += 1;
         codec::put_digest_reply(&mut self.body, self.number, DigestReply::Equal);
     }
 
-    pub(super) fn differs(&mut self, how: DigestReply, entry: &[u8]) {
+    pub(super) fn put_record(&mut self, how: DigestReply, entry: &[u8]) {
         self.count += 1;
         codec::put_digest_reply(&mut self.body, self.number, how);
         codec::put_bytes(&mut self.body, entry);
     }
 
     /// Answers that this node cannot compare the key.
-    pub(super) fn unknown(&mut self) {
+    pub(super) fn put_unknown(&mut self) {
         self.discount();
-        self.equal();
+        self.put_equal();
     }
 
-    /// Like [`Self::unknown`], and withdraws the promise that was attached to this answer.
+    /// Like [`Self::put_unknown`], and withdraws the promise that was attached to this answer.
     pub(super) fn withhold(&mut self) {
         if let Some(promise) = self.promises.get_mut(self.count) {
             *promise = Epoch::NONE;
@@ -84,24 +90,24 @@ impl Answers {
         if self.unheard.last() != Some(&self.number) {
             self.discount();
         }
-        self.equal();
+        self.put_equal();
     }
 
     /// Answers that the read must run at this seat.
-    pub(super) fn locked(&mut self) {
+    pub(super) fn put_locked(&mut self) {
         self.locked.push(self.number);
-        self.equal();
+        self.put_equal();
     }
 
     /// Answers as a witness. `None`: this node's copy does not count.
-    pub(super) fn witness(&mut self, digest: Option<u64>) {
+    pub(super) fn put_witness(&mut self, digest: Option<u64>) {
         if let Some(digest) = digest {
             if self.digests.is_empty() {
                 self.digests.reserve(2 * self.body.capacity());
             }
             put_digest(&mut self.digests, self.number, digest);
         }
-        self.equal();
+        self.put_equal();
     }
 
     pub(super) fn encode(&self, header: &Header, out: &mut Vec<u8>) {

@@ -84,9 +84,11 @@ impl Served {
         let partition = first.named.partition;
         if !node.fits_copy(entries.len() + patched_bytes(all.clone()), write_batch)
             || node.may_merge(entries.len(), write_batch).is_err()
-                && !all.clone().all(|one| self.may_use_reserve(node, &one))
+                && !all
+                    .clone()
+                    .all(|operation| self.may_use_reserve(node, &operation))
         {
-            self.refused.extend(all.map(|one| one.number));
+            self.refused.extend(all.map(|operation| operation.number));
             return None;
         }
         let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
@@ -95,18 +97,24 @@ impl Served {
             return Some(cold);
         }
         drop(locked);
-        let records = all.clone().filter_map(|one| one.record());
+        // Large values are copied without the lock. `merge_now` copes with a key that is evicted meanwhile.
+        let records = all.clone().filter_map(|operation| operation.record());
         write_batch.ahead.copy_records(records);
         write_batch.notices.cause = self.cause_of(node, &first);
         let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
-        let merge = |one| (one, merge_now(node, &mut locked, &one, &self.actors));
+        let merge = |operation| {
+            (
+                operation,
+                merge_now(node, &mut locked, &operation, &self.actors),
+            )
+        };
         let merged: Vec<_> = all.map(merge).collect();
         drop(locked);
         write_batch.notices.cause = Cause::Other;
         write_batch.ahead.clear();
-        for (one, merged) in merged {
-            self.note(node, &one, &merged);
+        for (operation, merged) in merged {
+            self.note_result(node, &operation, &merged);
         }
         None
     }
@@ -156,13 +164,13 @@ fn first_cold<'a>(
 fn merge_now(
     node: &Node,
     locked: &mut Locked<'_>,
-    one: &Operation<'_>,
+    operation: &Operation<'_>,
     actors: &[ActorIndex],
 ) -> Merged {
-    let named = one.named;
+    let named = operation.named;
     locked.database = named.database;
     let merge = |locked: &mut Locked<'_>| {
-        Some(one.merge(locked, actors)).filter(|it| it.absorbed != Ok(Absorbed::Cold))
+        Some(operation.merge(locked, actors)).filter(|it| it.absorbed != Ok(Absorbed::Cold))
     };
     loop {
         let merged = merge(locked).or_else(|| locked.at_once((named.place(), named.key), merge));

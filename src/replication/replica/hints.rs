@@ -32,9 +32,7 @@ impl Served {
             // A hint cannot be a patch, because the fallback may lack the rest of the string.
             Payload::Patch(_) => return Err(Malformed),
         };
-        let Ok(record) = record else {
-            return Err(Malformed);
-        };
+        let record = record.map_err(|_| Malformed)?;
         let hint = Hint {
             owner: NodeId(u128::from_le_bytes(*owner)),
             partition: named.partition,

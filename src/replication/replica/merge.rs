@@ -1,6 +1,8 @@
-//! Merges a replicated write into this node's copy.
+//! Merges a replicated write, or *operation*, into this node's copy, and notes the result for the acknowledgement.
 //!
-//! An operation on a cold key waits for the load, and so do later operations on that key.
+//! An operation is refused if this node has no room for it. One on a *cold* key, which is only on disk, waits for the
+//! load, and so do later operations on that key. The writes of one command in a partition form a *unit*, and are merged
+//! or wait together (`atomic_batch.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,6 +132,7 @@ impl<'a> Operation<'a> {
             Payload::Delta(_) => locked.absorb_delta(&incoming),
             Payload::Patch(_) => locked.absorb_patch(&incoming),
         };
+        // A repair has no waiting client, and a write with a context is meant to leave siblings.
         let may_hide = self.flags & (PASSED_ON | EXACT) == 0;
         let is_shadowed = may_hide
             && match absorbed {
@@ -146,7 +149,7 @@ impl<'a> Operation<'a> {
 
 impl Served {
     /// Merges an operation or the atomic batch that it begins, or queues it behind a load.
-    pub(super) fn take(
+    pub(super) fn merge_or_queue(
         &mut self,
         node: &Node,
         first: Operation<'_>,
@@ -155,20 +158,18 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) {
-        let (named, origin) = (
-            first.named,
-            Origin {
-                first: first.number,
-                stamp: first.stamp,
-            },
-        );
+        let named = first.named;
+        let origin = Origin {
+            first: first.number,
+            stamp: first.stamp,
+        };
         let is_behind = self.occupied.blocks(named, is_unit);
-        let none = Loaded::default();
+        let unloaded = Loaded::default();
         let waits = match (is_behind, is_unit) {
-            (true, _) => Some((named, none)),
-            (false, true) => self.merge_unit(node, entries, none, origin, write_batch, now),
+            (true, _) => Some((named, unloaded)),
+            (false, true) => self.merge_unit(node, entries, unloaded, origin, write_batch, now),
             (false, false) => {
-                (!self.merge(node, &first, write_batch, now)).then_some((named, none))
+                (!self.try_merge(node, &first, write_batch, now)).then_some((named, unloaded))
             }
         };
         if let Some((named, loaded)) = waits {
@@ -187,62 +188,64 @@ impl Served {
     /// new writes from a sender that is full too, because such a sender admits only commands that add no data. At
     /// `storage.max_disk`, it accepts strong keys.
     #[cold]
-    pub(super) fn may_use_reserve(&self, node: &Node, one: &Operation<'_>) -> bool {
+    pub(super) fn may_use_reserve(&self, node: &Node, operation: &Operation<'_>) -> bool {
         let routing = node.routing();
         let sender = self.peer.and_then(|peer| routing.index_of(peer));
-        let is_admitted = one.flags & PASSED_ON == 0
+        let is_admitted = operation.flags & PASSED_ON == 0
             && sender.is_some_and(|it| routing.condition(it).is_read_only);
-        let is_removal = || match one.payload {
+        let is_removal = || match operation.payload {
             Payload::Record(bytes) => crate::record::decode(bytes).is_ok_and(|it| !it.has_value()),
             Payload::Delta(bytes) => Delta::decode(bytes).is_ok_and(|it| it.only_removes()),
             Payload::Patch(_) => false,
         };
-        let (named, durable) = (one.named, node.durable.as_ref());
-        durable
-            .is_some_and(|it| it.may_merge_protected(named.database, named.key, one.bytes().len()))
-            || (is_admitted || is_removal()) && node.may_merge_removal()
+        let (named, durable) = (operation.named, node.durable.as_ref());
+        durable.is_some_and(|it| {
+            it.may_merge_protected(named.database, named.key, operation.bytes().len())
+        }) || (is_admitted || is_removal()) && node.may_merge_removal()
     }
 
     /// Merges or refuses one operation. Returns false if the key must be loaded first.
-    fn merge(
+    fn try_merge(
         &mut self,
         node: &Node,
-        one: &Operation<'_>,
+        operation: &Operation<'_>,
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> bool {
-        if !node.fits_copy(one.stored_bytes(), write_batch)
-            || node.may_merge(one.bytes().len(), write_batch).is_err()
-                && !self.may_use_reserve(node, one)
+        if !node.fits_copy(operation.stored_bytes(), write_batch)
+            || node
+                .may_merge(operation.bytes().len(), write_batch)
+                .is_err()
+                && !self.may_use_reserve(node, operation)
         {
-            self.refused.push(one.number);
+            self.refused.push(operation.number);
             return true;
         }
-        if let Some(record) = one.record() {
+        if let Some(record) = operation.record() {
             write_batch.ahead.copy_record(record);
         }
-        write_batch.notices.cause = self.cause_of(node, one);
-        let mut locked = Locked::new(&node.keyspace, one.named.database, now, write_batch);
-        locked.lock_at(one.named.partition);
-        let merged = one.merge(&mut locked, &self.actors);
+        write_batch.notices.cause = self.cause_of(node, operation);
+        let mut locked = Locked::new(&node.keyspace, operation.named.database, now, write_batch);
+        locked.lock_at(operation.named.partition);
+        let merged = operation.merge(&mut locked, &self.actors);
         drop(locked);
         write_batch.notices.cause = Cause::Other;
         write_batch.ahead.clear();
         if merged.absorbed == Ok(Absorbed::Cold) {
             return false;
         }
-        self.note(node, one, &merged);
+        self.note_result(node, operation, &merged);
         true
     }
 
     /// Returns `Cause::Echo` for a new write from the seat, which reports the change to tracking clients itself.
     #[inline]
-    pub(super) fn cause_of(&self, node: &Node, one: &Operation<'_>) -> Cause {
-        if !node.keyspace.tracking.is_on() || one.flags & (PASSED_ON | ZONE_LOCAL) != 0 {
+    pub(super) fn cause_of(&self, node: &Node, operation: &Operation<'_>) -> Cause {
+        if !node.keyspace.tracking.is_on() || operation.flags & (PASSED_ON | ZONE_LOCAL) != 0 {
             return Cause::Other;
         }
         let routing = node.routing();
-        let seat = routing.route(one.named.partition).seat;
+        let seat = routing.route(operation.named.partition).seat;
         match seat.and_then(|seat| routing.node(seat)) {
             Some(seat) if Some(seat.id) == self.peer => Cause::Echo,
             _ => Cause::Other,
@@ -250,24 +253,26 @@ impl Served {
     }
 
     /// Records an operation's result for the next acknowledgement.
-    pub(super) fn note(&mut self, node: &Node, one: &Operation<'_>, merged: &Merged) {
+    pub(super) fn note_result(&mut self, node: &Node, operation: &Operation<'_>, merged: &Merged) {
         self.has_duplicate |=
-            matches!(merged.absorbed, Ok(Absorbed::Known)) && one.flags & PASSED_ON == 0;
+            matches!(merged.absorbed, Ok(Absorbed::Known)) && operation.flags & PASSED_ON == 0;
         if merged.is_shadowed {
-            self.shadowed.push(one.number);
+            self.shadowed.push(operation.number);
         }
         if let Err(error) = &merged.absorbed {
             if *error != NotAbsorbed::Unfounded {
                 tracing::error!(%error, "refused an operation from a peer");
             }
-            self.refused.push(one.number);
-        } else if one.flags & PASSED_ON != 0 {
+            self.refused.push(operation.number);
+        } else if operation.flags & PASSED_ON != 0 {
             let peer = self.peer.unwrap_or(NodeId(0));
-            let bytes = one.named.key.len() + one.bytes().len();
-            node.transfers.received(one.named.partition, peer, bytes);
-        } else if one.flags & ZONE_LOCAL == 0 {
+            let bytes = operation.named.key.len() + operation.bytes().len();
+            node.transfers
+                .received(operation.named.partition, peer, bytes);
+        } else if operation.flags & ZONE_LOCAL == 0 {
             // The seat check must follow the merge. See `seat_check`.
-            self.observed.took(one.named.partition, one.stamp);
+            self.observed
+                .record(operation.named.partition, operation.stamp);
         }
     }
 
@@ -283,17 +288,19 @@ impl Served {
         self.searches.run(first, || {
             let waiting = self.cold.iter();
             let mut end = first;
-            for one in waiting.flat_map(|cold| Operation::all(&cold.entries, cold.number, None)) {
+            for operation in
+                waiting.flat_map(|cold| Operation::all(&cold.entries, cold.number, None))
+            {
                 if batch.is_full() {
                     break;
                 }
-                let cell = match one.payload {
+                let cell = match operation.payload {
                     Payload::Delta(delta) => Delta::first_cell(delta),
                     Payload::Record(_) | Payload::Patch(_) => None,
                 };
                 let cell = cell.map(|(kind, name, _)| (kind, name));
-                batch.add(one.named.database, one.named.key, cell);
-                end = one.number.saturating_add(1);
+                batch.add(operation.named.database, operation.named.key, cell);
+                end = operation.number.saturating_add(1);
             }
             end
         });
@@ -316,7 +323,7 @@ impl Served {
                 };
                 (cold.key, cold.unit) = ((named.database, named.key.into()), Some(loaded));
             } else if Operation::all(entries, cold.number, cold.stamp)
-                .all(|one| self.merge(node, &one, write_batch, now))
+                .all(|operation| self.try_merge(node, &operation, write_batch, now))
             {
                 continue;
             }

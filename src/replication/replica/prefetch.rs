@@ -28,13 +28,13 @@ pub(super) fn prefetch(node: &Node, next: Entries<'_>) {
     });
     node.keyspace.prefetch(keys);
     if let Some((at, key)) = first.filter(|_| deltas.len() > 2) {
-        let within = |collection: &Collection| elements(collection, &deltas);
+        let within = |collection: &Collection| prefetch_elements(collection, &deltas);
         node.keyspace.prefetch_within(at, key, within);
     }
 }
 
 /// Prefetches the first element of each delta.
-fn elements(collection: &Collection, deltas: &[&[u8]]) {
+fn prefetch_elements(collection: &Collection, deltas: &[&[u8]]) {
     if !collection.exceeds_cpu_cache() {
         return;
     }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `Compare` | Whether the key's digest is equal | `Served::answer_key` |
 //! | `Witness` | The key's digest | `Served::answer_key` |
-//! | `Leaves` | Which Merkle leaves of a batch of reads are equal | `confirmed_leaves` |
+//! | `Leaves` | Which Merkle leaves of a batch of reads are equal | `confirm_leaves` |
 //! | `Vote`, `Promise` | An epoch, for strong keys | `votes::answer` |
 //!
 //! If a digest differs, the replica returns its full record, unless it is a large collection. A cold key is loaded
@@ -22,15 +22,15 @@ use crate::membership::Capability;
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Place, TOGETHER, WriteBatch, digest_of};
-use crate::peer::{FrameKind, Header, Parsed};
+use crate::peer::Parsed;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
 use crate::protocol::transaction::locks::Scope;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::replication::codec::epochs;
-use crate::replication::codec::framing::put_frame;
 use crate::replication::codec::leaves::{self, Leaf};
+use crate::replication::codec::operations::announce_actors;
 use crate::replication::codec::{self, DigestReply, Malformed, Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::quorum::votes;
@@ -60,7 +60,7 @@ fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> LocalCopy<'l> {
         let mut bytes = Vec::new();
         record::encode(&clock, &mut bytes);
         return LocalCopy {
-            reply: DigestReply::Heard,
+            reply: DigestReply::History,
             record: Cow::Owned(bytes),
             floor: Arc::new(ours.before(&floor)),
         };
@@ -93,7 +93,7 @@ fn is_locked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> bool {
 }
 
 /// Compares the leaves of a batch of reads. Returns a bit for each one that confirms its key.
-fn confirmed_leaves(
+fn confirm_leaves(
     plane: &DataPlane,
     keys: &mut Locked<'_>,
     request: &ReadItem<'_>,
@@ -169,15 +169,8 @@ fn compare_with_hints(plane: &DataPlane, item: &ReadItem<'_>) -> HintMatch {
 fn entry_of(item: &ReadItem<'_>, record: &[u8]) -> Vec<u8> {
     let mut entry = Vec::with_capacity(item.key.len() + record.len() + 40);
     let Place { partition, token } = item.place;
-    append_record(
-        &mut entry,
-        0,
-        partition,
-        item.database,
-        token,
-        item.key,
-        record,
-    );
+    let ReadItem { database, key, .. } = *item;
+    append_record(&mut entry, 0, partition, database, token, key, record);
     entry
 }
 
@@ -257,10 +250,8 @@ impl Served {
         while !numbers.is_empty() {
             items.clear();
             for number in numbers.by_ref().take(TOGETHER) {
-                items.push((
-                    number,
-                    codec::take_read(&mut reader, keyspace.partition_count())?,
-                ));
+                let item = codec::take_read(&mut reader, keyspace.partition_count())?;
+                items.push((number, item));
             }
             if items.len() > 1 {
                 keyspace.prefetch(items.iter().map(|(_, item)| (item.database, item.place)));
@@ -274,12 +265,12 @@ impl Served {
                         keys.unlock();
                     }
                     Purpose::Leaves => {
-                        answers.witness(Some(confirmed_leaves(plane, &mut keys, item)?));
+                        answers.put_witness(Some(confirm_leaves(plane, &mut keys, item)?));
                     }
                     Purpose::Vote | Purpose::Promise => {
                         let epoch = votes::answer(plane, item, keys.stage, now);
-                        answers.promise(epoch.unwrap_or(Epoch::NONE));
-                        answers.equal();
+                        answers.put_promise(epoch.unwrap_or(Epoch::NONE));
+                        answers.put_equal();
                     }
                 }
             }
@@ -287,7 +278,8 @@ impl Served {
         drop(keys);
         if !answers.is_empty() {
             let header = plane.header();
-            self.announce(plane, &header);
+            plane.refresh_actors();
+            announce_actors(&header, &plane.actors, &mut self.announced, &mut self.out);
             answers.encode(&header, &mut self.out);
         }
         Ok(())
@@ -312,11 +304,11 @@ impl Served {
         } else if keys.lock_unless_stuck(partition).is_err() {
             // A long script holds the key. The read waits for it at the seat, or does without this owner.
             if holds_locks(plane, partition) {
-                return answers.locked();
+                return answers.put_locked();
             }
-            return answers.unknown();
+            return answers.put_unknown();
         } else if is_locked(plane, keys, place) {
-            return answers.locked();
+            return answers.put_locked();
         }
         keys.note_remote_read(place, item.key);
         let digest = keys.digest_at(place, item.key, &plane.actors);
@@ -331,7 +323,7 @@ impl Served {
         let is_unreadable = digest.is_none() && keys.is_unreadable(place, item.key);
         if let Some(promised) = promised {
             // A replica that lacks data is not authoritative, whatever it has promised.
-            answers.promise(if has_lost_data || is_unreadable {
+            answers.put_promise(if has_lost_data || is_unreadable {
                 Epoch::NONE
             } else {
                 promised
@@ -339,26 +331,26 @@ impl Served {
         }
         if is_unreadable {
             // Together with the floor, "not found" would mean that the coordinator's version was deleted.
-            return answers.unknown();
+            return answers.put_unknown();
         }
         let may_be_lost = has_lost_data && is_missing;
         if item.purpose == Purpose::Witness {
             return answers
-                .witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
+                .put_witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
         }
         if is_missing && !plane.view.route(partition).kept() {
             keys.unlock();
             return match compare_with_hints(plane, item) {
-                HintMatch::Nothing => answers.unknown(),
-                HintMatch::Equal => answers.equal(),
-                HintMatch::History(entry) => answers.differs(DigestReply::Heard, &entry),
+                HintMatch::Nothing => answers.put_unknown(),
+                HintMatch::Equal => answers.put_equal(),
+                HintMatch::History(entry) => answers.put_record(DigestReply::History, &entry),
             };
         }
         if may_be_lost {
             answers.discount();
         }
         if digest == Some(item.digest) {
-            return answers.equal();
+            return answers.put_equal();
         }
         self.answer_with_copy(plane, keys, item, has_lost_data, answers);
     }
@@ -373,12 +365,9 @@ impl Served {
         has_lost_data: bool,
         answers: &mut Answers,
     ) {
-        let LocalCopy {
-            reply,
-            record,
-            floor,
-        } = copy_of(keys, item);
-        if answers.records.admit(record.len()).is_err() {
+        let copy = copy_of(keys, item);
+        let floor = copy.floor;
+        if answers.records.admit(copy.record.len()).is_err() {
             return answers.withhold();
         }
         if !has_lost_data && floor.is_long() && plane.view.supports(Capability::Retirement) {
@@ -392,7 +381,7 @@ impl Served {
             answers.floors.push((answers.number, floor));
         }
         self.add_markers(plane, answers);
-        answers.differs(reply, &entry_of(item, &record));
+        answers.put_record(copy.reply, &entry_of(item, &copy.record));
     }
 
     /// Sends new flush markers. They are the only evidence that a flush has removed the coordinator's copy.
@@ -405,19 +394,5 @@ impl Served {
             answers.markers = crate::protocol::codec::encode(&plane.node.markers());
             self.markers = flushed;
         }
-    }
-
-    /// Sends the actors that the peer has not been sent yet, because the records may refer to them.
-    fn announce(&mut self, plane: &mut DataPlane, header: &Header) {
-        plane.refresh_actors();
-        let (_, new) = plane.actors.split_at(self.announced);
-        if new.is_empty() {
-            return;
-        }
-        let first = self.announced;
-        put_frame(header, FrameKind::ACTORS, &mut self.out, |out| {
-            codec::put_actors(out, first, new);
-        });
-        self.announced = plane.actors.len();
     }
 }

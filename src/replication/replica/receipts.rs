@@ -43,7 +43,7 @@ impl Collector {
 
     /// Stores the open group if it is complete, given that all operations up to `number` have arrived.
     #[inline]
-    pub(super) fn taken(&mut self, number: u64) {
+    pub(super) fn store_if_complete(&mut self, number: u64) {
         if self.is_open() && number >= self.group.last {
             let group = std::mem::take(&mut self.group);
             if let Some(inbox) = &self.inbox {
@@ -64,7 +64,7 @@ impl Served {
     /// confirm their replies.
     pub(crate) fn close(&mut self, now_us: u64, is_read_to_end: bool) {
         let is_complete = !self.receipts.is_open();
-        self.receipts.taken(u64::MAX);
+        self.receipts.store_if_complete(u64::MAX);
         if let Some(inbox) = &self.receipts.inbox {
             let mut inbox = inbox.lock();
             inbox.is_read_to_end = is_read_to_end && is_complete;
@@ -74,17 +74,19 @@ impl Served {
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
     pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
-        let objects =
+        let has_objection =
             !(ack.refused.is_empty() && ack.shadowed.is_empty() && ack.notices.is_empty());
-        if objects && self.receipts.is_open() {
+        if has_objection && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;
         }
         if let Some(inbox) = &self.receipts.inbox {
-            inbox.lock().acknowledge(ack.committed, objects, |group| {
-                if plane.early.has_long_links {
-                    plane.node.replication.receipts.keep_early(group);
-                }
-            });
+            inbox
+                .lock()
+                .acknowledge(ack.committed, has_objection, |group| {
+                    if plane.early.has_long_links {
+                        plane.node.replication.receipts.keep_early(group);
+                    }
+                });
         }
     }
 }

@@ -28,7 +28,7 @@ impl Served {
                     return Err(Malformed);
                 }
                 self.taken = self.taken.max(numbers.end - 1);
-                self.receipts.taken(self.taken);
+                self.receipts.store_if_complete(self.taken);
                 self.refused.extend(numbers);
             }
             FrameKind::COMMAND => {

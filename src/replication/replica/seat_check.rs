@@ -2,6 +2,10 @@
 //!
 //! A replica merges the write, then checks its promise, then acknowledges (`protocol::seat`). If it yields to a claim
 //! in between, the claimant gets the write in the partition sync that follows.
+//!
+//! The *promise* is the latest claim to the seat that this replica has accepted. A write from any other node is still
+//! merged, but its acknowledgement carries a *notice* with that promise, from which the sender learns that it is not
+//! the seat.
 
 use crate::node::Node;
 use crate::protocol::seat::Epoch;
@@ -25,7 +29,7 @@ pub(crate) struct Observed {
 impl Observed {
     /// Records a merged write.
     #[inline]
-    pub(in crate::replication) fn took(&mut self, partition: PartitionId, epoch: Option<Epoch>) {
+    pub(in crate::replication) fn record(&mut self, partition: PartitionId, epoch: Option<Epoch>) {
         if epoch.is_none() {
             let word = usize::from(partition.0 / 64);
             if word >= self.unstamped.len() {

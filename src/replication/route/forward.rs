@@ -2,6 +2,10 @@
 //!
 //! A client cannot resend a script in the middle of a pipeline or transaction. So its node caches the script, and sends
 //! it ahead of a call by SHA-1.
+//!
+//! The request is only queued here, and leaves with the worker's next commit group. Its reply is a [`Sent`] among the
+//! pending replies. Optional words precede the command: its request ID and repeat mark, its client, and its user
+//! (`codec.rs`).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,10 +17,9 @@ use crate::commands::elsewhere::Routed;
 use crate::commands::{is_script, named_script, queued};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::replication::codec::transaction::{PLAIN, item, unit_words};
+use crate::replication::codec::transaction::{DIRECT, encode_exec, item};
 use crate::replication::codec::{
-    BRIEF, CommandItem, LOCAL, LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, WITNESSED,
-    as_user, by_client, marks,
+    BRIEF, LOCAL_KEYS, LOCAL_SESSION, MARKED, PASSED_ON, UNIT, WITNESSED, as_user, by_client, marks,
 };
 use crate::replication::pipeline::{Sent, Waits};
 use crate::replication::quorum::witness::Witness;
@@ -33,6 +36,7 @@ pub(super) fn user_for_scripts(session: &Session, request: &Request<'_>) -> Opti
 }
 
 impl Router<'_> {
+    /// Queues a request for `to`, unless it must wait for that link or for an earlier read.
     #[inline]
     pub(super) fn forward(
         &mut self,
@@ -52,6 +56,7 @@ impl Router<'_> {
         let writes_with = |it| self.command.places.write && self.plane.peer_supports(to, it);
         let writer = session.writer.filter(|_| writes_with(Capability::Tracking));
         let is_marked = (id.is_some() || repeat.is_some()) && writes_with(Capability::Replies);
+        // Without the mark, the peer could not check whether the first run of a lost write has arrived.
         if repeat.is_some() && !is_marked {
             self.declined = Some(Declined::Repeat);
             return Routed::Again;
@@ -63,6 +68,7 @@ impl Router<'_> {
                 if is_script(command) {
                     self.send_script(to, argv);
                 }
+                // The usual command has no optional words, so its arguments are encoded without a copy.
                 if user.is_none() && writer.is_none() && !is_marked {
                     let witness = self.ask_witness(session, request, to);
                     flags |= WITNESSED * u8::from(witness.is_some());
@@ -73,7 +79,7 @@ impl Router<'_> {
             Request::Exec => {
                 queued(session).for_each(|(_, argv)| self.send_script(to, argv));
                 flags |= UNIT;
-                unit_words(session)
+                encode_exec(session)
             }
         };
         let mut words = by_client(writer, as_user(user, words));
@@ -128,7 +134,7 @@ impl Router<'_> {
             order.follow(*partition, to, written);
         }
         // The search for a lost write asks the owners in all zones.
-        let tracer = (write && !is_local).then(|| self.plane.tracer(to, number));
+        let tracer = (write && !is_local).then(|| self.plane.start_tracer(to, number));
         let mut tracer = tracer.flatten();
         if let (Some(tracer), Some(id)) = (&mut tracer, self.hop.id) {
             tracer.id = id;
@@ -174,12 +180,8 @@ impl Router<'_> {
         };
         let link = self.plane.link(to);
         if link.scripts.insert((flushes, name)) {
-            let item = CommandItem {
-                flags: LOCAL,
-                ..PLAIN
-            };
             let words: [&[u8]; 3] = [b"SCRIPT", b"LOAD", &text];
-            link.tell(&item, words.into_iter());
+            link.tell(&DIRECT, words.into_iter());
         }
     }
 }

@@ -1,4 +1,10 @@
-//! Finds the node or nodes that hold the keys of a command.
+//! Finds the node that must run a request, from the partitions of its keys.
+//!
+//! A write goes to its partition's seat. A read stays on this node if that is an owner, and otherwise goes to the
+//! nearest one. The result is a [`Places`], which `path.rs` turns into a path. Nothing here changes the router's state.
+//!
+//! A script's [`Placement`] says which keys it may use: only the declared ones, any of their partition, or any at all.
+//! The last kind needs a transaction.
 
 use smallvec::SmallVec;
 
@@ -38,11 +44,13 @@ pub(super) struct Places {
     /// The connection must split the request or run it as a transaction, for example because its keys are on several
     /// nodes.
     pub(super) must_split: bool,
+    /// The partitions of its keys.
     pub(super) partitions: SmallVec<[PartitionId; 4]>,
     /// An earlier command of the pipeline is still pending, and could see this one's effects.
     pub(super) overtakes: bool,
     /// No node is reachable for some key, so the request waits here.
     pub(super) is_unreachable: bool,
+    /// The request may write.
     pub(super) write: bool,
     pub(super) consistency: Consistency,
     /// The command is a script that may touch any key of its partition.
@@ -93,7 +101,7 @@ impl Places {
 
 impl Chooser<'_> {
     /// The node that serves a read of this partition.
-    fn reader(&self, partition: PartitionId) -> Option<NodeIndex> {
+    fn find_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.plane.view.route(partition);
         // Use the same node as earlier commands of the pipeline, so that the connection sees its own writes.
         if let Some(to) = self.pending.order.followed(partition) {
@@ -117,7 +125,7 @@ impl Chooser<'_> {
     }
 
     /// The node that runs a write. A forwarded write goes only to the seat.
-    fn writer(&self, writes: Writes, partition: PartitionId) -> Option<NodeIndex> {
+    fn find_writer(&self, writes: Writes, partition: PartitionId) -> Option<NodeIndex> {
         if self.hop.is_from_peer() || writes == Writes::Local {
             self.plane.view.route_for(writes, partition).seat
         } else {
@@ -127,12 +135,12 @@ impl Chooser<'_> {
 
     /// The node that serves a read after WATCH, normally the seat. WATCH saw the seat's copy, so a read from another
     /// owner could make EXEC succeed on stale data.
-    fn watched_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
+    fn find_watched_reader(&self, partition: PartitionId) -> Option<NodeIndex> {
         let is_slow = |to: NodeIndex| self.attempt.compared && self.plane.lags(to);
         let answers =
             |to: &NodeIndex| *to == NodeIndex::ME || self.plane.is_up(*to) && !is_slow(*to);
-        let seat = self.writer(Writes::Global, partition).filter(answers);
-        seat.or_else(|| self.reader(partition))
+        let seat = self.find_writer(Writes::Global, partition).filter(answers);
+        seat.or_else(|| self.find_reader(partition))
     }
 
     /// Locates a command on ordinary keys. Sets `must_split` if it must be a transaction.
@@ -162,8 +170,8 @@ impl Chooser<'_> {
                 && placement == Placement::Declared
                 && !self.needs_versions(places, command.keys(argv))
         };
-        // An unseated coordinator would have to read each undeclared key from other replicas first. So would a fallback,
-        // and a node that has stalled and may have lost its seat.
+        // An unseated coordinator would have to read each undeclared key from other replicas first. So would a
+        // fallback, and a node that has stalled and may have lost its seat.
         let is_unseated = |at: &PartitionId| {
             !is_seated(&plane.view, *at)
                 && plane.view.unseated
@@ -200,9 +208,9 @@ impl Chooser<'_> {
     ) {
         let write = places.write;
         self.place(places, write, keys, |partition| match (write, at_seat) {
-            (true, _) => self.writer(Writes::Global, partition),
-            (false, true) => self.watched_reader(partition),
-            (false, false) => self.reader(partition),
+            (true, _) => self.find_writer(Writes::Global, partition),
+            (false, true) => self.find_watched_reader(partition),
+            (false, false) => self.find_reader(partition),
         });
     }
 
@@ -214,7 +222,7 @@ impl Chooser<'_> {
         keys: impl Iterator<Item = &'k [u8]>,
     ) {
         let writes = places.writes();
-        self.place(places, write, keys, |at| self.writer(writes, at));
+        self.place(places, write, keys, |at| self.find_writer(writes, at));
     }
 
     /// Adds each key with the node for its partition. Without a reachable node, it waits here.
@@ -284,7 +292,7 @@ impl Chooser<'_> {
     }
 
     /// WATCH fingerprints each key at its seat. Unless this node is seated, that takes subrequests.
-    pub(super) fn watch(&self, command: &Command, argv: Argv<'_>) -> Path {
+    pub(super) fn choose_for_watch(&self, command: &Command, argv: Argv<'_>) -> Path {
         let (routing, keyspace) = (&self.plane.view, &self.plane.node.keyspace);
         let here = |key| {
             let partition = keyspace.partition_of(key);

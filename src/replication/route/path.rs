@@ -1,5 +1,9 @@
 //! Chooses the path of a request. [`Chooser::choose`] only reads the node's state, and `Router::follow` acts on its
 //! result. `replication/tests/paths.rs` runs the table of paths in ARCHITECTURE.md.
+//!
+//! The choice has two halves. `choose_for_command` or `choose_for_exec` handles the special kinds of request, and
+//! locates the keys of the others. `path_to` then picks the first path that applies. The *entry node* is the one that
+//! has the client. Only it can split a request, so any other node hands such a request back.
 
 use super::atomicity::needs_transaction;
 use super::locate::{Consistency, Places};
@@ -37,6 +41,7 @@ pub(crate) enum Path {
     HandBack,
     /// It fails, because a strong read cannot reach a majority.
     NoMajority,
+    /// It fails with this error, and nothing is written.
     Reject(CommandError),
 }
 
@@ -87,13 +92,13 @@ impl Chooser<'_> {
     pub(super) fn choose(&self, places: &mut Places) -> Path {
         *places = Places::default();
         match *self.request {
-            Request::Command(command, argv) => self.command(places, command, argv),
-            Request::Exec => self.exec(places),
+            Request::Command(command, argv) => self.choose_for_command(places, command, argv),
+            Request::Exec => self.choose_for_exec(places),
         }
     }
 
     #[inline]
-    fn command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) -> Path {
+    fn choose_for_command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) -> Path {
         places.write = command.write;
         let is_strong = self.plane.names_strong(command, argv);
         if self.has_timed_out && !is_strong {
@@ -107,7 +112,7 @@ impl Chooser<'_> {
             // RING EXPLAIN shows what this very node holds.
             Semantics::Local if command.spec.group == Group::Dynamo => return Path::ThisNode,
             Semantics::Local if command.spec.keys != KeySpec::None => {
-                return self.watch(command, argv);
+                return self.choose_for_watch(command, argv);
             }
             Semantics::Local if self.must_follow_pending(command) => return Path::AwaitEarlier,
             Semantics::Coverage | Semantics::NodeWide if !self.hop.is_from_peer() => {
@@ -118,7 +123,7 @@ impl Chooser<'_> {
             Semantics::QuorumRead | Semantics::QuorumWrite | Semantics::ReadModifyWrite => {}
         }
         if self.may_be_local()
-            && let Some(path) = self.local_command(places, command, argv)
+            && let Some(path) = self.choose_for_local(places, command, argv)
         {
             return path;
         }
@@ -126,7 +131,7 @@ impl Chooser<'_> {
             return self.split();
         }
         if is_strong {
-            return self.strong_command(places, command, argv);
+            return self.choose_for_strong(places, command, argv);
         }
         // An older seat would answer that it does not know the command.
         if command.write
@@ -139,7 +144,7 @@ impl Chooser<'_> {
         self.path_to(places)
     }
 
-    fn exec(&self, places: &mut Places) -> Path {
+    fn choose_for_exec(&self, places: &mut Places) -> Path {
         let (session, node) = (self.session, &self.plane.node);
         if self.has_timed_out {
             return Path::Reject(CommandError::text(CONTENDED));
@@ -147,7 +152,10 @@ impl Chooser<'_> {
         if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
             return Path::ThisNode;
         }
-        if let Some(path) = self.local_exec(places).or_else(|| self.strong_exec(places)) {
+        if let Some(path) = self
+            .choose_for_local_exec(places)
+            .or_else(|| self.choose_for_strong_exec(places))
+        {
             return path;
         }
         let has_transactions = self.plane.view.has_transactions();
@@ -188,7 +196,7 @@ impl Chooser<'_> {
         let (order, partitions) = (&self.pending.order, &places.partitions);
         let is_from_peer = self.hop.is_from_peer();
         let is_remote_write = places.write && to != NodeIndex::ME;
-        // A write on this node waits too, but starts its quorum reads first. See `may_run`.
+        // A write on this node waits too, but starts its quorum reads first. See `check_seat`.
         let is_behind = is_remote_write && order.has_postponed(partitions);
         // Once the earlier commands have finished, this one need not go to their node.
         let follows = || partitions.iter().any(|at| order.followed(*at).is_some());

@@ -33,15 +33,15 @@ impl DataPlane {
         self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
     }
 
-    /// Decides whether a read that found fewer than R copies runs again. `last` means that its time is up.
+    /// Decides whether a read that found fewer than R copies runs again.
     ///
     /// A read waits for one node, or for a connection. In a wider outage it fails at once, so that its client can turn
     /// to another node or a lower R.
     #[cold]
-    pub(crate) fn retries_read(&mut self, last: bool) -> bool {
+    pub(crate) fn try_read_again(&mut self, timed_out: bool) -> bool {
         let nodes = self.view.nodes.iter();
         let down = nodes.filter(|it| it.linked && !it.reachable).count();
-        let is_over = last || self.batch_us < self.reads_fail_fast_until_us;
+        let is_over = timed_out || self.batch_us < self.reads_fail_fast_until_us;
         if is_over && down == 1 {
             self.reads_fail_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
         }
@@ -98,7 +98,8 @@ impl Router<'_> {
         self.postpone(session, error.to_string())
     }
 
-    /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry node.
+    /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry
+    /// node.
     pub(super) fn postpone(&mut self, session: &Session, error: String) -> Routed {
         if self.hop.is_from_peer() {
             return self.hand_back();

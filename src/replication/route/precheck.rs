@@ -19,14 +19,14 @@ impl Router<'_> {
         let (routing, places) = (&self.plane.view, &self.command.places);
         let partitions = places.partitions.iter();
         let mut routes = partitions.map(|at| routing.route_for(places.writes(), *at));
-        // Invariant 10: `may_run` then checks that this node has seen the acknowledged writes.
+        // Invariant 10: `check_seat` then checks that this node has seen the acknowledged writes.
         debug_assert!(routes.clone().all(|it| it.seat == Some(NodeIndex::ME)));
         let error = if routes.clone().any(|route| self.is_full(route)) {
             Some(OVERLOAD)
         } else if routes.all(|route| route.short_of(routing.widest).is_none()) {
             None
         } else {
-            self.too_few(session, request)
+            self.check_keys(session, request)
         };
         if self.hop.is_from_peer() && self.is_losing_seat(error.is_some()) {
             return self.hand_back();
@@ -60,7 +60,7 @@ impl Router<'_> {
 
     /// Returns an error if the reachable nodes cannot meet this write's W.
     #[cold]
-    fn too_few(&self, session: &Session, request: &Request<'_>) -> Option<CommandError> {
+    fn check_keys(&self, session: &Session, request: &Request<'_>) -> Option<CommandError> {
         let commands = match *request {
             Request::Command(command, argv) => vec![(command, argv)],
             Request::Exec => queued(session).collect(),
@@ -73,12 +73,12 @@ impl Router<'_> {
         let writes = self.command.places.writes();
         keys.find_map(|key| {
             let route = routing.route_for(writes, node.keyspace.partition_of(key));
-            self.short_of(route, self.w_of(quorum_of(session).w, key))
+            self.check_route(route, self.w_of(quorum_of(session).w, key))
         })
     }
 
     /// Returns the error that rejects a transaction's write to this partition, if any.
-    pub(in crate::replication) fn refusal(
+    pub(in crate::replication) fn precheck_step(
         &self,
         partition: PartitionId,
         w: u8,
@@ -88,12 +88,13 @@ impl Router<'_> {
             self.plane.node.stats.peers.busy.fetch_add(1, Relaxed);
             return Some(OVERLOAD);
         }
-        self.short_of(route, w)
+        self.check_route(route, w)
             .inspect(|_| self.count_unreachable())
     }
 
-    /// The error if a route has too few reachable nodes. This node's copy counts even if it is not an owner.
-    fn short_of(&self, route: &Route, w: u8) -> Option<CommandError> {
+    /// Returns the error if a route has too few reachable nodes. This node's copy counts even if it is not an owner. If
+    /// it admits a write on an incomplete route, it tells the node's clock so.
+    fn check_route(&self, route: &Route, w: u8) -> Option<CommandError> {
         let widest = self.plane.view.widest;
         route.short_of(widest)?;
         let w = Some(w.min(widest)).filter(|w| *w > 1);

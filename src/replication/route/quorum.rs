@@ -1,4 +1,8 @@
 //! Registers the quorum wait of a command that ran here: W for its writes, R for its reads.
+//!
+//! The command has written its reply, and still holds its locks. For a write, this notes the numbers of the operations
+//! that are queued for each replica. For a read, it sends the digests of the keys, which the lock keeps equal to what
+//! the reply shows. `replication/quorum` then counts the answers.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,7 +19,7 @@ use crate::replication::codec::transaction::quorum_of;
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read::{Read, ReadQuorum};
-use crate::replication::quorum::write::{Copies, Wanted};
+use crate::replication::quorum::write::{Copies, WriteQuorum};
 use crate::session::{Quorum, Reads, Session};
 use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
@@ -24,22 +28,19 @@ pub(super) const OVERLOAD: CommandError = CommandError::text(
     "TRYAGAIN a node that keeps this key is too far behind; nothing was written",
 );
 
-/// The copies of all that a command has written.
+/// The copies of all that a command has written, last partition first. Only the number of each node's last operation is
+/// known, so this counts backwards from it.
 pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
-    let Fanout {
-        view: routing,
-        touched,
-        ..
-    } = fanout;
+    let (routing, touched) = (&fanout.view, &fanout.touched);
     let mut copies = SmallVec::new();
     // For each node, the number of operations queued after the current partition's.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
     for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
         let route = routing.route_for(fanout.writes, *partition);
         copies.push(Copies::sent_along(route, *count, |to| {
-            let place = usize::from(to.0);
-            let last = fanout.batches.get(place).map_or(0, |batch| batch.last);
-            last - later.get(place).unwrap_or(&0)
+            let index = usize::from(to.0);
+            let last = fanout.batches.get(index).map_or(0, |batch| batch.last);
+            last - later.get(index).unwrap_or(&0)
         }));
         if left == 0 {
             break;
@@ -84,7 +85,7 @@ impl Router<'_> {
                 dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
             }
         }
-        self.wrote(keys, quorum.w.or(w), quorum.dw.or(dw));
+        self.await_copies(keys, quorum.w.or(w), quorum.dw.or(dw));
     }
 
     /// Like `await_quorum`, for a command that has only read.
@@ -107,7 +108,7 @@ impl Router<'_> {
 
     /// Relays a command's published messages, and registers the wait for W and DW copies of its writes. `None` selects
     /// the cluster's default.
-    pub(in crate::replication) fn wrote(
+    pub(in crate::replication) fn await_copies(
         &mut self,
         keys: &mut Locked<'_>,
         w: Option<u8>,
@@ -128,15 +129,20 @@ impl Router<'_> {
         if !copies.is_empty() && (w > 1 || dw > 0) || needs_registration {
             self.plane.wants_disk |= dw > 0;
             let synced = false;
-            let wanted = Wanted { w, dw, synced };
+            let wanted = WriteQuorum { w, dw, synced };
             self.push(Waits::Written { copies, wanted });
         } else {
             self.pending.order.note_unlisted_write();
         }
     }
 
-    /// Makes a seated node's writes wait for `w` owners in each live layout. Call it before [`Self::wrote`], whose wait
-    /// for `copies` nodes counts fallbacks too. That is enough if there are none, and it is not lower.
+    /// Ends writes for whose copies no reply waits.
+    pub(in crate::replication) fn replicate_unawaited(&mut self, keys: &mut Locked<'_>) {
+        self.await_copies(keys, Some(1), Some(0));
+    }
+
+    /// Makes a seated node's writes wait for `w` owners in each live layout. Call it before [`Self::await_copies`],
+    /// whose wait for `copies` nodes counts fallbacks too. That is enough if there are none, and it is not lower.
     pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8, copies: u8) {
         let Some(fanout) = &keys.stage.fanout else {
             return;
@@ -152,7 +158,7 @@ impl Router<'_> {
             debug_assert!(!shares.is_empty(), "a seated node has a layout");
             copies.shares = Some(shares);
         }
-        let wanted = Wanted {
+        let wanted = WriteQuorum {
             w,
             dw: 0,
             synced: false,
@@ -160,14 +166,15 @@ impl Router<'_> {
         self.push(Waits::Written { copies, wanted });
     }
 
-    /// Returns whether the reply depends on their registration.
+    /// Sends the command's published messages to the peers. Returns whether the reply must wait until a quorum knows of
+    /// them.
     #[inline(never)]
     fn push_messages(&mut self, keys: &mut Locked<'_>) -> bool {
         let writes = self.command.places.writes();
         for push in keys.stage.command.pushes.drain(..) {
             self.plane
                 .push_awaited(&push, writes, self.pending, |to, number, pending| {
-                    pending.told.push((to, number));
+                    pending.pushes.push((to, number));
                 });
         }
         self.pending.lacks_registration()
@@ -245,8 +252,9 @@ impl Router<'_> {
         let digest = found.unwrap_or(0);
         // A local "not found" does not count if the key may have been lost, or written before this node became a
         // fallback.
-        let unheard = digest == 0 && (!route.mine || node.rebuild_state().lacks(place.partition));
-        if self.is_witnessed(route, quorum) && found.is_some() && !unheard {
+        let may_be_lost =
+            digest == 0 && (!route.mine || node.rebuild_state().lacks(place.partition));
+        if self.is_witnessed(route, quorum) && found.is_some() && !may_be_lost {
             self.command.unconfirmed = found;
             return;
         }
@@ -258,9 +266,9 @@ impl Router<'_> {
             digest,
         };
         let before = waits.asked_keys();
-        waits.add(self.plane, &item, quorum, is_local || !unheard);
+        waits.add(self.plane, &item, quorum, is_local || !may_be_lost);
         if waits.asked_keys() > before || waits.may_wait_for_owners() {
-            self.pending.order.reads(place);
+            self.pending.order.note_read(place);
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Decides which reads join their pipeline's batch (see `quorum::read_batch`), and which owner confirms each key.
+//!
+//! A batch confirms all reads of a pipeline with one request to each peer, by comparing hashes of Merkle leaves. It is
+//! only a fast path: a read that cannot join is compared key by key (`quorum.rs`).
 
 use super::{Consistency, Router};
 use crate::membership::Capability;
@@ -23,7 +26,7 @@ pub(super) enum Batching {
 
 /// The owner that confirms a key, unless the read could not rely on it.
 #[inline]
-fn confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Option<NodeIndex> {
+fn choose_confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Option<NodeIndex> {
     let seat = route.seat.filter(|_| route.mine)?;
     // Only the seat knows the locks and the latest write.
     let fits = |to| (to == seat || seat == NodeIndex::ME) && route.owners.contains(&to);
@@ -93,7 +96,7 @@ impl Router<'_> {
                 }
                 return false;
             };
-            pending.order.reads(leaf.place);
+            pending.order.note_read(leaf.place);
         }
         batch.end_command(self.command.quorum);
         if quorum.timeout_ms.is_none() {
@@ -127,7 +130,7 @@ fn add_key(
         hash: keys.leaf_hash(place)?,
     };
     let route = plane.view.route(place.partition);
-    let to = confirmer(plane, batch, route)?;
+    let to = choose_confirmer(plane, batch, route)?;
     let is_seat = route.seat == Some(to);
     if is_seat {
         plane.node.note_replica_read(place.token);

@@ -21,7 +21,7 @@ pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
 impl DataPlane {
     /// Records that a presumed seat refused a write. Its further refusals do not count, or an even number of them
     /// would give it the next turn too.
-    pub(in crate::replication) fn refused_by_seat(
+    pub(in crate::replication) fn note_seat_refusal(
         &mut self,
         partition: PartitionId,
         by: NodeIndex,
@@ -62,11 +62,11 @@ impl DataPlane {
                 .node(owner)
                 .is_none_or(|known| known.read_rank().0)
         };
-        let asked = |owner: &&NodeIndex| {
+        let is_candidate = |owner: &&NodeIndex| {
             let other = **owner != NodeIndex::ME && Some(**owner) != route.seat;
             other && self.is_up(**owner) && !rests(**owner)
         };
-        let others = route.owners.iter().filter(asked).copied();
+        let others = route.owners.iter().filter(is_candidate).copied();
         let mut all = route.seat.into_iter().chain(others);
         let count = all.clone().count();
         all.nth(times % count.max(1))

@@ -1,4 +1,11 @@
 //! Checks under the partition lock that this node holds the seat, and has seen enough to decide a write.
+//!
+//! A node is *seated* once it has claimed the seat and fetched every acknowledged write. It then writes at once. An
+//! *unseated* coordinator first *consults* other owners: it reads the command's keys from enough of them to meet every
+//! write quorum (invariant 10).
+//!
+//! Nothing waits here. A check starts what is missing and returns `Before::Again`, and the command is dispatched again
+//! afterwards.
 
 use std::sync::Arc;
 
@@ -14,26 +21,26 @@ use crate::types::Database;
 use crate::types::planted::{Wrong, is_planted};
 
 impl Router<'_> {
-    /// May a write run now? It waits for the locks of transactions, and for the reads of an unseated coordinator.
+    /// Lets a write run now, or makes it wait for the locks of transactions or the reads of an unseated coordinator.
     #[inline]
-    pub(super) fn may_write(
+    pub(super) fn admit_write(
         &mut self,
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         if !self.may_be_locked(keys) {
-            return self.may_run(keys, named);
+            return self.check_seat(keys, named);
         }
         let named: Vec<_> = named.collect();
         match self.wait_for_locks(keys, &named) {
-            Before::Run => self.may_run(keys, &mut named.into_iter()),
+            Before::Run => self.check_seat(keys, &mut named.into_iter()),
             Before::Again => Before::Again,
         }
     }
 
-    /// Like [`Self::may_write`], for the second run of a lost write.
+    /// Like [`Self::admit_write`], for the second run of a lost write.
     #[cold]
-    pub(super) fn may_repeat(
+    pub(super) fn admit_repeat(
         &mut self,
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
@@ -42,7 +49,7 @@ impl Router<'_> {
         let named: Vec<_> = named.collect();
         // A key may have become local since the first run.
         let is_global = !self.command.places.is_in_zone();
-        if is_global && self.may_write(keys, &mut named.iter().copied()) == Before::Again {
+        if is_global && self.admit_write(keys, &mut named.iter().copied()) == Before::Again {
             return Before::Again;
         }
         let (plane, partitions) = (&*self.plane, &self.command.places.partitions);
@@ -67,15 +74,18 @@ impl Router<'_> {
         self.hop.origin != Origin::Direct && self.plane.node.transactions.locks.may_block(keys)
     }
 
-    /// Whether a forwarded write has missed its deadline. It is then refused when it runs again.
+    /// Stops a write that has missed its deadline. It is then refused when it runs again.
     #[inline]
-    pub(super) fn is_late(&self, keys: &mut Locked<'_>) -> bool {
-        self.hop.deadline_us.is_some_and(|deadline_us| {
+    pub(super) fn check_deadline(&self, keys: &mut Locked<'_>) -> Before {
+        if let Some(deadline_us) = self.hop.deadline_us {
             // The write sees only what precedes this check, because the lock is held. Its timestamps precede the check
             // too, however long the thread is paused afterwards.
             keys.pin_timestamps();
-            self.plane.node.mono_us() > deadline_us
-        })
+            if self.plane.node.mono_us() > deadline_us {
+                return Before::Again;
+            }
+        }
+        Before::Run
     }
 
     /// Whether a newer routing table exists. A handover publishes it before it takes the partition locks. So a write
@@ -88,7 +98,7 @@ impl Router<'_> {
     /// Checks a write's deadline, and that the routing table is current. If this node may lack acknowledged writes,
     /// starts reading the keys from other owners and returns `Before::Again`. The next attempt finds those reads in
     /// `consulted`.
-    pub(in crate::replication) fn may_run(
+    pub(in crate::replication) fn check_seat(
         &mut self,
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
@@ -99,7 +109,7 @@ impl Router<'_> {
                 self.declined = Some(Declined::Unconfirmed);
                 return Before::Again;
             }
-            if self.is_late(keys) {
+            if self.check_deadline(keys) == Before::Again {
                 return Before::Again;
             }
         }
@@ -116,19 +126,20 @@ impl Router<'_> {
         // A command that waits for another starts its quorum reads now, so a pipeline needs one round trip and not one
         // per command.
         let partitions = &self.command.places.partitions;
-        let mut waits = self.pending.order.has_postponed(partitions);
+        let mut must_wait = self.pending.order.has_postponed(partitions);
         // After a stall that the seat state machine has not handled yet, the routing table may be stale.
-        let doubts = self
+        let has_stalled = self
             .plane
             .node
             .heartbeats()
             .has_stalled(self.plane.batch_us);
-        if !waits && !doubts && !self.plane.view.unseated {
+        // The usual case: this node is seated wherever it coordinates, so the loop below would skip every key.
+        if !must_wait && !has_stalled && !self.plane.view.unseated {
             return Before::Run;
         }
         let routing = Arc::clone(&self.plane.view);
-        let mut asked = consulted.next();
-        let (here, pending_before) = (keys.database, self.pending.len());
+        let mut next = consulted.next();
+        let (selected, pending_before) = (keys.database, self.pending.len());
         // An earlier seat may have prepared a transaction on these keys.
         let keyspace = keys.keyspace();
         let partitions = keys.partitions().filter(|_| routing.has_transactions());
@@ -138,17 +149,18 @@ impl Router<'_> {
         for (database, key) in named {
             keys.database = database;
             let place = self.plane.node.keyspace.place(key);
+            // `reads` is the number of copies to read, this node's included.
             let (reads, needs_owner) = match routing.seats.standing(place.partition) {
                 Standing::Unseated { reads } => (reads, self.needs_owner(keys, place, key)),
                 Standing::Elsewhere { .. } => (1, self.needs_owner(keys, place, key)),
-                Standing::Seated { .. } if doubts => (routing.overlapping_reads(), false),
+                Standing::Seated { .. } if has_stalled => (routing.overlapping_reads(), false),
                 Standing::Seated { .. } => continue,
             };
             let promised = routing.seats.promised(place.partition);
             if reads < 2 && !needs_owner {
                 continue;
             }
-            let heard = needs_owner.then(|| asked.heard());
+            let heard = needs_owner.then(|| next.heard());
             if heard
                 .as_ref()
                 .is_some_and(|it| !it.contains(database, place))
@@ -157,13 +169,13 @@ impl Router<'_> {
             }
             let is_read = consulted.covers(place.partition, promised);
             if is_read || self.consult(keys, place, key, reads, heard) {
-                asked.add(place.partition, promised);
-                waits |= !is_read;
+                next.add(place.partition, promised);
+                must_wait |= !is_read;
             }
         }
-        keys.database = here;
-        if waits {
-            self.attempt.consulted = asked;
+        keys.database = selected;
+        if must_wait {
+            self.attempt.consulted = next;
             return Before::Again;
         }
         // Invariant 10: a write does not run ahead of a read that it has started.
@@ -217,7 +229,7 @@ impl Router<'_> {
     ) -> bool {
         let routing = Arc::clone(&self.plane.view);
         let own = u8::from(routing.route(place.partition).mine);
-        let mut asked = ReadBeforeWrite {
+        let mut read = ReadBeforeWrite {
             wanted: reads.saturating_sub(own).max(1),
             heard,
             epoch: wanted_epoch(&routing.seats, self.plane.node.id, place.partition),
@@ -227,17 +239,17 @@ impl Router<'_> {
         let others = owners.filter(|to| *to != NodeIndex::ME && routing.is_reachable(*to));
         for to in others.clone() {
             if self.plane.is_linked(to) {
-                asked.ask(self.plane, to);
+                read.ask(self.plane, to);
             }
         }
         let of_client = self.command.quorum.and_then(|quorum| quorum.w);
-        if asked.sent.is_empty() && (asked.heard.is_some() || self.w_of(of_client, key) > 1) {
-            asked.unlinked.extend(others);
+        if read.sent.is_empty() && (read.heard.is_some() || self.w_of(of_client, key) > 1) {
+            read.unlinked.extend(others);
         }
-        if asked.sent.is_empty() && asked.unlinked.is_empty() {
+        if read.sent.is_empty() && read.unlinked.is_empty() {
             return false;
         }
-        self.push(Waits::Before(asked));
+        self.push(Waits::Consult(read));
         true
     }
 }

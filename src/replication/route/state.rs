@@ -1,4 +1,7 @@
 //! The router's state, in one type for each lifetime: a batch, a hop, an attempt and a command.
+//!
+//! A router lives for one run of a pipeline. A command that must run again gets a new one, so its caller carries the
+//! [`Attempt`] over with the methods at the end of this file.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -175,7 +178,7 @@ impl Router<'_> {
     /// Saves the session state of a retried command, in case it needs another retry.
     pub fn keep_asked(&mut self, asked: SavedSession) {
         if self.command.unplaced > 0 {
-            self.pending.ask_last(asked);
+            self.pending.save_session(asked);
         }
     }
 

@@ -2,6 +2,10 @@
 //!
 //! A read of one key runs in place, and then waits for votes. If it gets too few, it runs at the seat, and after that
 //! as a transaction. Every other request is a transaction from the start.
+//!
+//! *In place* means on this node's stored copy. The *votes* of a majority of the owners confirm that the seat has not
+//! been replaced (`quorum/votes.rs`). The second half of this file adds such waits, also for the steps of strong
+//! transactions.
 
 use super::locate::{Consistency, Places};
 use super::quorum::copies_of;
@@ -20,9 +24,9 @@ use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
 
 impl DataPlane {
-    /// Whether a node that is alone still has intents from its time in a cluster. Its commands must then pass the
-    /// router, which makes them wait for locks.
-    pub(crate) fn has_leftover_intents(&mut self) -> bool {
+    /// Returns whether a node that is alone still has intents from its time in a cluster, and remembers if it has none.
+    /// With intents, its commands must pass the router, which makes them wait for locks.
+    pub(crate) fn check_for_intents(&mut self) -> bool {
         let keyspace = &self.node.keyspace;
         self.is_free_of_intents = self.is_free_of_intents
             || !keyspace
@@ -52,7 +56,7 @@ impl DataPlane {
 
 impl Chooser<'_> {
     /// The path of a command that names a strong key.
-    pub(super) fn strong_command(
+    pub(super) fn choose_for_strong(
         &self,
         places: &mut Places,
         command: &Command,
@@ -63,7 +67,7 @@ impl Chooser<'_> {
         let only_key = keys.next().filter(|_| keys.next().is_none());
         let Some(key) = only_key.filter(|_| !command.write && !is_script(command) && !has_failed)
         else {
-            return self.transaction(places, command.keys(argv));
+            return self.choose_transaction(places, command.keys(argv));
         };
         let (routing, partition) = (&self.plane.view, self.plane.node.keyspace.partition_of(key));
         if !self.hop.is_from_peer() && !routing.reaches_majority(partition) {
@@ -74,7 +78,7 @@ impl Chooser<'_> {
         let at_seat = self.attempt.compared || !route.mine || route.keepers().count() > 3;
         self.place_all(places, at_seat, std::iter::once(key));
         if places.is_unreachable || self.attempt.compared && !places.is_remote() {
-            return self.transaction(places, std::iter::once(key));
+            return self.choose_transaction(places, std::iter::once(key));
         }
         places.consistency = Consistency::Majority;
         self.path_to(places)
@@ -82,17 +86,22 @@ impl Chooser<'_> {
 
     /// The path of an EXEC, if it names or watches a strong key.
     #[inline]
-    pub(super) fn strong_exec(&self, places: &mut Places) -> Option<Path> {
+    pub(super) fn choose_for_strong_exec(&self, places: &mut Places) -> Option<Path> {
         let keys = || {
             let named = queued(self.session).flat_map(|(command, argv)| command.keys(argv));
             named.chain(self.session.watched.iter().map(|watched| &*watched.key))
         };
         let is_strong = self.plane.needs_majorities() && keys().any(|it| self.plane.is_strong(it));
         places.write |= is_strong;
-        is_strong.then(|| self.transaction(places, keys()))
+        is_strong.then(|| self.choose_transaction(places, keys()))
     }
 
-    fn transaction<'k>(&self, places: &mut Places, keys: impl Iterator<Item = &'k [u8]>) -> Path {
+    /// The path of a request that must run as a transaction.
+    fn choose_transaction<'k>(
+        &self,
+        places: &mut Places,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Path {
         let keyspace = &self.plane.node.keyspace;
         places.partitions = keys.map(|key| keyspace.partition_of(key)).collect();
         if !self.hop.is_from_peer() && !self.plane.view.has_transactions() {
@@ -151,7 +160,7 @@ impl Router<'_> {
                 needs_disk,
             })
         });
-        self.wrote(keys, Some(1), Some(0));
+        self.replicate_unawaited(keys);
         write
     }
 
@@ -168,8 +177,14 @@ impl Router<'_> {
         }
     }
 
-    /// Like [`Self::wrote`], for a step of a strong transaction. `w` and `dw` count only if they exceed a majority.
-    pub(in crate::replication) fn wrote_strong(&mut self, keys: &mut Locked<'_>, w: u8, dw: u8) {
+    /// Like [`Self::await_copies`], for a step of a strong transaction. `w` and `dw` count only if they exceed a
+    /// majority.
+    pub(in crate::replication) fn await_strong_copies(
+        &mut self,
+        keys: &mut Locked<'_>,
+        w: u8,
+        dw: u8,
+    ) {
         if let Some(fanout) = &keys.stage.fanout {
             let is_durable = !self.plane.node.is_logged();
             inject!(Wrong::StrongSkipsFsync, is_durable = true);
@@ -189,6 +204,6 @@ impl Router<'_> {
         }
         let majority = self.plane.view.widest / 2 + 1;
         let [w, dw] = [w, dw].map(|asked| if asked > majority { asked } else { 0 });
-        self.wrote(keys, Some(w), Some(dw));
+        self.await_copies(keys, Some(w), Some(dw));
     }
 }

@@ -1,4 +1,8 @@
 //! Decides which forwarded reads use a witness (see `quorum::witness`), on the entry node and at the seat.
+//!
+//! A node without a copy forwards a read to the seat, and asks a second owner, the *witness*, for its digest at the
+//! same time. Equal digests meet R = 2 in one round trip. Any read that does not qualify is confirmed by the seat, in
+//! two.
 
 use super::{Consistency, Origin, Request, Router};
 use crate::commands::is_script;
@@ -59,14 +63,9 @@ impl Router<'_> {
         let token = keyspace.token_of(key);
         let place = Place { partition, token };
         // The read may run again, so a later write of the key must wait.
-        self.pending.order.reads(place);
-        Some(Witness::ask(
-            self.plane,
-            witness,
-            session.database,
-            place,
-            key,
-        ))
+        self.pending.order.note_read(place);
+        let database = session.database;
+        Some(Witness::ask(self.plane, witness, database, place, key))
     }
 
     /// A forwarded read runs again if an earlier read of its partition is not confirmed. So later writes of its keys
@@ -81,7 +80,7 @@ impl Router<'_> {
             Request::Command(command, argv) if !is_script(command) => {
                 let keyspace = &self.plane.node.keyspace;
                 for key in command.keys(argv) {
-                    order.reads(keyspace.place(key));
+                    order.note_read(keyspace.place(key));
                 }
                 true
             }

@@ -2,6 +2,9 @@
 //!
 //! Invariant: no wait that such a request adds names a node of another zone, unless this zone has lost the data and the
 //! other is reachable. So it never runs as a transaction, and ignores the locks of transactions.
+//!
+//! A key is *local* if its policy or its session has `WRITES LOCAL`. Each zone has a seat of its own for it. The
+//! [`Chooser`] finds that seat, and the [`Router`] checks under the lock that its copy is current.
 
 use std::sync::Arc;
 
@@ -90,19 +93,17 @@ impl Chooser<'_> {
         }
     }
 
-    /// Whether all of these keys are local, or `None` if none is. The client's node decides that for a forwarded
-    /// request, because two nodes can differ while a policy spreads.
-    fn are_all_local(&self, keys: &[&[u8]]) -> Option<bool> {
+    /// Counts the local keys. The client's node has decided for a forwarded request, because two nodes can differ while
+    /// a policy spreads.
+    fn count_local(&self, keys: &[&[u8]]) -> usize {
         let policies = self.plane.node.keyspace.policies.load();
         let of_peer = self.hop.is_from_peer().then_some(Writes::Local);
-        let asked = of_peer.or(self.session.writes());
-        let count = keys
-            .iter()
-            .filter(|it| policies.is_local(it, asked))
-            .count();
-        (count > 0).then_some(count == keys.len())
+        let chosen = of_peer.or(self.session.writes());
+        let local = keys.iter().filter(|it| policies.is_local(it, chosen));
+        local.count()
     }
 
+    /// Whether the keys are in several partitions.
     fn is_spread(&self, keys: &[&[u8]]) -> bool {
         let keyspace = &self.plane.node.keyspace;
         keys.split_first().is_some_and(|(first, rest)| {
@@ -112,14 +113,15 @@ impl Chooser<'_> {
     }
 
     /// The path of a command, unless it has no local key.
-    pub(super) fn local_command(
+    pub(super) fn choose_for_local(
         &self,
         places: &mut Places,
         command: &Command,
         argv: Argv<'_>,
     ) -> Option<Path> {
         let keys: SmallVec<[&[u8]; 4]> = command.keys(argv).collect();
-        let is_mixed = !self.are_all_local(&keys)?;
+        let local = Some(self.count_local(&keys)).filter(|it| *it > 0)?;
+        let is_mixed = local < keys.len();
         let is_spread = self.is_spread(&keys);
         // Any other command can run key by key.
         let must_be_atomic = || {
@@ -141,7 +143,7 @@ impl Chooser<'_> {
     }
 
     /// The path of an EXEC, unless it has no local key.
-    pub(super) fn local_exec(&self, places: &mut Places) -> Option<Path> {
+    pub(super) fn choose_for_local_exec(&self, places: &mut Places) -> Option<Path> {
         let session = self.may_be_local().then_some(self.session)?;
         let mut keys: Vec<&[u8]> = session.watched.iter().map(|one| &*one.key).collect();
         let (mut write, mut is_unconfined) = (false, false);
@@ -151,7 +153,8 @@ impl Chooser<'_> {
             is_unconfined |=
                 is_wide(command, argv) || command.own_copy || command.is(Trait::UsesSession);
         }
-        Some(if !self.are_all_local(&keys)? {
+        let local = Some(self.count_local(&keys)).filter(|it| *it > 0)?;
+        Some(if local < keys.len() {
             Path::Reject(MIXED)
         } else if self.is_spread(&keys) {
             Path::Reject(SPREAD)
@@ -168,12 +171,12 @@ impl Chooser<'_> {
     fn path_to_zone_seat(&self, places: &mut Places, keys: &[&[u8]]) -> Path {
         let plane = self.plane;
         // A script may use undeclared keys of its hash tag.
-        let is_open = self.request.any(self.session, |command, argv| {
+        let has_undeclared = self.request.any(self.session, |command, argv| {
             is_script(command)
                 && command.keys(argv).any(|key| hash_tag(key) != key)
                 && placement(&plane.node, command, argv) != Placement::Declared
         });
-        if is_open && self.session.is_tracking {
+        if has_undeclared && self.session.is_tracking {
             return Path::Reject(UNTRACKED);
         }
         places.consistency = Consistency::Zone;
@@ -188,7 +191,8 @@ impl Chooser<'_> {
         }
         let runs_here = !(places.is_remote() || places.overtakes || places.is_unreachable);
         // An unseated coordinator cannot read undeclared keys from the other owners beforehand.
-        if is_open && runs_here && !places.partitions.iter().all(|at| plane.is_current(*at)) {
+        if has_undeclared && runs_here && !places.partitions.iter().all(|at| plane.is_current(*at))
+        {
             return Path::AwaitZoneSeat;
         }
         self.path_to(places)
@@ -198,14 +202,14 @@ impl Chooser<'_> {
 impl Router<'_> {
     /// Decides under the partition lock whether a request on local keys may run. An unseated coordinator first reads
     /// the keys from the zone's other owners, even for a command that writes nothing.
-    pub(super) fn may_run_in_zone(
+    pub(super) fn check_zone_seat(
         &mut self,
         keys: &mut Locked<'_>,
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
         is_write: bool,
     ) -> Before {
         self.command.unread.clear();
-        if is_write && (self.is_late(keys) || self.has_stale_routing()) {
+        if is_write && (self.check_deadline(keys) == Before::Again || self.has_stale_routing()) {
             return Before::Again;
         }
         let partitions = &self.command.places.partitions;
@@ -242,13 +246,13 @@ impl Router<'_> {
         let owners = owners.chain(self.plane.remote_holders(place.partition).to_vec());
         let mut has_asked = false;
         for owner in owners.filter(|it| *it != NodeIndex::ME && routing.is_reachable(*it)) {
-            let mut asked = ReadBeforeWrite::new(self.plane, keys, place, key);
+            let mut read = ReadBeforeWrite::new(self.plane, keys, place, key);
             if self.plane.is_linked(owner) {
-                asked.ask(self.plane, owner);
+                read.ask(self.plane, owner);
             } else {
-                asked.unlinked.push(owner);
+                read.unlinked.push(owner);
             }
-            self.push(Waits::Before(asked));
+            self.push(Waits::Consult(read));
             has_asked = true;
         }
         has_asked

@@ -1,4 +1,8 @@
 //! Internal requests of blocking commands: join a key's wait queue, leave it, and wake a client.
+//!
+//! A key's wait queue is at its seat, so that the clients of all nodes are served in order. The client's node sends
+//! ENTER and LEAVE. The seat sends INVITE when the key has an element for that client, which then runs its command
+//! again.
 
 use bytes::Bytes;
 
@@ -35,20 +39,20 @@ pub(crate) struct WaitRequest {
 /// further word is a key.
 impl Arguments for WaitRequest {
     fn to_words(&self) -> Words {
-        let mut who = self.waiter.node.0.to_le_bytes().to_vec();
-        who.extend_from_slice(&self.waiter.client.to_le_bytes());
-        who.push(self.kind as u8);
+        let mut head = self.waiter.node.0.to_le_bytes().to_vec();
+        head.extend_from_slice(&self.waiter.client.to_le_bytes());
+        head.push(self.kind as u8);
         if let Some(group) = &self.group {
-            who.push(1);
-            who.extend_from_slice(group);
+            head.push(1);
+            head.extend_from_slice(group);
         }
         let keys = self.keys.iter().map(|key| key.to_vec());
-        std::iter::once(who).chain(keys).collect()
+        std::iter::once(head).chain(keys).collect()
     }
 
     fn from_words(words: &[&[u8]]) -> Option<Self> {
-        let (who, keys) = words.split_first()?;
-        let (node, rest) = who.split_first_chunk()?;
+        let (head, keys) = words.split_first()?;
+        let (node, rest) = head.split_first_chunk()?;
         let (client, rest) = rest.split_first_chunk()?;
         let (&kind, group) = match rest {
             [kind] => (kind, None),
@@ -87,7 +91,7 @@ impl WaitRequest {
     /// error is a key that must be loaded first.
     pub(super) fn enter(&self, node: &Node, locked: &mut Locked<'_>) -> Result<i64, Box<[u8]>> {
         let (waiter, kind) = (self.waiter, self.kind);
-        let (mut some, mut is_behind, mut has_earlier, mut exists) = (0, false, false, false);
+        let (mut ready, mut is_behind, mut has_earlier, mut exists) = (0, false, false, false);
         let mut is_behind_other_node = false;
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
@@ -111,7 +115,7 @@ impl WaitRequest {
                 if queue.is_behind(kind, waiter) {
                     is_behind = true;
                 } else {
-                    some += 1;
+                    ready += 1;
                 }
             }
             has_earlier |= queue.has_earlier(waiter);
@@ -119,10 +123,10 @@ impl WaitRequest {
             exists |= locked.exists(key).unwrap_or(true);
         }
         let is_marked = is_behind_other_node && node.routing().supports(Capability::ExactCommits);
-        let found = match some {
+        let found = match ready {
             0 if is_behind => PROMISED,
             0 if has_earlier && !exists => QUEUED,
-            _ => some,
+            _ => ready,
         };
         Ok(found + i64::from(is_marked) * BEHIND_OTHER_NODE)
     }

@@ -1,4 +1,7 @@
 //! Sends internal requests to other nodes: transaction steps, and the parts of a command that concerns every node.
+//!
+//! A request is queued on its link, and leaves with the next commit group. Its answer arrives in a [`PendingReplies`],
+//! like that of a forwarded command. `ask` and `tell` send a session's options along, and `inquire` and `call` do not.
 
 use smallvec::SmallVec;
 
@@ -6,7 +9,7 @@ use crate::membership::Capability;
 use crate::node::Waiter;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::record::Kind;
-use crate::replication::codec::transaction::{PLAIN, item};
+use crate::replication::codec::transaction::{DIRECT, PLAIN, item};
 use crate::replication::codec::{CommandItem, INNER, LOCAL};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::lost::Tracer;
@@ -140,7 +143,7 @@ impl DataPlane {
         };
         let number = self.link(to).forward_write(&item, words, deadline_us);
         Self::await_answer(to, number, pending);
-        self.tracer(to, number)
+        self.start_tracer(to, number)
     }
 
     pub(super) fn await_answer(to: NodeIndex, number: u64, pending: &mut PendingReplies) {
@@ -156,13 +159,9 @@ impl DataPlane {
 
     /// Lets the other nodes run a command, and does not wait for them.
     pub(crate) fn broadcast(&mut self, words: Argv<'_>) {
-        let item = CommandItem {
-            flags: LOCAL,
-            ..PLAIN
-        };
         for to in self.publish_targets() {
             if to != NodeIndex::ME {
-                self.link(to).tell(&item, words.iter());
+                self.link(to).tell(&DIRECT, words.iter());
             }
         }
     }

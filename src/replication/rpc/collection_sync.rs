@@ -1,4 +1,7 @@
 //! Serves collection sync requests. See [`crate::protocol::collection_sync`].
+//!
+//! Two owners repair a large collection without sending all of it. One asks for the other's causal history, compares
+//! hashes of ranges of elements, and sends the elements that differ. This is the side that answers.
 
 use super::{Raw, SyncCells};
 use crate::node::repair::collection_sync::SyncView;
@@ -36,7 +39,7 @@ pub(super) fn answer(
     if locked.request_whole(key).is_pending() {
         return Some(key.into());
     }
-    match answered(node, locked, key, question) {
+    match answer_question(node, locked, key, question) {
         Ok(answer) => {
             let (mut out, actors) = (Vec::new(), node.keyspace.actors.lock());
             encode_answer(answer, actors.entries(), &mut out);
@@ -47,7 +50,7 @@ pub(super) fn answer(
     None
 }
 
-fn answered(
+fn answer_question(
     node: &Node,
     locked: &mut Locked<'_>,
     key: &[u8],

@@ -19,7 +19,7 @@ use super::{bitmap, has, put_marker, take_marker};
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::protocol::gc::Floors;
-use crate::replication::codec::Malformed;
+use crate::replication::codec::{Malformed, finish};
 use crate::types::{Hlc, PartitionId};
 use crate::version::Floor;
 use crate::version::summary::Summary;
@@ -27,7 +27,7 @@ use crate::version::wire::{Reader, put_varint};
 
 /// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data or are stuck, and the
 /// entries that the peer has according to its [`summaries`].
-pub(super) fn known(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
+pub(super) fn encode_floors(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let mut reader = Reader::new(held);
     let next = || {
         Some((
@@ -166,11 +166,7 @@ pub fn encode_floor(node: &Node, floor: &Floor) -> Vec<u8> {
 pub fn decode_floor(node: &Node, bytes: &[u8]) -> Result<Floor, Malformed> {
     let mut reader = Reader::new(bytes);
     let floor = take_floor(node, &mut reader)?;
-    if reader.is_empty() {
-        Ok(floor)
-    } else {
-        Err(Malformed)
-    }
+    finish(&reader, floor)
 }
 
 fn take_floor(node: &Node, reader: &mut Reader<'_>) -> Result<Floor, Malformed> {
@@ -231,7 +227,7 @@ mod tests {
         let lost = a.keyspace.floors.lost();
         a.keyspace.raise_floors(&[(p, floor)].into(), lost);
         let wanted = bitmap([p, q].into_iter(), a.keyspace.partition_count());
-        let told = take_floors(&b, &known(&a, &wanted, &[])).expect("what was encoded");
+        let told = take_floors(&b, &encode_floors(&a, &wanted, &[])).expect("what was encoded");
         let ours = b.intern_actor(Actor(5)).expect("there is no log");
         let floor: Floor = [(ours, Hlc(77))].into_iter().collect();
         assert_eq!(told, [(p, floor), (q, Floor::default())].into());

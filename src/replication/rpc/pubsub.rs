@@ -1,4 +1,7 @@
 //! Sends published messages to the peers. A peer with subscribers fetches those that do not arrive.
+//!
+//! A message is *registered* once a quorum of the members knows of it, so that its loss is noticed even if this node
+//! fails (`protocol/pubsub/registration.rs`).
 
 use smallvec::SmallVec;
 
@@ -7,8 +10,7 @@ use crate::membership::Capability;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::pubsub::Push;
-use crate::replication::codec::transaction::PLAIN;
-use crate::replication::codec::{CommandItem, LOCAL};
+use crate::replication::codec::transaction::{DIRECT, PLAIN};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::PendingReplies;
 use crate::types::Writes;
@@ -23,13 +25,14 @@ impl DataPlane {
         mut awaits: impl FnMut(NodeIndex, u64),
     ) {
         let (call, message) = (PushMessage::call(push), &push.entry.message);
-        for to in (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16)) {
+        for to in (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16)) {
             let has_room = self.is_linked(to) && !self.is_congested(to);
             let Some(peer) = self.view.node(to).filter(|it| it.linked && has_room) else {
                 continue;
             };
             let is_remote = writes == Some(Writes::Local) && peer.condition.is_in_other_zone;
             let is_awaited = writes.is_some() && peer.reachable && !is_remote;
+            // A peer of an older release does not know the RPC, and gets the plain command.
             let number = if push.entry.older_peers.contains(&peer.id) {
                 let name: &[u8] = if message.is_sharded {
                     b"SPUBLISH"
@@ -37,13 +40,7 @@ impl DataPlane {
                     b"PUBLISH"
                 };
                 let words = [name, &*message.channel, &*message.payload];
-                self.link(to).command(
-                    &CommandItem {
-                        flags: LOCAL,
-                        ..PLAIN
-                    },
-                    words.into_iter(),
-                )
+                self.link(to).command(&DIRECT, words.into_iter())
             } else {
                 self.link(to).command(&PLAIN, call.words().into_iter())
             };
@@ -92,14 +89,14 @@ impl DataPlane {
 
     /// Whether enough peers are up to register a message.
     pub(crate) fn reaches_registration_quorum(&self) -> bool {
-        let peers = (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16));
+        let peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
         let up = peers.filter(|to| self.is_up(*to) && self.is_member(*to));
         up.count() >= usize::from(Bus(&self.node).registration_quorum(&self.view))
     }
 
     /// Whether a message would skip a reachable peer for lack of room.
     pub(crate) fn has_congested_peer(&self) -> bool {
-        let mut peers = (1..self.view.nodes.len()).map(|place| NodeIndex(place as u16));
+        let mut peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
         peers.any(|to| self.is_congested(to) && self.is_up(to))
     }
 

@@ -1,4 +1,7 @@
 //! The encoding of the RPC `receipts` (`protocol::receipts`).
+//!
+//! If a seat fails before it answers a forwarded write, the client's node sends an [`Inquiry`] to the other owners.
+//! Each replies with one [`Report`] for each write: whether it has that write, and with which reply.
 
 use smallvec::smallvec;
 

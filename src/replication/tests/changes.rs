@@ -38,7 +38,7 @@ fn each_of_several_operations_of_a_command_needs_its_copies() {
             ..Acknowledged::default()
         };
         let plane = &mut world.peers[0].plane;
-        plane.acknowledged(index(0, 1), ack);
+        plane.handle_ack(index(0, 1), ack);
         assert!(!pending.is_empty());
         assert_eq!(
             pending.advance(plane, false),

@@ -81,7 +81,7 @@ impl Transaction {
         let (seat, replica) = (&mut self.world.peers[SEAT], index(SEAT, replica));
         assert!(!pending.advance(&mut seat.plane, false));
         let fanout = seat.write_batch.fanout.as_mut().expect("a cluster");
-        seat.plane.link(replica).acknowledged(&Acknowledged {
+        seat.plane.link(replica).handle_ack(&Acknowledged {
             committed: fanout.batch(replica).last,
             ..Acknowledged::default()
         });

@@ -110,7 +110,7 @@ fn assert_awaits_fsync(seat: &mut Peer, running: &mut Running) {
         for replica in [1, 2] {
             seat.plane
                 .link(index(0, replica))
-                .acknowledged(&Acknowledged {
+                .handle_ack(&Acknowledged {
                     committed: 1,
                     synced,
                     ..Acknowledged::default()

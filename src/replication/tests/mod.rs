@@ -177,7 +177,7 @@ impl World {
                 // Each node knows the others' clocks, so no write waits for a probe.
                 let [now_us, shown_us] = [me, other].map(|at| self.peers[at].node.mono_us());
                 let link = self.peers[me].plane.link(index(me, other));
-                link.clock.told(Some(shown_us), now_us);
+                link.clock.record(Some(shown_us), now_us);
             }
         }
     }

@@ -189,7 +189,7 @@ fn a_forwarded_exec_that_does_not_run_selects_no_database() {
         }
         assert_eq!(peer.session.database, Database(5));
         let answer = Answered::Reply(ReplyBytes::from(reply.as_bytes()));
-        peer.plane.link(index(1, 0)).answered(1, answer);
+        peer.plane.link(index(1, 0)).store_answer(1, answer);
         assert!(pending.advance(&mut peer.plane, false));
         assert_eq!(pending.not_chosen(0), left, "{reply}");
         assert_eq!(
@@ -278,8 +278,8 @@ fn rerouting_skips_drained_and_warming_owners() {
         let turns = (0..4).map(|_| {
             let by = plane.coordinator(partition).expect("a coordinator");
             // Regression: the two requests of a pipeline went back to the node that had refused them.
-            plane.refused_by_seat(partition, by);
-            plane.refused_by_seat(partition, by);
+            plane.note_seat_refusal(partition, by);
+            plane.note_seat_refusal(partition, by);
             plane.coordinator(partition).expect("a coordinator")
         });
         turns.collect::<BTreeSet<_>>()

@@ -30,7 +30,7 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
         // Node 1 then gets the writes for node 2 too.
         "rerouted" => {
             for partition in peer.node.keyspace.partition_ids() {
-                peer.plane.refused_by_seat(partition, index(0, 2));
+                peer.plane.note_seat_refusal(partition, index(0, 2));
             }
         }
         "consumer" => peer.session.consumer_writes = 1,

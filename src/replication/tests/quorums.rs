@@ -548,7 +548,7 @@ fn a_slow_local_batch_does_not_trigger_a_hedge() {
     );
     world.pump();
     assert!(pending.advance(&mut world.peers[0].plane, false));
-    assert_eq!(pending.settled(), [Settled::Stands]);
+    assert_eq!(pending.settled(), [Settled::Final]);
 }
 
 /// Regression: a 30 MB reply timed out while it was arriving.

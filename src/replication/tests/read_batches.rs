@@ -191,7 +191,7 @@ fn a_read_runs_again_if_an_earlier_read_of_its_key_does() {
     });
     assert!(has_settled);
     let settled: Vec<_> = pending.take_settled().map(|(_, it)| it).collect();
-    assert_eq!(settled, [Settled::Again, Settled::Again]);
+    assert_eq!(settled, [Settled::Stale, Settled::Stale]);
 }
 
 /// Regression: a batch waited for a silent seat until a short timeout was over, so no other owner was asked.

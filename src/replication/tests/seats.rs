@@ -93,7 +93,7 @@ fn a_held_acknowledgement_counts_even_if_no_client_waits() {
         notices,
         ..Acknowledged::default()
     };
-    plane.acknowledged(to, acknowledged);
+    plane.handle_ack(to, acknowledged);
     plane.wake();
     assert!(!plane.has_ended(to, number) && plane.is_waited_for());
     plane.node.seats.published(u64::MAX);
@@ -113,7 +113,7 @@ fn a_held_acknowledgement_of_a_shadowed_write_requests_a_group() {
         notices: vec![(PartitionId(0), Epoch::NONE)],
         ..Acknowledged::default()
     };
-    plane.acknowledged(index(0, 1), acknowledged);
+    plane.handle_ack(index(0, 1), acknowledged);
     plane.wake();
     assert!(!plane.take_asking());
     plane.node.seats.published(u64::MAX);
@@ -394,8 +394,8 @@ fn a_read_after_a_refused_write_is_retried_with_it() {
         assert_eq!(ended, Ended::Sent);
     }
     let link = peer.plane.link(index(1, 0));
-    link.answered(1, Answered::NotSeat);
-    link.answered(2, Answered::Reply(b"$-1\r\n".as_slice().into()));
+    link.store_answer(1, Answered::NotSeat);
+    link.store_answer(2, Answered::Reply(b"$-1\r\n".as_slice().into()));
     assert!(pending.advance(&mut peer.plane, false));
     assert_eq!(pending.settled(), [Settled::Retry, Settled::Retry]);
     // While the write waits for something, so does the read.
@@ -423,9 +423,9 @@ fn a_read_behind_a_refused_write_of_another_partition_keeps_its_reply() {
     }
     let reply = |text: &str| ReplyBytes::from(text.as_bytes());
     let link = peer.plane.link(index(1, 0));
-    link.answered(1, Answered::NotSeat);
+    link.store_answer(1, Answered::NotSeat);
     for (number, text) in (2..).zip(["+OK\r\n", "$1\r\nv\r\n", ":1\r\n"]) {
-        link.answered(number, Answered::Reply(reply(text)));
+        link.store_answer(number, Answered::Reply(reply(text)));
     }
     assert!(pending.advance(&mut peer.plane, false));
     let read = Settled::Reply(reply("$1\r\nv\r\n"));
@@ -445,7 +445,7 @@ fn an_exec_that_was_refused_is_sent_to_another_owner() {
     let partition = peer.node.keyspace.place(b"k").partition;
     let (seat, other) = (index(1, 0), index(1, 2));
     assert_eq!(peer.plane.coordinator(partition), Some(seat));
-    peer.plane.link(seat).answered(1, Answered::NotSeat);
+    peer.plane.link(seat).store_answer(1, Answered::NotSeat);
     assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     assert_eq!(peer.plane.coordinator(partition), Some(other));
 }

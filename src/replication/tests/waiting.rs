@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::commands::elsewhere::{Elsewhere as _, Routed};
 use crate::peer::FrameKind;
-use crate::replication::codec::forwarded::commands;
+use crate::replication::codec::forwarded::take_commands;
 use crate::replication::codec::operations;
 use crate::replication::quorum::hedge::HEDGE_MIN_US;
 
@@ -97,7 +97,7 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
     let mut asks = Vec::new();
     while let Some(frame) = frames.next_frame().expect("parses") {
         if frame.header.kind == FrameKind::COMMAND {
-            commands(&frame, 0, &mut asks).expect("parses");
+            take_commands(&frame, 0, &mut asks).expect("parses");
         }
     }
     // A write states the cluster's timeout unless less is left.
@@ -137,7 +137,7 @@ fn a_tick_handles_hedges_and_abandoned_links() {
     let now = peer.node.clock.now();
     peer.plane.wake_due(now);
     assert_eq!((a.times(), b.times()), (0, 1));
-    peer.plane.link(index(1, 0)).abandoned();
+    peer.plane.link(index(1, 0)).abandon_requests();
     peer.pass_deadlines();
     peer.plane.wake_due(now);
     assert_eq!((a.times(), b.times()), (1, 1));

@@ -1,4 +1,8 @@
 //! Decides which owner confirms each key of an optimistic read, and what it must answer.
+//!
+//! An *optimistic read* is a read-only transaction that runs on this node's copies without locks. It counts if the seat
+//! and one more owner still have the same versions under the same epoch. Each node answers with one checksum over all
+//! its keys, so any difference fails the whole read, which then runs with locks.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! `Participant::attempt` calls `Seat::carry_out`. An *intent* holds the writes that a seat has prepared. Each
 //! partition stores its intents and decisions in its *ledger*, an internal key.
+//!
+//! A transaction first sends `Lock`, which returns copies of its keys. It ends with `Validate` if it has only read, and
+//! with `Commit` if one phase is enough. Otherwise it sends `Prepare` to each seat, `Decide` to one, and `Resolve` to
+//! each (`intent.rs`). The documentation of [`Step`] has the other steps.
 
 pub(super) mod flush;
 pub(super) mod intent;
@@ -29,7 +33,7 @@ use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Content, Guesses, Parts, Reads, Step, Terms, UNSEATED, Want, Writes,
+    Answer, CONTENDED, Content, Guesses, Parts, Reads, Replies, Step, Terms, UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
@@ -38,6 +42,7 @@ use crate::replication::route::Router;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, MonoMs, PartitionId};
 
+/// A step's provisional answer, or what it must wait for before it is tried again.
 type Tried = Result<Answer, Wait>;
 
 /// The node that carries a step out.
@@ -51,41 +56,45 @@ pub(super) struct Seat<'a> {
 impl<'a> Seat<'a> {
     /// Runs a step. The caller has loaded its keys and the ledger. `intent` is the intent to apply, if the step
     /// resolves a committed transaction. `room` holds the session of any command that the seat replays.
+    ///
+    /// `state` is what the step keeps between its attempts.
     pub(super) fn carry_out(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
         // Once the deltas have W, only the removal of the intent is left, which needs no majority.
-        if one.merged.is_none()
-            && let Some(tried) = self.check_strong(one, router, intent.is_some())
+        if state.merged.is_none()
+            && let Some(tried) = self.check_strong(state, router, intent.is_some())
         {
             return tried;
         }
-        let partition = one.partition;
+        let partition = state.partition;
         // `check_strong` has applied a stricter test.
         let is_seated = self.terms.is_strong || is_seated(self.routing, partition);
         // A decision counts only if this node still has this claim when the replicas have replied.
         let tenure = Some(Tenure::of(self.routing, partition));
-        let written = match &mut one.step {
+        let written = match &mut state.step {
             Step::Lock { keys: wanted } => {
-                return self.lock(&mut keys, partition, &mut one.ticket, wanted);
+                return self.lock(&mut keys, partition, &mut state.ticket, wanted);
             }
             Step::Validate { reads, confirms } => {
-                one.releases = true;
+                state.releases = true;
                 if !self.validate(&mut keys, partition, reads, &[]) {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
                     debug_assert!(
-                        !self.terms.is_strong || self.routing.alone || one.confirmation.is_pending,
+                        !self.terms.is_strong
+                            || self.routing.alone
+                            || state.confirmation.is_pending,
                         "invariant 16: a strong read waits for a majority to confirm the epoch"
                     );
                 }
-                if *confirms && !one.has_asked_replicas {
+                if *confirms && !state.has_asked_replicas {
                     let read = reads.iter().map(|(key, _)| key);
                     let stored = read.filter(|key| !key.is_whole_partition());
                     router.confirm(&mut keys, stored, self.terms.r);
@@ -94,18 +103,12 @@ impl<'a> Seat<'a> {
             }
             Step::Commit { writes } => {
                 let answer = self.commit(keys, room, router, partition, &*writes, None)?;
-                one.releases = true;
+                state.releases = true;
                 return Ok(answer);
             }
             Step::Pop { writes, forgets } => {
-                let answer = self.commit(
-                    keys,
-                    room,
-                    router,
-                    partition,
-                    &*writes,
-                    Some(forgets.as_slice()),
-                )?;
+                let forgets = Some(forgets.as_slice());
+                let answer = self.commit(keys, room, router, partition, writes, forgets)?;
                 // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
                 // wait for the replicas.
                 self.node
@@ -114,23 +117,23 @@ impl<'a> Seat<'a> {
                     .release(self.terms.branch(partition));
                 return Ok(answer);
             }
-            Step::Record { .. } => return self.record(one, keys, room, router),
-            &mut Step::Inquire { epoch } => return self.inquire(one, &mut keys, router, epoch),
+            Step::Record { .. } => return self.record(state, keys, room, router),
+            &mut Step::Inquire { epoch } => return self.inquire(state, &mut keys, router, epoch),
             Step::Revoke { effects } => {
                 let effects = effects.clone();
-                return self.revoke(one, &mut keys, router, &effects);
+                return self.revoke(state, &mut keys, router, &effects);
             }
-            &mut Step::Survey { locks } => return survey(self, one, &mut keys, router, locks),
-            Step::LockPartition => return self.lock_partition(one, &mut keys),
+            &mut Step::Survey { locks } => return survey(self, state, &mut keys, router, locks),
+            Step::LockPartition => return self.lock_partition(state, &mut keys),
             Step::Prepare { .. } | Step::LockAndPrepare { .. } | Step::PrepareFlush { .. }
                 if !is_seated && !self.terms.is_sloppy =>
             {
                 return Ok(Answer::retry(UNSEATED));
             }
             Step::Prepare { .. } | Step::LockAndPrepare { .. } => {
-                return self.check_and_prepare(one, keys, room, router);
+                return self.check_and_prepare(state, keys, room, router);
             }
-            Step::PrepareFlush { .. } => return Ok(self.prepare_flush(one, &mut keys, router)),
+            Step::PrepareFlush { .. } => return Ok(self.prepare_flush(state, &mut keys, router)),
             Step::Decide {
                 is_strict: true, ..
             } if !is_seated => return Ok(Answer::retry(SEAT_MOVING)),
@@ -138,7 +141,7 @@ impl<'a> Seat<'a> {
                 proposal,
                 is_strict,
             } => {
-                one.tenure = tenure;
+                state.tenure = tenure;
                 let decided = self.decide(&mut keys, partition, proposal);
                 if *is_strict {
                     self.require_owners(&keys, router);
@@ -147,10 +150,10 @@ impl<'a> Seat<'a> {
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
-            } => return self.apply(one, keys, room, router, intent),
+            } => return self.apply(state, keys, room, router, intent),
             Step::Resolve {
                 verdict: Verdict::Abort,
-            } => return Ok(self.abort(one, &mut keys, router)),
+            } => return Ok(self.abort(state, &mut keys, router)),
             Step::Forget => {
                 let ledger = Ledger::new(&mut keys, partition).view();
                 let fields = ledger.decisions_of(&[self.id()]);
@@ -187,11 +190,12 @@ impl<'a> Seat<'a> {
             .pin(self.terms.branch(partition), locks, until)
     }
 
+    /// Makes the step's answer wait for the quorum of what it has written.
     fn replicate(&self, keys: &mut Locked<'_>, router: &mut Router<'_>) {
         if self.terms.is_strong && !self.routing.alone {
-            return router.wrote_strong(keys, self.terms.w, self.terms.dw);
+            return router.await_strong_copies(keys, self.terms.w, self.terms.dw);
         }
-        router.wrote(keys, Some(self.terms.w), Some(self.terms.dw));
+        router.await_copies(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
     /// Waits for `cluster.w` owners, whatever W the client has asked for, because a claimant syncs with just enough
@@ -204,6 +208,7 @@ impl<'a> Seat<'a> {
         }
     }
 
+    /// Takes the locks of these keys, or queues for them. `ticket` keeps the step's place between its attempts.
     fn acquire<'k>(
         &self,
         keys: &Locked<'_>,
@@ -323,9 +328,7 @@ impl<'a> Seat<'a> {
             match snapshot(keys, want, StreamExcerpt::Split) {
                 Ok(real) if real.has_same_versions(guess) => {}
                 Err(CopyError::Cold) => {
-                    return Err(Wait::Load(
-                        [(want.key.database, want.key.name.clone())].into(),
-                    ));
+                    return Err(Wait::Load(super::cold_keys([want.key.clone()])));
                 }
                 _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
                 _ => return Ok(false),
@@ -343,6 +346,19 @@ impl<'a> Seat<'a> {
             .acquire(keys, partition, &mut None, writes.keys_with(guesses))
             .is_ok()
             && self.pin(partition, std::iter::empty()))
+    }
+
+    /// Applies the effects at the transaction's time, and calls `finish` with their replies under the same lock.
+    fn apply_writes<T>(
+        &self,
+        keys: Locked<'a>,
+        room: &'a mut ReplayRoom,
+        writes: &Writes,
+        finish: impl FnOnce(&mut Locked<'_>, Replies) -> T,
+    ) -> T {
+        let Self { node, stats, .. } = *self;
+        let effects = writes.effects.iter().map(|it| (it, Direct));
+        apply_effects(node, stats, keys, room, effects, writes.now, finish)
     }
 
     /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together.
@@ -364,41 +380,36 @@ impl<'a> Seat<'a> {
                 "invariant 16: only decided writes enter a strong record"
             );
         }
-        load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
+        load(&mut keys, &writes.effects)?;
         if let Some(forgets) = pop_forgets {
             let decision = Decision::of_pop(partition, Verdict::Commit);
             let old = Ledger::new(&mut keys, partition)
                 .view()
                 .decisions_of(forgets);
-            let stored = Ledger::new(&mut keys, partition).replace(
-                &old,
-                self.decision_field(partition),
-                &decision,
-            );
+            let field = self.decision_field(partition);
+            let stored = Ledger::new(&mut keys, partition).replace(&old, field, &decision);
             if let Err(refusal) = stored {
                 return Ok(Answer::refused(&refusal));
             }
         }
-        let effects = writes.effects.iter().map(|it| (it, Direct));
         let finish = |keys: &mut Locked<'_>, replies| {
             self.replicate(keys, router);
             replies
         };
-        let replies = apply_effects(
-            self.node, self.stats, keys, room, effects, writes.now, finish,
-        );
+        let replies = self.apply_writes(keys, room, writes, finish);
         Ok(Answer::Done { replies })
     }
 
-    /// See [`Step::Revoke`].
+    /// Aborts a pop whose outcome is unknown, unless it has committed. Its elements get new versions, so that a late
+    /// removal misses them. See [`Step::Revoke`].
     fn revoke(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
         effects: &[Effect],
     ) -> Tried {
-        let (partition, routing) = (one.partition, self.routing);
+        let (partition, routing) = (state.partition, self.routing);
         let popped = || effects.iter().map(|effect| &effect.key);
         let reachable = routing.owners_up(routing.route(partition)) as u8;
         // It needs a write quorum, or the N − W + 1 owners that overlap one. With fewer, this node may lack the
@@ -406,8 +417,8 @@ impl<'a> Seat<'a> {
         if reachable < routing.w.min(routing.n.saturating_sub(routing.w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
-        self.acquire(keys, partition, &mut one.ticket, popped())?;
-        if !std::mem::replace(&mut one.has_asked_replicas, true) {
+        self.acquire(keys, partition, &mut state.ticket, popped())?;
+        if !std::mem::replace(&mut state.has_asked_replicas, true) {
             // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
             // its decision.
             let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
@@ -416,9 +427,9 @@ impl<'a> Seat<'a> {
             router.confirm(keys, std::iter::once(&ledger), reachable);
             return Err(Wait::Replicas);
         }
-        load(keys, effects.iter().map(|effect| (effect, false)))?;
+        load(keys, effects)?;
         self.pin(partition, std::iter::empty());
-        one.releases = true;
+        state.releases = true;
         let verdict = Verdict::Abort;
         let answer = self.decide(keys, partition, &Decision::of_pop(partition, verdict));
         let answer = answer.and_then(|answer| {
@@ -443,11 +454,8 @@ impl<'a> Seat<'a> {
         let (ledger, id) = (Ledger::new(keys, partition).view(), self.id());
         let stored = ledger.verdicts_of(id).map_err(|_| CodecError::Unknown)?;
         let is_certain = self.knows_verdict(ledger);
-        let verdict = decide(
-            stored.into_iter(),
-            proposal.verdict,
-            ledger.intent(id).is_some(),
-        );
+        let has_intent = ledger.intent(id).is_some();
+        let verdict = decide(stored.into_iter(), proposal.verdict, has_intent);
         let decision = Decision {
             verdict,
             participants: proposal.participants.clone(),
@@ -466,8 +474,13 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// Checks that the elements which the effects touch are in memory. A late or replayed effect needs its whole key.
-fn load<'e>(
+/// Waits for a load, unless the elements that the effects touch are in memory. A replayed effect needs its whole key.
+fn load(keys: &mut Locked<'_>, effects: &[Effect]) -> Result<(), Wait> {
+    load_with_late(keys, effects.iter().map(|it| (it, false)))
+}
+
+/// Like [`load`]. Each effect comes with whether it is late (`legacy.rs`), in which case it needs its whole key too.
+fn load_with_late<'e>(
     keys: &mut Locked<'_>,
     effects: impl Iterator<Item = (&'e Effect, bool)>,
 ) -> Result<(), Wait> {

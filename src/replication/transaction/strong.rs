@@ -1,4 +1,8 @@
 //! What a seat adds to the steps of a strong transaction. `docs/internals/strong.md` has the safety argument.
+//!
+//! A step on strong keys runs only at a seat whose epoch a majority has promised. If the step writes, the
+//! acknowledgements prove that the epoch still holds. If its answer rests on a read, it asks for a [`Confirmation`]
+//! instead.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -42,13 +46,15 @@ impl Seat<'_> {
     /// Applies the rules for strong keys under the partition's lock. Returns the step's result if it cannot run now.
     pub(super) fn check_strong(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         router: &mut Router<'_>,
         has_intent: bool,
     ) -> Option<Result<Answer, Wait>> {
-        let (partition, retry) = (one.partition, |error: &str| Some(Ok(Answer::retry(error))));
+        let (partition, retry) = (state.partition, |error: &str| {
+            Some(Ok(Answer::retry(error)))
+        });
         if !self.terms.is_strong {
-            return if self.uses_strong_key(&one.step) {
+            return if self.uses_strong_key(&state.step) {
                 retry(STRONG_KEY)
             } else {
                 None
@@ -56,7 +62,7 @@ impl Seat<'_> {
         }
         if self.routing.alone {
             // The commands of a single node wait only for the intents that exist already.
-            return matches!(one.step, Step::Prepare { .. } | Step::PrepareFlush { .. })
+            return matches!(state.step, Step::Prepare { .. } | Step::PrepareFlush { .. })
                 .then(|| Ok(Answer::refused(SEAT_MOVING)));
         }
         if !self.routing.reaches_majority(partition) {
@@ -68,27 +74,27 @@ impl Seat<'_> {
             return retry(SEAT_MOVING);
         };
         transactions.locks.enter_epoch(partition, epoch);
-        one.confirmation.is_late_merge = has_intent
+        state.confirmation.is_late_merge = has_intent
             && !transactions
                 .locks
                 .is_active(self.terms.branch(partition), MonoMs(self.node.mono_ms()));
-        match one.step {
+        match state.step {
             Step::Validate { .. } if is_planted(Wrong::StrongValidateIsUnconfirmed) => {}
             Step::Resolve {
                 verdict: Verdict::Commit,
             } if is_planted(Wrong::StrongApplyIsUnconfirmed) => {}
             Step::Validate { .. } => {
-                one.confirmation.ask(router, partition, epoch);
+                state.confirmation.ask(router, partition, epoch);
             }
             Step::Resolve {
                 verdict: Verdict::Commit,
             } => {
                 if !has_intent {
                     // Only the current seat may conclude that a missing intent has been applied.
-                    one.confirmation.ask(router, partition, epoch);
-                } else if self.terms.is_recovery() && one.confirmation.epoch != Some(epoch) {
+                    state.confirmation.ask(router, partition, epoch);
+                } else if self.terms.is_recovery() && state.confirmation.epoch != Some(epoch) {
                     // The verdict may be presumed, and this intent long aborted at another seat.
-                    one.confirmation.ask(router, partition, epoch);
+                    state.confirmation.ask(router, partition, epoch);
                     return Some(Err(Wait::Replicas));
                 }
             }
@@ -97,6 +103,7 @@ impl Seat<'_> {
         None
     }
 
+    /// Whether an ordinary transaction has met a strong key. Its executor then restarts it as a strong one.
     fn uses_strong_key(&self, step: &Step) -> bool {
         let policies = self.node.keyspace.policies.load();
         let is_strong = |key: &Key| policies.is_strong(&key.name);
@@ -127,7 +134,7 @@ impl Seat<'_> {
         !self.terms.is_strong || ledger.entries().any(|(field, _)| is_proof(field))
     }
 
-    /// See [`Step::Conclude`].
+    /// Records that the decision is final. See [`Step::Conclude`].
     pub(super) fn conclude(
         &self,
         keys: &mut Locked<'_>,

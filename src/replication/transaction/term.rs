@@ -1,5 +1,9 @@
 //! A seat's writes to its term that no executor asks for: stubs, and the takeover from earlier seats.
 //! `server/transaction/terms.rs` does the waiting.
+//!
+//! A transaction that commits in one round leaves a *commit record* in the partition's ledger. The record counts only
+//! while the ledger has the *term* of its epoch. Once its deltas are merged and durable, it shrinks to a *stub*, which
+//! only proves the commit.
 
 use std::sync::Arc;
 
@@ -43,11 +47,7 @@ impl From<Refusal> for Halt {
 impl From<Unmerged> for Halt {
     fn from(error: Unmerged) -> Self {
         match error {
-            Unmerged::Cold(keys) => Self::Cold(
-                keys.into_iter()
-                    .map(|key| (key.database, key.name))
-                    .collect(),
-            ),
+            Unmerged::Cold(keys) => Self::Cold(super::cold_keys(keys)),
             error => Self::Damaged(error.to_string()),
         }
     }
@@ -70,12 +70,8 @@ impl StepContext<'_> {
         write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
     ) -> Result<T, Halt> {
         let (node, routing) = (Arc::clone(&self.plane.node), Arc::clone(&self.plane.view));
-        let mut keys = Locked::new(
-            &node.keyspace,
-            Database(0),
-            node.clock.wall(),
-            self.write_batch,
-        );
+        let now = node.clock.wall();
+        let mut keys = Locked::new(&node.keyspace, Database(0), now, self.write_batch);
         keys.lock_unless_stuck(partition)
             .map_err(|_| Halt::Unable)?;
         if term_epoch(&routing, partition) != Some(epoch)
@@ -85,11 +81,8 @@ impl StepContext<'_> {
             return Err(Halt::Unable);
         }
         if Ledger::new(&mut keys, partition).is_cold() {
-            let ledger = (
-                Database::INTERNAL,
-                node.keyspace.ledger_key(partition).into(),
-            );
-            return Err(Halt::Cold([ledger].into()));
+            let ledger = node.keyspace.ledger_key(partition).into();
+            return Err(Halt::Cold([(Database::INTERNAL, ledger)].into()));
         }
         if Ledger::new(&mut keys, partition).view().is_unknown() {
             return Err(Refusal::from(CodecError::Unreadable).into());
@@ -105,7 +98,7 @@ impl StepContext<'_> {
         if urgency == Urgency::Durable && !routing.alone {
             router.await_majority(&mut keys, epoch, true);
         } else {
-            router.wrote(&mut keys, Some(1), Some(0));
+            router.replicate_unawaited(&mut keys);
         }
         keys.stage.fan_out(false);
         result
@@ -115,23 +108,28 @@ impl StepContext<'_> {
 impl PendingReplies {
     /// Takes, for each write in turn, whether it has got its majority.
     pub(crate) fn take_majorities(&mut self) -> impl Iterator<Item = bool> {
-        self.take_settled().map(|(_, it)| it == Settled::Stands)
+        self.take_settled().map(|(_, it)| it == Settled::Final)
     }
 }
 
 /// The next write of a seat that finishes the records in its ledger. Each must be durable before the next begins.
 #[derive(Debug, Default)]
 pub(crate) enum Takeover {
+    /// Writes this seat's term.
     #[default]
     Open,
+    /// Stores the records of earlier seats under that term.
     Adopt(Opening),
+    /// Merges their deltas.
     Merge(Vec<(TransactionId, CommitRecord)>),
+    /// Turns them into stubs, and removes the earlier terms. That aborts every record which this seat has not found.
     Seal(Vec<(TransactionId, CommitRecord)>),
     Finish,
     Done,
 }
 
 impl Takeover {
+    /// Makes the next write. After an error, the state is unchanged.
     pub(crate) fn advance(&mut self, term: &mut Term<'_, '_>) -> Result<(), Halt> {
         *self = match self {
             Self::Open => Self::Adopt(term.open()?),

@@ -198,7 +198,7 @@ pub(super) async fn run_job(
     let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
     let has_waited = patience == Patience::Spent;
     let retry_until = sub.deadline();
-    let retries_read = |last| worker.plane.borrow_mut().retries_read(last);
+    let try_read_again = |timed_out| worker.plane.borrow_mut().try_read_again(timed_out);
     let (mut quorum, mut answers) = (sub.session.quorum, Gathered::default());
     // An EXEC or a script shows only by running that it lists keys.
     let mut lists = matches!(&*job.commands, [only] if only.argv().get(0).is_some_and(is_listing));
@@ -238,7 +238,7 @@ pub(super) async fn run_job(
             Finish::Failed(error)
                 if ErrorCode::of(&error) == ErrorCode::NoReadQuorum
                     && !has_waited
-                    && retries_read(sub.now() >= retry_until) =>
+                    && try_read_again(sub.now() >= retry_until) =>
             {
                 sleep(REFUSAL_PAUSE).await;
                 continue;

@@ -4,6 +4,10 @@
 //!
 //! - No node learns the marker before the flush is decided.
 //! - The intent locks the whole partition until this node and a quorum have stored the marker.
+//!
+//! FLUSHDB and FLUSHALL are a transaction on all partitions. Its only write is a *marker*, which gives for each actor
+//! the time up to which versions are removed. A seat locks its partition, stores the marker in an intent, and removes
+//! that once the marker is distributed.
 
 use super::{Seat, Tried};
 use crate::node::Locked;
@@ -28,34 +32,34 @@ pub(crate) struct MarkerHolder {
 }
 
 impl Seat<'_> {
-    /// See [`Step::LockPartition`].
-    pub(super) fn lock_partition(&self, one: &mut Participant, keys: &mut Locked<'_>) -> Tried {
+    /// Takes the lock that covers all keys of the partition.
+    pub(super) fn lock_partition(&self, state: &mut Participant, keys: &mut Locked<'_>) -> Tried {
         // As in `lock`, a ticket that was signalled would keep the driver from sleeping.
-        self.await_fence(keys, one.partition)
-            .inspect_err(|_| one.ticket = None)?;
+        self.await_fence(keys, state.partition)
+            .inspect_err(|_| state.ticket = None)?;
         let all = std::iter::once(LockId::PARTITION);
-        self.acquire_locks(keys, one.partition, &mut one.ticket, all)?;
+        self.acquire_locks(keys, state.partition, &mut state.ticket, all)?;
         Ok(Answer::DONE)
     }
 
-    /// See [`Step::PrepareFlush`].
+    /// Stores the flush as an intent, if the transaction still has the partition's lock.
     pub(super) fn prepare_flush(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
     ) -> Answer {
         let Step::PrepareFlush {
             flush,
             participants,
-        } = &one.step
+        } = &state.step
         else {
             unreachable!("the caller has matched the step");
         };
-        if !self.pin(one.partition, std::iter::once(LockId::PARTITION)) {
+        if !self.pin(state.partition, std::iter::once(LockId::PARTITION)) {
             return Answer::retry(CONTENDED);
         }
-        let tenure = Tenure::of(self.routing, one.partition);
+        let tenure = Tenure::of(self.routing, state.partition);
         let intent = Intent {
             locks: vec![LockId::PARTITION],
             participants: participants.clone(),
@@ -67,30 +71,30 @@ impl Seat<'_> {
             deltas: Some(Deltas::default()),
             flush: Some(flush.clone()),
         };
-        one.tenure = Some(tenure);
-        self.store_intent(keys, router, one.partition, &intent)
+        state.tenure = Some(tenure);
+        self.store_intent(keys, router, state.partition, &intent)
     }
 
     /// Resolves a committed flush. The driver first distributes the marker, which needs the locks of all partitions.
     pub(super) fn apply_flush(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
         flush: Flush,
     ) -> Tried {
-        let Some(holders) = &one.marker_holders else {
+        let Some(holders) = &state.marker_holders else {
             return Err(Wait::Flush(flush));
         };
-        one.releases = true;
-        if !self.is_quorum(one.partition, holders) {
+        state.releases = true;
+        if !self.is_quorum(state.partition, holders) {
             return Ok(Answer::retry(UNANSWERED));
         }
-        if let Err(refusal) = self.drop_intent(keys, one.partition) {
+        if let Err(refusal) = self.drop_intent(keys, state.partition) {
             return Ok(Answer::refused(&refusal));
         }
         // As after the deltas of any intent, the answer waits for no replica.
-        router.wrote(keys, Some(1), Some(0));
+        router.replicate_unawaited(keys);
         Ok(Answer::DONE)
     }
 

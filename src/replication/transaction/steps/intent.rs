@@ -5,12 +5,16 @@
 //! - Every seat that applies an intent merges the same deltas, so the transaction takes effect once.
 //! - A committed intent stays until its deltas have W within the seat's tenure. Repair moves keys one by one, so the
 //!   removal could otherwise reach the next seat without them.
+//!
+//! An *intent* holds a transaction's writes in one partition until the decision. The prepare turns them into *deltas*,
+//! which already have their dots, and *reserves* those dots so that no floor passes them. A seat's *tenure* lasts while
+//! it keeps its epoch. A *sloppy* transaction accepts coordinators that are not seated.
 
 use super::{Seat, Tried, load};
-use crate::commands::{ReplayRoom, apply_effects};
+use crate::commands::ReplayRoom;
 use crate::membership::Capability;
 use crate::node::transaction::{
-    Direct, DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
+    DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
 };
 use crate::node::{Locked, Node, Refusal};
 use crate::protocol::seat::Epoch;
@@ -22,7 +26,7 @@ use crate::protocol::transaction::message::{
 };
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
-use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait};
+use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait, cold_keys};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
@@ -36,16 +40,16 @@ pub(in crate::replication::transaction) enum Awaited {
 }
 
 impl<'a> Seat<'a> {
-    /// See [`Step::Prepare`] and [`Step::LockAndPrepare`].
+    /// Prepares the writes if the keys are still as the executor has read them.
     pub(super) fn check_and_prepare(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
-        let at = one.partition;
-        let (holds, writes, participants) = match &mut one.step {
+        let at = state.partition;
+        let (is_valid, writes, participants) = match &mut state.step {
             Step::Prepare {
                 writes,
                 participants,
@@ -68,11 +72,11 @@ impl<'a> Seat<'a> {
             }
             _ => unreachable!("the caller has matched the step"),
         };
-        if !holds {
+        if !is_valid {
             return Ok(Answer::retry(CONTENDED));
         }
         // The prepare counts only if this node still has this claim when the replicas have replied.
-        one.tenure = Some(Tenure::of(self.routing, at));
+        state.tenure = Some(Tenure::of(self.routing, at));
         self.prepare(keys, room, router, at, writes, participants)
     }
 
@@ -109,17 +113,14 @@ impl<'a> Seat<'a> {
             }
             return Ok(self.store_intent(&mut keys, router, partition, &intent));
         }
-        load(&mut keys, writes.effects.iter().map(|it| (it, false)))?;
+        load(&mut keys, &writes.effects)?;
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let epoch = tenure.is_seated.then_some(tenure.epoch);
             intent.deltas = Some(run.finish(keys, id, epoch, replies));
             self.store_intent(keys, router, partition, &intent)
         };
-        let effects = writes.effects.iter().map(|it| (it, Direct));
-        Ok(apply_effects(
-            self.node, self.stats, keys, room, effects, writes.now, finish,
-        ))
+        Ok(self.apply_writes(keys, room, writes, finish))
     }
 
     fn prepares_deltas(&self) -> bool {
@@ -135,6 +136,7 @@ impl<'a> Seat<'a> {
         self.routing.supports(Capability::DeltaIntents)
     }
 
+    /// Adds the intent to the ledger, and makes the answer wait for its replicas.
     pub(super) fn store_intent(
         &self,
         keys: &mut Locked<'_>,
@@ -163,24 +165,25 @@ impl<'a> Seat<'a> {
     /// Resolves a committed transaction. The step runs twice: it merges the deltas, and later removes the intent.
     pub(super) fn apply(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        let (partition, tenure) = (one.partition, Tenure::of(self.routing, one.partition));
+        let (partition, tenure) = (state.partition, Tenure::of(self.routing, state.partition));
         let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
-        if let Some(answer) = one.merged.take() {
+        if let Some(answer) = state.merged.take() {
             debug_assert!(
-                answer.is_success() && one.awaited.is_none(),
+                answer.is_success() && state.awaited.is_none(),
                 "invariant 14: an intent stays until its deltas have W"
             );
             if let Err(refusal) = self.drop_intent(&mut keys, partition) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
-            // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it gets.
-            router.wrote(&mut keys, Some(1), Some(0));
+            // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it
+            // gets.
+            router.replicate_unawaited(&mut keys);
             locks.release(branch);
             return Ok(answer);
         }
@@ -196,19 +199,16 @@ impl<'a> Seat<'a> {
             _ => return Ok(Answer::retry(SEAT_MOVING)),
         };
         if let Some(flush) = intent.flush.take() {
-            return self.apply_flush(one, &mut keys, router, flush);
+            return self.apply_flush(state, &mut keys, router, flush);
         }
         let Some(mut deltas) = intent.deltas.take() else {
-            return self.apply_legacy(one, keys, room, router, &intent, has_lease);
+            return self.apply_legacy(state, keys, room, router, &intent, has_lease);
         };
         // An intent with a patch depends on its base, so it leaves at once.
         let may_stay = has_lease && !deltas.writes.iter().any(Write::is_patch);
         match merge_deltas(self.node, &mut keys, branch, &mut deltas, has_lease) {
             Ok(()) => {}
-            Err(Unmerged::Cold(cold)) => {
-                let cold = cold.into_iter().map(|key| (key.database, key.name));
-                return Err(Wait::Load(cold.collect()));
-            }
+            Err(Unmerged::Cold(cold)) => return Err(Wait::Load(cold_keys(cold))),
             Err(error) => {
                 tracing::error!(%error, "failed to merge the intent of a transaction");
                 return Ok(Answer::refused(&error));
@@ -221,8 +221,8 @@ impl<'a> Seat<'a> {
         }
         self.replicate(&mut keys, router);
         let busy_epoch = self.busy_epoch(&mut keys, partition).filter(|_| may_stay);
-        (one.tenure, one.releases) = (Some(tenure), true);
-        one.awaited = Some(Awaited::Merge { busy_epoch });
+        (state.tenure, state.releases) = (Some(tenure), true);
+        state.awaited = Some(Awaited::Merge { busy_epoch });
         let replies = deltas.replies;
         Ok(Answer::Done { replies })
     }
@@ -247,13 +247,13 @@ impl<'a> Seat<'a> {
     /// there has been no other seat since the prepare.
     pub(super) fn abort(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
     ) -> Answer {
-        let (partition, routing) = (one.partition, self.routing);
+        let (partition, routing) = (state.partition, self.routing);
         let (branch, tenure) = (self.terms.branch(partition), Tenure::of(routing, partition));
-        one.releases = true;
+        state.releases = true;
         if !self.terms.is_recovery() {
             Reservations::cancel(keys, branch);
         }
@@ -269,7 +269,7 @@ impl<'a> Seat<'a> {
         }
         let can_confirm = is_here && tenure.is_seated;
         if can_confirm && Reservations::epoch_of(keys, branch) == Some(tenure.epoch) {
-            (one.tenure, one.awaited) = (Some(tenure), Some(Awaited::Abort));
+            (state.tenure, state.awaited) = (Some(tenure), Some(Awaited::Abort));
             self.require_owners(keys, router);
         }
         self.replicate(keys, router);

@@ -2,8 +2,12 @@
 //!
 //! Each seat that applies such an intent assigns its own dots. Intent tags keep an increment from counting twice. An
 //! effect is *late* if its key has changed between the prepare and the apply.
+//!
+//! An *intent* is a transaction's prepared writes in one partition. An *effect* describes a change, such as "add 1",
+//! and has no version yet. Two seats may both apply it after a failover, which most of this file guards against.
+//! `intent.rs` has the current format.
 
-use super::{Seat, Tried, load};
+use super::{Seat, Tried, load_with_late};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::node::replication::routing_table::RoutingTable;
 use crate::node::transaction::legacy::{LegacyApplier, Resolution, history_of};
@@ -36,7 +40,7 @@ pub(in crate::replication::transaction) struct UnconfirmedApply {
 impl UnconfirmedApply {
     /// The apply has W. Within its tenure, that proves that no other node will apply the intent, unless a fallback may
     /// have counted for an owner that has it.
-    pub(in crate::replication::transaction) fn acknowledged(
+    pub(in crate::replication::transaction) fn confirm(
         self,
         node: &Node,
         routing: &RoutingTable,
@@ -71,6 +75,7 @@ pub(super) fn prepare(keys: &mut Locked<'_>, all: Vec<Effect>) -> Result<Vec<Pre
     Ok(effects)
 }
 
+/// Whether the key has changed since the prepare.
 fn is_late(keys: &mut Locked<'_>, prepared: &Prepared) -> bool {
     let name = select(keys, &prepared.effect.key);
     // Expiry changes only bit 0 of a fingerprint. It does not make an effect late, because effects are applied at the
@@ -83,18 +88,18 @@ impl<'a> Seat<'a> {
     /// Applies the effects and removes the intent under one lock, so that replicas merge both together.
     pub(super) fn apply_legacy(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
         intent: &Intent,
         has_lease: bool,
     ) -> Tried {
-        let (partition, is_seated) = (one.partition, is_seated(self.routing, one.partition));
-        let must_read = is_seated && !has_lease && !one.has_asked_replicas;
+        let (partition, is_seated) = (state.partition, is_seated(self.routing, state.partition));
+        let must_read = is_seated && !has_lease && !state.has_asked_replicas;
         inject!(Wrong::LateApplyIsANewWrite, must_read = false);
         if must_read {
-            one.has_asked_replicas = true;
+            state.has_asked_replicas = true;
             self.read_replicas(&mut keys, router, partition, intent);
             return Err(Wait::Replicas);
         }
@@ -104,11 +109,11 @@ impl<'a> Seat<'a> {
             .map(|it| is_late(&mut keys, it))
             .collect();
         let effects = || intent.effects.iter().zip(late.iter().copied());
-        load(
+        load_with_late(
             &mut keys,
             effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
         )?;
-        let tag = self.tag(one, intent);
+        let tag = self.create_tag(state, intent);
         // A pause after this check must not give a prompt apply late timestamps.
         keys.pin_timestamps();
         let began = keys.tick();
@@ -134,22 +139,16 @@ impl<'a> Seat<'a> {
             Err(refusal) => return Ok(Answer::refused(&refusal)),
         };
         self.pin(partition, std::iter::empty());
-        one.releases = true;
-        let replies = apply_effects(
-            self.node,
-            self.stats,
-            keys,
-            room,
-            effects,
-            intent.now,
-            |keys, replies| {
-                if let Err(refusal) = self.drop_intent(keys, partition) {
-                    tracing::error!(%refusal, "failed to remove the intent of a transaction");
-                }
-                self.replicate(keys, router);
-                replies
-            },
-        );
+        state.releases = true;
+        let finish = |keys: &mut Locked<'_>, replies| {
+            if let Err(refusal) = self.drop_intent(keys, partition) {
+                tracing::error!(%refusal, "failed to remove the intent of a transaction");
+            }
+            self.replicate(keys, router);
+            replies
+        };
+        let Self { node, stats, .. } = *self;
+        let replies = apply_effects(node, stats, keys, room, effects, intent.now, finish);
         Ok(Answer::Done { replies })
     }
 
@@ -164,7 +163,7 @@ impl<'a> Seat<'a> {
         intent: &Intent,
     ) {
         let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
-        let written = intent.effects.iter().map(|one| &one.effect.key);
+        let written = intent.effects.iter().map(|it| &it.effect.key);
         // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
         let reachable = self.routing.owners_up(self.routing.route(partition)) as u8;
         let quorum = (self.routing.n.saturating_sub(self.routing.w) + 1).min(reachable);
@@ -174,8 +173,8 @@ impl<'a> Seat<'a> {
     /// Creates the tag that keeps an intent's increments from counting twice. It is permanent if another node can
     /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
     /// needed only until this write is confirmed, after which no other node will apply the intent.
-    fn tag(&self, one: &mut Participant, intent: &Intent) -> IntentTag {
-        let tenure = Tenure::of(self.routing, one.partition);
+    fn create_tag(&self, state: &mut Participant, intent: &Intent) -> IntentTag {
+        let tenure = Tenure::of(self.routing, state.partition);
         let tag = IntentTag {
             intent: IntentId::new(intent.actor, intent.hlc),
             is_permanent: intent.actor != own_actor(&self.node.keyspace)
@@ -183,7 +182,7 @@ impl<'a> Seat<'a> {
         };
         if !tag.is_permanent && intent.effects.iter().any(|it| it.effect.increments()) {
             self.node.keyspace.unconfirmed.insert(tag.intent);
-            one.unconfirmed = Some(UnconfirmedApply {
+            state.unconfirmed = Some(UnconfirmedApply {
                 intent: tag.intent,
                 prepared: intent.hlc,
                 tenure,

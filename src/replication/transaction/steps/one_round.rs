@@ -4,12 +4,14 @@
 //!
 //! - The term is durable before its first record is written, and a record before its deltas are merged.
 //! - A step that has written its record never answers that nothing was written.
+//!
+//! A transaction in one partition stores a *commit record* in the partition's ledger, and has committed once that is on
+//! a majority. The record counts only while the ledger has the *term* of its epoch, which the next seat removes. After
+//! its deltas are merged, a record shrinks to a *stub*, which only proves the commit.
 
 use super::{Seat, Tried, load};
-use crate::commands::{ReplayRoom, apply_effects};
-use crate::node::transaction::{
-    Direct, DryRun, Reservations, Term, Unmerged, is_fenced, own_actor,
-};
+use crate::commands::ReplayRoom;
+use crate::node::transaction::{DryRun, Reservations, Term, Unmerged, is_fenced, own_actor};
 use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::Verdict;
@@ -21,7 +23,7 @@ use crate::protocol::transaction::message::{
 use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, RecordedWrites};
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
-use crate::replication::transaction::{Participant, SEAT_MOVING, Wait};
+use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, cold_keys};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{MonoMs, PartitionId};
 
@@ -89,7 +91,7 @@ impl<'a> Seat<'a> {
             .filter(|_| is_able))
     }
 
-    /// See [`Step::Record`]. The step runs in up to three stages, and `one.written` tells which has run last:
+    /// See [`Step::Record`]. The step runs in up to three stages, and `state.written` tells which has run last:
     ///
     /// 1. It writes the term, unless that is open.
     /// 2. It writes the commit record.
@@ -99,23 +101,23 @@ impl<'a> Seat<'a> {
     /// [`Participant::settle_written`] clears it once the write is durable, so that the step runs again.
     pub(super) fn record(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
-        let (partition, Step::Record { proposal }) = (one.partition, &one.step) else {
+        let (partition, Step::Record { proposal }) = (state.partition, &state.step) else {
             unreachable!("the caller has matched the step");
         };
-        if let Written::Record(deltas) = &mut one.written {
+        if let Written::Record(deltas) = &mut state.written {
             let Some(merged) = self.merge_record(&mut keys, router, partition, proposal, deltas)?
             else {
                 return Ok(Answer::Unreplicated);
             };
-            one.written = Written::Merge(merged);
+            state.written = Written::Merge(merged);
             return Ok(Answer::DONE);
         }
-        if let Written::Term(opening) = std::mem::take(&mut one.written) {
+        if let Written::Term(opening) = std::mem::take(&mut state.written) {
             self.term(&mut keys, partition)
                 .state()
                 .finish_opening(opening);
@@ -139,27 +141,23 @@ impl<'a> Seat<'a> {
         // A read-only transaction writes no record. A majority only confirms that this node is still the seat.
         if proposal.writes.effects.is_empty() {
             if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
-                one.confirmation.ask(router, partition, epoch);
+                state.confirmation.ask(router, partition, epoch);
             }
             return Ok(Answer::DONE);
         }
         let mut term = self.term(&mut keys, partition);
         if !term.state().is_open(epoch) {
             match term.open() {
-                Ok(opening) => one.written = Written::Term(opening),
+                Ok(opening) => state.written = Written::Term(opening),
                 Err(refusal) => return Ok(Answer::refused(&refusal)),
             }
             router.await_majority(&mut keys, epoch, WITH_FSYNC);
             return Ok(Answer::DONE);
         }
-        let is_late = false;
-        load(
-            &mut keys,
-            proposal.writes.effects.iter().map(|it| (it, is_late)),
-        )?;
-        let deadline_us = one.deadline_us.take();
+        load(&mut keys, &proposal.writes.effects)?;
+        let deadline_us = state.deadline_us.take();
         match self.store_record(keys, room, router, partition, proposal, deadline_us) {
-            Ok(deltas) => one.written = Written::Record(deltas),
+            Ok(deltas) => state.written = Written::Record(deltas),
             Err(answer) => return Ok(answer),
         }
         Ok(Answer::DONE)
@@ -203,15 +201,12 @@ impl<'a> Seat<'a> {
             };
             stored.inspect_err(|_| Reservations::cancel(keys, id.at(partition)))?;
             if is_planted(Wrong::RecordIsMergedAtOnce) {
-                router.wrote(keys, Some(1), Some(0));
+                router.replicate_unawaited(keys);
             }
             router.await_majority(keys, epoch, self.terms.is_strong);
             Ok(record.writes.expect("the record is no stub").deltas)
         };
-        let effects = writes.effects.iter().map(|it| (it, Direct));
-        apply_effects(
-            self.node, self.stats, keys, room, effects, writes.now, finish,
-        )
+        self.apply_writes(keys, room, writes, finish)
     }
 
     /// Merges the deltas of a durable record. `None`: that is left to recovery.
@@ -232,20 +227,15 @@ impl<'a> Seat<'a> {
         }
         match term.merge(id, deltas) {
             Ok(()) => {}
-            Err(Unmerged::Cold(cold)) => {
-                return Err(Wait::Load(
-                    cold.into_iter()
-                        .map(|key| (key.database, key.name))
-                        .collect(),
-                ));
-            }
+            Err(Unmerged::Cold(cold)) => return Err(Wait::Load(cold_keys(cold))),
             Err(error) => {
                 tracing::error!(%error, "failed to merge the commit record of a transaction");
                 return Ok(None);
             }
         }
         let is_busy = term.state().count_merge(MonoMs(self.node.mono_ms()));
-        // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for them.
+        // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for
+        // them.
         let policies = self.node.keyspace.policies.load();
         let unsynced = if self.terms.is_strong
             && deltas
@@ -269,15 +259,16 @@ impl<'a> Seat<'a> {
         }))
     }
 
-    /// See [`Step::Inquire`].
+    /// Gives the verdict on a proposal whose answer was lost. A stub proves the commit. If there is no record, this
+    /// seat refuses the proposal from now on, so that "abort" stays true.
     pub(super) fn inquire(
         &self,
-        one: &mut Participant,
+        state: &mut Participant,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
         proposed: Epoch,
     ) -> Tried {
-        let (partition, id) = (one.partition, self.id());
+        let (partition, id) = (state.partition, self.id());
         let is_stub = |(field, value)| {
             matches!(field, Field::Record { id: of, .. } if of == id)
                 && CommitRecord::is_stub(value)
@@ -299,9 +290,9 @@ impl<'a> Seat<'a> {
             return Err(Wait::Hold);
         }
         term.state().refuse(epoch, id);
-        one.releases = true;
+        state.releases = true;
         if !is_planted(Wrong::AbortIsUnconfirmed) {
-            one.confirmation.ask(router, partition, epoch);
+            state.confirmation.ask(router, partition, epoch);
         }
         Ok(Answer::Decided {
             verdict: Verdict::Abort,

@@ -1,4 +1,7 @@
 //! The step that makes a seat's copy fit for listing the keys of its partition.
+//!
+//! KEYS, SCAN and DBSIZE in a transaction read the seat's copy directly, so that copy must have every acknowledged
+//! write. An *orphan* is a transaction that has lost its locks here, and waits for recovery.
 
 use super::{Seat, Tried};
 use crate::node::Locked;
@@ -8,21 +11,22 @@ use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, is_seated};
 use crate::types::MonoMs;
 
-/// See [`Step::Survey`](crate::protocol::transaction::message::Step::Survey).
+/// With `locks`, locks the whole partition. Otherwise waits for recovery to finish all orphans, and has a majority
+/// confirm that this node is still the seat.
 pub(super) fn survey(
     seat: &Seat<'_>,
-    one: &mut Participant,
+    state: &mut Participant,
     keys: &mut Locked<'_>,
     router: &mut Router<'_>,
     locks: bool,
 ) -> Tried {
-    let (node, partition) = (seat.node, one.partition);
+    let (node, partition) = (seat.node, state.partition);
     if !is_seated(seat.routing, partition) {
         return Ok(Answer::retry(SEAT_MOVING));
     }
     if locks {
         // The commit confirms the lock, and with it the epoch.
-        seat.lock_partition(one, keys)?;
+        seat.lock_partition(state, keys)?;
         return Ok(Answer::Surveyed { seat: node.id });
     }
     seat.await_fence(keys, partition)?;
@@ -38,6 +42,6 @@ pub(super) fn survey(
     let Some(epoch) = seat.routing.seats.strong_epoch(partition) else {
         return Ok(Answer::retry(SEAT_MOVING));
     };
-    one.confirmation.ask(router, partition, epoch);
+    state.confirmation.ask(router, partition, epoch);
     Ok(Answer::Surveyed { seat: node.id })
 }
