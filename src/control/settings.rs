@@ -44,10 +44,8 @@ impl Control {
     /// Adopts a higher number of databases from the configuration of a single node. With peers that would be unsafe:
     /// one that has not heard of it would report the keys of the new databases as absent.
     fn add_databases(&mut self) {
-        let (state, wanted) = (
-            self.gossip.state(),
-            self.node.config.load().client.databases,
-        );
+        let state = self.gossip.state();
+        let wanted = self.node.config.load().client.databases;
         // The default may only mean that the setting was left out.
         if wanted != Database::CLASSIC_COUNT
             && state.members().present().count() == 1

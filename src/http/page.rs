@@ -260,10 +260,8 @@ fn cluster(node: &Node, page: &mut Page) {
 }
 
 fn zone_lag(node: &Node, page: &mut Page) {
-    let (from, mut lags) = (
-        node.routing().own_zone().to_owned(),
-        LagMeter::of(node).zone_lags(),
-    );
+    let from = node.routing().own_zone().to_owned();
+    let mut lags = LagMeter::of(node).zone_lags();
     // With its own zone, the series exist in every cluster.
     lags.push(Lag {
         zone: from.clone(),

@@ -229,10 +229,8 @@ impl<'t> Cutter<'_, 't> {
         let (outline, range) = (self.outline, container.range());
         let (start, end) = (range.start + 1, range.end - 1);
         let hole = hole.unwrap_or(end..end);
-        let (earlier, later) = (
-            outline.slice(start..hole.start),
-            outline.slice(hole.end..end),
-        );
+        let earlier = outline.slice(start..hole.start);
+        let later = outline.slice(hole.end..end);
         let frame = Frame {
             head: outline.slice(0..start),
             earlier: earlier.strip_suffix(b",").unwrap_or(earlier),

@@ -385,10 +385,8 @@ impl HandoffDriver {
         }
         // Fail at once. A sync is abandoned only when its peer *goes* down, so one with a peer that
         // is already down might never end.
-        let (what, state) = (
-            DeliveryKind::Exchange(partition),
-            DeliveryState::Finished(false),
-        );
+        let what = DeliveryKind::Exchange(partition);
+        let state = DeliveryState::Finished(false);
         self.sent.push(Sent { what, to, state });
     }
 }

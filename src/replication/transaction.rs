@@ -61,10 +61,8 @@ pub(crate) fn are_concurrent<'a>(
     node: &Node,
     mut writes: impl Iterator<Item = (&'a Command, Argv<'a>, PartitionId)>,
 ) -> bool {
-    let (mut fence, is_strict) = (
-        Fence::default(),
-        node.config.load().client.has_strict_pipelines,
-    );
+    let mut fence = Fence::default();
+    let is_strict = node.config.load().client.has_strict_pipelines;
     writes.all(|(command, argv, at)| fence.admit(Role::of(command, argv), &[at], is_strict))
 }
 

@@ -169,10 +169,8 @@ impl<'a> Highlighter<'a> {
             };
             self.meter
                 .spend(markup.tags.len() + markup.summaries.len())?;
-            let (tags, summary) = (
-                option_for(&markup.tags, id),
-                option_for(&markup.summaries, id),
-            );
+            let tags = option_for(&markup.tags, id);
+            let summary = option_for(&markup.summaries, id);
             let field = schema.field(id);
             if matches!(field.kind, FieldKind::Text { .. }) && (tags.is_some() || summary.is_some())
             {

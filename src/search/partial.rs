@@ -150,8 +150,8 @@ impl Partial {
     }
 
     fn read(mut reader: Reader<'_>, request: &Request) -> Option<Self> {
-        let (carries_values, columns) =
-            (request.reads_rows(), request.projection.locators().count());
+        let carries_values = request.reads_rows();
+        let columns = request.projection.locators().count();
         reader
             .byte()
             .filter(|it| *it == format_version(carries_values))?;

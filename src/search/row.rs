@@ -92,10 +92,8 @@ impl Row {
         previous: Option<&Content>,
         bytes_max: usize,
     ) -> Result<Self, Shortage> {
-        let (memory, fields) = (
-            &mut MemoryBudget::new(bytes_max),
-            schema.fields_for(state.written),
-        );
+        let memory = &mut MemoryBudget::new(bytes_max);
+        let fields = schema.fields_for(state.written);
         let built = document
             .filter(|it| it.key_type() == schema.key_type && fields > 0)
             .map(|it| {

@@ -27,10 +27,8 @@ fn steady_ms(node: &Node, peer: &NodeInfo) -> u64 {
 pub(super) fn report(node: &Node) -> Report {
     let routing = node.routing();
     // The missed lists come last, because the other two move their entries there.
-    let (unverified, in_flight) = (
-        node.replication.zone_lag.unverified_peers(),
-        node.replication.zone_lag.in_flight(),
-    );
+    let unverified = node.replication.zone_lag.unverified_peers();
+    let in_flight = node.replication.zone_lag.in_flight();
     let (owed, now_us) = (node.keyspace.handoff.backlogs(), node.mono_us());
     let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
     let peers = others.filter(|(_, it)| it.linked).map(|(index, known)| {

@@ -60,10 +60,8 @@ async fn round(worker: &Worker) -> u64 {
     let (node, routing) = (&worker.node, worker.node.shared_routing());
     // The other owners are usually just as full, and choose their shares.
     let owners = if routing.alone { 1 } else { routing.n.max(1) };
-    let (chooser, bytes) = (
-        Arc::clone(node),
-        node.search.usage().excess().div_ceil(owners.into()),
-    );
+    let chooser = Arc::clone(node);
+    let bytes = node.search.usage().excess().div_ceil(owners.into());
     let victims = spawn(node, move || {
         std::future::ready(choose_victims(&chooser, bytes))
     });

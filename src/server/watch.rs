@@ -16,8 +16,8 @@ pub(super) fn may_be_stale(node: &Node, key: &[u8]) -> bool {
     !is_seated(&node.routing(), node.keyspace.partition_of(key))
 }
 
-/// Reads the key from other owners, as before a write. If they do not answer in time, the fingerprint may be stale. That
-/// can abort a transaction, but never lets one pass.
+/// Reads the key from other owners, as before a write. If they do not answer in time, the fingerprint may be stale.
+/// That can abort a transaction, but never lets one pass.
 pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     let node = &worker.node;
     let timeout = Duration::from_millis(node.routing().request_timeout_ms / 2);
@@ -27,10 +27,8 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     }
     let mut pending = PendingReplies::default();
     {
-        let (write_batch, plane) = (
-            &mut *worker.write_batch.borrow_mut(),
-            &mut *worker.plane.borrow_mut(),
-        );
+        let write_batch = &mut *worker.write_batch.borrow_mut();
+        let plane = &mut *worker.plane.borrow_mut();
         plane.refresh(write_batch);
         let mut keys = Locked::new(&node.keyspace, database, node.clock.wall(), write_batch);
         keys.lock_one(key);

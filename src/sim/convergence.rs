@@ -54,10 +54,8 @@ impl Director {
             let mut digests = BTreeMap::new();
             for (host, node) in self.nodes() {
                 let (keyspace, database) = (&node.keyspace, Database(database_of(&key)));
-                let (place, actors) = (
-                    keyspace.place(key.as_bytes()),
-                    keyspace.actors.lock().clone(),
-                );
+                let place = keyspace.place(key.as_bytes());
+                let actors = keyspace.actors.lock().clone();
                 if node.routing().route(place.partition).mine {
                     digests.insert(
                         host,

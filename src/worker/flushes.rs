@@ -60,10 +60,8 @@ impl Worker {
         if needs_disk && !self.persist_all().await {
             return Err(LOG_FAILED);
         }
-        let (routing, votes) = (
-            node.routing(),
-            needs_disk && node.rebuild_state().may_vote(),
-        );
+        let routing = node.routing();
+        let votes = needs_disk && node.rebuild_state().may_vote();
         let ids = node.keyspace.partition_ids().filter(|_| votes);
         Ok(ids.map(|id| routing.seats.promised(id)).collect())
     }

@@ -196,7 +196,7 @@ pub(super) fn first_cold<'a>(
     };
     let reach = |collection: &Collection| {
         // A copy, because this only looks ahead. `decode_token` stores new actors when the command runs.
-        let mut actors = keyspace.actors.read_versions().clone();
+        let mut actors = keyspace.actors.read().clone();
         let secret = ContextKey(keyspace.context_key);
         let intern = |actor| actors.intern(actor).0;
         match decode_context(token, database, key, &secret, intern) {

@@ -138,14 +138,12 @@ impl IndexGrowth {
         }
         // Only JSON.MSET writes several documents, and each has three arguments.
         let is_json = command.is(Trait::NeedsDocuments);
-        let (count, schemas) = (
-            if is_json {
-                command.keys(argv).count()
-            } else {
-                1
-            },
-            node.search.schemas(),
-        );
+        let count = if is_json {
+            command.keys(argv).count()
+        } else {
+            1
+        };
+        let schemas = node.search.schemas();
         for words in (0..count).map(|it| argv.from(1 + 3 * it)) {
             for schema in schemas
                 .iter()
@@ -166,10 +164,8 @@ fn row_bytes(schema: &Schema, words: Argv<'_>, bytes_max: u64) -> Option<u64> {
     let Some(key) = words.get(0).filter(|it| schema.covers(it)) else {
         return Some(0);
     };
-    let (mut pairs, text) = (
-        words.iter().skip(1).zip(words.iter().skip(2)),
-        &mut Vec::new(),
-    );
+    let mut pairs = words.iter().skip(1).zip(words.iter().skip(2));
+    let text = &mut Vec::new();
     let document = match schema.key_type() {
         // In every hash command, a value follows its field.
         KeyType::Hash => Some(Document::hash(

@@ -175,11 +175,9 @@ fn parse(argv: Argv<'_>, has_group: bool) -> Result<(References, Argv<'_>), Comm
         "ERR Number of IDs must be a positive integer",
         "ERR The `numids` parameter must match the number of arguments",
     ];
-    let (mut args, mut references, mut words) = (
-        Args::new(argv, 2 + usize::from(has_group)),
-        None::<References>,
-        None,
-    );
+    let mut args = Args::new(argv, 2 + usize::from(has_group));
+    let mut references = None::<References>;
+    let mut words = None;
     while !args.is_done() {
         if args.left() > 1 && args.take("IDS") {
             words = Some(ids::counted(argv, &mut args, ERRORS)?);

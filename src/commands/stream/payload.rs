@@ -12,10 +12,8 @@ use crate::types::ColdSort as _;
 
 /// The payload of a stream that is in memory.
 pub(in crate::commands) fn dump(stream: Stream<'_>, target: Target) -> Read<Vec<u8>> {
-    let (totals, entries) = (
-        stream.totals()?,
-        stream.entries((Id::ZERO, Id::MAX), false, usize::MAX)?,
-    );
+    let totals = stream.totals()?;
+    let entries = stream.entries((Id::ZERO, Id::MAX), false, usize::MAX)?;
     let mut dumped = rdb::Stream {
         last: totals
             .last

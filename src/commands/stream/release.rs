@@ -67,10 +67,8 @@ impl Release {
 }
 
 pub(super) fn reach_of_xnack(asking: Asking<'_>) -> Result<Reach, CommandError> {
-    let (group, release) = (
-        Args::new(asking.argv, 2).bytes()?,
-        Release::parse(asking.argv),
-    );
+    let group = Args::new(asking.argv, 2).bytes()?;
+    let release = Release::parse(asking.argv);
     let (ids, forces) = release.map(|it| (it.ids, it.forces)).unwrap_or_default();
     reach(asking, |stream| {
         stream.require_member(group, None)?;

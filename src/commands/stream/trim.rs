@@ -72,10 +72,8 @@ impl Trim {
             Pass::Probe { added } => (added, false),
             Pass::Remove { is_gapless } => (0, is_gapless),
         };
-        let (length, limit) = (
-            stream.length()? + added,
-            self.limit.unwrap_or(DEFAULT_ENTRIES),
-        );
+        let length = stream.length()? + added;
+        let limit = self.limit.unwrap_or(DEFAULT_ENTRIES);
         let (last, count) = match self.threshold {
             Threshold::MaxLength(most) => (Id::MAX, length.saturating_sub(most).min(limit)),
             Threshold::MinId(least) => (least.previous().unwrap_or_default(), limit),

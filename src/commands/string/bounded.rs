@@ -201,10 +201,8 @@ impl<'a> Options<'a> {
 }
 
 pub(super) fn increx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (key, options) = (
-        argv.get(1).unwrap_or_default(),
-        Options::parse(Args::new(argv, 2))?,
-    );
+    let key = argv.get(1).unwrap_or_default();
+    let options = Options::parse(Args::new(argv, 2))?;
     match options.step.unwrap_or(Step::Integer(1)) {
         Step::Integer(by) => options.add_integer(context, key, by),
         Step::Float(by) => options.add_float(context, key, by),

@@ -16,10 +16,8 @@ fn length(context: &mut Context<'_>, key: &[u8]) -> Result<usize, CommandError> 
 }
 
 pub(super) fn append(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (key, suffix) = (
-        argv.get(1).unwrap_or_default(),
-        argv.get(2).unwrap_or_default(),
-    );
+    let key = argv.get(1).unwrap_or_default();
+    let suffix = argv.get(2).unwrap_or_default();
     let before = length(context, key)?;
     let end = string::end(before, suffix.len(), context.longest_string()).map_err(text)?;
     context.room().check_growth(before, end)?;
@@ -79,10 +77,8 @@ pub(super) fn decrby(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn incrbyfloat(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let (key, by) = (
-        argv.get(1).unwrap_or_default(),
-        argv.get(2).unwrap_or_default(),
-    );
+    let key = argv.get(1).unwrap_or_default();
+    let by = argv.get(2).unwrap_or_default();
     let sum = {
         let shown = context.keys.get(key)?;
         float::increment_by_float(shown.map_or(b"0", |shown| shown.value), by).map_err(text)?

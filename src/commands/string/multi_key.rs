@@ -51,10 +51,8 @@ pub(super) fn msetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if 2 + words > argv.len() {
         return Err(CommandError::Syntax);
     }
-    let (pairs, options) = (
-        argv.from(2).first(words),
-        parse_options(Args::new(argv, 2 + words))?,
-    );
+    let pairs = argv.from(2).first(words);
+    let options = parse_options(Args::new(argv, 2 + words))?;
     if options.get || options.expected.is_some() {
         return Err(CommandError::Syntax);
     }

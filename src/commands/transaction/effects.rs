@@ -20,8 +20,8 @@ pub(crate) struct ReplayRoom {
     out: Vec<u8>,
 }
 
-/// Applies effects whose keys are locked and loaded. `then` is the transaction's clock reading. `finish` runs afterwards,
-/// under the same lock, and gets the replies of the replayed commands.
+/// Applies effects whose keys are locked and loaded. `then` is the transaction's clock reading. `finish` runs
+/// afterwards, under the same lock, and gets the replies of the replayed commands.
 pub(crate) fn apply_effects<'e, 'a, T>(
     node: &'a Node,
     stats: &'a WorkerStats,
@@ -46,10 +46,8 @@ pub(crate) fn apply_effects<'e, 'a, T>(
     };
     for (effect, applier) in effects {
         context.keys.now = effect.time(then, now);
-        let (name, silent_writes) = (
-            select(&mut context.keys, &effect.key),
-            context.keys.stage.command.silent_writes,
-        );
+        let name = select(&mut context.keys, &effect.key);
+        let silent_writes = context.keys.stage.command.silent_writes;
         // A replayed command may only read.
         let replaces_expired = !effect.existed && !effect.replays();
         inject!(Wrong::OverwriteHidesExpiry, replaces_expired = false);

@@ -70,10 +70,8 @@ impl RepairDriver {
             return self.gc.barrier.set(BarrierState::Idle { since_ms: now_ms });
         };
         self.gc.barrier.set(BarrierState::Running);
-        let (this, within) = (
-            Rc::clone(self),
-            Duration::from_millis(routing.request_timeout_ms),
-        );
+        let this = Rc::clone(self);
+        let within = Duration::from_millis(routing.request_timeout_ms);
         task::local("horizon", async move {
             let is_delivered = Barrier(&this.worker).is_on_reachable_owners(within).await;
             let node = &this.worker.node;

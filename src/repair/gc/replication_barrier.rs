@@ -65,10 +65,8 @@ async fn run_barrier(worker: &Worker, before: Option<Hlc>) -> Option<Hlc> {
     let within = Duration::from_millis(node.routing().request_timeout_ms);
     // A restarted node reports no hints only because it has lost them. A node that has not released
     // a moved partition has old values, and may own it again. `Complete` rules out both.
-    let (barrier, abandoned) = (
-        Barrier(worker),
-        LedgerScan::of(node).abandoned_reservations(),
-    );
+    let barrier = Barrier(worker);
+    let abandoned = LedgerScan::of(node).abandoned_reservations();
     let is_everywhere =
         barrier.is_everywhere(within).await && barrier.all_reached(Level::Complete, within).await;
     if !is_everywhere || !all_there() {

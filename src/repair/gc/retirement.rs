@@ -195,10 +195,8 @@ impl RepairDriver {
             node.record_job(Job::Retirement.with(known.id), &answer);
             census.insert(known.id, answer.ok()?);
         }
-        let (barrier, within) = (
-            Barrier(&self.worker),
-            Duration::from_millis(routing.request_timeout_ms),
-        );
+        let barrier = Barrier(&self.worker);
+        let within = Duration::from_millis(routing.request_timeout_ms);
         if is_planted(Wrong::UnreachableIsDead) {
             return self.is_stable(routing).then_some(census);
         }

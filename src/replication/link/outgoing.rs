@@ -203,10 +203,8 @@ impl Link {
             return;
         }
         let origin = self.origin.filter(|_| has_write).map(u64::to_le_bytes);
-        let (kind, extensions) = (
-            FrameKind::COMMAND,
-            extensions(clock.as_ref(), origin.as_ref()),
-        );
+        let kind = FrameKind::COMMAND;
+        let extensions = extensions(clock.as_ref(), origin.as_ref());
         if self.commands.pending_bytes() > FRAME_BYTES_MAX
             && let Some(body) = self.commands.take_pending()
         {
@@ -236,10 +234,8 @@ impl Link {
         let origin = self.origin.map(u64::to_le_bytes);
         for (due_us, body) in self.dates.undated.drain(..) {
             let clock = reading.estimate(due_us).unwrap_or(0).to_le_bytes();
-            let (kind, extensions) = (
-                FrameKind::COMMAND,
-                extensions(Some(&clock), origin.as_ref()),
-            );
+            let kind = FrameKind::COMMAND;
+            let extensions = extensions(Some(&clock), origin.as_ref());
             let header = Header { kind, ..*header };
             self.long.put(&header, &extensions, body, &mut self.out);
         }

@@ -50,9 +50,8 @@ impl Seat<'_> {
         router: &mut Router<'_>,
         has_intent: bool,
     ) -> Option<Result<Answer, Wait>> {
-        let (partition, retry) = (state.partition, |error: &str| {
-            Some(Ok(Answer::retry(error)))
-        });
+        let partition = state.partition;
+        let retry = |error: &str| Some(Ok(Answer::retry(error)));
         if !self.terms.is_strong {
             return if self.uses_strong_key(&state.step) {
                 retry(STRONG_KEY)

@@ -124,10 +124,8 @@ impl Probe {
         let [scale, error, norm] = widened(scaling);
         let [own_scale, own_error, own_norm] = widened(self.rounded.scaling);
         let product = f64::from(product(&self.rounded.levels, code)) * scale * own_scale;
-        let (norms, error) = (
-            norm * own_norm,
-            (own_norm + own_error) * error + own_error * norm,
-        );
+        let norms = norm * own_norm;
+        let error = (own_norm + own_error) * error + own_error * norm;
         let (distance, margin) = match self.metric {
             Metric::SquaredEuclidean => {
                 let squares = norm * norm + own_norm * own_norm;

@@ -182,10 +182,8 @@ impl<'a> Remover<'a> {
             let write_batch = &mut *worker.write_batch.borrow_mut();
             let plane = &mut *worker.plane.borrow_mut();
             plane.refresh(write_batch);
-            let (mut router, quorum) = (
-                Router::new(plane, &mut pending),
-                RemovalQuorum::reachable(node),
-            );
+            let mut router = Router::new(plane, &mut pending);
+            let quorum = RemovalQuorum::reachable(node);
             awaited.retain(|key| {
                 let mut locked =
                     Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);

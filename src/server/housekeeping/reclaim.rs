@@ -36,10 +36,8 @@ pub(super) async fn reclaim(worker: &Worker, now: WallMs, tombstones: Tombstones
             .as_ref()
             .is_none_or(|it| it.may_remove().is_ok())
     };
-    let (mut is_expiring, mut is_collecting) = (
-        !node.is_paused(),
-        tombstones == Tombstones::Collect && has_room(),
-    );
+    let mut is_expiring = !node.is_paused();
+    let mut is_collecting = tombstones == Tombstones::Collect && has_room();
     let mut checked = 0;
     for _ in 0..CHUNKS_MAX {
         is_expiring = is_expiring && expire_chunk(worker, now).await >= CHUNK_KEYS;

@@ -69,10 +69,8 @@ pub(crate) async fn send(sub: &mut Subrequests<'_>) -> Result<(), String> {
         batch: FIRST_BATCH,
         has_documents: sub.worker.node.has_documents() && !sub.session.snapshot.wants_no_documents,
     };
-    let (written, client) = (
-        write_all(sub, &mut snapshot, instant).await,
-        sub.session.handle.id,
-    );
+    let written = write_all(sub, &mut snapshot, instant).await;
+    let client = sub.session.handle.id;
     let (mut file, keys_with_siblings) = (snapshot.file, snapshot.keys_with_siblings);
     match &written {
         Ok(()) => {

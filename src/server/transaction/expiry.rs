@@ -39,13 +39,11 @@ pub(in crate::server) fn expire_strong_keys(worker: &Rc<Worker>) {
 async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
     let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     // The plan's time stays zero, so that its effects find the expired data.
-    let (mut plan, mut events) = (
-        Plan {
-            is_strong: true,
-            ..Plan::default()
-        },
-        Vec::new(),
-    );
+    let mut plan = Plan {
+        is_strong: true,
+        ..Plan::default()
+    };
+    let mut events = Vec::new();
     for key in keys {
         let Some((fingerprint, expired)) = inspect(worker, key, FIELDS_MAX / keys.len()) else {
             continue;

@@ -37,10 +37,8 @@ type Entries = Vec<(Branch, Entry)>;
 /// Runs for as long as the worker lives.
 pub(in crate::server) async fn recover(worker: Rc<Worker>) {
     let node = &worker.node;
-    let (transactions, recovery) = (
-        &node.transactions,
-        Rc::new(RefCell::new(Recovery::default())),
-    );
+    let transactions = &node.transactions;
+    let recovery = Rc::new(RefCell::new(Recovery::default()));
     let upkeep = Rc::new(Upkeep::default());
     let mut bases = BaseUpkeep::default();
     loop {

@@ -60,10 +60,8 @@ pub(super) async fn carry_out(
         let only_removes =
             !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
         let wrote = {
-            let (write_batch, plane) = (
-                &mut *worker.write_batch.borrow_mut(),
-                &mut *worker.plane.borrow_mut(),
-            );
+            let write_batch = &mut *worker.write_batch.borrow_mut();
+            let plane = &mut *worker.plane.borrow_mut();
             plane.refresh(write_batch);
             let writes = write_batch.writes;
             for (index, one) in all

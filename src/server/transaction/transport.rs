@@ -56,10 +56,8 @@ async fn relay(
     steps: Steps,
     Relayed { deadline_us, id }: Relayed,
 ) -> Answers {
-    let (mut answers, mut pending) = (
-        Answers::with_capacity(steps.len()),
-        PendingReplies::default(),
-    );
+    let mut answers = Answers::with_capacity(steps.len());
+    let mut pending = PendingReplies::default();
     let (mut here, mut asked) = (Steps::new(), Vec::new());
     let id = id.filter(|_| steps.len() == 1);
     let mut time_limit = Duration::ZERO;

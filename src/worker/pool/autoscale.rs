@@ -27,10 +27,8 @@ impl Rate {
 
     /// Whether this rate is at least 90 % of the other.
     fn is_about(&self, other: &Self) -> bool {
-        let (ours, theirs) = (
-            self.commands.saturating_mul(u64::from(other.steps)),
-            other.commands.saturating_mul(u64::from(self.steps)),
-        );
+        let ours = self.commands.saturating_mul(u64::from(other.steps));
+        let theirs = other.commands.saturating_mul(u64::from(self.steps));
         ours.saturating_mul(10) >= theirs.saturating_mul(9)
     }
 }

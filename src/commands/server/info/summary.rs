@@ -18,10 +18,8 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         .iter()
         .filter_map(Noticed::ahead_ms)
         .chain([node.clock.machine_ahead_ms()]);
-    let (reads, writes) = (
-        node.stats.sum(|worker| &worker.ran_reads),
-        node.stats.sum(|worker| &worker.ran_writes),
-    );
+    let reads = node.stats.sum(|worker| &worker.ran_reads);
+    let writes = node.stats.sum(|worker| &worker.ran_writes);
     // Count only the commands of this node's own clients.
     let here = (reads + writes).saturating_sub(peers.served.load(Relaxed));
     let local_pct = (100 * here).checked_div(here + peers.forwarded.load(Relaxed));

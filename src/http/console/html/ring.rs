@@ -207,10 +207,8 @@ fn partitions(report: &Ring, selection: &Selection, palette: &Palette<'_>) -> Ma
 }
 
 fn staged(report: &Ring, plan: &Plan, palette: &Palette<'_>) -> Markup {
-    let (before, after) = (
-        owners(&report.partitions),
-        owners_after(&report.partitions, plan),
-    );
+    let before = owners(&report.partitions);
+    let after = owners_after(&report.partitions, plan);
     let state = |(old, new)| {
         if old == new {
             ("plain", "stays")

@@ -116,10 +116,8 @@ impl Attempt {
         } else {
             return None;
         };
-        let (guessed, replica) = (
-            unlocked.iter().map(|it| &it.key),
-            workspace.replica.as_ref(),
-        );
+        let guessed = unlocked.iter().map(|it| &it.key);
+        let replica = workspace.replica.as_ref();
         // Only the seat knows which run of a stream it may continue.
         let is_checkable = |key: &Key| {
             let at = || self.worker.node.keyspace.partition_of(&key.name);

@@ -88,7 +88,8 @@ impl Observers {
         true
     }
 
-    /// Takes the pin from the attempt and its remaining jobs. Those that have committed keep it until they have published.
+    /// Takes the pin from the attempt and its remaining jobs. Those that have committed keep it until they have
+    /// published.
     pub(super) fn unpin(&mut self, jobs: &mut [Queued]) -> Option<Arc<ChannelPin>> {
         jobs.iter_mut().for_each(|it| it.pin = None);
         self.place = None;
@@ -153,10 +154,8 @@ pub(super) async fn count_remote_subscribers(
     if counts.is_empty() {
         return counts;
     }
-    let (call, mut calls) = (
-        rpc::Audience::call(&counts.keys().cloned().collect()),
-        Calls::new(),
-    );
+    let call = rpc::Audience::call(&counts.keys().cloned().collect());
+    let mut calls = Calls::new();
     let nodes = worker.plane.borrow().publish_targets();
     for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
         calls.send(worker, to, &call);

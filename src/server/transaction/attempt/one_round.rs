@@ -153,8 +153,8 @@ impl Attempt {
         });
         for inquiries in 0_u32.. {
             for (at, answer) in answers {
-                let (has_writes, refusal) =
-                    (unknown.remove(&at).is_some(), self.refusal_in(at, answer));
+                let has_writes = unknown.remove(&at).is_some();
+                let refusal = self.refusal_in(at, answer);
                 for one in proposed.remove(&at).unwrap_or_default() {
                     if refusal.is_some() {
                         self.avoid_guesses(one.queued.keys.iter());
@@ -252,9 +252,8 @@ impl Attempt {
                 denyoom: complete.denyoom,
             },
         };
-        let (mut all, at) = (BTreeMap::new(), |key: &Key| {
-            node.keyspace.partition_of(&key.name)
-        });
+        let mut all = BTreeMap::new();
+        let at = |key: &Key| node.keyspace.partition_of(&key.name);
         for (at, guesses) in self.take_guesses(&mut workspace, unlocked) {
             all.insert(
                 at,

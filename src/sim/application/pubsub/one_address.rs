@@ -239,10 +239,8 @@ impl Balancer {
 
     /// Sends one message through a node that the balancer has not chosen.
     async fn publish_beside(self: Rc<Self>, node: Host) {
-        let (run, text) = (
-            &self.clients.run,
-            "stray".to_owned() + &simulated_ms().to_string(),
-        );
+        let run = &self.clients.run;
+        let text = "stray".to_owned() + &simulated_ms().to_string();
         run.cluster.wait_ms(5).await;
         let (sent_ms, command) = (simulated_ms(), format!("PUBLISH news {text}"));
         let is_acknowledged = tokio::select! {
