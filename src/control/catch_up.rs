@@ -43,11 +43,8 @@ impl Control {
         match catch_up.poll(self.now(), self.gossip.state(), &self.up) {
             Step::Send(digests) => {
                 for (to, digest) in digests {
-                    self.send(
-                        to,
-                        FrameKind::GOSSIP,
-                        &gossip_bytes(&Message::Digest(digest)),
-                    );
+                    let body = gossip_bytes(&Message::Digest(digest));
+                    self.send(to, FrameKind::GOSSIP, &body);
                 }
                 self.catch_up = Some((catch_up, done));
                 return;

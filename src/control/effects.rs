@@ -63,12 +63,8 @@ impl Control {
                 }
                 GossipEffect::SendSeed { address, message } => {
                     let body = gossip_bytes(&message);
-                    super::seed_gossip::gossip_with_seed(
-                        &self.node,
-                        address,
-                        body,
-                        self.events.clone(),
-                    );
+                    let events = self.events.clone();
+                    super::seed_gossip::gossip_with_seed(&self.node, address, body, events);
                 }
                 GossipEffect::MembersChanged(_) => members = true,
                 GossipEffect::FactsChanged(names) => {

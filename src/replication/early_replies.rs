@@ -12,6 +12,7 @@ use super::codec::{Outcome, put_answer};
 use super::link::in_flight::Answered;
 use super::link::request_age::CLOCK;
 use super::pipeline::Waits;
+use super::quorum::write::Copies;
 use super::{DataPlane, ForwardedRequest, PendingReplies};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::peer::FrameKind;
@@ -55,13 +56,12 @@ impl DataPlane {
         out: &mut Vec<u8>,
     ) {
         let peer = self.view.index_of(peer);
+        let goes_to_peer = |copies: &Copies| copies.sent.iter().any(|(to, _)| Some(*to) == peer);
         let mut body = Vec::new();
         for item in &pending.items {
             if let Waits::Written { copies, wanted } = &item.waits
                 && (wanted.w, wanted.dw) == (2, 0)
-                && copies
-                    .iter()
-                    .all(|one| one.sent.iter().any(|(to, _)| Some(*to) == peer))
+                && copies.iter().all(goes_to_peer)
                 && let Some(request) = requests.get(item.span.asked_from)
                 && request.id.is_some()
                 && !request.passed_on
@@ -71,13 +71,9 @@ impl DataPlane {
         }
         if !body.is_empty() {
             let clock = self.node.mono_us().to_le_bytes();
-            put_extended(
-                &self.header(),
-                FrameKind::ANSWER,
-                &[(CLOCK, clock.as_slice())],
-                out,
-                |out| out.append(&mut body),
-            );
+            let extensions = &[(CLOCK, clock.as_slice())];
+            let put_body = |out: &mut Vec<u8>| out.append(&mut body);
+            put_extended(&self.header(), FrameKind::ANSWER, extensions, out, put_body);
         }
     }
 

@@ -126,12 +126,9 @@ impl DataPlane {
         if !routing.is_local(&node.keyspace, &due.key, None) {
             return grace_ms;
         }
-        node.replication.zone_lag.wants_arrivals.notify_one();
-        let received_until_ms = node
-            .replication
-            .zone_lag
-            .received_until_ms
-            .load(Ordering::Relaxed);
+        let zone_lag = &node.replication.zone_lag;
+        zone_lag.wants_arrivals.notify_one();
+        let received_until_ms = zone_lag.received_until_ms.load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
         if routing.reaches_every_zone(due.partition) && node.mono_ms() >= rerouted_ms + grace_ms {

@@ -356,15 +356,13 @@ impl PendingReplies {
                     .advance(plane, timed_out, is_late, || {
                         self.order.has_unlisted_write || precedes_write(later)
                     })
-                    .map(|it| self.order.order_read(read.partitions(), it)),
+                    .map(|it| self.order.adjust_read(read.partitions(), it)),
                 Waits::Majority(write) => write.advance(plane, timed_out),
-                Waits::Votes(votes) => votes
-                    .advance(
-                        plane,
-                        timed_out,
-                        later.iter_mut().filter_map(|it| it.waits.votes_mut()),
-                    )
-                    .map(|it| self.order.order_read(std::iter::once(votes.partition), it)),
+                Waits::Votes(votes) => {
+                    let later = later.iter_mut().filter_map(|it| it.waits.votes_mut());
+                    let settled = votes.advance(plane, timed_out, later);
+                    settled.map(|it| self.order.adjust_read(std::iter::once(votes.partition), it))
+                }
                 Waits::Consult(asked) => asked.advance(plane, timed_out).then_some(Settled::Final),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, timed_out),
                 Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
@@ -377,19 +375,12 @@ impl PendingReplies {
                 Waits::Unlogged => Some(Settled::Error(LOG_FAILED.to_owned())),
                 Waits::Sent(sent) => {
                     let is_exec = item.asked.unit.is_some();
-                    sent.advance(
-                        plane,
-                        &self.order,
-                        &mut self.overtime,
-                        is_exec,
-                        timed_out,
-                        &mut is_lost,
-                    )
-                    .map(|it| {
-                        self.order
-                            .order_forwarded(sent.write, sent.number, &sent.partitions, it)
-                    })
-                    .map(|it| forwarded::bound_reply(it, &mut self.gathered))
+                    let (order, overtime) = (&mut self.order, &mut self.overtime);
+                    sent.advance(plane, order, overtime, is_exec, timed_out, &mut is_lost)
+                        .map(|it| {
+                            order.adjust_forwarded(sent.write, sent.number, &sent.partitions, it)
+                        })
+                        .map(|it| forwarded::bound_reply(it, &mut self.gathered))
                 }
             };
             let Some(mut settled) = settled else {

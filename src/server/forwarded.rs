@@ -200,12 +200,8 @@ impl Forwarded {
         let mut add_next = || {
             let request = requests.next().filter(|_| !batch.is_full())?;
             if !request.inner {
-                add_cold_keys(
-                    &mut batch,
-                    request.database,
-                    request.words.argv(),
-                    |_, _| true,
-                );
+                let argv = request.words.argv();
+                add_cold_keys(&mut batch, request.database, argv, |_, _| true);
             }
             Some(())
         };

@@ -53,14 +53,11 @@ pub(super) async fn find(worker: &Worker, lost: &[LostWrite], deadline: Instant)
     let mut findings = BTreeMap::new();
     for seat in seats {
         let writes: Vec<&LostWrite> = lost.iter().filter(|write| write.seat == seat).collect();
+        let seat_id = worker.node.routing().node(seat).map(|known| known.id);
         let search = Search {
             worker,
             seat,
-            seat_id: worker
-                .node
-                .routing()
-                .node(seat)
-                .map_or(NodeId(0), |known| known.id),
+            seat_id: seat_id.unwrap_or(NodeId(0)),
             sent_us: writes.first().map_or(0, |write| write.tracer.sent_us),
             deadline,
         };
@@ -192,12 +189,8 @@ impl Search<'_> {
                 Verdict::Unknown => {}
             }
         }
-        let actor = self
-            .worker
-            .node
-            .replication
-            .receipts
-            .actor_at(self.seat_id, self.sent_us);
+        let receipts = &self.worker.node.replication.receipts;
+        let actor = receipts.actor_at(self.seat_id, self.sent_us);
         let finding = match (reply, actor) {
             (Some(report), _) if held == write.partitions.len() => {
                 Finding::Reply(report.reply.clone())

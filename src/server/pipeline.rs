@@ -260,11 +260,7 @@ impl Pipeline {
         lookahead.forget();
         loop {
             let (_, rest) = self.input.split_at(self.executed);
-            let Due {
-                argv,
-                consumed,
-                place,
-            } = if let Some(due) = lookahead.next(rest) {
+            let due = if let Some(due) = lookahead.next(rest) {
                 due
             } else {
                 let consumed = match self.read_request(session, &limits) {
@@ -288,6 +284,7 @@ impl Pipeline {
                     place,
                 }
             };
+            let Due { argv, consumed, .. } = due;
             if argv.is_empty() {
                 self.executed += consumed;
                 continue;
@@ -301,7 +298,7 @@ impl Pipeline {
             }
             let (start, writes_before) = (self.output.len(), dispatch.stage.writes);
             let (once, database) = (session.quorum_once, session.database);
-            let ended = dispatch.execute_placed(session, (argv, place), &mut self.output);
+            let ended = dispatch.execute_placed(session, (argv, due.place), &mut self.output);
             let span = Span {
                 from: start,
                 to: self.output.len(),

@@ -175,14 +175,8 @@ pub(in crate::commands) fn check_prefixes(
         return Ok(());
     };
     let index = argv.get(1).unwrap_or_default();
-    record(
-        node,
-        session,
-        Reason::Key,
-        Origin::Client,
-        name.as_bytes(),
-        index,
-    );
+    let user = name.as_bytes();
+    record(node, session, Reason::Key, Origin::Client, user, index);
     Err("NOPERM No permissions to access all keys of this index".to_owned())
 }
 

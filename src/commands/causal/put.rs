@@ -70,13 +70,8 @@ pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         None if keeps_ttl => context.keys.kept_expiry(key)?,
         None => context.keys.policy_expiry(key),
     };
-    let flow = supersede(
-        context,
-        key,
-        token,
-        NewVersion::Value(value, expiry),
-        returns,
-    )?;
+    let version = NewVersion::Value(value, expiry);
+    let flow = supersede(context, key, token, version, returns)?;
     context.notify_set(key, keeps_ttl);
     Ok(flow)
 }

@@ -30,12 +30,8 @@ pub(super) fn decode_token(
             .unwrap_or_else(|| keyspace.actors.intern(actor))
     };
     decode_context(token, context.keys.database, key, &secret, intern).map_err(|error| {
-        context
-            .node
-            .keyspace
-            .sums
-            .contexts_rejected
-            .fetch_add(1, Relaxed);
+        let rejected = &context.node.keyspace.sums.contexts_rejected;
+        rejected.fetch_add(1, Relaxed);
         CommandError::from(format!("BADCTX {error}"))
     })
 }

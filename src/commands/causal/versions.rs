@@ -99,12 +99,8 @@ fn describe_version(
     value: Option<&[u8]>,
 ) {
     let now = context.keys.now;
-    let actor = context
-        .keys
-        .keyspace()
-        .actors
-        .read()
-        .actor(version.dot.actor);
+    let actors = &context.keys.keyspace().actors;
+    let actor = actors.read().actor(version.dot.actor);
     let actor = actor.map_or_else(String::new, |actor| actor.to_string());
     let live = version.is_live(now);
     let ttl = match version.expires(kind) {

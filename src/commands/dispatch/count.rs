@@ -209,10 +209,8 @@ pub(crate) fn report_calls(
         // A script that fails with the error of its command counts once.
         let is_passed_on = |error: &&String| {
             let inner = calls.iter().filter(|it| it.is_from_script);
-            !call.is_from_script
-                && inner
-                    .filter_map(|it| it.error.as_ref())
-                    .any(|it| error.starts_with(it))
+            let mut errors = inner.filter_map(|it| it.error.as_ref());
+            !call.is_from_script && errors.any(|it| error.starts_with(it))
         };
         if let Some(error) = call.error.as_ref().filter(|it| !is_passed_on(it)) {
             node.stats.error(error);
@@ -225,13 +223,8 @@ pub(crate) fn report_calls(
             continue;
         }
         count_call(stats, call.command);
-        time_call(
-            stats,
-            session,
-            call.command,
-            call.nanos,
-            call.error.is_some(),
-        );
+        let failed = call.error.is_some();
+        time_call(stats, session, call.command, call.nanos, failed);
         if let Some(words) = &call.words {
             let database = std::mem::replace(&mut session.database, call.database);
             session.script_since_us = Some(0);

@@ -110,11 +110,8 @@ fn prefetch_elements(collection: &Collection, kind: Kind, at: usize, calls: &[Ar
         .iter()
         .filter_map(|call| call.get(if is_sorted { call.len() - 1 } else { at }));
     let scored = calls.iter().filter(|call| is_sorted && call.len() > 3);
-    collection.prefetch(
-        kind,
-        names,
-        scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?)),
-    );
+    let scores = scored.filter_map(|call| parse_f64(call.get(call.len() - 2)?));
+    collection.prefetch(kind, names, scores);
 }
 
 /// Whether it is a command such as SET with EX, EXPIRE or DEL. A plain SET rarely meets a TTL, and the writes of

@@ -58,12 +58,8 @@ pub(super) fn hscan(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         scanned(&mut context.reply, 0, hash.iter(), &options);
     } else {
         let step = hash.scan(cursor, options.count);
-        scanned(
-            &mut context.reply,
-            step.cursor,
-            hash.range(step.ranks),
-            &options,
-        );
+        let fields = hash.range(step.ranks);
+        scanned(&mut context.reply, step.cursor, fields, &options);
     }
     Ok(Flow::Done)
 }

@@ -61,11 +61,8 @@ fn read_one(lua: &Lua, left: &mut &[u8]) -> mlua::Result<Value> {
         (Some(b'('), _) => said("big_number"),
         (Some(b','), _) => {
             let digits = String::from_utf8_lossy(line);
-            wrapped(
-                lua,
-                "double",
-                Value::Number(digits.parse().unwrap_or(f64::NAN)),
-            )
+            let number = Value::Number(digits.parse().unwrap_or(f64::NAN));
+            wrapped(lua, "double", number)
         }
         (Some(b'='), Ok(length)) => {
             let Some(([format @ .., _], text)) = take_bulk(left, length)?.split_first_chunk::<4>()

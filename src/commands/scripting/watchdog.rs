@@ -138,12 +138,8 @@ impl<'a> Watchdog<'a> {
     fn list(&self) -> &LongScript {
         self.listed.get_or_init(|| {
             let worker = WORKER.get().map(|(number, _)| number);
-            let script = LongScript::new(
-                self.began,
-                worker,
-                self.held.clone(),
-                self.has_written.get(),
-            );
+            let wrote = self.has_written.get();
+            let script = LongScript::new(self.began, worker, self.held.clone(), wrote);
             self.node.keyspace.long_scripts.add(script)
         })
     }

@@ -294,13 +294,8 @@ fn replace_totals(change: &mut Change<'_, '_>, header: Header) -> Read<()> {
         .filter(|(_, group)| group.last_delivered > header.last);
     let ahead: Vec<_> = ahead.map(|(name, group)| (name.to_vec(), group)).collect();
     for (name, group) in ahead {
-        let group = moved(
-            change,
-            &name,
-            &group,
-            group.last_delivered,
-            group.entries_read,
-        );
+        let last = group.last_delivered;
+        let group = moved(change, &name, &group, last, group.entries_read);
         change.put_encoded(&name::group(&name), group.encode());
     }
     for (number, mut run) in runs {

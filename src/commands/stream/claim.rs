@@ -110,13 +110,8 @@ impl<'a> Claim<'a> {
             .stream()
             .consumer(group.name, self.consumer)
             .is_none();
-        touch(
-            &mut change,
-            group.name,
-            self.consumer,
-            self.now_ms,
-            !claimed.is_empty(),
-        );
+        let active = !claimed.is_empty();
+        touch(&mut change, group.name, self.consumer, self.now_ms, active);
         group.close(&mut change);
         is_new
     }

@@ -54,11 +54,8 @@ fn text(reply: &mut Reply<'_>, name: &str, value: &[u8]) {
 
 fn write_position(reply: &mut Reply<'_>, stream: Stream<'_>, group: &Group) -> Read<()> {
     text(reply, "last-delivered-id", &group.last_delivered.text());
-    number(
-        reply,
-        "entries-read",
-        group.entries_read.map(|read| read as i64),
-    );
+    let read = group.entries_read.map(|read| read as i64);
+    number(reply, "entries-read", read);
     number(reply, "lag", group.lag(stream)?);
     Ok(())
 }
@@ -80,11 +77,8 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     for (name, Consumer { seen_ms, active_ms }) in stream.consumers(name) {
         reply.map(4);
         text(reply, "name", name);
-        count(
-            reply,
-            "pending",
-            counts.consumers.get(name).copied().unwrap_or(0),
-        );
+        let pending = counts.consumers.get(name).copied().unwrap_or(0);
+        count(reply, "pending", pending);
         number(reply, "idle", Some(since(now_ms, seen_ms)));
         number(
             reply,
@@ -115,11 +109,8 @@ pub(super) fn xinfo_groups(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         reply.map(6);
         text(reply, "name", name);
         count(reply, "consumers", stream.consumers(name).count());
-        count(
-            reply,
-            "pending",
-            stream.pending_counts((name, &group)).total,
-        );
+        let pending = stream.pending_counts((name, &group)).total;
+        count(reply, "pending", pending);
         write_position(reply, stream, &group)?;
     }
     Ok(Flow::Done)
@@ -248,11 +239,8 @@ fn write_full_group(
         reply.map(5);
         text(reply, "name", name);
         number(reply, "seen-time", Some(seen_ms as i64));
-        number(
-            reply,
-            "active-time",
-            Some(if active_ms == 0 { -1 } else { active_ms as i64 }),
-        );
+        let active = Some(if active_ms == 0 { -1 } else { active_ms as i64 });
+        number(reply, "active-time", active);
         write_pending(reply, &pending, false);
     }
     Ok(())

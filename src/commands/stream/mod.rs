@@ -120,19 +120,13 @@ fn quoting(parts: [&str; 3], first: &[u8], second: &[u8]) -> CommandError {
 }
 
 fn no_key_or_group(key: &[u8], group: &[u8]) -> CommandError {
-    quoting(
-        ["NOGROUP No such key '", "' or consumer group '", "'"],
-        key,
-        group,
-    )
+    let parts = ["NOGROUP No such key '", "' or consumer group '", "'"];
+    quoting(parts, key, group)
 }
 
 fn no_group(key: &[u8], group: &[u8]) -> CommandError {
-    quoting(
-        ["NOGROUP No such consumer group '", "' for key name '", "'"],
-        group,
-        key,
-    )
+    let parts = ["NOGROUP No such consumer group '", "' for key name '", "'"];
+    quoting(parts, group, key)
 }
 
 fn write_entry(reply: &mut Reply<'_>, entry: &Entry) {

@@ -420,13 +420,8 @@ impl GroupRead<'_, '_, '_> {
                 .is_some_and(|it| is_fresh(it.seen_ms));
         let is_active = self.request.is_acknowledged && !entries.is_empty();
         if !is_quiet {
-            touch(
-                self.change,
-                name,
-                consumer,
-                self.now_ms,
-                is_active || !claimed.is_empty(),
-            );
+            let active = is_active || !claimed.is_empty();
+            touch(self.change, name, consumer, self.now_ms, active);
         }
         for (entry, pending) in &claimed {
             self.redeliver(entry, pending);

@@ -168,12 +168,8 @@ impl<'a> Options<'a> {
     }
 
     fn add_float(&self, context: &mut Context<'_>, key: &[u8], by: LongDouble) -> Outcome {
-        let (lower, upper) = self.bounds(
-            LongDouble::MAX.negated(),
-            LongDouble::MAX,
-            LongDouble::parse,
-            A_FLOAT,
-        )?;
+        let least = LongDouble::MAX.negated();
+        let (lower, upper) = self.bounds(least, LongDouble::MAX, LongDouble::parse, A_FLOAT)?;
         let deadline = self.deadline(context.keys.now)?;
         let text = context.keys.get(key)?.map_or(&b"0"[..], |it| it.value);
         let old = LongDouble::parse(text).ok_or(CommandError::NotFloat)?;

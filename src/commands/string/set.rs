@@ -173,11 +173,10 @@ pub(super) fn getdel(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let key = argv.get(1).unwrap_or_default();
     if let Some(shown) = context.keys.get(key)? {
         context.reply.bulk(shown.value);
+        context.keys.delete(key)?;
     } else {
         context.reply.null();
-        return Ok(Flow::Done);
     }
-    context.keys.delete(key)?;
     Ok(Flow::Done)
 }
 
@@ -209,13 +208,12 @@ pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if persist || deadline.is_some_and(|at| at > context.keys.now) {
         context.check_new_ttl(key)?;
     }
-    let had_deadline = if let Some(shown) = context.keys.get(key)? {
-        context.reply.bulk(shown.value);
-        shown.expiry.is_some()
-    } else {
+    let Some(shown) = context.keys.get(key)? else {
         context.reply.null();
         return Ok(Flow::Done);
     };
+    context.reply.bulk(shown.value);
+    let had_deadline = shown.expiry.is_some();
     match deadline {
         Some(at) if at <= context.keys.now => {
             context.keys.delete(key)?;

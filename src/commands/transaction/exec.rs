@@ -49,10 +49,7 @@ fn run_unit<E: Elsewhere>(
         return Ended::Replied;
     };
     if queue.aborted {
-        session.watched.clear();
-        Reply::new(out, session.protocol)
-            .error("EXECABORT Transaction discarded because of previous errors.");
-        return Ended::Replied;
+        return discard(session, "of previous errors.", out);
     }
     let planned: Vec<_> = queue
         .commands
@@ -61,10 +58,7 @@ fn run_unit<E: Elsewhere>(
         .collect();
     if planned.len() < queue.commands.len() {
         // A node of a later release has forwarded the transaction.
-        session.watched.clear();
-        Reply::new(out, session.protocol)
-            .error("EXECABORT Transaction discarded because its seat lacks one of its commands.");
-        return Ended::Replied;
+        return discard(session, "its seat lacks one of its commands.", out);
     }
     // The writes are committed together, so the first one checks that there is room for all.
     let mut length: usize = planned.iter().map(|(_, argv)| argv.span()).sum();
@@ -77,10 +71,7 @@ fn run_unit<E: Elsewhere>(
             .err()
     });
     if let Some(error) = refused {
-        session.watched.clear();
-        let text = format!("EXECABORT Transaction discarded because of: {error}");
-        Reply::new(out, session.protocol).error(&text);
-        return Ended::Replied;
+        return discard(session, &format!("of: {error}"), out);
     }
     for (_, argv) in planned.iter().filter(|(command, _)| command.write) {
         copy_ahead(dispatch.stage, *argv);
@@ -115,7 +106,7 @@ fn run_unit<E: Elsewhere>(
         error.write(&mut Reply::new(out, session.protocol));
         return Ended::Replied;
     }
-    if !unchanged(&mut locked, session) {
+    if !are_watched_keys_unchanged(&mut locked, session) {
         session.watched.clear();
         Reply::new(out, session.protocol).null_array();
         return Ended::Replied;
@@ -139,6 +130,14 @@ fn run_unit<E: Elsewhere>(
         elsewhere.keep(queue, watched);
     }
     ended
+}
+
+/// Ends an EXEC that has run nothing. `reason` continues the error after "because".
+fn discard(session: &mut Session, reason: &str, out: &mut Vec<u8>) -> Ended {
+    session.watched.clear();
+    let text = format!("EXECABORT Transaction discarded because {reason}");
+    Reply::new(out, session.protocol).error(&text);
+    Ended::Replied
 }
 
 /// Locks the partitions of the queued and the watched keys.
@@ -286,7 +285,7 @@ fn first_cold(
     cold
 }
 
-fn unchanged(locked: &mut Locked<'_>, session: &Session) -> bool {
+fn are_watched_keys_unchanged(locked: &mut Locked<'_>, session: &Session) -> bool {
     let same = session.watched.iter().all(|watched| {
         locked.database = watched.database;
         is_as_it_was(watched.fingerprint, locked.fingerprint(&watched.key))

@@ -164,13 +164,9 @@ impl Link {
         let wanted: &[(u64, &[u8])] = &[(PROMISES, &[])];
         let consulting = std::mem::take(&mut self.consulting);
         let extensions = if consulting { wanted } else { &[] };
-        self.reads.flush(
-            FrameKind::READ,
-            header,
-            extensions,
-            Some(now_us),
-            &mut self.out,
-        );
+        let kind = FrameKind::READ;
+        self.reads
+            .flush(kind, header, extensions, Some(now_us), &mut self.out);
     }
 
     /// Puts the pending commands into a frame. A write never leaves without a date: if the peer's clock is unknown, the

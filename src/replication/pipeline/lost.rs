@@ -68,11 +68,8 @@ impl DataPlane {
 
     #[cold]
     fn name_link(&mut self, to: NodeIndex) -> u64 {
-        let origin = self
-            .node
-            .replication
-            .receipts
-            .new_origin(own_actor(&self.node.keyspace));
+        let receipts = &self.node.replication.receipts;
+        let origin = receipts.new_origin(own_actor(&self.node.keyspace));
         *self.link(to).origin.insert(origin)
     }
 

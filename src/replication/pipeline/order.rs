@@ -188,7 +188,7 @@ impl Order {
 
     /// Adjusts a forwarded command's outcome to preserve order. A read that followed a refused write in its partition
     /// is retried after that write. `number` is the command's request number.
-    pub(super) fn order_forwarded(
+    pub(super) fn adjust_forwarded(
         &mut self,
         write: bool,
         number: u64,
@@ -204,13 +204,13 @@ impl Order {
             Settled::Reply(_) if self.has_refused(partitions) => Settled::Retry,
             // The reads after it keep their replies, because they could see the later write.
             Settled::Retry if self.is_overtaken(number, partitions) => Settled::Retry,
-            settled => self.order_read(partitions.iter().copied(), settled),
+            settled => self.adjust_read(partitions.iter().copied(), settled),
         }
     }
 
     /// Adjusts a read's outcome. Once a read runs again, so do the later reads of its partitions.
     #[inline]
-    pub(super) fn order_read(
+    pub(super) fn adjust_read(
         &mut self,
         partitions: impl Iterator<Item = PartitionId>,
         settled: Settled,
@@ -222,7 +222,7 @@ impl Order {
         }
     }
 
-    /// The rare case of `order_read`: this read or an earlier one runs again.
+    /// The rare case of `adjust_read`: this read or an earlier one runs again.
     #[cold]
     fn reread(&mut self, partitions: &[PartitionId], settled: Settled) -> Settled {
         if is_planted(Wrong::LaterReadStands) && settled == Settled::Final {
@@ -281,7 +281,7 @@ mod tests {
         let mut order = Order::default();
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let mut settle = |partition, write, settled| {
-            order.order_forwarded(write, 1, &[PartitionId(partition)], settled)
+            order.adjust_forwarded(write, 1, &[PartitionId(partition)], settled)
         };
         assert_eq!(settle(7, false, reply()), reply());
         assert_eq!(settle(7, false, Settled::Stale), Settled::Stale);
@@ -290,11 +290,11 @@ mod tests {
         assert_eq!(settle(3, false, reply()), reply());
         let both = [PartitionId(7), PartitionId(3)];
         assert_eq!(
-            order.order_forwarded(false, 1, &both, reply()),
+            order.adjust_forwarded(false, 1, &both, reply()),
             Settled::Stale
         );
         assert_eq!(
-            order.order_forwarded(false, 1, &both[1..], reply()),
+            order.adjust_forwarded(false, 1, &both[1..], reply()),
             Settled::Stale
         );
     }
@@ -304,7 +304,7 @@ mod tests {
         for cause in [|| Settled::Stale, || Settled::Retry] {
             let mut order = Order::default();
             let mut settle = |partition, settled| {
-                order.order_read([PartitionId(partition)].into_iter(), settled)
+                order.adjust_read([PartitionId(partition)].into_iter(), settled)
             };
             assert_eq!(settle(7, Settled::Final), Settled::Final);
             assert_eq!(settle(7, cause()), cause());
@@ -319,24 +319,24 @@ mod tests {
         let reply = || Settled::Reply(b"$-1\r\n".as_slice().into());
         let (one, other) = ([PartitionId(7)], [PartitionId(3)]);
         assert_eq!(
-            order.order_forwarded(false, 1, &one, reply()),
+            order.adjust_forwarded(false, 1, &one, reply()),
             reply(),
             "before it"
         );
         assert_eq!(
-            order.order_forwarded(true, 1, &one, Settled::Retry),
+            order.adjust_forwarded(true, 1, &one, Settled::Retry),
             Settled::Retry
         );
         assert_eq!(
-            order.order_forwarded(false, 1, &one, reply()),
+            order.adjust_forwarded(false, 1, &one, reply()),
             Settled::Retry
         );
         assert_eq!(
-            order.order_forwarded(true, 1, &one, reply()),
+            order.adjust_forwarded(true, 1, &one, reply()),
             reply(),
             "it has written"
         );
-        assert_eq!(order.order_forwarded(false, 1, &other, reply()), reply());
+        assert_eq!(order.adjust_forwarded(false, 1, &other, reply()), reply());
         let next = order.successor();
         let refused = [7, 3].map(|partition| next.has_refused(&[PartitionId(partition)]));
         assert_eq!(refused, [true, false]);

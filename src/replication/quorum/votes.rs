@@ -213,10 +213,8 @@ impl Votes {
             let own = promise(plane, self.partition)
                 .filter(|it| *it <= epoch)
                 .map(|_| NodeIndex::ME);
-            plane
-                .node
-                .routing()
-                .is_majority(self.partition, self.granted.iter().copied().chain(own))
+            let voters = self.granted.iter().copied().chain(own);
+            plane.node.routing().is_majority(self.partition, voters)
         })
     }
 }

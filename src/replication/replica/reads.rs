@@ -371,12 +371,9 @@ impl Served {
             return answers.withhold();
         }
         if !has_lost_data && floor.is_long() && plane.view.supports(Capability::Retirement) {
-            self.floors.put(
-                &mut answers.floor_changes,
-                answers.number,
-                item.place.partition,
-                floor,
-            );
+            let changes = &mut answers.floor_changes;
+            self.floors
+                .put(changes, answers.number, item.place.partition, floor);
         } else if !has_lost_data && !floor.is_empty() {
             answers.floors.push((answers.number, floor));
         }

@@ -28,7 +28,7 @@ fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
         return 0;
     }
     let key = select(keys, &effect.key);
-    let mut has_fields = None;
+    let mut are_fields_cold = None;
     let each = effect.operations.iter().map(|operation| match operation {
         Operation::Patch { pieces, .. } => {
             let ends = pieces.iter().map(|(at, bytes)| *at as usize + bytes.len());
@@ -39,11 +39,8 @@ fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
             name, value: None, ..
         } => {
             // The step is checked again after it has loaded the fields.
-            if !*has_fields.get_or_insert_with(|| {
-                !keys
-                    .request_cells(key, effect.elements().into_iter())
-                    .is_pending()
-            }) {
+            let mut request_fields = || keys.request_cells(key, effect.elements().into_iter());
+            if *are_fields_cold.get_or_insert_with(|| request_fields().is_pending()) {
                 return 0;
             }
             let hash = keys.hash(key).ok().flatten();

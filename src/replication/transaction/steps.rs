@@ -180,6 +180,11 @@ impl<'a> Seat<'a> {
         lock_id(&self.node.keyspace, key.database, &key.name)
     }
 
+    fn written_locks(&self, writes: &Writes) -> Vec<LockId> {
+        let keys = writes.effects.iter().map(|it| &it.key);
+        keys.map(|key| self.lock_id(key)).collect()
+    }
+
     /// Locks are pinned for as long as this step may wait for replicas, and for a lease beyond. This pins all of the
     /// transaction's locks, and returns whether they include `locks`.
     fn pin(&self, partition: PartitionId, locks: impl Iterator<Item = LockId>) -> bool {
@@ -261,11 +266,8 @@ impl<'a> Seat<'a> {
                         return Ok(Answer::Refused { error });
                     }
                     if want.parts == Parts::All && snapshot.content != Content::Missing {
-                        self.node
-                            .transactions
-                            .stats
-                            .whole_copies
-                            .fetch_add(1, Relaxed);
+                        let stats = &self.node.transactions.stats;
+                        stats.whole_copies.fetch_add(1, Relaxed);
                     }
                     snapshots.push(snapshot);
                 }

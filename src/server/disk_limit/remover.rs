@@ -125,13 +125,8 @@ impl<'a> Remover<'a> {
                 page.tombstones.retain(|it| cutoff.takes(it.rank, it.bytes));
                 let keys = page.tombstones.into_iter().map(|it| it.key).collect();
                 self.remove(keys, Scope::ThisNode, |write_batch, _, key| {
-                    drop_tombstone(
-                        &node.keyspace,
-                        write_batch,
-                        key,
-                        until,
-                        node.time().certain(),
-                    )
+                    let now = node.time().certain();
+                    drop_tombstone(&node.keyspace, write_batch, key, until, now)
                 })
                 .await;
             }

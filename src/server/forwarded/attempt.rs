@@ -107,12 +107,8 @@ impl Forwarded {
         }
         if request.passed_on && request.repeat.is_none() {
             let now = worker.node.keyspace.clock.last();
-            worker
-                .node
-                .replication
-                .receipts
-                .last_relayed
-                .fetch_max(now.0, Ordering::Relaxed);
+            let receipts = &worker.node.replication.receipts;
+            receipts.last_relayed.fetch_max(now.0, Ordering::Relaxed);
         }
         write_batch.fan_out(true);
         let mut router = Router::forwarded(context.plane, pending, request).allow_postponing();

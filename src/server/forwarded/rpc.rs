@@ -89,13 +89,8 @@ impl Forwarded {
             None
         } else {
             let words: Vec<Box<[u8]>> = argv.iter().map(Box::from).collect();
-            rpc::answer(
-                &self.worker.node,
-                write_batch,
-                ask.database,
-                &words,
-                &mut reply,
-            )
+            let node = &self.worker.node;
+            rpc::answer(node, write_batch, ask.database, &words, &mut reply)
         };
         let ended = match cold {
             Some((database, key)) => Ended::Load(database, key),

@@ -104,11 +104,8 @@ fn expand_address(name: &str) -> Result<Vec<(IpAddr, bool)>, ListenError> {
 
 fn bind(address: SocketAddr) -> Result<(SocketAddr, Socket), ListenError> {
     let bind = || -> std::io::Result<Socket> {
-        let socket = Socket::new(
-            Domain::for_address(address),
-            Type::STREAM,
-            Some(Protocol::TCP),
-        )?;
+        let domain = Domain::for_address(address);
+        let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
         if address.is_ipv6() {
             socket.set_only_v6(true)?;

@@ -409,11 +409,8 @@ async fn run_together(
         Err(error) => Err(error),
     };
     // If the run stopped before the last request, the next run is likely to stop as early.
-    let finished = record_results(
-        &sub.worker.node,
-        open.iter_mut().map(|it| &mut **it),
-        result,
-    );
+    let open_requests = open.iter_mut().map(|it| &mut **it);
+    let finished = record_results(&sub.worker.node, open_requests, result);
     *requests_max = finished.max(1);
     let nanos = (sub.now() - began).as_nanos() as u64 / *requests_max as u64;
     open.into_iter()

@@ -13,11 +13,8 @@ pub(in crate::server) async fn run(sub: &mut Subrequests<'_>) {
     let worker = Rc::clone(&sub.worker);
     let (scripts, flushes) = (&worker.node.scripts, worker.node.scripts.flushes());
     let names = sub.parent.peek().and_then(|(request, _)| {
-        Some(missing_scripts(
-            scripts,
-            resolve(request.argv())?,
-            request.argv(),
-        ))
+        let command = resolve(request.argv())?;
+        Some(missing_scripts(scripts, command, request.argv()))
     });
     let Some(names) = names.filter(|it| !it.is_empty()) else {
         return;

@@ -175,12 +175,8 @@ pub(super) async fn await_turn<'s>(
     if statements.clone().any(|it| it.role == Role::Message) {
         publish::await_room(sub).await;
     }
-    publish::await_turn(
-        &sub.worker.node,
-        turn,
-        statements.flat_map(Statement::all_messages),
-    )
-    .await
+    let messages = statements.flat_map(Statement::all_messages);
+    publish::await_turn(&sub.worker.node, turn, messages).await
 }
 
 /// Publishes those messages in one round, even if the client has gone.

@@ -39,11 +39,8 @@ pub(crate) async fn copies(sub: &mut Subrequests<'_>, wait: &Wait) -> u64 {
         let owners = routes.map(|route| route.owners.len() as u8);
         let since = sub.session.write_window.unconfirmed_since;
         let earlier = since.and_then(|since| node.replication.write_quorums.lowest_since(since));
-        lowest_w(
-            owners.chain(earlier).fold(sub.session.least_w, u8::min),
-            &policies,
-            &routing,
-        )
+        let least_w = owners.chain(earlier).fold(sub.session.least_w, u8::min);
+        lowest_w(least_w, &policies, &routing)
     };
     let (mut copies, all) = (u64::from(sure), u64::from(routing.n));
     let mut counter = CopyCounter::new(sub.session.write_window.close(), node.clock.now());

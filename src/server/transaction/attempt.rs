@@ -198,11 +198,7 @@ impl Attempt {
         workspace: Workspace,
         drafted: Drafted,
     ) -> Outcome {
-        let Drafted {
-            mut complete,
-            unlocked,
-            commit,
-        } = drafted;
+        let (mut complete, unlocked) = (drafted.complete, drafted.unlocked);
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
@@ -212,20 +208,15 @@ impl Attempt {
             self.release();
             return Outcome::Restart(CONTENDED.to_owned());
         }
-        if let CommitKind::OneRound = commit {
+        if let CommitKind::OneRound = drafted.commit {
             return self
                 .commit_in_one_round(jobs, workspace, complete, unlocked)
                 .await;
         }
-        let Complete {
-            results,
-            effects,
-            denyoom,
-            ..
-        } = complete;
+        let (results, effects) = (complete.results, complete.effects);
         let has_guessed = !unlocked.is_empty();
         let plan = Plan {
-            denyoom,
+            denyoom: complete.denyoom,
             is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
             wants_intents: jobs
                 .iter()
@@ -298,11 +289,8 @@ impl Attempt {
                 self.lease.bytes += bytes.sum::<usize>();
                 for (want, snapshot) in wanted.iter().zip(&snapshots) {
                     if let Some(writer) = snapshot.content.writer() {
-                        self.worker
-                            .transactions
-                            .writers
-                            .borrow_mut()
-                            .note(&want.key, writer);
+                        let writers = &self.worker.transactions.writers;
+                        writers.borrow_mut().note(&want.key, writer);
                     }
                 }
                 all.extend(wanted.into_iter().map(|want| want.key).zip(snapshots));
@@ -332,18 +320,14 @@ impl Attempt {
             may_revoke: worker.node.routing().supports(Capability::RevocablePops),
             ..plan
         };
+        let at = |key: &Key| keyspace.partition_of(&key.name);
         for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
-            let reads = plan
-                .reads
-                .entry(keyspace.partition_of(&key.name))
-                .or_default();
+            let reads = plan.reads.entry(at(&key)).or_default();
             reads.push((key, snapshot.fingerprint));
         }
         for effect in effects {
-            plan.effects
-                .entry(keyspace.partition_of(&effect.key.name))
-                .or_default()
-                .push(effect);
+            let effects = plan.effects.entry(at(&effect.key)).or_default();
+            effects.push(effect);
         }
         self.drive(plan).await
     }
@@ -364,11 +348,8 @@ impl Attempt {
 
     /// Gives up the messages of a job whose outcome is unknown.
     fn drop_messages(&self, queued: &Queued, result: Option<&[Executed]>) {
-        if result
-            .into_iter()
-            .flatten()
-            .any(|it| !it.published.is_empty() || !it.published_after.is_empty())
-        {
+        let publishes = |it: &Executed| !it.published.is_empty() || !it.published_after.is_empty();
+        if result.into_iter().flatten().any(publishes) {
             Bus(&self.worker.node).report_doubt(queued.keys.iter().map(|key| &*key.name));
         }
     }
@@ -454,11 +435,8 @@ impl Attempt {
     async fn send(&mut self, mut steps: Steps) -> Answers {
         if let [(partition, Step::Pop { forgets, .. })] = steps.as_mut_slice() {
             let mut ended = self.worker.transactions.ended_pops.borrow_mut();
-            forgets.extend(
-                ended
-                    .extract_if(.., |it| it.partition == *partition)
-                    .map(|it| it.id),
-            );
+            let earlier = ended.extract_if(.., |it| it.partition == *partition);
+            forgets.extend(earlier.map(|it| it.id));
             self.has_popped = true;
         }
         if steps.is_empty() {

@@ -229,9 +229,14 @@ async fn run(
     let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
-        extend_in_failover(node, &mut jobs);
         if is_strong {
             admit_strong(node, &mut jobs);
+        }
+        // Strong jobs always get their grace, because they cannot run while a partition has no seat.
+        if is_strong || is_in_failover(node) {
+            for queued in &mut jobs {
+                queued.deadline += std::mem::take(&mut queued.grace);
+            }
         }
         for lapsed in jobs.extract_if(.., |it| !ClientLease(node).covers(&it.job.handle)) {
             lapsed.finish(Finish::Failed(TOO_LATE.to_owned()));
@@ -242,13 +247,8 @@ async fn run(
         let Some(first) = jobs.iter().min_by_key(|queued| queued.deadline) else {
             return;
         };
-        let Quorums {
-            r,
-            w,
-            dw,
-            request_timeout_ms,
-            ..
-        } = first.quorums;
+        let Quorums { r, w, dw, .. } = first.quorums;
+        let request_timeout_ms = first.quorums.request_timeout_ms;
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
         let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
         let terms = Terms {
@@ -271,15 +271,11 @@ async fn run(
             left = jobs.len(),
             "an attempt has ended"
         );
+        let failed = &attempt.failed_partitions;
+        let have_majorities = || failed.iter().all(|at| node.routing().reaches_majority(*at));
         error = match outcome {
             Outcome::Committed(_) => return,
-            Outcome::Refused(_) | Outcome::Restart(_)
-                if is_strong
-                    && !attempt
-                        .failed_partitions
-                        .iter()
-                        .all(|at| node.routing().reaches_majority(*at)) =>
-            {
+            Outcome::Refused(_) | Outcome::Restart(_) if is_strong && !have_majorities() => {
                 return refuse(running, jobs, NO_MAJORITY);
             }
             Outcome::InDoubt => {
@@ -288,9 +284,7 @@ async fn run(
                     .into_iter()
                     .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
             }
-            Outcome::Refused(error)
-                if !is_transient_refusal(node, &error, &attempt.failed_partitions, r, w) =>
-            {
+            Outcome::Refused(error) if !is_transient_refusal(node, &error, failed, r, w) => {
                 return refuse(running, jobs, &error);
             }
             Outcome::Refused(error) | Outcome::Restart(error) => error,
@@ -304,12 +298,12 @@ async fn run(
         lease_ms = (2 * took_ms).min(most_ms).max(lease_ms);
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
-        split(running, &mut jobs, &attempt.failed_partitions);
+        split(running, &mut jobs, failed);
         // The reason for the failure decides how the next attempt differs. A *sloppy* one accepts coordinators that are
         // not seated. A conflict needs no pause, because the next attempt waits for the locks.
         if error == STRONG_KEY {
             is_strong = true;
-        } else if error == UNSEATED && !awaits_seats(node, &jobs, &attempt.failed_partitions) {
+        } else if error == UNSEATED && !awaits_seats(node, &jobs, failed) {
             is_sloppy = true;
         } else if error != CONTENDED {
             back_off(worker, &mut jobs, pause).await;
@@ -335,8 +329,7 @@ pub(super) fn in_doubt(node: &Node, terms: &Terms) -> String {
     format!("NOQUORUM W={w} not met (acked 0); the write may still become visible")
 }
 
-/// Fails the jobs whose strong keys have no reachable majority. The others get their grace, because they cannot run
-/// while a partition has no seat.
+/// Fails the jobs whose strong keys have no reachable majority.
 fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
     let routing = node.routing();
     let is_cut_off = |key: &Key| !routing.reaches_majority(node.keyspace.partition_of(&key.name));
@@ -346,9 +339,6 @@ fn admit_strong(node: &Node, jobs: &mut Vec<Queued>) {
         node.stats.peers.unreachable.fetch_add(1, Relaxed);
         queued.finish(Finish::Failed(NO_MAJORITY.to_owned()));
     }
-    for queued in jobs {
-        queued.deadline += std::mem::take(&mut queued.grace);
-    }
 }
 
 /// Whether safe writes should wait for a claim that can succeed, because a sloppy commit would run in place or be slow
@@ -357,24 +347,20 @@ fn awaits_seats(node: &Node, jobs: &[Queued], partitions: &BTreeSet<PartitionId>
     let (routing, now) = (node.routing(), node.clock.now());
     let has_time =
         |it: &Queued| now + Duration::from_millis(it.quorums.request_timeout_ms / 2) < it.deadline;
-    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+
     (node.has_only_safe_writes()
         || jobs
             .iter()
             .any(|it| it.job.is_compound && it.footprint != Footprint::Wide))
-        && Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
+        && is_in_failover(node)
         && jobs.iter().all(has_time)
         && partitions.iter().all(|at| routing.reaches_majority(*at))
 }
 
-/// Gives the jobs their grace if routes have changed lately.
-fn extend_in_failover(node: &Node, jobs: &mut [Queued]) {
+/// Whether routes have changed lately.
+fn is_in_failover(node: &Node) -> bool {
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-    if Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE {
-        for queued in jobs {
-            queued.deadline += std::mem::take(&mut queued.grace);
-        }
-    }
+    Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
 }
 
 /// Whether a seat has refused for want of replicas that this node can reach. That seat has just been cut off or

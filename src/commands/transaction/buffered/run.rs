@@ -67,11 +67,8 @@ impl<'a> Run<'a> {
 
     /// Locks the copies.
     pub(super) fn lock(&mut self) -> Locked<'_> {
-        lock(
-            &self.keyspace,
-            WallMs(self.again.since_us / 1_000),
-            &mut self.write_batch,
-        )
+        let now = WallMs(self.again.since_us / 1_000);
+        lock(&self.keyspace, now, &mut self.write_batch)
     }
 
     /// Runs the commands of the job with this index, and serves blocked clients after each of its requests.

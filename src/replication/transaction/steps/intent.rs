@@ -92,11 +92,7 @@ impl<'a> Seat<'a> {
     ) -> Tried {
         let (id, tenure) = (self.id(), Tenure::of(self.routing, partition));
         let mut intent = Intent {
-            locks: writes
-                .effects
-                .iter()
-                .map(|it| self.lock_id(&it.key))
-                .collect(),
+            locks: self.written_locks(writes),
             participants: participants.clone(),
             now: writes.now,
             actor: own_actor(&self.node.keyspace),

@@ -178,11 +178,7 @@ impl<'a> Seat<'a> {
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let record = CommitRecord {
-                locks: writes
-                    .effects
-                    .iter()
-                    .map(|it| self.lock_id(&it.key))
-                    .collect(),
+                locks: self.written_locks(writes),
                 executor: proposal.executor,
                 writes: Some(RecordedWrites {
                     actor: own_actor(&self.node.keyspace),
