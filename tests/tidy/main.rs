@@ -5,6 +5,7 @@ mod command_names;
 mod compared_commands;
 mod fuzz_corpus;
 mod generated;
+mod habits;
 mod links;
 mod released_paths;
 
