@@ -4,6 +4,10 @@
 //!
 //! A write supersedes the versions that its writer had *seen*. A plain SET has seen the coordinator's entire record,
 //! and `PUTCTX` has seen the context that the client supplies.
+//!
+//! A record has one *cell* for its string, and one for each element of a collection. A cell holds that element's
+//! concurrent *versions*, sorted by dot. Invariant: after a write, the record's history covers every version that the
+//! write has removed. That is how another replica knows to remove it too.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -45,7 +49,7 @@ impl Payload {
         self
     }
 
-    fn minted(self, dot: Dot) -> Version {
+    fn into_version(self, dot: Dot) -> Version {
         Version {
             dot,
             stamp: self.stamp.unwrap_or(dot.hlc),
@@ -67,18 +71,23 @@ impl Record {
         element: Bytes,
         payload: Payload,
     ) {
-        let gone = self.counting(kind, &element, |dot| context.covers(dot));
+        let gone = self.counter_versions(kind, &element, |dot| context.covers(dot));
+        self.supersede(context);
+        self.put(mint, kind, element, payload, &gone);
+    }
+
+    /// Removes the versions that `context` covers, and adds it to the history.
+    fn supersede(&mut self, context: &History) {
         for cell in &mut self.cells {
             cell.versions.retain(|version| !context.covers(version.dot));
         }
         self.drop_empty_cells();
         self.history.join(context);
-        self.put(mint, kind, element, payload, &gone);
     }
 
     /// `SET` and other overwrites: replaces all versions, including shadowed siblings and cells of other types.
     pub fn overwrite(&mut self, mint: Mint, kind: Kind, element: Bytes, payload: Payload) {
-        let gone = self.counting(kind, &element, |_| true);
+        let gone = self.counter_versions(kind, &element, |_| true);
         self.cells.clear();
         self.put(mint, kind, element, payload, &gone);
     }
@@ -92,22 +101,13 @@ impl Record {
     /// `DELCTX`: removes the versions that `context` covers. A string gets a tombstone, so that the delete takes part
     /// in `lww`. A collection records the delete only in its clock.
     pub fn delete(&mut self, context: &History, mint: Mint) {
-        if !self.is_deleted_as_collection() {
-            self.write(
-                context,
-                mint,
-                Kind::String,
-                Bytes::new(),
-                Payload::tombstone(),
-            );
-            return;
+        if self.is_deleted_as_collection() {
+            self.supersede(context);
+            self.cover(mint);
+        } else {
+            let tombstone = Payload::tombstone();
+            self.write(context, mint, Kind::String, Bytes::new(), tombstone);
         }
-        for cell in &mut self.cells {
-            cell.versions.retain(|version| !context.covers(version.dot));
-        }
-        self.drop_empty_cells();
-        self.history.join(context);
-        self.cover(mint);
     }
 
     /// `DELCTX` for one type: removes the versions of `kind` that `context` covers, and leaves other types alone. Only
@@ -158,6 +158,7 @@ impl Record {
         }
         let value = self.version(shown).filter(|v| v.counts.run.is_none());
         let Some(mut version) = value.cloned() else {
+            // The counter has only increments. A base value of zero carries the expiry time.
             if let Some(cell) = self.cells.iter_mut().find(|c| c.kind == Kind::String) {
                 cell.insert(Self::zero_base(mint, expiry));
             }
@@ -233,11 +234,11 @@ impl Record {
     }
 
     /// The versions of one cell that have counter state and that the write has `seen`.
-    fn counting(&self, kind: Kind, element: &[u8], seen: impl Fn(Dot) -> bool) -> Versions {
+    fn counter_versions(&self, kind: Kind, element: &[u8], seen: impl Fn(Dot) -> bool) -> Versions {
         let cell = self.cell(kind, element).into_iter();
         let versions = cell.flat_map(|cell| &cell.versions);
-        let counting = versions.filter(|v| !v.counts.is_none() && seen(v.dot));
-        counting.cloned().collect()
+        let counter_versions = versions.filter(|v| !v.counts.is_none() && seen(v.dot));
+        counter_versions.cloned().collect()
     }
 
     /// Stores a new version. `gone` holds the counter versions that it supersedes, on whose runs it keeps notes.
@@ -250,13 +251,12 @@ impl Record {
         gone: &Versions,
     ) {
         self.cover(mint);
-        let mut version = payload.minted(mint.dot);
+        let mut version = payload.into_version(mint.dot);
         version.counts.seen = overwrite_notes(kind, gone, &self.history, mint.dot, Floor::NONE);
         match self.place(kind, &element) {
             Ok(place) => {
-                if let Some(cell) = self.cells.get_mut(place) {
-                    cell.insert(version);
-                }
+                let cell = self.cells.get_mut(place).expect("just found");
+                cell.insert(version);
             }
             Err(place) => self.cells.insert(
                 place,
@@ -269,6 +269,7 @@ impl Record {
         }
     }
 
+    /// Puts `version` in place of the version `superseded`, in whichever cell has that.
     fn replace(&mut self, superseded: Dot, version: Version) {
         for cell in &mut self.cells {
             let before = cell.versions.len();

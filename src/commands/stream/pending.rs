@@ -8,7 +8,7 @@ use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::stream::Id;
 use crate::node::Change;
 use crate::record::collection::Reach;
-use crate::record::stream::{EntryKey, Group, Pending, Read, Run, Stream, name};
+use crate::record::stream::{EntryKey, Group, Neighbours, Pending, Read, Run, Stream, name};
 use crate::resp::{Argv, Reply};
 
 /// A group whose pending entries a command changes.
@@ -79,8 +79,12 @@ impl<'n> OpenGroup<'n> {
             };
             change.remove(&name::pending(self.name, stale));
         };
-        self.state
-            .acknowledge(key, pending.previous, self.is_gapless.then_some(beside));
+        let neighbours = if self.is_gapless {
+            Neighbours::Pending(beside)
+        } else {
+            Neighbours::PreviousInRun(pending.previous)
+        };
+        self.state.acknowledge(key, neighbours);
     }
 
     /// Removes the pending entries with this ID. False: there are none.

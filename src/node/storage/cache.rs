@@ -137,7 +137,7 @@ impl DiskEngine {
     fn flush_if_short(&self) {
         if is_short()
             && self.dirty_bytes() > 0
-            && self.applier.epoch.load(Ordering::Acquire) == 0
+            && self.flusher.epoch.load(Ordering::Acquire) == 0
             && self.now().0.abs_diff(self.last_drain().0) >= SHORTAGE_FLUSH_MS
         {
             self.drain_soon();
@@ -246,7 +246,7 @@ impl DiskEngine {
 
     /// The least recently used clean entries of some pages.
     fn victims(&self, partition: &Partition, sampler: &mut Sampler) -> Vec<Victim> {
-        let epoch = self.applier.epoch.load(Ordering::Acquire);
+        let epoch = self.flusher.epoch.load(Ordering::Acquire);
         let now = self.keyspace.use_clock.load(Ordering::Relaxed);
         let mut clean: Vec<(u32, Database, &Slot)> = Vec::new();
         for (database, space) in partition.spaces() {
@@ -323,7 +323,7 @@ impl DiskEngine {
 impl DiskEngine {
     /// Returns a predicate for entries whose current state is in the LSM tree. The caller holds their partition's lock.
     pub(in crate::node) fn has(&self) -> impl Fn(&Entry) -> bool + use<> {
-        let epoch = self.applier.epoch.load(Ordering::Acquire);
+        let epoch = self.flusher.epoch.load(Ordering::Acquire);
         move |found| is_evictable(found, epoch)
     }
 }

@@ -118,7 +118,7 @@ impl DiskEngine {
 
     /// Pauses the flusher. SAVE and shutdown get an error meanwhile: their data is safe in the log.
     pub(super) fn wait_for_room(&self) -> Result<(), String> {
-        self.applier.answer_all(NO_ROOM);
+        self.flusher.answer_all(NO_ROOM);
         std::thread::sleep(PAUSE);
         self.tend_tree();
         match self.failure() {

@@ -151,7 +151,7 @@ impl DiskEngine {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
         let admission = self.max_disk().map_or(Admission::All, |it| {
             // The data of a running flush can be in both the log and the tree. That alone must not refuse a write.
-            let flushing = self.applier.flushing_bytes.load(Relaxed);
+            let flushing = self.flusher.flushing_bytes.load(Relaxed);
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
                 || size.saturating_sub(flushing) >= it.admitted_bytes();
@@ -163,26 +163,26 @@ impl DiskEngine {
             self.disk_limit.has_admitted.store(true, Relaxed);
         }
         if self.limit_wants_flush() {
-            self.applier.wake();
+            self.flusher.wake();
         }
     }
 
     pub(super) fn limit_wants_flush(&self) -> bool {
-        self.applier.unflushed_bytes() >= self.disk_limit.share(FLUSH_SHARE)
-            || self.applier.finished_flushes() < self.disk_limit.wanted_flushes.load(Relaxed)
+        self.flusher.unflushed_bytes() >= self.disk_limit.share(FLUSH_SHARE)
+            || self.flusher.finished_flushes() < self.disk_limit.wanted_flushes.load(Relaxed)
     }
 
     /// Flushes the dirty records and the logged floors. Unlike [`Self::drain`], it starts no compaction.
     pub(crate) async fn flush_for_limit(&self) {
-        let is_clean = || self.dirty_bytes() == 0 && self.applier.unflushed_bytes() == 0;
+        let is_clean = || self.dirty_bytes() == 0 && self.flusher.unflushed_bytes() == 0;
         if is_clean() {
             return;
         }
-        let is_flushing = self.applier.epoch.load(Relaxed) != 0;
+        let is_flushing = self.flusher.epoch.load(Relaxed) != 0;
         // A running flush does not cover the writes since its start, so it takes one more.
-        let wanted = self.applier.finished_flushes() + 1 + u64::from(is_flushing);
+        let wanted = self.flusher.finished_flushes() + 1 + u64::from(is_flushing);
         self.disk_limit.wanted_flushes.store(wanted, Relaxed);
-        self.poll_until(|| self.applier.finished_flushes() >= wanted || is_clean())
+        self.poll_until(|| self.flusher.finished_flushes() >= wanted || is_clean())
             .await;
     }
 
@@ -197,12 +197,12 @@ impl DiskEngine {
     }
 
     async fn scan_urgently(&self) -> bool {
-        let position = || self.applier.walk.lock().position();
-        self.applier.sweep_urgently();
-        while self.applier.is_sweep_urgent() {
+        let position = || self.flusher.walk.lock().position();
+        self.flusher.sweep_urgently();
+        while self.flusher.is_sweep_urgent() {
             let before = position();
-            self.poll_until(|| !self.applier.is_sweep_urgent()).await;
-            if position() == before && self.applier.is_sweep_urgent() {
+            self.poll_until(|| !self.flusher.is_sweep_urgent()).await;
+            if position() == before && self.flusher.is_sweep_urgent() {
                 return false;
             }
         }
@@ -257,7 +257,7 @@ impl DiskEngine {
                 return;
             }
             // Each step of the flusher also lets the tree delete old files.
-            self.applier.wake();
+            self.flusher.wake();
             sleep(POLL).await;
         }
     }

@@ -68,7 +68,7 @@ use crate::store::log::{Extent, Log};
 use crate::store::tree::Tree;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, PartitionId, WallMs};
-use flush::flusher::Applier;
+use flush::flusher::Flusher;
 use metadata::watermarks::LoggedFloors;
 use wal::batch::Change;
 
@@ -151,7 +151,7 @@ pub struct DiskEngine {
     sync_wanted: Mutex<bool>,
     sync_signal: Condvar,
     /// The flusher's state.
-    applier: Applier,
+    flusher: Flusher,
     compactor: Compactor,
     loader: Loader,
     stopping: AtomicBool,
@@ -345,22 +345,22 @@ impl DiskEngine {
 
     /// Flushes everything logged so far to the tree.
     pub async fn drain(&self) -> Result<(), String> {
-        self.applier.drain().await
+        self.flusher.flush().await
     }
 
     /// Requests a flush without waiting for it.
     pub fn drain_soon(&self) {
-        self.applier.drain_soon();
+        self.flusher.flush_soon();
     }
 
     /// When the last ingestion ended; 0: there was none.
     pub fn last_drain(&self) -> WallMs {
-        self.applier.last_drain()
+        self.flusher.last_drain()
     }
 
     /// Bytes of log that the tree does not have.
     pub fn undrained(&self) -> u64 {
-        self.applier.unflushed_bytes()
+        self.flusher.unflushed_bytes()
     }
 
     /// The reason why the commit log or the LSM tree has failed, if one has.
@@ -386,8 +386,8 @@ impl DiskEngine {
             tree_entries: sizes.entries,
             tree_unmerged: sizes.unmerged_tables,
             tree_compacting: self.compactor.is_running(),
-            drains: self.applier.finished_flushes(),
-            last_drain_ms: self.applier.last_drain().0,
+            drains: self.flusher.finished_flushes(),
+            last_drain_ms: self.flusher.last_drain().0,
         }
     }
 
@@ -410,7 +410,7 @@ impl DiskEngine {
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
         self.want_sync();
-        self.applier.wake();
+        self.flusher.wake();
         self.cache_signal.notify_all();
     }
 

@@ -60,17 +60,17 @@ impl DiskEngine {
     async fn run_flusher(self: Arc<Self>) {
         loop {
             pause(BETWEEN_FLUSHER_STEPS_MS).await;
-            let is_asked = self.applier.serve_waiters();
+            let is_asked = self.flusher.serve_waiters();
             let is_due = self.is_dirty() && rng::random_u64().is_multiple_of(steps_per_flush());
             if is_asked || is_due || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
-                self.applier.answer(&result);
+                self.flusher.answer(&result);
             }
             // The thread's schedule leaves idle steps between flushes, even if the log always has a new floor.
             while self.is_log_current()
                 && !self.wants_flush()
                 && self.sweep_step() > 0
-                && self.applier.is_sweep_urgent()
+                && self.flusher.is_sweep_urgent()
             {
                 pause(READ_MS).await;
             }

@@ -3,6 +3,9 @@
 //! For the length of a *dry run*, copies of the written keys take the place of the partition's memtable. The ordinary
 //! write path runs on them, with the node's real actor, clock and floor. The write batch collects the resulting records
 //! and deltas instead of logging and sending them. The partition stays locked, so no other thread sees the copies.
+//!
+//! A seat does this when it prepares a transaction. It stores the deltas as an *intent*, and `merge` applies them after
+//! the decision. They have their dots already, so any seat can apply them, and more than once, with the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +38,7 @@ const BYTES_PER_ACTOR: usize = 4_096;
 /// What a write batch collects during a dry run.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Captured {
+    /// In the order in which they must be merged.
     writes: Vec<Write>,
     /// The last dot of each key.
     keys: BTreeMap<LockId, Hlc>,
@@ -77,6 +81,8 @@ pub(crate) struct DryRun {
     partition: PartitionId,
     /// A hybrid time before all dots of the run.
     began: Hlc,
+    /// This and the following fields trade places with those of the partition and the write batch. They hold the real
+    /// values during the run.
     spaces: Vec<(Database, Space)>,
     is_complete: bool,
     is_replicating: bool,
@@ -152,9 +158,8 @@ impl DryRun {
             keys: captured.keys,
             events: captured.events,
         };
-        keys.partition_mut(self.partition)
-            .reservations
-            .insert(reservation);
+        let partition = keys.partition_mut(self.partition);
+        partition.reservations.insert(reservation);
         observer::prepared(keys, id, self.began, &captured.writes);
         Deltas {
             actors: actors_of(keys, &captured.writes),
@@ -163,6 +168,7 @@ impl DryRun {
         }
     }
 
+    /// Exchanges the real state and that of the run. A second call undoes the first.
     fn swap(&mut self, keys: &mut Locked<'_>) {
         let partition = keys.partition_mut(self.partition);
         for (database, space) in &mut self.spaces {
@@ -201,19 +207,15 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         } else {
             tree.extract(&effect.elements())
         };
-        holding(&record::collection_mark(
-            copies.collections.add(Box::new(copy)),
-        ))
+        let number = copies.collections.add(Box::new(copy));
+        holding(&record::collection_mark(number))
     } else if let Some(hollowed) = hollowed {
         let copy = holding(&hollowed.record());
         captured.hollowed.insert(effect.key.clone(), hollowed);
         copy
     } else if let Some(shared) = found.shared() {
-        Entry::holding(
-            name,
-            state,
-            Content::<fn(&mut [u8])>::Shared(shared.clone()),
-        )
+        let content = Content::<fn(&mut [u8])>::Shared(shared.clone());
+        Entry::holding(name, state, content)
     } else {
         holding(found.record())
     };

@@ -41,18 +41,20 @@ pub(crate) fn merge_deltas(
     is_isolated: bool,
 ) -> Result<(), Unmerged> {
     let actors = localize(node, deltas)?;
-    let is_replicating = keys.stage.set_replicating(false);
+    // First merge all writes locally. Only if none of them fails are they sent, as one unit.
+    let was_replicating = keys.stage.set_replicating(false);
     let mut cold = BTreeSet::new();
     let merged: Result<(), NotAbsorbed> = deltas.writes.iter_mut().try_for_each(|write| {
         observer::committed(id, &write.key);
+        // The writes of a key keep their order, so those after a cold one wait too.
         if !cold.contains(&write.key)
-            && merge(keys, id.at(partition), write, &actors, is_isolated)? == Absorbed::Cold
+            && merge_write(keys, id.at(partition), write, &actors, is_isolated)? == Absorbed::Cold
         {
             cold.insert(write.key.clone());
         }
         Ok(())
     });
-    keys.stage.set_replicating(is_replicating);
+    keys.stage.set_replicating(was_replicating);
     deltas.writes.retain(|write| !write.bytes.is_empty());
     merged?;
     if !cold.is_empty() {
@@ -68,12 +70,12 @@ pub(crate) fn merge_deltas(
         "invariant 14: no floor passes the dots of an intent before their merge"
     );
     if reservation.is_none() {
+        // Another process has prepared the intent, so these dots may belong to an actor that is about to retire.
         node.keyspace.floors.retirement.note_restored();
     }
     for event in reservation.iter().flat_map(|it| &it.events) {
-        node.keyspace
-            .events
-            .note(event.kind, event.database, &event.key);
+        let events = &node.keyspace.events;
+        events.note(event.kind, event.database, &event.key);
     }
     // As after any local write, the next one may extend its interval, unless a later write may have been dropped.
     let is_mine = reservation.is_some_and(|it| held.last_dropped <= Some(it.prepared));
@@ -114,7 +116,8 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
     Ok((0..=highest).map(ActorIndex).collect())
 }
 
-fn merge(
+/// Merges one write. It may replace a patch with a whole record, or with no bytes if nothing is left to send.
+fn merge_write(
     keys: &mut Locked<'_>,
     branch: Branch,
     write: &mut Write,
@@ -170,6 +173,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     let Some(fanout) = keys.stage.fanout.as_mut().filter(|it| it.on) else {
         return;
     };
+    // Remember which version of a long string the replicas have, so that its next write can be a patch.
     let long_string = if write.is_delta {
         fanout.queue_delta(key_ref, &write.bytes);
         Patch::decode(&write.bytes).ok().map(|patch| patch.made)

@@ -4,6 +4,17 @@
 //! ID ranges (*spans*) that it has delivered from each *run*, a sequence of entries by one writer. An entry's span
 //! reaches back to the previous entry of its run, so an entry that this replica lacks leaves a hole. A *gapless*
 //! replica has every write that precedes one that it holds. It knows that its holes are empty, and closes them.
+//!
+//! For example, two nodes append during a network partition:
+//!
+//! ```text
+//! run A:  1-0         5-0      this replica has these, and delivers them
+//! run B:       3-0             it arrives after the heal
+//! ```
+//!
+//! The last delivered ID is now 5-0, and the delivered spans are `A: ..=5-0`. No span of run B contains 3-0, so the
+//! next read delivers it before any new entry. Acknowledgements are recorded as spans in the same way. So a merge
+//! cannot make an acknowledged entry pending again.
 
 use super::spans::Span;
 use super::{Entry, EntryKey, Group, Header, Read, Stream};
@@ -17,6 +28,15 @@ const ACKNOWLEDGED_SPANS_MAX: usize = 256;
 /// The next ID, saturating at the maximum.
 fn next_id(id: Id) -> Id {
     id.next().unwrap_or(id)
+}
+
+/// What a replica knows about the entries around one that is acknowledged.
+#[derive(Clone, Copy)]
+pub(crate) enum Neighbours {
+    /// It is gapless, so every delivered entry between these pending ones is acknowledged. `None` is an end.
+    Pending([Option<EntryKey>; 2]),
+    /// It may lack pending entries. It knows only the ID of the previous entry of the same run.
+    PreviousInRun(Id),
 }
 
 impl Group {
@@ -66,6 +86,7 @@ impl Group {
         inject!(Wrong::LateEntriesAreSkipped, may_have_late_entries = false);
         if may_have_late_entries {
             for (run, state) in stream.runs()? {
+                // The part of this run that the group has moved past. Its holes may have filled since.
                 let passed = Span {
                     run,
                     first: state.first.max(next_id(self.start)),
@@ -101,9 +122,12 @@ impl Group {
                 first,
                 last: id,
             });
+            // As in Redis, the count goes on unless a deletion makes it unknown. A late entry adds one to a known
+            // count.
             self.entries_read = match self.entries_read {
                 Some(read)
-                    if id <= self.last_delivered || progress.is_whole_from(self.last_delivered) =>
+                    if id <= self.last_delivered
+                        || progress.is_intact_from(self.last_delivered) =>
                 {
                     Some(read.saturating_add(1))
                 }
@@ -112,9 +136,14 @@ impl Group {
             };
             self.last_delivered = self.last_delivered.max(id);
         }
-        if !is_gapless || self.start == self.last_delivered {
-            return Ok(());
+        if is_gapless && self.start != self.last_delivered {
+            self.close_holes(stream, entries, count)?;
         }
+        Ok(())
+    }
+
+    /// On a gapless replica, joins the delivered spans of each run into one, and drops those of runs that are gone.
+    fn close_holes(&mut self, stream: Stream<'_>, entries: &[Entry], count: usize) -> Read<()> {
         // All entries up to `done` are delivered. If `count` was reached, another run may still have an entry with the
         // last ID.
         let done = match entries.last() {
@@ -123,7 +152,7 @@ impl Group {
         };
         let mut runs = smallvec::SmallVec::<[u64; 8]>::new();
         for (run, state) in stream.runs()? {
-            let (first, last) = (least, state.last.min(done));
+            let (first, last) = (next_id(self.start), state.last.min(done));
             self.delivered.insert(Span { run, first, last });
             runs.push(run);
         }
@@ -133,14 +162,9 @@ impl Group {
         Ok(())
     }
 
-    /// Records that an entry is no longer pending. If the copy is gapless, `beside` holds the previous and next pending
-    /// entries. Every entry delivered between those has then been acknowledged too.
-    pub(crate) fn acknowledge(
-        &mut self,
-        key: EntryKey,
-        previous: Id,
-        beside: Option<[Option<EntryKey>; 2]>,
-    ) {
+    /// Records that an entry is no longer pending, in as wide a span as its neighbours allow. Wide spans join, which
+    /// keeps their number small.
+    pub(crate) fn acknowledge(&mut self, key: EntryKey, neighbours: Neighbours) {
         let up_to = |last| Span {
             run: key.run,
             first: Id::ZERO,
@@ -150,18 +174,21 @@ impl Group {
             Some(span) => span,
             None if key.id <= self.start => up_to(self.start),
             // This replica has received a claim of the entry, but not its delivery.
-            None if beside.is_none() && self.resets == 0 => up_to(key.id),
+            None if matches!(neighbours, Neighbours::PreviousInRun(_)) && self.resets == 0 => {
+                up_to(key.id)
+            }
             // After XGROUP SETID or XCLAIM FORCE the entry is still to be delivered.
             None => return,
         };
-        let (first, last) = match beside {
-            Some([before, next]) => (
+        let (first, last) = match neighbours {
+            Neighbours::Pending([before, next]) => (
                 before.map_or(Id::ZERO, |before| next_id(before.id)),
                 next.and_then(|next| next.id.previous()).unwrap_or(Id::MAX),
             ),
-            None => (next_id(previous), key.id),
+            Neighbours::PreviousInRun(previous) => (next_id(previous), key.id),
         };
-        (span.first, span.last) = (span.first.max(first), span.last.min(last));
+        span.first = span.first.max(first);
+        span.last = span.last.min(last);
         self.acknowledged.insert(span);
         self.acknowledged.truncate(ACKNOWLEDGED_SPANS_MAX);
     }
@@ -212,7 +239,7 @@ impl Progress {
     }
 
     /// Whether no entry from this ID on has been trimmed or deleted.
-    fn is_whole_from(&self, id: Id) -> bool {
+    fn is_intact_from(&self, id: Id) -> bool {
         self.first <= id && !self.has_deleted_from(id)
     }
 
@@ -229,8 +256,8 @@ impl Progress {
         if id != Id::ZERO && id < max_deleted {
             return None;
         }
-        let is_whole = max_deleted == Id::ZERO || max_deleted < self.first;
+        let is_intact = max_deleted == Id::ZERO || max_deleted < self.first;
         let trimmed = added.saturating_sub(self.length);
-        (is_whole && id < last && id <= self.first).then(|| trimmed + u64::from(id == self.first))
+        (is_intact && id < last && id <= self.first).then(|| trimmed + u64::from(id == self.first))
     }
 }

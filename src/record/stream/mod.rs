@@ -23,6 +23,7 @@ mod value;
 mod view;
 
 pub(in crate::record) use assignments::{ASSIGNEE_PLACE, AssignmentIndex, UnloadedAssignments};
+pub(crate) use delivery::Neighbours;
 pub(crate) use name::EntryKey;
 pub(crate) use value::{Consumer, Entry, Group, Header, Pending, Run, join};
 pub(crate) use view::{Read, Stream};

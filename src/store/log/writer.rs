@@ -1,4 +1,11 @@
 //! The log's single writer: appends groups, seals full segments and deletes flushed ones.
+//!
+//! A *group* is the entries of one commit, under one checksum and one sequence number. The log is a series of numbered
+//! files, its *segments*. Only the last one is open. A *rotation* ends it with a *seal*, which lets recovery tell a
+//! complete segment from a truncated one, and begins the next.
+//!
+//! An I/O error fails the log for good (invariant 3). A full disk does not: the bytes wait in a *backlog*,
+//! unacknowledged, until [`Log::resume`] has written them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,16 +26,21 @@ use crate::types::WallMs;
 pub struct Log<D: Disk> {
     disk: D,
     config: LogConfig,
+    /// Set by the first I/O error, here or in a [`SyncHandle`], and never cleared.
     failure: Failure,
     current: Current<D::File>,
     /// The bytes that a full disk has refused. All other fields count them as appended.
     backlog: Option<Backlog<D::File>>,
+    /// The number of the next group. It is at least 1, and continues across segments.
     next_sequence: u64,
     last_time: WallMs,
+    /// The number and length of each sealed segment on disk, ascending. All precede `current`.
     sealed: VecDeque<(u64, u64)>,
+    /// The totals of `sealed` and `current`, for readers without the lock.
     extent: Arc<Extent>,
     /// A token that allows one rotation at a time: a rotation in progress holds a second reference.
     turn: Arc<()>,
+    /// A buffer for the header of a group.
     head: Vec<u8>,
 }
 
@@ -38,7 +50,9 @@ struct Current<F> {
     header: SegmentHeader,
     groups: u64,
     entries: u64,
+    /// The offset of the next group.
     length: u64,
+    /// A checksum over the groups' checksums. The seal stores it, with the three counts above.
     chain: Chain,
 }
 
@@ -81,20 +95,20 @@ impl<D: Disk> Log<D> {
             disk.sync_directory()?;
         }
         let recovery = found.recovery.clone();
-        let log = Self::over(disk, config, found)?;
+        let log = Self::from_examined(disk, config, found)?;
         Ok((log, recovery))
     }
 
     /// Builds the writer for an examined log. Continues its open segment, or creates the next one.
-    fn over(disk: D, config: LogConfig, found: Examination) -> Result<Self, LogError> {
+    fn from_examined(disk: D, config: LogConfig, found: Examination) -> Result<Self, LogError> {
         let next_sequence = found.recovery.last_sequence + 1;
         let mut sealed: VecDeque<(u64, u64)> = found.applied.into_iter().collect();
         let mut open = None;
         let mut last = sealed.back().map_or(0, |&(number, _)| number);
-        let mut salt_of_last = None;
+        let mut last_header = None;
         for (number, (length, scan)) in found.scans {
             last = number;
-            salt_of_last = scan.header;
+            last_header = scan.header;
             // A flushed segment is never replayed, so never append to one. It can be unsealed if the directory was
             // copied from a running node, and the LSM tree is newer than the log.
             if scan.end == End::Sealed || number <= config.applied {
@@ -103,21 +117,20 @@ impl<D: Disk> Log<D> {
                 open = Some((number, length, scan));
             }
         }
-        let current = if let (Some((number, length, scan)), Some(header)) = (open, salt_of_last) {
+        let current = if let (Some((number, length, scan)), Some(header)) = (open, last_header) {
             let name = segment_name(number);
             let good = scan.good as u64;
             if good < length {
                 disk.truncate(&name, good)?;
             }
             let file = disk.open(&name)?;
-            let (groups, entries, chain) = (scan.groups, scan.entries, scan.chain);
             Current {
                 file,
                 header,
-                groups,
-                entries,
+                groups: scan.groups,
+                entries: scan.entries,
                 length: good,
-                chain,
+                chain: scan.chain,
             }
         } else {
             let segment = last.saturating_add(1); // `create` fails if the name exists
@@ -302,29 +315,19 @@ impl<D: Disk> Log<D> {
         prepared: Prepared<D>,
         now: WallMs,
     ) -> Result<(u64, SyncHandle<D::File>), LogError> {
-        let Current {
-            header,
-            groups,
-            entries,
-            length,
-            chain,
-            ..
-        } = &self.current;
-        let sealed = header.segment;
+        let sealed = self.current.header.segment;
         assert!(
             prepared.segment == sealed + 1,
             "one rotation at a time, in order"
         );
-        let (groups, entries, bytes) = (*groups, *entries, *length);
         let seal = Seal {
-            groups,
-            entries,
-            bytes,
-            chain: chain.value(),
-        }
-        .encode();
+            groups: self.current.groups,
+            entries: self.current.entries,
+            bytes: self.current.length,
+            chain: self.current.chain.value(),
+        };
         let last = self.next_sequence - 1;
-        self.append(GroupKind::Seal, last, now, 0, &seal)?;
+        self.append(GroupKind::Seal, last, now, 0, &seal.encode())?;
         self.sync()?;
         let first = self.next_sequence;
         let next = Current::new(&self.config, prepared.file, prepared.segment, first, now);

@@ -265,7 +265,7 @@ impl DiskEngine {
                     agenda.extend(collection.indexed().map(Event::CollectionExpires));
                     let fields = collection.field_deadlines();
                     agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
-                    self.applier.cells.store(true, Ordering::Relaxed);
+                    self.flusher.has_had_cells.store(true, Ordering::Relaxed);
                     let mut indexed = collection.take_indexed();
                     indexed.extend(collection.take_deadline_entries());
                     taken.changes.push(head_change(collection, &name, key));

@@ -2,7 +2,10 @@
 //! records partition by partition (the tree's key order), and ingests them. It deletes the sealed segments only after
 //! the ingestion is durable.
 //!
-//! In names, *applier* means the flusher, and a *drain* or an *ingestion* is one flush.
+//! One such round is a *flush*; released names call it a *drain*. Its *ingestion* adds one sorted *run* to the tree,
+//! and compaction merges the runs. A flush starts when a caller asks for one, when the log or the dirty records are
+//! large, or when `schedule` says so. Between flushes, the thread advances the *sweep*, which removes dead
+//! records from the tree.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -26,6 +29,7 @@ const UNMERGED_MAX: u64 = 24;
 /// How long SAVE and shutdown wait for a tree that can take no more runs.
 const MERGE_WAIT: Duration = Duration::from_secs(5);
 
+/// How long the thread sleeps when it has nothing to do.
 const STEP: Duration = Duration::from_millis(100);
 
 /// A node is idle after this long without dirty records.
@@ -36,8 +40,8 @@ const SETTLING_TICKS: u32 = 4;
 
 type Waiter = oneshot::Sender<Result<(), String>>;
 
-/// The flusher's state.
-pub(in crate::node::storage) struct Applier {
+/// The state that the flusher thread shares with the workers.
+pub(in crate::node::storage) struct Flusher {
     /// Bytes appended to the log since the last ingestion began.
     pub(super) pending: AtomicU64,
     /// The log bytes that the running ingestion covers.
@@ -46,6 +50,7 @@ pub(in crate::node::storage) struct Applier {
     waiters: Mutex<Vec<Waiter>>,
     /// Waiters for the ingestion under way.
     served: Mutex<Vec<Waiter>>,
+    /// Wakes the thread. It waits with the lock of `waiters`.
     signal: Condvar,
     /// The number of finished flushes.
     pub(in crate::node::storage) finished_flushes: AtomicU64,
@@ -54,9 +59,9 @@ pub(in crate::node::storage) struct Applier {
     /// The epoch of the running ingestion, or 0 if there is none.
     pub(in crate::node::storage) epoch: AtomicU8,
     /// The tree may hold tombstones or expiring records, so the sweep must scan it.
-    pub(in crate::node::storage) sweep: AtomicBool,
+    pub(in crate::node::storage) needs_sweep: AtomicBool,
     /// The tree has had cells of collections.
-    pub(in crate::node::storage) cells: AtomicBool,
+    pub(in crate::node::storage) has_had_cells: AtomicBool,
     /// The progress of the sweep.
     pub(in crate::node::storage) walk: Mutex<Walk>,
     /// The cells and flushed keys that the sweep has discarded since the flusher last looked.
@@ -69,7 +74,7 @@ pub(in crate::node::storage) struct Applier {
     pub(super) released_keys: AtomicU64,
 }
 
-impl Applier {
+impl Flusher {
     pub(in crate::node::storage) fn new(partitions: u16, sweep: bool, cells: bool) -> Self {
         Self {
             pending: AtomicU64::new(0),
@@ -80,8 +85,8 @@ impl Applier {
             finished_flushes: AtomicU64::new(0),
             last_drain: AtomicU64::new(0),
             epoch: AtomicU8::new(0),
-            sweep: AtomicBool::new(sweep),
-            cells: AtomicBool::new(cells),
+            needs_sweep: AtomicBool::new(sweep),
+            has_had_cells: AtomicBool::new(cells),
             walk: Mutex::new(Walk::new(partitions, sweep)),
             swept: AtomicU64::new(0),
             sweeping: Mutex::default(),
@@ -92,14 +97,15 @@ impl Applier {
 
     /// Counts an appended group, and wakes the flusher if a flush is now due.
     #[inline]
-    pub(in crate::node::storage) fn note(&self, bytes: usize) {
+    pub(in crate::node::storage) fn note_appended(&self, bytes: usize) {
         let before = self.pending.fetch_add(bytes as u64, Ordering::Relaxed);
         if before < INGEST_BYTES && before + bytes as u64 >= INGEST_BYTES {
             self.signal.notify_one();
         }
     }
 
-    pub(in crate::node::storage) async fn drain(&self) -> Result<(), String> {
+    /// Requests a flush, and waits until the tree has everything that was logged before the call.
+    pub(in crate::node::storage) async fn flush(&self) -> Result<(), String> {
         let (sender, receiver) = oneshot::channel();
         self.waiters.lock().push(sender);
         self.signal.notify_one();
@@ -108,7 +114,8 @@ impl Applier {
             .unwrap_or_else(|_| Err("ERR the flusher has stopped".to_owned()))
     }
 
-    pub(in crate::node::storage) fn drain_soon(&self) {
+    /// Requests a flush without waiting for it.
+    pub(in crate::node::storage) fn flush_soon(&self) {
         let (sender, _nobody) = oneshot::channel();
         self.waiters.lock().push(sender);
         self.signal.notify_one();
@@ -161,7 +168,7 @@ impl Applier {
     pub(in crate::node::storage) fn sweep_all(&self) {
         let mut walk = self.walk.lock();
         walk.restart_everywhere();
-        self.sweep.store(true, Ordering::Release);
+        self.needs_sweep.store(true, Ordering::Release);
     }
 
     /// Like [`Self::sweep_all`], without pauses between the steps.
@@ -169,7 +176,7 @@ impl Applier {
         let mut walk = self.walk.lock();
         walk.restart_everywhere();
         walk.is_urgent = true;
-        self.sweep.store(true, Ordering::Release);
+        self.needs_sweep.store(true, Ordering::Release);
     }
 
     pub(in crate::node::storage) fn is_sweep_urgent(&self) -> bool {
@@ -193,21 +200,27 @@ impl DiskEngine {
     /// The flusher thread. Runs until the node stops.
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
         let started = self.clock.now();
-        let (mut schedule, mut mass_delete) = (Schedule::default(), MassDelete::default());
-        let (mut rests_from, mut frees_space, mut keeps_sweeping) = (REST_AFTER, false, false);
+        let mut schedule = Schedule::default();
+        let mut mass_delete = MassDelete::default();
+        // From this time on, the node counts as idle and compacts eagerly.
+        let mut rests_from = REST_AFTER;
+        // Many keys were deleted, so the next compaction would free much space.
+        let mut frees_space = false;
+        // An urgent sweep goes on without a pause.
+        let mut keeps_sweeping = false;
         while !self.stopping.load(Ordering::Acquire) {
-            let applier = &self.applier;
-            let is_due = applier.pending() >= INGEST_BYTES && self.tree_has_room();
-            let mut waiters = applier.waiters.lock();
+            let flusher = &self.flusher;
+            let is_due = flusher.pending() >= INGEST_BYTES && self.tree_has_room();
+            let mut waiters = flusher.waiters.lock();
             if !std::mem::take(&mut keeps_sweeping) && waiters.is_empty() && !is_due {
-                applier.signal.wait_for(&mut waiters, STEP);
+                flusher.signal.wait_for(&mut waiters, STEP);
             }
             drop(waiters);
-            let is_asked = applier.serve_waiters();
+            let is_asked = flusher.serve_waiters();
             let now = self.clock.now().duration_since(started);
-            frees_space |= self.has_mass_delete_ended(&mut mass_delete, now);
+            frees_space |= self.detect_mass_delete(&mut mass_delete, now);
             // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
-            let full = applier.pending() >= INGEST_BYTES
+            let is_full = flusher.pending() >= INGEST_BYTES
                 || self.wants_flush()
                 || !self.has_room_for_release();
             if self.has_dirty_records() {
@@ -215,7 +228,7 @@ impl DiskEngine {
             }
             let seen = self.observe(now, frees_space);
             if is_asked
-                || self.is_dirty() && self.tree_has_room() && (full || schedule.take_turn(seen))
+                || self.is_dirty() && self.tree_has_room() && (is_full || schedule.take_turn(seen))
             {
                 schedule.flushed(now);
                 let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
@@ -229,20 +242,15 @@ impl DiskEngine {
                     self.settle();
                     self.delete_replaced_files();
                 }
-                let has_failed = result.is_err();
-                applier.answer(&result.map(|_| ()));
-                if has_failed {
-                    applier.pause();
+                let result = result.map(drop);
+                flusher.answer(&result);
+                if result.is_err() {
+                    flusher.pause();
                 }
             } else {
                 self.tend_tree();
-                // The sweep's deletes of cells add runs too.
-                if self.tree.is_ready()
-                    && !self.stall.holds_log()
-                    && !self.disk_limit.is_rewriting()
-                {
-                    keeps_sweeping = self.sweep_step() > 0 && applier.is_sweep_urgent();
-                }
+                keeps_sweeping =
+                    self.may_sweep() && self.sweep_step() > 0 && flusher.is_sweep_urgent();
                 if now >= rests_from {
                     self.compact_past(REST_PERCENT);
                     rests_from = now + REST_AFTER;
@@ -251,27 +259,35 @@ impl DiskEngine {
         }
     }
 
+    /// The sweep's deletes of cells add runs, so it needs a tree that can take them.
+    fn may_sweep(&self) -> bool {
+        self.tree.is_ready() && !self.stall.holds_log() && !self.disk_limit.is_rewriting()
+    }
+
     /// Whether writes are refused because the disk is full or at `storage.max_disk`.
     pub(super) fn lacks_space(&self) -> bool {
         self.disk_full.load(Ordering::Acquire) || self.disk_limit.is(Admission::Refuse)
     }
 
+    /// The inputs of the schedule.
     fn observe(&self, now: Duration, frees_space: bool) -> Observed {
-        let applier = &self.applier;
+        let flusher = &self.flusher;
         let lacks_space = self.lacks_space() || self.holds_writes();
         // A replayed log is not counted as pending, so repeated crashes could make it grow.
-        let is_first = applier.finished_flushes() == 0;
-        let has_released = applier.released_keys.load(Ordering::Relaxed) > 0;
+        let is_first = flusher.finished_flushes() == 0;
+        let has_released = flusher.released_keys.load(Ordering::Relaxed) > 0;
         Observed {
             now,
-            log_bytes: applier.pending(),
+            log_bytes: flusher.pending(),
             dirty_bytes: self.dirty_bytes(),
             tree_bytes: self.tree.sizes().map_or(0, |sizes| sizes.data_bytes),
             is_awaited: frees_space || lacks_space || is_first || has_released,
         }
     }
 
-    fn has_mass_delete_ended(&self, detector: &mut MassDelete, now: Duration) -> bool {
+    /// Gives the detector the key count. Returns true once when a mass delete has ended, and tells the compactor its
+    /// size.
+    fn detect_mass_delete(&self, detector: &mut MassDelete, now: Duration) -> bool {
         if !detector.wants_observation(now) {
             return false;
         }
@@ -279,7 +295,7 @@ impl DiskEngine {
             return false;
         };
         let keys = self.writer.lock().counts.total();
-        let swept = self.applier.swept.swap(0, Ordering::Relaxed);
+        let swept = self.flusher.swept.swap(0, Ordering::Relaxed);
         let deleted = detector.observe(now, keys, swept, sizes.entries);
         self.compactor.note_deleted(deleted.unwrap_or(0));
         deleted.is_some()
@@ -306,15 +322,15 @@ impl DiskEngine {
         const PAUSE: Duration = Duration::from_millis(20);
         for _ in 0..SETTLING_TICKS {
             self.tend_tree();
-            let mut waiters = self.applier.waiters.lock();
-            self.applier.signal.wait_for(&mut waiters, PAUSE);
+            let mut waiters = self.flusher.waiters.lock();
+            self.flusher.signal.wait_for(&mut waiters, PAUSE);
         }
     }
 
     /// Whether there is anything to flush. The log's size is not enough, because the sweep does not log what a flush
     /// command has deleted.
     pub(in crate::node::storage) fn is_dirty(&self) -> bool {
-        self.has_dirty_records() || self.applier.pending() > 0
+        self.has_dirty_records() || self.flusher.pending() > 0
     }
 
     /// Distinguishes an idle node from a busy one. The log cannot, because an idle node still logs clock leases.

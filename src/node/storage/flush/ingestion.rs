@@ -63,8 +63,8 @@ impl DiskEngine {
         if !self.has_room_for(0) || !self.tree.is_ready() {
             return Err(NO_ROOM.to_owned());
         }
-        let applier = &self.applier;
-        let taken = applier.pending();
+        let flusher = &self.flusher;
+        let taken = flusher.pending();
         // Capture markers and counts at the same instant. Recovery finds any later FLUSHDB in the log.
         let capture = |writer: &Writer| {
             let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
@@ -76,8 +76,8 @@ impl DiskEngine {
             )
         };
         let (segment, ([counts, flushed], needs_recount, known)) = self.rotate(capture)?;
-        applier.flushing_bytes.store(taken, Ordering::Release);
-        applier.pending.fetch_sub(taken, Ordering::Release);
+        flusher.flushing_bytes.store(taken, Ordering::Release);
+        flusher.pending.fetch_sub(taken, Ordering::Release);
         let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
         let flush = Flush {
             sealed: segment,
@@ -89,12 +89,12 @@ impl DiskEngine {
                 floors,
             },
             collected: Collected {
-                epoch: next_epoch(applier.finished_flushes()),
+                epoch: next_epoch(flusher.finished_flushes()),
                 ..Collected::default()
             },
-            released_keys: applier.released_keys.load(Ordering::Relaxed),
+            released_keys: flusher.released_keys.load(Ordering::Relaxed),
         };
-        applier
+        flusher
             .epoch
             .store(flush.collected.epoch, Ordering::Release);
         if is_planted(Wrong::SegmentGoesEarly) {
@@ -118,18 +118,18 @@ impl DiskEngine {
 
     /// Records in the tree how far it covers the log, and deletes those segments.
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
-        let (applier, sealed) = (&self.applier, flush.sealed);
+        let (flusher, sealed) = (&self.flusher, flush.sealed);
         // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
-        let has_changes = flush.collected.dirty_bytes != 0 || !applier.emptied.lock().is_empty();
+        let has_changes = flush.collected.dirty_bytes != 0 || !flusher.emptied.lock().is_empty();
         let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
         self.put_meta(flush.sealed, flush.sealed_at, flush.metadata, sweep)?;
         self.keyspace.floors.set_flushed(self.stored_floors());
         assert_eq!(
-            applier.epoch.load(Ordering::Acquire),
+            flusher.epoch.load(Ordering::Acquire),
             flush.collected.epoch,
             "invariant 5: collected records stay pinned until their flush ends"
         );
-        applier.epoch.store(0, Ordering::Release);
+        flusher.epoch.store(0, Ordering::Release);
         // The syncer records the fsynced position itself, every second.
         loop {
             let recorded = self.high_water.lock().record(Synced::default(), sealed);
@@ -146,9 +146,9 @@ impl DiskEngine {
             .fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
         self.forget_absent(flush.collected.absent);
         self.finish_releases(flush.released_keys);
-        applier.flushing_bytes.store(0, Ordering::Release);
-        applier.finished_flushes.fetch_add(1, Ordering::Relaxed);
-        applier.last_drain.store(self.now().0, Ordering::Relaxed);
+        flusher.flushing_bytes.store(0, Ordering::Release);
+        flusher.finished_flushes.fetch_add(1, Ordering::Relaxed);
+        flusher.last_drain.store(self.now().0, Ordering::Relaxed);
         Ok(())
     }
 
@@ -217,7 +217,7 @@ impl DiskEngine {
             (
                 meta::CELLS.to_vec(),
                 Some(meta::encode_u64(u64::from(
-                    self.applier.cells.load(Ordering::Relaxed),
+                    self.flusher.has_had_cells.load(Ordering::Relaxed),
                 ))),
             ),
             (meta::LAST.to_vec(), Some(meta::encode_u64(last.0))),

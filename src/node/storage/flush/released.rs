@@ -18,7 +18,7 @@ const DELETE_BYTES: u64 = 128;
 impl DiskEngine {
     /// Whether the deletes that wait for a flush take less than half of the write buffer.
     pub(crate) fn has_room_for_release(&self) -> bool {
-        let released = self.applier.released_keys.load(Relaxed);
+        let released = self.flusher.released_keys.load(Relaxed);
         released == 0
             || self.tree.sizes().is_ok_and(|sizes| {
                 // A collection has an entry for each element.
@@ -33,7 +33,7 @@ impl DiskEngine {
         let entry = (EntryKind::GIVEN_UP, partition.0.to_le_bytes().to_vec());
         let emptied = |writer: &mut Writer| {
             let keys = writer.counts.clear_partition(partition);
-            self.applier.released_keys.fetch_add(keys, Relaxed);
+            self.flusher.released_keys.fetch_add(keys, Relaxed);
             writer.known.give_up(partition);
         };
         let logged = self.append_own(&[entry], emptied);
@@ -68,13 +68,13 @@ impl DiskEngine {
         }
         changes.append(&mut gone);
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        self.applier.emptied.lock().push((id, time));
+        self.flusher.emptied.lock().push((id, time));
     }
 
     /// Allows tree reads for the released partitions again, now that the delete of their `keys` is durable.
     pub(super) fn finish_releases(&self, keys: u64) {
-        self.applier.released_keys.fetch_sub(keys, Relaxed);
-        for (id, time) in std::mem::take(&mut *self.applier.emptied.lock()) {
+        self.flusher.released_keys.fetch_sub(keys, Relaxed);
+        for (id, time) in std::mem::take(&mut *self.flusher.emptied.lock()) {
             let mut partition = self.keyspace.lock(id);
             // If it was released again meanwhile, the next ingestion must delete what this one wrote.
             partition.given_up = partition.given_up.filter(|last| *last != time);

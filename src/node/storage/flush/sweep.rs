@@ -150,7 +150,7 @@ impl Walk {
 struct StepFindings {
     present: Present,
     /// The floors stored in the tree's metadata.
-    kept: Arc<Floors>,
+    stored: Arc<Floors>,
     /// The step ends when dirty records exceed this size.
     dirty_max: u64,
     records: usize,
@@ -167,7 +167,7 @@ impl StepFindings {
     fn new(engine: &DiskEngine, dirty_max: u64) -> Self {
         Self {
             present: Present::of(&engine.keyspace, engine.certain_time()),
-            kept: engine.keyspace.floors.flushed().unwrap_or_default(),
+            stored: engine.keyspace.floors.flushed().unwrap_or_default(),
             dirty_max,
             records: 0,
             bytes: 0,
@@ -188,13 +188,13 @@ impl DiskEngine {
     /// expired records into the memtable, where they are reaped. Returns the number of entries read. No flush may run
     /// meanwhile.
     pub(in crate::node::storage) fn sweep_step(&self) -> usize {
-        let applier = &self.applier;
-        if !applier.sweep.load(Ordering::Acquire) {
+        let flusher = &self.flusher;
+        if !flusher.needs_sweep.load(Ordering::Acquire) {
             return 0;
         }
-        let mut dead_cells = applier.sweeping.lock();
+        let mut dead_cells = flusher.sweeping.lock();
         let now = self.clock.now();
-        if applier.walk.lock().is_resting(now, self.lacks_space()) {
+        if flusher.walk.lock().is_resting(now, self.lacks_space()) {
             return 0;
         }
         // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
@@ -204,7 +204,7 @@ impl DiskEngine {
             return 0;
         }
         let (is_first, number) = {
-            let mut walk = applier.walk.lock();
+            let mut walk = flusher.walk.lock();
             let is_first = walk.began.is_none();
             walk.began.get_or_insert(now);
             (is_first, walk.number)
@@ -213,33 +213,33 @@ impl DiskEngine {
             // A FLUSHDB may have restarted the scan in the middle of a batch.
             self.delete(&mut dead_cells);
         }
-        let mut met = StepFindings::new(self, dirty_max);
+        let mut findings = StepFindings::new(self, dirty_max);
         while self
-            .sweep_partition(number, &mut met, &mut dead_cells)
+            .sweep_partition(number, &mut findings, &mut dead_cells)
             .is_continue()
         {}
-        if let Some(write_batch) = met.forgotten.take() {
+        if let Some(write_batch) = findings.forgotten.take() {
             self.append_unsynced(write_batch);
         }
-        let has_ended = applier.walk.lock().partition == self.keyspace.partition_count();
+        let has_ended = flusher.walk.lock().partition == self.keyspace.partition_count();
         if has_ended || dead_cells.bytes >= CELL_BATCH_BYTES {
             self.delete(&mut dead_cells);
         }
-        let mut walk = applier.walk.lock();
+        let mut walk = flusher.walk.lock();
         if has_ended && walk.number == number && !walk.end(now) {
-            applier.sweep.store(false, Ordering::Release);
+            flusher.needs_sweep.store(false, Ordering::Release);
         }
-        met.records
+        findings.records
     }
 
     /// Scans or skips the current partition of scan `number`. Breaks when the step is over.
     fn sweep_partition(
         &self,
         number: u64,
-        met: &mut StepFindings,
+        findings: &mut StepFindings,
         dead_cells: &mut DeadCells,
     ) -> ControlFlow<()> {
-        let lock_walk = || match self.applier.walk.lock() {
+        let lock_walk = || match self.flusher.walk.lock() {
             walk if walk.number == number => ControlFlow::Continue(walk),
             _ => ControlFlow::Break(()),
         };
@@ -259,8 +259,11 @@ impl DiskEngine {
         let mut walk = lock_walk()?;
         let from = walk.from.take();
         if from.is_none() {
-            let (agenda, kept) = (walk.agenda(id), met.kept.get(&id).unwrap_or(Floor::NONE));
-            if !agenda.is_due(&met.present, &[&floor, kept], is_resident) {
+            let (agenda, stored) = (
+                walk.agenda(id),
+                findings.stored.get(&id).unwrap_or(Floor::NONE),
+            );
+            if !agenda.is_due(&findings.present, &[&floor, stored], is_resident) {
                 agenda.request_progress(&self.keyspace, &floor);
                 walk.partition += 1;
                 return ControlFlow::Continue(());
@@ -273,18 +276,18 @@ impl DiskEngine {
         let visited = self
             .tree
             .visit(&from.unwrap_or(first), Some(&end), &mut |name, value| {
-                self.meet(&mut heads, met, dead_cells, name, value);
-                met.records += 1;
-                met.bytes += name.len() + value.len();
-                if met.is_full() || self.dirty_bytes() > met.dirty_max {
+                self.visit_entry(&mut heads, findings, dead_cells, name, value);
+                findings.records += 1;
+                findings.bytes += name.len() + value.len();
+                if findings.is_full() || self.dirty_bytes() > findings.dirty_max {
                     next = Some([name, &[0]].concat());
                     return ControlFlow::Break(());
                 }
                 ControlFlow::Continue(())
             });
-        met.agenda.request_progress(&self.keyspace, &floor);
+        findings.agenda.request_progress(&self.keyspace, &floor);
         let mut walk = lock_walk()?;
-        walk.agenda(id).join(std::mem::take(&mut met.agenda));
+        walk.agenda(id).join(std::mem::take(&mut findings.agenda));
         if next.is_some() {
             walk.from = next;
             return ControlFlow::Break(());
@@ -313,24 +316,24 @@ impl DiskEngine {
                 .tree
                 .sizes()
                 .is_ok_and(|it| it.entries < STEP_RECORDS as u64);
-        let mut walk = self.applier.walk.lock();
+        let mut walk = self.flusher.walk.lock();
         for (id, agenda) in flushed {
             walk.agenda(id).join(agenda);
             walk.again = true;
-            self.applier.sweep.store(true, Ordering::Release);
+            self.flusher.needs_sweep.store(true, Ordering::Release);
         }
         for agenda in &mut walk.agendas {
             if agenda.awaits_flush() || refreshes && !agenda.is_empty() {
                 agenda.add(Event::NextScan);
             }
         }
-        self.applier.sweep.load(Ordering::Acquire)
+        self.flusher.needs_sweep.load(Ordering::Acquire)
     }
 
     /// The floors stored in the tree's metadata. Recovery replays no write at or below them.
     pub(in crate::node::storage) fn stored_floors(&self) -> Floors {
-        let kept = self.tree.get_meta(meta::FLOORS).ok().flatten();
-        let floors = kept.and_then(|bytes| meta::decode_floors(&bytes));
+        let stored = self.tree.get_meta(meta::FLOORS).ok().flatten();
+        let floors = stored.and_then(|bytes| meta::decode_floors(&bytes));
         floors.map(|(_, floors)| floors).unwrap_or_default()
     }
 
@@ -340,7 +343,7 @@ impl DiskEngine {
         if cells.names.is_empty() {
             return;
         }
-        self.applier
+        self.flusher
             .swept
             .fetch_add(cells.names.len() as u64, Ordering::Relaxed);
         let deletes = || cells.names.iter().map(|name| (name.clone(), None));
@@ -349,11 +352,11 @@ impl DiskEngine {
         }
     }
 
-    /// Handles one tree entry, and records the result in `met`.
-    fn meet(
+    /// Handles one tree entry, and records the result in `findings`.
+    fn visit_entry(
         &self,
         heads: &mut Heads<'_>,
-        met: &mut StepFindings,
+        findings: &mut StepFindings,
         dead_cells: &mut DeadCells,
         name: &[u8],
         value: &[u8],
@@ -365,7 +368,7 @@ impl DiskEngine {
             if !heads.has(name) {
                 dead_cells.names.push(name.to_vec());
                 dead_cells.bytes += name.len();
-                met.finds += 1;
+                findings.finds += 1;
             }
             return;
         }
@@ -377,40 +380,44 @@ impl DiskEngine {
         match surviving_flushdb(&self.keyspace, place.database, bytes) {
             // The cells of a collection follow in a later scan.
             None => {
-                let is_dropped =
-                    self.drop_key(met, &mut self.keyspace.lock(place.partition), key_ref, None);
-                self.applier
+                let is_dropped = self.drop_key(
+                    findings,
+                    &mut self.keyspace.lock(place.partition),
+                    key_ref,
+                    None,
+                );
+                self.flusher
                     .swept
                     .fetch_add(is_dropped.into(), Ordering::Relaxed);
             }
-            Some(_) if Head::is(bytes) => self.meet_head(met, key_ref, bytes),
-            Some(left) => self.meet_record(met, key_ref, &left),
+            Some(_) if Head::is(bytes) => self.visit_header(findings, key_ref, bytes),
+            Some(left) => self.visit_record(findings, key_ref, &left),
         }
     }
 
     /// Loads a key after its `expiry`, so that active expiry finds it. A later scan checks that it is gone.
-    fn load_expired(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, expiry: Event) {
+    fn load_expired(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, expiry: Event) {
         if self
             .loader
             .load_header(&self.keyspace, key_ref.database, key_ref.key)
         {
-            met.finds += 1;
+            findings.finds += 1;
         } else if is_dirty(&self.keyspace.lock(key_ref.partition), key_ref) {
-            return met.agenda.add(Event::NextFlush);
+            return findings.agenda.add(Event::NextFlush);
         }
-        met.agenda.add(expiry);
+        findings.agenda.add(expiry);
     }
 
     /// Makes the next flush delete a key from the tree, and returns whether it did. `hashed` is the record that the
     /// Merkle tree has for it.
     fn drop_key(
         &self,
-        met: &mut StepFindings,
+        findings: &mut StepFindings,
         partition: &mut Partition,
         key_ref: KeyRef<'_>,
         hashed: Option<&[u8]>,
     ) -> bool {
-        met.agenda.add(Event::NextFlush);
+        findings.agenda.add(Event::NextFlush);
         // The next flush replaces a dirty key, and deletes a released partition.
         if partition.given_up.is_some() || is_dirty(partition, key_ref) {
             return false;
@@ -420,7 +427,7 @@ impl DiskEngine {
         let space = partition.space_mut(key_ref.database);
         // A version in the memtable is at least as new. It may be evicted before GC finds it there.
         if space.table.get(key_ref.token, key_ref.key).is_some() {
-            met.agenda.add(Event::NextScan);
+            findings.agenda.add(Event::NextScan);
             return false;
         }
         if let Some(record) = hashed {
@@ -430,31 +437,31 @@ impl DiskEngine {
         let bytes = marker.bytes() as isize;
         space.table.insert(key_ref.token, marker);
         self.keyspace.add_sums(bytes, bytes);
-        met.finds += 1;
+        findings.finds += 1;
         true
     }
 
     /// Loads a collection that has expired, or has an expired field.
-    fn meet_head(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
+    fn visit_header(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
         let Ok(head) = Head::decode(bytes) else {
             return;
         };
         let whole = head.deadline(|| self.keyspace.actors.lock().clone());
         let field = head.field_deadlines.map(|it| Event::FieldExpires(it.first));
         for expiry in whole.map(Event::CollectionExpires).into_iter().chain(field) {
-            if met.present.has_come(expiry, &[]) {
-                self.load_expired(met, key_ref, expiry);
+            if findings.present.has_come(expiry, &[]) {
+                self.load_expired(findings, key_ref, expiry);
             } else {
-                met.agenda.add(expiry);
+                findings.agenda.add(expiry);
             }
         }
     }
 
     /// Drops a tombstone that the floors cover, and loads an expired string.
-    fn meet_record(&self, met: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
+    fn visit_record(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
         match Event::of_record(bytes) {
-            Some(event) if met.present.has_come(event, &[]) => {}
-            later => return met.agenda.extend(later),
+            Some(event) if findings.present.has_come(event, &[]) => {}
+            later => return findings.agenda.extend(later),
         }
         let Ok(decoded) = record::decode(bytes) else {
             return;
@@ -462,28 +469,33 @@ impl DiskEngine {
         let now = self.certain_time();
         if decoded.has_value() && decoded.is_dead(now) {
             return self.load_expired(
-                met,
+                findings,
                 key_ref,
                 Event::StringExpires(decoded.last_expiry().unwrap_or(now)),
             );
         }
         if decoded.has_value() {
-            return met.agenda.add(Event::string_expires(decoded.last_expiry()));
+            return findings
+                .agenda
+                .add(Event::string_expires(decoded.last_expiry()));
         }
         let mut partition = self.keyspace.lock(key_ref.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
-        let goes = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
+        let covers = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
         // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
-        let kept = met.kept.get(&key_ref.partition).unwrap_or(Floor::NONE);
+        let stored = findings
+            .stored
+            .get(&key_ref.partition)
+            .unwrap_or(Floor::NONE);
         let has_ended = floors.has_ended_everywhere(&decoded, now);
-        if has_ended && goes(&partition.floor) && goes(kept) {
+        if has_ended && covers(&partition.floor) && covers(stored) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, key_ref.database, bytes);
-            let is_dropped = self.drop_key(met, &mut partition, key_ref, hashed.as_deref());
+            let is_dropped = self.drop_key(findings, &mut partition, key_ref, hashed.as_deref());
             if is_dropped {
                 let new_batch = || self.keyspace.write_batch(true);
-                let write_batch = met.forgotten.get_or_insert_with(new_batch);
+                let write_batch = findings.forgotten.get_or_insert_with(new_batch);
                 copies::collected(key_ref, &decoded);
                 write_batch.add_collected(key_ref, &decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
@@ -492,12 +504,16 @@ impl DiskEngine {
         }
         if has_ended {
             for (actor, span) in decoded.history().iter() {
-                met.agenda.uncovered.raise(actor, span.to);
+                findings.agenda.uncovered.raise(actor, span.to);
             }
         }
-        let is_awaited = |event: &Event| !met.present.has_come(*event, &[&partition.floor, kept]);
+        let is_awaited = |event: &Event| {
+            !findings
+                .present
+                .has_come(*event, &[&partition.floor, stored])
+        };
         let awaited = Event::of_tombstone(&decoded).find(is_awaited);
-        met.agenda.add(awaited.unwrap_or(Event::NextScan));
+        findings.agenda.add(awaited.unwrap_or(Event::NextScan));
     }
 }
 
@@ -556,9 +572,9 @@ impl DiskEngine {
         let place = parse_record_key(name).expect("the key of a record");
         let (key, bytes) = parse_record_value(place.name, value).expect("a record");
         let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
-        let mut met = StepFindings::new(self, u64::MAX);
-        self.meet_record(&mut met, key_ref, bytes);
-        if let Some(write_batch) = met.forgotten {
+        let mut findings = StepFindings::new(self, u64::MAX);
+        self.visit_record(&mut findings, key_ref, bytes);
+        if let Some(write_batch) = findings.forgotten {
             self.append_unsynced(write_batch);
         }
     }

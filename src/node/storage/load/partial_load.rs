@@ -198,7 +198,7 @@ impl DiskEngine {
                 ..
             } = key_ref;
             let mut partition = self.keyspace.lock(key_ref.partition);
-            let epoch = self.applier.epoch.load(Ordering::Acquire);
+            let epoch = self.flusher.epoch.load(Ordering::Acquire);
             let known = partition.look_up(key_ref);
             if !matches!(known, Residency::Partly(_)) {
                 continue;
@@ -215,7 +215,7 @@ impl DiskEngine {
             self.loader.mark_unreadable(&self.keyspace, space, failed);
         }
         if !dirty.is_empty() {
-            self.applier.drain_soon();
+            self.flusher.flush_soon();
             self.loader.requeue_failed_partials(dirty);
         }
     }

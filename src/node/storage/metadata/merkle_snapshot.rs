@@ -67,7 +67,7 @@ impl DiskEngine {
     /// trees.
     pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
         // The sweep changes the Merkle trees, so wait for its last step to end.
-        let _nothing_is_swept = self.applier.sweeping.lock();
+        let _nothing_is_swept = self.flusher.sweeping.lock();
         let before = self.keyspace.moment();
         if !before.is_logged() {
             return Ok(0);
@@ -77,7 +77,7 @@ impl DiskEngine {
             let partition = self.keyspace.lock(id);
             // Checked under the lock, so that an ingestion that holds records of this partition is seen as running.
             let rests =
-                self.applier.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
+                self.flusher.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
             let Some(trees) = partition.complete_hashes(databases).filter(|_| rests) else {
                 continue;
             };

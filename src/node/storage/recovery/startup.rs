@@ -21,7 +21,7 @@ use crate::env::{Clock, rng, task};
 use crate::node::ClockAtStart;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::storage::flush::compactor::Compactor;
-use crate::node::storage::flush::flusher::Applier;
+use crate::node::storage::flush::flusher::Flusher;
 use crate::node::storage::load::loader::Loader;
 use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
@@ -269,7 +269,7 @@ pub(in crate::node) fn open_with(
         syncing: Mutex::new(()),
         sync_wanted: Mutex::new(false),
         sync_signal: Condvar::new(),
-        applier: Applier::new(config.partitions, sweep, cells),
+        flusher: Flusher::new(config.partitions, sweep, cells),
         compactor: Compactor::default(),
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),
@@ -416,17 +416,17 @@ impl Begun {
 fn start_threads(durable: &Arc<DiskEngine>) -> std::io::Result<()> {
     let syncer = Arc::clone(durable);
     task::thread("log-sync", move || syncer.run_sync_thread())?;
-    let applier = Arc::clone(durable);
+    let flusher = Arc::clone(durable);
     task::thread("applier", move || {
         // Workers have priority, because clients wait for them. The data is already in the log, and backpressure limits
         // how far the flusher lags.
         task::stand_back(task::Share::Tenth);
-        applier.run_flusher_thread();
+        flusher.run_flusher_thread();
     })?;
     let cache = Arc::clone(durable);
     task::thread("cache", move || cache.run_cache_thread())?;
     if durable.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0 {
-        durable.applier.note(1);
+        durable.flusher.note_appended(1);
     }
     Ok(())
 }

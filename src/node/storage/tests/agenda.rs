@@ -54,7 +54,7 @@ impl Idle {
             while durable.evict_from(&mut keyspace.lock(id), &mut Sampler::seeded(1)) > 0 {}
         }
         self.time.store(START_MS + hour * HOUR_MS + 1, Relaxed);
-        durable.applier.walk.lock().restart();
+        durable.flusher.walk.lock().restart();
         keyspace.sums.cold_reads.store(0, Relaxed);
         (durable.sweep_step(), keyspace.sums.cold_reads.load(Relaxed))
     }

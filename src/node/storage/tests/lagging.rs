@@ -123,7 +123,7 @@ fn the_flusher_does_not_spin_while_compaction_lags() {
     let (store, ticks) = open_lagging(&config(directory.path()));
     store.set("k", "v");
     // Enough bytes to make a flush due.
-    store.durable.applier.note(1 << 30);
+    store.durable.flusher.note_appended(1 << 30);
     let before = ticks.load(Ordering::Relaxed);
     std::thread::sleep(Duration::from_secs(1));
     let looks = ticks.load(Ordering::Relaxed) - before;
@@ -218,7 +218,7 @@ fn a_requested_flush_does_not_wait_for_a_large_compaction() {
     let held = rewrite.lock();
     store.durable.compact_past(REST_PERCENT);
     assert!(store.durable.compactor.is_running());
-    store.durable.settle();
+    store.durable.compact_if_small();
     assert!(store.durable.compactor.is_running(), "it was waited for");
     drop(held);
     store.stop();

@@ -68,7 +68,7 @@ fn the_sweep_keeps_cells_whose_header_has_a_later_format() {
     let before = entries(&store);
     assert!(before > 200, "each member has its own");
     let store = rewritten(store, &config, "s", LATER_HEAD);
-    store.durable.applier.sweep_all();
+    store.durable.flusher.sweep_all();
     store.durable.sweep_step();
     assert_eq!(entries(&store), before);
     store.stop();

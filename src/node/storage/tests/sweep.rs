@@ -135,7 +135,7 @@ fn the_sweep_keeps_a_tombstone_while_the_log_has_an_older_write() {
         let known = partition.look(Database(0), place.token, b"k");
         matches!(known, Residency::Cold)
     });
-    store.durable.applier.sweep_all();
+    store.durable.flusher.sweep_all();
     store.durable.sweep_step();
     store.drain_dropped();
     assert_eq!(store.entries(), 1);
@@ -191,7 +191,7 @@ fn the_sweep_stops_when_no_record_can_expire() {
     };
     assert!(expire(Some(at)));
     store.drain();
-    let walks = || store.durable.applier.sweep.load(Ordering::Relaxed);
+    let walks = || store.durable.flusher.needs_sweep.load(Ordering::Relaxed);
     std::thread::sleep(Duration::from_millis(1_500));
     assert!(walks(), "it dies one day");
     assert!(expire(None));
@@ -261,7 +261,7 @@ fn the_sweep_leaves_the_deletes_of_keys_to_a_flush() {
     let (epoch, durable) = (Arc::new(AtomicU8::new(0)), Arc::clone(&store.durable));
     let noted = Arc::clone(&epoch);
     *meanwhile.lock() = Some(Box::new(move || {
-        let running = durable.applier.epoch.load(Ordering::Relaxed);
+        let running = durable.flusher.epoch.load(Ordering::Relaxed);
         noted.store(running, Ordering::Relaxed);
     }));
     store.flush();
@@ -306,9 +306,9 @@ fn a_step_goes_on_while_it_finds_expired_keys() {
     let time = Arc::new(AtomicU64::new(at.0 - 1));
     let store = Store::open_at(&cold, Clock::Manual(Arc::clone(&time)), |_| ());
     {
-        let _between_steps = store.durable.applier.sweeping.lock();
+        let _between_steps = store.durable.flusher.sweeping.lock();
         time.store(at.0 + 1, Ordering::Relaxed);
-        store.durable.applier.sweep_all();
+        store.durable.flusher.sweep_all();
     }
     store.durable.sweep_step();
     let loaded = store.keyspace.sums.cold_reads.load(Ordering::Relaxed);
@@ -373,7 +373,7 @@ fn a_restart_of_the_scan_deletes_the_cells_that_it_has_found() {
     store.durable.ingest_dirty().expect("flushes");
     let mut entries = Vec::new();
     for _ in 0..2 {
-        store.durable.applier.sweep_all();
+        store.durable.flusher.sweep_all();
         store.durable.sweep_step();
         entries.push(store.entries());
     }

@@ -126,7 +126,7 @@ impl ColdTombstone {
 }
 
 fn sweep(durable: &DiskEngine) {
-    durable.applier.sweep_all();
+    durable.flusher.sweep_all();
     durable.sweep_step();
 }
 

@@ -87,7 +87,7 @@ impl DiskEngine {
             )?,
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
-        self.applier.note(bytes);
+        self.flusher.note_appended(bytes);
         // A fast writer could fill a small disk between two of the checks that run every second.
         let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed);
         if unwatched + bytes as u64 > self.reserve_bytes / 16
@@ -154,7 +154,7 @@ impl DiskEngine {
                 change(&mut writer);
                 drop(writer);
                 self.appended.fetch_max(sequence, Ordering::AcqRel);
-                self.applier.note(payload.len());
+                self.flusher.note_appended(payload.len());
                 appended
             }
             Err(error) => {
@@ -185,7 +185,7 @@ impl DiskEngine {
                 self.counts_in_doubt.lock().insert(*partition);
             }
         });
-        self.applier.sweep_all();
+        self.flusher.sweep_all();
         logged.map(|_| ())
     }
 
