@@ -399,7 +399,7 @@ impl Participant {
         intent: Option<&Intent>,
     ) -> Result<(), Wait> {
         let mut cold = ColdKeys::new();
-        if Ledger::new(keys, self.partition).is_cold() {
+        if Ledger::new(keys, self.partition).request().is_pending() {
             let ledger = keys.keyspace().ledger_key(self.partition);
             cold.insert((Database::INTERNAL, ledger.into()));
         }

@@ -28,7 +28,7 @@ use crate::record::collection::{packed_deadline, packed_has_leftover};
 use crate::record::{self, Collection, Peek, Simple};
 use crate::store::table::{Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
+use crate::types::{Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs};
 use replicated::Withheld;
 use victims::{EvictionPolicy, idleness};
 
@@ -127,14 +127,16 @@ pub fn evict_until(
         if evicted == most {
             return Room::Growing;
         }
-        let reach = Reach::after(failures);
+        let breadth = Breadth::after(failures);
+        // Tombstones go first once they crowd out the values.
         let dead = keyspace.sums.dead.load(Ordering::Relaxed);
         is_crowded |= dead.saturating_mul(DEAD_BYTES) > bound / DEAD_SHARE;
-        if is_crowded && forget_oldest(keyspace, write_batch, sampler, Reach::Somewhere)
-            || evict_one(keyspace, write_batch, sampler, reach)
+        if is_crowded && forget_oldest(keyspace, write_batch, sampler, Breadth::Somewhere)
+            || evict_one(keyspace, write_batch, sampler, breadth)
         {
             (evicted, failures) = (evicted + 1, 0);
-        } else if reach == Reach::Everywhere && forget_oldest(keyspace, write_batch, sampler, reach)
+        } else if breadth == Breadth::Everywhere
+            && forget_oldest(keyspace, write_batch, sampler, breadth)
         {
             // No live key can be evicted, so drop tombstones instead of refusing the write. `is_crowded` makes the next
             // iterations try them first.
@@ -147,14 +149,14 @@ pub fn evict_until(
 
 /// How widely the search for a candidate looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum Breadth {
     /// Random pages of some partitions.
     Somewhere,
     /// Every partition, in full if necessary. This finds a candidate if one exists.
     Everywhere,
 }
 
-impl Reach {
+impl Breadth {
     fn after(failures: usize) -> Self {
         if failures == TRIES {
             Self::Everywhere
@@ -169,49 +171,48 @@ fn forget_oldest(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
-    reach: Reach,
+    breadth: Breadth,
 ) -> bool {
     let partitions = keyspace.partition_count();
     let first = sampler.below(usize::from(partitions)) as u16;
-    let asked = match reach {
-        Reach::Somewhere => SAMPLED_PARTITIONS,
-        Reach::Everywhere => usize::from(partitions),
+    let asked = match breadth {
+        Breadth::Somewhere => SAMPLED_PARTITIONS,
+        Breadth::Everywhere => usize::from(partitions),
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
     ids.take(asked)
         .any(|id| forget_first(keyspace, write_batch, id, Hlc(u64::MAX), None))
 }
 
+/// Finds a victim and drops it. Returns false if it finds none, or the victim has gone since.
 fn evict_one(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     sampler: &mut Sampler,
-    reach: Reach,
+    breadth: Breadth,
 ) -> bool {
-    Search::new(keyspace, reach)
-        .anywhere(sampler)
-        .is_some_and(|chosen| {
-            let (database, token, key) = (chosen.database, chosen.token, &*chosen.key);
-            let partition = keyspace.lock_unless_busy(chosen.id);
-            partition.is_ok_and(|mut partition| {
-                drop_key(keyspace, &mut partition, write_batch, database, token, key)
-            })
-        })
+    let Some(victim) = Search::new(keyspace, breadth).anywhere(sampler) else {
+        return false;
+    };
+    let key_ref = KeyLocation::new(victim.id, victim.database, victim.token).with_key(&victim.key);
+    let partition = keyspace.lock_unless_busy(victim.id);
+    partition.is_ok_and(|mut partition| drop_key(keyspace, &mut partition, write_batch, key_ref))
 }
 
 /// The search for one victim.
 struct Search<'k> {
     keyspace: &'k Keyspace,
-    reach: Reach,
+    breadth: Breadth,
+    /// The keys to skip, if this node lacks some quorums.
     withheld: Option<Withheld>,
     best: Option<Candidate>,
 }
 
 impl<'k> Search<'k> {
-    fn new(keyspace: &'k Keyspace, reach: Reach) -> Self {
+    fn new(keyspace: &'k Keyspace, breadth: Breadth) -> Self {
         Self {
             keyspace,
-            reach,
+            breadth,
             withheld: None,
             best: None,
         }
@@ -220,11 +221,11 @@ impl<'k> Search<'k> {
     /// Finds a victim in any partition.
     fn anywhere(mut self, sampler: &mut Sampler) -> Option<Candidate> {
         let keyspace = self.keyspace;
-        match self.reach {
-            Reach::Everywhere => keyspace
+        match self.breadth {
+            Breadth::Everywhere => keyspace
                 .partition_ids()
                 .for_each(|id| self.sample(id, sampler)),
-            Reach::Somewhere => {
+            Breadth::Somewhere => {
                 for _ in 0..SAMPLED_PARTITIONS {
                     let id = sampler.below(usize::from(keyspace.partition_count()));
                     self.sample(PartitionId(id as u16), sampler);
@@ -240,23 +241,19 @@ impl<'k> Search<'k> {
             return;
         };
         let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
-        for (database, space) in partition
-            .spaces()
-            .filter(|(it, _)| *it != Database::INTERNAL)
-        {
+        let spaces = partition.spaces();
+        for (database, space) in spaces.filter(|(it, _)| *it != Database::INTERNAL) {
             let mut offer = |idle, slot: &Slot| {
+                let withholds = |it: &Withheld| it.contains(self.keyspace, id, slot.entry.key());
                 let token = slot.token;
                 if !prepared.contains(&LockId { database, token })
                     && self.best.as_ref().is_none_or(|best| idle > best.idle)
-                    && !self
-                        .withheld
-                        .as_ref()
-                        .is_some_and(|it| it.contains(self.keyspace, id, slot.entry.key()))
+                    && !self.withheld.as_ref().is_some_and(withholds)
                 {
                     self.best = Some(Candidate::of(idle, id, database, space, slot));
                 }
             };
-            sample(self.keyspace, space, sampler, self.reach, &mut offer);
+            sample_space(self.keyspace, space, sampler, self.breadth, &mut offer);
         }
     }
 }
@@ -275,11 +272,13 @@ fn rate(keyspace: &Keyspace, space: &Space, slot: &Slot, sampler: &mut Sampler) 
     Some(idleness(&slot.entry, expiry, policy, now, sampler))
 }
 
-fn sample(
+/// Offers a few random keys of one page. If the policy accepts none of them, a search `Everywhere` turns to the expiry
+/// index or to the whole table.
+fn sample_space(
     keyspace: &Keyspace,
     space: &Space,
     sampler: &mut Sampler,
-    reach: Reach,
+    breadth: Breadth,
     offer: &mut impl FnMut(u64, &Slot),
 ) {
     let volatile = keyspace.eviction.policy().only_volatile();
@@ -291,7 +290,7 @@ fn sample(
         .sample_page(sampler.bits())
         .filter(|slot| is_candidate(slot))
         .collect();
-    let mut judge = |slot: &Slot, sampler: &mut Sampler| {
+    let mut try_offer = |slot: &Slot, sampler: &mut Sampler| {
         rate(keyspace, space, slot, sampler)
             .map(|idle| offer(idle, slot))
             .is_some()
@@ -299,10 +298,10 @@ fn sample(
     let mut offered = false;
     for _ in 0..SAMPLES.min(page.len()) {
         if let Some(slot) = page.get(sampler.below(page.len())) {
-            offered |= judge(slot, sampler);
+            offered |= try_offer(slot, sampler);
         }
     }
-    if offered || reach == Reach::Somewhere {
+    if offered || breadth == Breadth::Somewhere {
         return;
     }
     if volatile {
@@ -310,12 +309,12 @@ fn sample(
             if let Some((_, token)) = space.expiring.sample(sampler.bits()) {
                 let slots = space.table.slots_of(token);
                 slots.filter(|slot| is_candidate(slot)).for_each(|slot| {
-                    judge(slot, sampler);
+                    try_offer(slot, sampler);
                 });
             }
         }
     } else if let Some(slot) = space.table.iter().find(|slot| is_candidate(slot)) {
-        judge(slot, sampler);
+        try_offer(slot, sampler);
     }
 }
 
@@ -344,9 +343,10 @@ fn expiry_of(space: &Space, slot: &Slot) -> Option<WallMs> {
 /// delete it.
 pub fn drop_overdue(keyspace: &Keyspace, write_batch: &mut WriteBatch, overdue: &Overdue) {
     let mut partition = keyspace.lock(overdue.partition);
-    let token = keyspace.place(&overdue.key).token;
+    let key_ref = keyspace.locate(overdue.database, &overdue.key);
+    let token = key_ref.token;
     let space = partition.space_mut(overdue.database);
-    if space.overdue_since(token, &overdue.key, overdue.since) != Some(overdue.since) {
+    if space.recheck_if_overdue(token, &overdue.key, overdue.since) != Some(overdue.since) {
         // It was written since.
         return;
     }
@@ -356,14 +356,7 @@ pub fn drop_overdue(keyspace: &Keyspace, write_batch: &mut WriteBatch, overdue: 
         // The key was created again, and lives on.
         return;
     }
-    drop_key(
-        keyspace,
-        &mut partition,
-        write_batch,
-        overdue.database,
-        token,
-        &overdue.key,
-    );
+    drop_key(keyspace, &mut partition, write_batch, key_ref);
 }
 
 /// Drops this node's copy of a live key, without a tombstone. Returns false if there is no such key.
@@ -371,10 +364,9 @@ fn drop_key(
     keyspace: &Keyspace,
     partition: &mut Partition,
     write_batch: &mut WriteBatch,
-    database: Database,
-    token: Token,
-    key: &[u8],
+    key_ref: KeyRef<'_>,
 ) -> bool {
+    let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
     let space = partition.space_mut(database);
     let found = space.table.get(token, key);
     if !found.is_some_and(|found| found.is(entry::COUNTED)) {
@@ -410,6 +402,7 @@ fn drop_key(
                 .unwrap_or(Hlc(0)),
         }
     };
+    // A later write of this key must not claim the dots up to here, because this node no longer knows them.
     partition.last_dropped = Some(partition.last_dropped.map_or(last, |at| at.max(last)));
     if write_batch.fanout.is_some() {
         // Other owners still have the key, so the floor must not imply that it was deleted.

@@ -3,6 +3,10 @@
 //! Expired keys are *reaped*, and tombstones below the floor are dropped (*forgotten*). Both are logged, and neither is
 //! replicated. A reaped version loses its value but keeps its dot and expiry time, so replicas still compare equal.
 //! Collections expire differently: see `collections`. `gc_rule` decides which tombstones may go.
+//!
+//! Each database of a partition has an index of expiry times (`Space::expiring`) and a queue of tombstones
+//! (`Space::dead`). Both hold tokens, so one entry can stand for several keys, or for a key that has been written
+//! since. Housekeeping works through both with a budget.
 
 pub(in crate::node) mod cold;
 mod collections;
@@ -135,7 +139,7 @@ impl ExpiryPass<'_> {
             space.hidden.remove(&token);
             let mark = self.write_batch.notices.mark();
             for key in space.table.keys_of(token) {
-                if let Some(since) = space.overdue_since(token, &key, self.now) {
+                if let Some(since) = space.recheck_if_overdue(token, &key, self.now) {
                     space.hide_if_expired(self.keyspace, token, &key, self.now);
                     // The collection is rechecked until the seat deletes it. Notify clients only the first time.
                     if since == due {
@@ -151,13 +155,8 @@ impl ExpiryPass<'_> {
                         since,
                     });
                 } else {
-                    let at = ExpiredKey {
-                        id,
-                        database,
-                        token,
-                        key: &key,
-                    };
-                    let is_gone = reap(self.keyspace, space, self.write_batch, &at, self.now);
+                    let at = KeyLocation::new(id, database, token).with_key(&key);
+                    let is_gone = reap(self.keyspace, space, self.write_batch, at, self.now);
                     self.reaped += usize::from(is_gone);
                 }
             }
@@ -218,30 +217,13 @@ impl Locked<'_> {
             return false;
         }
         let (partition, write_batch) = self.partition_and_write_batch(id);
-        let at = ExpiredKey {
-            id,
-            database,
-            token,
-            key,
-        };
-        let is_gone = reap(
-            keyspace,
-            partition.space_mut(database),
-            write_batch,
-            &at,
-            now,
-        );
+        let at = place.in_database(database).with_key(key);
+        let space = partition.space_mut(database);
+        let is_gone = reap(keyspace, space, write_batch, at, now);
         let expired = &keyspace.sums.expired_keys;
         expired.fetch_add(u64::from(is_gone), Ordering::Relaxed);
         is_gone
     }
-}
-
-struct ExpiredKey<'k> {
-    id: PartitionId,
-    database: Database,
-    token: Token,
-    key: &'k [u8],
 }
 
 /// Drops the expired values of one key. Returns true if no value is left, so that the key leaves the key count.
@@ -249,7 +231,7 @@ fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
     write_batch: &mut WriteBatch,
-    at: &ExpiredKey<'_>,
+    at: KeyRef<'_>,
     now: WallMs,
 ) -> bool {
     space.will_change(at.token, at.key);
@@ -259,12 +241,11 @@ fn reap(
     if !found.is(entry::COUNTED) || found.is(entry::LOADING | entry::ABSENT) {
         return false;
     }
-    let mut decoded = match record::peek(found.record()) {
-        Ok(Peek::Simple(_) | Peek::General) => match record::decode(found.record()) {
-            Ok(decoded) => decoded,
-            Err(_) => return false,
-        },
-        Ok(Peek::Collection(_) | Peek::Packed) | Err(_) => return false,
+    let Ok(Peek::Simple(_) | Peek::General) = record::peek(found.record()) else {
+        return false;
+    };
+    let Ok(mut decoded) = record::decode(found.record()) else {
+        return false;
     };
     if !decoded.drop_expired_values(now) {
         return false;
@@ -285,10 +266,7 @@ fn reap(
     if write_batch.logged {
         write_batch.dirty_bytes += after - if was_dirty { before } else { 0 };
     }
-    let minted = keyspace.clock.last();
-    let change = -i8::from(is_gone);
-    let key_ref = KeyLocation::new(at.id, at.database, at.token).with_key(at.key);
-    write_batch.add_record(key_ref, &encoded, change, minted);
+    write_batch.add_record(at, &encoded, -i8::from(is_gone), keyspace.clock.last());
     if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.change_count(at.token, -1);
@@ -401,9 +379,8 @@ pub(crate) fn forget_first(
             checked += 1;
             for key in space.table.keys_of(token) {
                 let key_ref = KeyLocation::new(id, database, token).with_key(&key);
-                match forget_one(space, write_batch, key_ref, |it| {
-                    it.history().last() <= until
-                }) {
+                let is_old = |it: &Record| it.history().last() <= until;
+                match forget_one(space, write_batch, key_ref, is_old) {
                     Fate::Forgotten => forgotten += 1,
                     Fate::Alive => {}
                     // The key has been deleted again since it was queued.
@@ -421,6 +398,7 @@ pub(crate) fn forget_first(
     forgotten > 0
 }
 
+/// What [`forget_one`] has found.
 pub(super) enum Fate {
     Forgotten,
     /// Written again since, or gone already.

@@ -1,4 +1,4 @@
-//! FLUSHDB and FLUSHALL in a cluster.
+//! FLUSHDB and FLUSHALL.
 //!
 //! Each database has a *marker*, which is a version vector. Dots at or below it are dead wherever they turn up: in
 //! memory, on disk, in a late operation or on a returning replica. Each member first reports its latest
@@ -18,6 +18,7 @@ use super::lazy_free::{free, free_collection};
 use super::partition::Space;
 use super::write::Author;
 use super::{Keyspace, Place};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::sim_hooks::observer::{self, Happened};
 use crate::node::storage::wal::commit::LOG_FAILED;
 use crate::node::{Locked, Node, Policies};
@@ -42,17 +43,17 @@ pub struct Fixed {
 pub type Marker = Vec<(Actor, Hlc)>;
 
 /// Joins the members' replies into a marker.
-pub fn joined(said: &[Fixed]) -> Marker {
+pub fn joined(replies: &[Fixed]) -> Marker {
     let mut named = BTreeMap::new();
     let raise = |into: &mut BTreeMap<Actor, Hlc>, (actor, hlc): (Actor, Hlc)| {
         let at = into.entry(actor).or_insert(hlc);
         *at = hlc.max(*at);
     };
-    for one in said.iter().flat_map(|fixed| &fixed.named) {
+    for one in replies.iter().flat_map(|fixed| &fixed.named) {
         raise(&mut named, *one);
     }
     let mut marker = named.clone();
-    for one in said.iter().flat_map(|fixed| &fixed.others) {
+    for one in replies.iter().flat_map(|fixed| &fixed.others) {
         // A running actor's reported time takes precedence, so that its later writes survive.
         if !named.contains_key(&one.0) {
             raise(&mut marker, *one);
@@ -100,7 +101,7 @@ impl Flush {
 }
 
 /// For each partition and database in which keys may have survived, the number of those in memory.
-type Left = Vec<(PartitionId, Database, u64)>;
+type Survivors = Vec<(PartitionId, Database, u64)>;
 
 impl Node {
     /// The first round: reads this node's latest timestamps with all partitions locked.
@@ -110,13 +111,9 @@ impl Node {
         self.keyspace.fixed_at.store(last.0, Ordering::Relaxed);
         let actors = self.keyspace.actors.lock();
         let routing = self.routing();
-        let peers = (1..routing.nodes.len()).filter_map(|place| {
-            self.heartbeats()
-                .incarnation(crate::node::replication::routing_table::NodeIndex(
-                    place as u16,
-                ))
-                .filter(|(_, hlc)| *hlc > Hlc(0))
-        });
+        let peers = (1..routing.nodes.len() as u16)
+            .filter_map(|it| self.heartbeats().incarnation(NodeIndex(it)))
+            .filter(|(_, hlc)| *hlc > Hlc(0));
         let me = actors
             .actor(self.keyspace.actor())
             .map(|actor| (actor, last));
@@ -196,27 +193,67 @@ impl Node {
     }
 }
 
+impl Locked<'_> {
+    /// The flush of a single node: empties databases with all partitions locked. If `marks`, raises their markers, so
+    /// that earlier writes in the tree, the log, an old copy or a backup stay deleted.
+    pub fn flush(&mut self, databases: &[Database], marks: bool) {
+        if self.is_unlocked() {
+            self.lock_all();
+        }
+        let keyspace = self.keyspace();
+        if marks {
+            let (last, actors) = (keyspace.clock.last(), keyspace.actors.read().len());
+            let mut flushed = keyspace.flushed.load().as_ref().clone();
+            for database in databases {
+                let marker = marker_mut(&mut flushed, *database);
+                for actor in 0..actors {
+                    marker.raise(ActorIndex(actor as u32), last);
+                }
+            }
+            keyspace.flushed.store(Arc::new(flushed));
+        }
+        let mut emptied = Emptied::of(keyspace);
+        self.for_each_partition(|_, partition| {
+            for database in databases {
+                emptied.add(partition.space_mut(*database).empty());
+            }
+        });
+        keyspace.tracking.publish_all();
+        for database in databases {
+            wake_flushed(self, *database);
+        }
+        let keys = emptied.keys();
+        emptied.dispose();
+        self.stage.writes += 1;
+        tracing::info!(keys, databases = databases.len(), "flushed");
+    }
+}
+
+/// The marker of a database among all markers. It is empty if the database was never flushed.
+fn marker_mut(markers: &mut Vec<Floor>, database: Database) -> &mut Floor {
+    let index = usize::from(database.0);
+    markers.resize_with(markers.len().max(index + 1), Floor::default);
+    markers.get_mut(index).expect("resized above")
+}
+
 /// Raises the markers of these databases, and deletes all that they cover. The caller has locked all partitions.
-pub(in crate::node) fn flush_below(locked: &mut Locked<'_>, markers: &[(Database, Floor)]) -> Left {
+pub(in crate::node) fn flush_below(
+    locked: &mut Locked<'_>,
+    markers: &[(Database, Floor)],
+) -> Survivors {
     locked.keyspace().resets.fetch_add(1, Ordering::Release);
     locked.keyspace().tracking.publish_all();
     let mut flushed = locked.keyspace().flushed.load().as_ref().clone();
     for (database, floor) in markers {
         wake_flushed(locked, *database);
-        let index = usize::from(database.0);
-        if flushed.len() <= index {
-            flushed.resize(index + 1, Floor::default());
-        }
-        if let Some(marker) = flushed.get_mut(index) {
-            marker.join(floor);
-        }
+        marker_mut(&mut flushed, *database).join(floor);
     }
     let flushed = Arc::new(flushed);
     locked.keyspace().flushed.store(Arc::clone(&flushed));
     observer::tell(|| Happened::Flushed);
     let before = locked.database;
-    let (mut left, mut gone) = (Left::new(), Vec::new());
-    let mut whole = Emptied::of(locked.keyspace());
+    let (mut left, mut gone) = (Survivors::new(), Vec::new());
+    let mut dropped_whole = Emptied::of(locked.keyspace());
     for (database, _) in markers {
         locked.database = *database;
         let marker = flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE);
@@ -225,9 +262,11 @@ pub(in crate::node) fn flush_below(locked: &mut Locked<'_>, markers: &[(Database
         for id in locked.keyspace().partition_ids() {
             let space = locked.partition_mut(id).space_mut(*database);
             if all_below.is_some_and(|at| space.newest <= at) {
-                whole.add(space.empty());
+                dropped_whole.add(space.empty());
                 continue;
             }
+            // A write has arrived since this node reported its time. It may survive on disk, where only a recount finds
+            // it.
             let is_late = reported.is_none_or(|at| space.newest > at);
             let keys = flush_partition(locked, id, marker, &mut gone);
             let partition = locked.partition_mut(id);
@@ -243,7 +282,7 @@ pub(in crate::node) fn flush_below(locked: &mut Locked<'_>, markers: &[(Database
         }
     }
     free(gone);
-    whole.let_go();
+    dropped_whole.dispose();
     locked.database = before;
     locked.stage.writes += 1;
     let kept: u64 = left.iter().map(|(.., keys)| keys).sum();
@@ -274,13 +313,14 @@ fn flush_partition(
     marker: &Floor,
     gone: &mut Vec<Space>,
 ) -> u64 {
+    // Take everything out, and put back what survives. `bytes` and `dirty` sum the sizes that have left.
     let (database, mut bytes, mut dirty) = (locked.database, 0, 0);
     let mut emptied = locked.partition_mut(id).space_mut(database).empty();
     let actors = locked.keyspace().actors.lock().clone();
-    let mut live: Vec<(Token, Box<[u8]>, Record)> = Vec::new();
+    let mut survivors: Vec<(Token, Box<[u8]>, Record)> = Vec::new();
     let mut keep = |slot: &Slot, left: Record| {
         if !left.is_flushed(marker) {
-            live.push((slot.token, slot.entry.key().into(), left));
+            survivors.push((slot.token, slot.entry.key().into(), left));
         }
     };
     let (key, mut stale) = (*locked.keyspace().element_key(), false);
@@ -297,6 +337,7 @@ fn flush_partition(
             dirty += collection.dirty_bytes() as isize;
             stale |= collection.is_kept();
             if collection.is_below(marker) {
+                // No element survives, but the history may still record later removals.
                 let past = Record::from_parts(collection.clock().clone(), Vec::new());
                 free_collection(collection);
                 keep(slot, past);
@@ -313,6 +354,8 @@ fn flush_partition(
             keep(slot, left);
         }
     }
+    // A partly loaded collection returns as it is. It is marked as doubtful, so its next use loads and strips all of
+    // it.
     for (token, key, mut collection) in partial {
         let Some(mut entry) = emptied.table.remove(token, &key) else {
             continue;
@@ -335,21 +378,15 @@ fn flush_partition(
     locked.stage.table_bytes -= bytes;
     locked.stage.dirty_bytes -= dirty;
     // Survivors are stored like writes, so they are logged again after the marker.
-    let fanning = locked.stage.fanout.as_mut().map(|fanout| {
-        let on = fanout.on;
-        fanout.on = false;
-        on
-    });
-    for (token, key, record) in &live {
+    let was_replicating = locked.stage.set_replicating(false);
+    for (token, key, record) in &survivors {
         let place = Place {
             partition: id,
             token: *token,
         };
         locked.put(place, key, record, record.last(), Author::Others);
     }
-    if let (Some(on), Some(fanout)) = (fanning, &mut locked.stage.fanout) {
-        fanout.on = on;
-    }
+    locked.stage.set_replicating(was_replicating);
     // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
     locked
         .stage
@@ -372,7 +409,7 @@ mod tests {
     #[test]
     fn a_running_actors_reported_time_takes_precedence() {
         let (a, b, gone) = (Actor(1), Actor(2), Actor(3));
-        let said = [
+        let replies = [
             Fixed {
                 named: vec![(a, Hlc(10)), (b, Hlc(4))],
                 others: vec![(gone, Hlc(10))],
@@ -383,7 +420,7 @@ mod tests {
             },
         ];
         let wanted = vec![(a, Hlc(10)), (b, Hlc(6)), (gone, Hlc(12))];
-        assert_eq!(joined(&said), wanted);
+        assert_eq!(joined(&replies), wanted);
     }
 
     /// If a node reported a stale time for a peer's previous incarnation, that incarnation's last writes would survive.

@@ -14,7 +14,7 @@ use crate::version::History;
 pub const AHEAD_BYTES: usize = 1 << 20;
 
 /// Space reserved before the value for the record's header. It fits a history of about twenty actors.
-const ROOM: usize = 512;
+const HEADER_ROOM: usize = 512;
 
 /// Large values that were copied before locking, each with space for a header.
 #[derive(Debug, Default)]
@@ -23,11 +23,11 @@ pub struct Ahead(Vec<Copied>);
 #[derive(Debug)]
 struct Copied {
     /// The original's address and length. They identify it, because it stays borrowed during all lookups.
-    of: (usize, usize),
+    original: (usize, usize),
     bytes: Vec<u8>,
 }
 
-fn place_of(value: &[u8]) -> (usize, usize) {
+fn identity_of(value: &[u8]) -> (usize, usize) {
     (value.as_ptr().addr(), value.len())
 }
 
@@ -35,11 +35,11 @@ impl Ahead {
     /// Copies the large ones among these values. Call this before locking.
     pub fn copy<'k>(&mut self, values: impl Iterator<Item = &'k [u8]>) {
         for value in values.filter(|value| value.len() > AHEAD_BYTES) {
-            let mut bytes = Vec::with_capacity(ROOM + value.len());
-            bytes.resize(ROOM, 0);
+            let mut bytes = Vec::with_capacity(HEADER_ROOM + value.len());
+            bytes.resize(HEADER_ROOM, 0);
             bytes.extend_from_slice(value);
             self.0.push(Copied {
-                of: place_of(value),
+                original: identity_of(value),
                 bytes,
             });
         }
@@ -69,19 +69,26 @@ impl Ahead {
 
     /// Like [`Self::take`], for a record with any history.
     pub(super) fn take_plain(&mut self, plain: &Plain<'_>) -> Option<Bytes> {
-        let of = place_of(plain.version.value?);
-        let found = self.0.iter().position(|copied| copied.of == of)?;
+        let original = identity_of(plain.version.value?);
+        let found = self
+            .0
+            .iter()
+            .position(|copied| copied.original == original)?;
         let (mut head, mut bytes) = (Vec::new(), self.0.swap_remove(found).bytes);
         plain.begin(&mut head);
-        let from = ROOM.checked_sub(head.len())?;
-        bytes.get_mut(from..ROOM)?.copy_from_slice(&head);
+        let from = HEADER_ROOM.checked_sub(head.len())?;
+        bytes.get_mut(from..HEADER_ROOM)?.copy_from_slice(&head);
         Some(Bytes::from(bytes).slice(from..))
     }
 
     /// Takes the copy of a value, or makes one.
     pub(super) fn take_value(&mut self, value: &[u8]) -> Bytes {
-        match self.0.iter().position(|it| it.of == place_of(value)) {
-            Some(found) => Bytes::from(self.0.swap_remove(found).bytes).slice(ROOM..),
+        match self
+            .0
+            .iter()
+            .position(|it| it.original == identity_of(value))
+        {
+            Some(found) => Bytes::from(self.0.swap_remove(found).bytes).slice(HEADER_ROOM..),
             None => Bytes::copy_from_slice(value),
         }
     }
@@ -89,9 +96,9 @@ impl Ahead {
     /// Frees the copies that were made from an encoded record.
     #[inline]
     pub(super) fn discard_record(&mut self, record: &[u8]) {
-        let (from, length) = place_of(record);
+        let (from, length) = identity_of(record);
         self.0
-            .retain(|it| !(from..from + length).contains(&it.of.0));
+            .retain(|it| !(from..from + length).contains(&it.original.0));
     }
 
     /// Discards unused copies at the end of a command.
@@ -125,11 +132,8 @@ impl OmittedRecords {
     pub(in crate::node) fn parts<'a>(&'a self, entries: &'a [u8]) -> Vec<&'a [u8]> {
         let (mut parts, mut from) = (Vec::<&[u8]>::new(), 0);
         for (at, record) in &self.0 {
-            parts.push(
-                entries
-                    .get(from..*at)
-                    .expect("ascending offsets into the entries"),
-            );
+            let between = entries.get(from..*at);
+            parts.push(between.expect("ascending offsets into the entries"));
             parts.push(record);
             from = *at;
         }

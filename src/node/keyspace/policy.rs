@@ -100,6 +100,7 @@ pub struct Policies {
     /// The names of merge functions, by prefix. Their policies have [`Conflict::Siblings`], which is all that the
     /// commit log and older releases store. Without the function, a read of siblings then fails instead of hiding one.
     functions: BTreeMap<Vec<u8>, Arc<str>>,
+    /// This and the next two summarize `by_prefix`, so that most requests need no search. Every change recomputes them.
     has_strong: bool,
     has_local: bool,
     has_dw: bool,

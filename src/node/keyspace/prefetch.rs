@@ -26,6 +26,7 @@ enum Target {
     Entries,
     /// The same, and its part of the expiry index.
     EntriesAndDeadlines,
+    /// Only its Merkle leaf.
     Leaves,
 }
 

@@ -27,16 +27,19 @@ impl Locked<'_> {
         let dropped = self.partition(place.partition).last_dropped;
         let actors = keyspace.actors.read();
         let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
+        // A write of this node can be the first run only if this node was that seat, or has run a write that a peer
+        // relayed.
         let has_relayed = node.replication.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
-        let mut seen = record.history().iter();
-        keyspace.policies.load().of(key).conflict == Conflict::Lww
-            && !node.rebuild_state().lacks(place.partition)
+        let is_lww = keyspace.policies.load().of(key).conflict == Conflict::Lww;
+        // A missing trace proves nothing if this node has lost or dropped records since the write was sent.
+        let has_all_traces = !node.rebuild_state().lacks(place.partition)
             && dropped.is_none_or(|at| at <= repeat.sent)
-            && self.partition(place.partition).tombstones_dropped_until <= repeat.sent
-            && !seen.any(|(actor, interval)| interval.to > repeat.sent && may_have_run(actor))
-            && !floor
-                .iter()
-                .any(|(actor, end)| end > repeat.sent && is_seat(actor))
+            && self.partition(place.partition).tombstones_dropped_until <= repeat.sent;
+        // A trace is a later write in the key's history, or in the floor, which stands for collected tombstones.
+        let (mut seen, mut floor) = (record.history().iter(), floor.iter());
+        let has_trace = seen.any(|(actor, it)| it.to > repeat.sent && may_have_run(actor))
+            || floor.any(|(actor, end)| end > repeat.sent && is_seat(actor));
+        is_lww && has_all_traces && !has_trace
     }
 }

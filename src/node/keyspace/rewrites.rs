@@ -3,6 +3,9 @@
 //! SADD and ZADD write an existing member again, so that the add wins over a concurrent removal. That changes the
 //! collection's clock, and with it the fingerprint. For the collections that were watched last, the seat therefore
 //! keeps the fingerprint from before such writes. Losing an entry can abort a transaction, but never lets one pass.
+//!
+//! A *fingerprint* is a hash of a key's versions. WATCH takes it, and EXEC compares it. A missing key has a *ticket*
+//! instead (`missing_watches.rs`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,11 +80,8 @@ fn ticket(locked: &mut Locked<'_>, key: &[u8], exact: u64) -> Option<u64> {
     let place = locked.place(key);
     let space = locked.partition(place.partition).space(locked.database)?;
     let watches = space.missing_watches.as_ref()?;
-    watches.ticket(
-        place.token,
-        exact,
-        locked.keyspace.seat_losses.load(Relaxed),
-    )
+    let seat_losses = locked.keyspace.seat_losses.load(Relaxed);
+    watches.ticket(place.token, exact, seat_losses)
 }
 
 impl BeforeWrite {

@@ -1,4 +1,4 @@
-//! Operations on the whole keyspace: SCAN, KEYS, RANDOMKEY, counts and local FLUSHDB.
+//! Operations on the whole keyspace: SCAN, KEYS, RANDOMKEY and counts.
 //!
 //! Scans lock one partition at a time, unless the caller holds them all.
 //!
@@ -15,7 +15,7 @@ mod unreaped;
 
 pub use digests::{HeldPage, Wanted};
 pub(crate) use select::Select;
-pub(in crate::node) use stored::{Where, stored};
+pub(in crate::node) use stored::{TokenRange, stored};
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ pub struct DatabaseSummary {
 }
 
 /// Entries that a step may examine per requested key. Skipped entries cost time too, and a step blocks its worker.
-const LOOKED_PER_KEY: usize = 10;
+const EXAMINED_PER_KEY: usize = 10;
 
 fn cursor_of(partition: PartitionId, token: Token) -> u64 {
     1 + (u64::from(partition.0) << TOKEN_BITS | token.0 >> (64 - TOKEN_BITS))
@@ -146,73 +146,26 @@ impl Locked<'_> {
 
     /// Keys and deadlines of every database that has any.
     pub fn summaries(&mut self) -> Vec<(Database, DatabaseSummary)> {
-        let mut all: Vec<(Database, DatabaseSummary)> = Vec::new();
-        let mut deadlines: Vec<u128> = Vec::new();
+        // By database, each with the sum of its deadlines.
+        let mut all: Vec<(DatabaseSummary, u128)> = Vec::new();
         self.for_each_partition(|_, partition| {
             for (database, space) in partition.spaces() {
                 let index = usize::from(database.0);
-                if all.len() <= index {
-                    all.extend(
-                        (all.len()..=index)
-                            .map(|i| (Database(i as u8), DatabaseSummary::default())),
-                    );
-                    deadlines.resize(index + 1, 0);
-                }
-                if let Some(sum) = deadlines.get_mut(index) {
-                    *sum += space.expiring.sum();
-                }
-                if let Some((_, summary)) = all.get_mut(index) {
-                    summary.keys += space.keys;
-                    summary.expires += space.expiring.len() as u64;
-                }
+                all.resize_with(all.len().max(index + 1), Default::default);
+                let (summary, deadlines) = all.get_mut(index).expect("resized above");
+                *deadlines += space.expiring.sum();
+                summary.keys += space.keys;
+                summary.expires += space.expiring.len() as u64;
             }
         });
         let now = u128::from(self.now.0);
-        for ((_, summary), sum) in all.iter_mut().zip(deadlines) {
+        let all = (0..=u8::MAX).map(Database).zip(all);
+        let shown = all.filter_map(|(database, (mut summary, sum))| {
             let average = sum.checked_div(u128::from(summary.expires)).unwrap_or(now);
             summary.average_ttl_ms = average.saturating_sub(now) as u64;
-        }
-        all.retain(|(database, summary)| summary.keys > 0 && *database != Database::INTERNAL);
-        all
-    }
-
-    /// Empties databases with all partitions locked. If `marks`, raises their markers, so that earlier writes in the
-    /// tree, the log, an old copy or a backup stay deleted.
-    pub fn flush(&mut self, databases: &[Database], marks: bool) {
-        if self.is_unlocked() {
-            self.lock_all();
-        }
-        let keyspace = self.keyspace();
-        if marks {
-            let (last, actors) = (keyspace.clock.last(), keyspace.actors.read().len());
-            let mut flushed = keyspace.flushed.load().as_ref().clone();
-            for database in databases {
-                let index = usize::from(database.0);
-                if flushed.len() <= index {
-                    flushed.resize(index + 1, crate::version::Floor::default());
-                }
-                if let Some(marker) = flushed.get_mut(index) {
-                    for actor in 0..actors {
-                        marker.raise(crate::types::ActorIndex(actor as u32), last);
-                    }
-                }
-            }
-            keyspace.flushed.store(std::sync::Arc::new(flushed));
-        }
-        let mut emptied = Emptied::of(keyspace);
-        self.for_each_partition(|_, partition| {
-            for database in databases {
-                emptied.add(partition.space_mut(*database).empty());
-            }
+            (summary.keys > 0 && database != Database::INTERNAL).then_some((database, summary))
         });
-        keyspace.tracking.publish_all();
-        for database in databases {
-            wake_flushed(self, *database);
-        }
-        let keys = emptied.keys();
-        emptied.let_go();
-        self.stage.writes += 1;
-        tracing::info!(keys, databases = databases.len(), "flushed");
+        shown.collect()
     }
 }
 
@@ -232,14 +185,12 @@ impl Scanner<'_, '_> {
         let mut keys = Vec::new();
         let partitions = self.locked.keyspace().partition_count();
         let mut left = count
-            .saturating_mul(LOOKED_PER_KEY)
+            .saturating_mul(EXAMINED_PER_KEY)
             .max(select.min_examined());
         while id.0 < partitions {
             if !(self.mine)(id) {
-                return Scanned {
-                    cursor: cursor_of(id, from),
-                    keys,
-                };
+                let cursor = cursor_of(id, from);
+                return Scanned { cursor, keys };
             }
             let query = RangeQuery {
                 select,
@@ -248,16 +199,15 @@ impl Scanner<'_, '_> {
                 wanted: count.saturating_sub(keys.len()).max(1),
                 left,
             };
-            let stretch = self.stretch(&query);
+            let stretch = self.read_page(&query);
             left = left.saturating_sub(stretch.looked);
             let mut last = None;
             for (token, key, kind) in stretch.keys {
+                // A cursor cannot point between keys that share its bits.
                 let group = token.0 >> (64 - TOKEN_BITS);
                 if keys.len() >= count && last != Some(group) {
-                    return Scanned {
-                        cursor: cursor_of(id, token),
-                        keys,
-                    };
+                    let cursor = cursor_of(id, token);
+                    return Scanned { cursor, keys };
                 }
                 last = Some(group);
                 keys.push((key, kind));
@@ -267,10 +217,8 @@ impl Scanner<'_, '_> {
                 None => (PartitionId(id.0 + 1), Token(0)),
             };
             if (keys.len() >= count || left == 0) && id.0 < partitions {
-                return Scanned {
-                    cursor: cursor_of(id, from),
-                    keys,
-                };
+                let cursor = cursor_of(id, from);
+                return Scanned { cursor, keys };
             }
         }
         Scanned { cursor: 0, keys }
@@ -278,7 +226,7 @@ impl Scanner<'_, '_> {
 
     /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
     /// is read, so a key that moves between them is not missed.
-    fn stretch(&mut self, query: &RangeQuery<'_>) -> Stretch {
+    fn read_page(&mut self, query: &RangeQuery<'_>) -> Stretch {
         let (select, id, from) = (query.select, query.id, query.from);
         let (database, now, keyspace) = (
             self.locked.database,
@@ -286,7 +234,7 @@ impl Scanner<'_, '_> {
             self.locked.keyspace(),
         );
         let durable = self.durable;
-        let (mut known, mut end, complete, mut looked) =
+        let (mut resident, mut end, complete, mut looked) =
             self.locked.with_partition(id, |partition| {
                 let Some(space) = partition.space(database) else {
                     return (Vec::new(), None, partition.complete, 0);
@@ -294,7 +242,7 @@ impl Scanner<'_, '_> {
                 // Warming may have marked the partition complete while one key is still loading.
                 let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
                 let complete = partition.complete && !space.table.page(from).any(is_loading);
-                let (mut known, mut looked) = (Vec::new(), 0);
+                let (mut resident, mut looked) = (Vec::new(), 0);
                 // A key that is being loaded is still in the tree, and only there.
                 for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
                     looked += 1;
@@ -310,28 +258,25 @@ impl Scanner<'_, '_> {
                     let kind = select.in_table(keyspace, space, &slot.entry, now);
                     // An entry that is not selected still hides its older record in the tree.
                     if kind.is_some() || !complete {
-                        known.push((slot.token, slot.entry.key().to_vec(), kind));
+                        resident.push((slot.token, slot.entry.key().to_vec(), kind));
                     }
                 }
-                (known, space.table.page_end(from), complete, looked)
+                (resident, space.table.page_end(from), complete, looked)
             });
         let mut keys = Vec::new();
         if let Some(durable) = self.durable.filter(|_| !complete) {
-            let hot: BTreeSet<&[u8]> = known.iter().map(|(_, key, _)| key.as_slice()).collect();
+            let hot: BTreeSet<&[u8]> = resident.iter().map(|(_, key, _)| key.as_slice()).collect();
             let (cold, _) =
                 cold::ColdScan::new(keyspace, database, now, query).run(durable, end, &hot);
             if let Some(stopped) = cold.end {
                 end = Some(stopped);
-                known.retain(|(token, _, _)| *token < stopped);
+                resident.retain(|(token, _, _)| *token < stopped);
             }
             keys = cold.keys;
             looked += cold.looked;
         }
-        keys.extend(
-            known
-                .into_iter()
-                .filter_map(|(token, key, kind)| Some((token, key, kind?))),
-        );
+        let resident = resident.into_iter();
+        keys.extend(resident.filter_map(|(token, key, kind)| Some((token, key, kind?))));
         keys.sort_unstable();
         Stretch { keys, end, looked }
     }
@@ -352,15 +297,9 @@ impl Scanner<'_, '_> {
             }
             let found = self.locked.with_partition(id, |partition| {
                 let space = partition.space(database)?;
-                let live: Vec<_> = space
-                    .table
-                    .sample_page(choice)
-                    .filter(|slot| {
-                        Select::Live
-                            .in_table(keyspace, space, &slot.entry, now)
-                            .is_some()
-                    })
-                    .collect();
+                let kind = |slot: &Slot| Select::Live.in_table(keyspace, space, &slot.entry, now);
+                let page = space.table.sample_page(choice);
+                let live: Vec<_> = page.filter(|slot| kind(slot).is_some()).collect();
                 let index = ((u128::from(choice) * live.len() as u128) >> 64) as usize;
                 live.get(index).map(|slot| slot.entry.key().to_vec())
             });
@@ -373,6 +312,7 @@ impl Scanner<'_, '_> {
         found.or_else(|| self.first_key(0))
     }
 
+    /// The first key from this cursor on, in the accepted partitions.
     fn first_key(&mut self, mut cursor: u64) -> Option<Vec<u8>> {
         loop {
             let step = self.step(Select::Live, cursor, 1);

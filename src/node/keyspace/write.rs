@@ -224,7 +224,7 @@ impl Locked<'_> {
         // A write that brings its own stamp changes only the expiry time.
         if new.stamp.is_none() {
             if let Some(draft) = &mut self.stage.command.draft {
-                draft.replaced(self.database, key);
+                draft.mark_replaced(self.database, key);
             }
             new.stamp = self.backdated;
         }

@@ -1,6 +1,10 @@
 //! Applies a transaction's effects at the seat, which gives them their versions.
 //!
 //! The key is as it was when the transaction validated it.
+//!
+//! An *effect* is the net change of one key, as a list of operations without dots. The executor has computed it on a
+//! copy (`draft`). Here each operation goes through the ordinary write path. An increment stays an increment, so that
+//! it adds up with concurrent ones.
 
 use super::select;
 use crate::datatypes::string::parse_integer;
@@ -66,6 +70,7 @@ pub(super) fn apply(
                 Deadline::exactly(*expiry),
                 keys.stage.command.captured.as_ref(),
             );
+            // A dry run's copy has no value. `patches` adds the pieces to the resulting record.
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;
             } else {
@@ -110,12 +115,12 @@ pub(super) fn apply(
             to,
         } => {
             let mut change = keys.change(key, *kind)?;
-            let now = change.collection().element(*kind, name).map(Element::value);
-            let total = element_sum(*kind, now, from, to)?;
+            let current = change.collection().element(*kind, name).map(Element::value);
+            let total = element_sum(*kind, current, from, to)?;
             change.increment(name, &total, tag);
         }
         Operation::Expire { at, .. } => {
-            if keys.expiry_of(key)?.is_some_and(|now| now != *at) {
+            if keys.expiry_of(key)?.is_some_and(|current| current != *at) {
                 keys.set_expiry(key, *at)?;
             }
         }
@@ -180,21 +185,26 @@ pub(super) fn add_to_string(
     to: &[u8],
     tag: Option<IntentTag>,
 ) -> Result<(), Refusal> {
-    keys.increment_general(key, tag, |now| sum(now, from, to))
+    keys.increment_general(key, tag, |current| sum(current, from, to))
         .map(drop)
 }
 
 /// Like [`sum`], for a hash field or a score.
-fn element_sum(kind: Kind, now: Option<&Value>, from: &[u8], to: &[u8]) -> Result<Value, Refusal> {
+fn element_sum(
+    kind: Kind,
+    current: Option<&Value>,
+    from: &[u8],
+    to: &[u8],
+) -> Result<Value, Refusal> {
     Ok(if kind == Kind::SortedSet {
         let [from, to] = [from, to].map(|bytes| Value::from_bytes(kind, bytes).score());
-        let now = now.map_or(0.0, Value::score);
+        let current = current.map_or(0.0, Value::score);
         // If the score is unchanged, store the executor's result, because recomputing it could round differently.
-        let shifted =
-            Some(now + (to - from)).filter(|sum| now.to_bits() != from.to_bits() && !sum.is_nan());
+        let shifted = Some(current + (to - from))
+            .filter(|sum| current.to_bits() != from.to_bits() && !sum.is_nan());
         Value::Score(shifted.unwrap_or(to))
     } else {
-        let total = sum(now.map_or(b"0", Value::bytes), from, to)?;
+        let total = sum(current.map_or(b"0", Value::bytes), from, to)?;
         Value::Bytes(itoa::Buffer::new().format(total).as_bytes().into())
     })
 }
@@ -218,7 +228,7 @@ pub(crate) fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusa
 }
 
 /// `now + to − from`. It wraps, as concurrent increments do.
-fn sum(now: &[u8], from: &[u8], to: &[u8]) -> Result<i64, Refusal> {
+fn sum(current: &[u8], from: &[u8], to: &[u8]) -> Result<i64, Refusal> {
     let number = |digits| parse_integer(digits).map_err(|_| Refusal::WrongType);
-    Ok(number(now)?.wrapping_add(number(to)?.wrapping_sub(number(from)?)))
+    Ok(number(current)?.wrapping_add(number(to)?.wrapping_sub(number(from)?)))
 }

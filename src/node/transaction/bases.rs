@@ -1,5 +1,6 @@
 //! Keeps the base of a patch for as long as an intent names it, so that any seat can apply that intent.
 //!
+//! An intent stores a partial write of a long string as a *patch*. Its *base* is the version that it changes.
 //! A *holder* is an owner that has both the intent and its base. The invariants are:
 //!
 //! - A prepare counts only holders towards W ([`require_holders`]).
@@ -25,7 +26,7 @@ use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::{Branch, Key, TransactionId};
 use crate::record::{CodecError, Patch};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, KeyRef, MonoMs, PartitionId, WallMs};
+use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Dot;
 
 /// The time between two passes of [`BaseUpkeep`]. It is far longer than a healthy commit, and far shorter than a former
@@ -111,6 +112,8 @@ impl Locked<'_> {
     }
 }
 
+/// Copies the key's value into the ledger for each patch that is based on it, unless that patch is merged or has its
+/// copy.
 #[cold]
 fn save_bases(keys: &mut Locked<'_>, place: Place, key: &[u8], has_seen: &dyn Fn(Dot) -> bool) {
     if is_planted(Wrong::BaseIsNotSaved) {
@@ -121,15 +124,15 @@ fn save_bases(keys: &mut Locked<'_>, place: Place, key: &[u8], has_seen: &dyn Fn
         return;
     }
     let database = keys.database;
-    for one in dependents_of(keys, place, key) {
+    for patch in dependents_of(keys, place, key) {
         let is_merged = |made| has_seen(made) || keys.floor_covers(place, made);
-        if one.made.is_some_and(is_merged) || ledger_at(keys, place.partition).has(one.field) {
+        if patch.made.is_some_and(is_merged) || ledger_at(keys, place.partition).has(patch.field) {
             continue;
         }
         let record = keys.record_bytes_at(place, key);
         let value = record.and_then(|it| crate::record::plain(it).ok()??.version.value);
         let value = Text::from(value.expect("a base has one version, with a value"));
-        change_ledger(keys, place.partition, |it| it.put(one.field, &value));
+        change_ledger(keys, place.partition, |it| it.put(patch.field, &value));
         keys.database = database;
     }
 }
@@ -190,15 +193,10 @@ pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
         let base = keys.record_bytes_at(place, name).and_then(Outline::of);
         let base = base.filter(|it| it.dot() == patch.changed);
         let base = base.expect("the dry run has read the base under the same lock");
-        let named = KeyRef {
-            partition: place.partition,
-            database: key.database,
-            token: place.token,
-            key: name,
-        };
+        let key_ref = place.in_database(key.database).with_key(name);
         if let Some(fanout) = &mut keys.stage.fanout {
             let empty = Patch::between(base.dot(), &base.hollow, base.length, &[]);
-            fanout.queue_delta(named, &empty);
+            fanout.queue_delta(key_ref, &empty);
         }
     }
     keys.stage.set_exact(false);
@@ -211,7 +209,7 @@ pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
         let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut write_batch);
         keys.lock_at(at);
         while matches!(ledger_at(&keys, at), LedgerView::Cold)
-            && Ledger::new(&mut keys, at).is_cold()
+            && Ledger::new(&mut keys, at).request().is_pending()
         {
             let ledger = keyspace.locate(Database::INTERNAL, keyspace.ledger_key(at));
             if let Err(error) = durable.read_in_place(keys.partition_mut(at), ledger) {
@@ -226,6 +224,7 @@ pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
 /// that two passes in a row have found.
 #[derive(Debug, Default)]
 pub(crate) struct BaseUpkeep {
+    /// The transactions that had an intent or a saved base in the last pass.
     found: BTreeSet<Branch>,
     due: MonoMs,
 }
@@ -244,7 +243,9 @@ impl BaseUpkeep {
             if keys.try_lock_one(name, None).is_err() {
                 continue;
             }
-            if ledger_at(&keys, at).is_unknown() && Ledger::new(&mut keys, at).is_cold() {
+            if ledger_at(&keys, at).is_unknown()
+                && Ledger::new(&mut keys, at).request().is_pending()
+            {
                 drop(keys);
                 node.load_soon(Database::INTERNAL, name);
                 continue;

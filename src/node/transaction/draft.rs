@@ -2,6 +2,10 @@
 //!
 //! The write path marks what it touches in the draft. At the end each changed key becomes an effect, made from those
 //! marks and from what the copy holds by then.
+//!
+//! A *run* is one execution of the transaction's commands. An *effect* is what the seat must do to the real key. For
+//! example, `HSET h a 1`, `HSET h a 2` and `HDEL h b` mark the fields `a` and `b`. The effect removes `b` and puts `a =
+//! 2`.
 
 mod elements;
 mod field_order;
@@ -101,6 +105,7 @@ pub(crate) struct KnownKey {
 /// The parts of a key that commands have touched since its last effect.
 #[derive(Debug, Default)]
 struct Marks {
+    /// The key was overwritten or deleted, so nothing that the seat has of it stays.
     is_replaced: bool,
     /// The replacement is a large collection, whose first elements `elements` does not list.
     is_filled: bool,
@@ -162,7 +167,9 @@ struct Tracked {
 /// What one run on copies has done so far. It lives in that run's [`WriteBatch`].
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
+    /// Every key that the run has used.
     keys: BTreeMap<Key, Tracked>,
+    /// The effects that were fixed before the end of the run, in order. See [`Copies::flush`].
     effects: Vec<Effect>,
     pub(crate) sources: Sources,
     /// Set if the run is an optimistic read, which uses the node's own keys instead of copies.
@@ -200,10 +207,8 @@ pub(crate) struct Draft {
 impl Draft {
     fn note_field_ttls(&mut self, keys: &mut Locked<'_>, key: &Key) {
         let place = keys.place(&key.name);
-        if keys
-            .tree_at(place, &key.name)
-            .is_some_and(|it| it.field_deadlines().is_some())
-        {
+        let hash = keys.tree_at(place, &key.name);
+        if hash.is_some_and(|it| it.field_deadlines().is_some()) {
             self.expiring.insert(key.clone());
         }
     }
@@ -214,7 +219,7 @@ impl Draft {
 
     /// A value or a tombstone has replaced the whole key.
     #[cold]
-    pub(in crate::node) fn replaced(&mut self, database: Database, name: &[u8]) {
+    pub(in crate::node) fn mark_replaced(&mut self, database: Database, name: &[u8]) {
         if !self.sources.strings.is_empty()
             && let Some(excerpt) = self.sources.strings.get_mut(&Key::new(database, name))
         {
@@ -228,14 +233,14 @@ impl Draft {
 
     /// A new collection with many elements has replaced the whole key.
     #[cold]
-    pub(in crate::node) fn filled(&mut self, database: Database, name: &[u8]) {
-        self.replaced(database, name);
+    pub(in crate::node) fn mark_filled(&mut self, database: Database, name: &[u8]) {
+        self.mark_replaced(database, name);
         self.marks(database, name).is_filled = true;
     }
 
     /// Elements were put or removed.
     #[cold]
-    pub(in crate::node) fn written<'e>(
+    pub(in crate::node) fn mark_written<'e>(
         &mut self,
         database: Database,
         name: &[u8],
@@ -252,7 +257,7 @@ impl Draft {
 
     /// An element that has this value is about to be incremented.
     #[cold]
-    pub(in crate::node) fn incremented(
+    pub(in crate::node) fn mark_incremented(
         &mut self,
         database: Database,
         name: &[u8],
@@ -271,13 +276,18 @@ impl Draft {
 
     /// A hash field was removed, or put with a TTL.
     #[cold]
-    pub(in crate::node) fn displaced(&mut self, database: Database, name: &[u8], field: &[u8]) {
+    pub(in crate::node) fn mark_displaced(
+        &mut self,
+        database: Database,
+        name: &[u8],
+        field: &[u8],
+    ) {
         self.marks(database, name).displaced.insert(field.into());
     }
 
     /// The TTL of a hash field has changed.
     #[cold]
-    pub(in crate::node) fn retimed(&mut self, database: Database, name: &[u8], field: &[u8]) {
+    pub(in crate::node) fn mark_retimed(&mut self, database: Database, name: &[u8], field: &[u8]) {
         self.marks(database, name).retimed.insert(field.into());
     }
 
@@ -417,12 +427,8 @@ impl Copies<'_, '_> {
     #[cold]
     pub(in crate::node) fn silence(&mut self, name: &[u8], before: u64) {
         let (key, after) = (Key::new(self.0.database, name), self.0.fingerprint(name));
-        if let Some(tracked) = self
-            .draft()
-            .keys
-            .get_mut(&key)
-            .filter(|it| it.unchanged == before)
-        {
+        let tracked = self.draft().keys.get_mut(&key);
+        if let Some(tracked) = tracked.filter(|it| it.unchanged == before) {
             tracked.unchanged = after;
         }
     }
@@ -561,11 +567,8 @@ fn net_operations(
         before.exists || marks.is_replaced || !marks.elements.is_empty(),
         "a command has created a copy without marking it, so the seat would lose the key"
     );
-    let string: Option<Text> = keys
-        .peek(name)
-        .ok()
-        .flatten()
-        .map(|shown| shown.value.into());
+    let shown = keys.peek(name).ok().flatten();
+    let string: Option<Text> = shown.map(|shown| shown.value.into());
     match string {
         Some(value) if marks.is_replaced => {
             let expiry = state.expiry;
@@ -585,13 +588,8 @@ fn net_operations(
             let deletes = marks.is_replaced && before.exists;
             let mut operations: Vec<Operation> =
                 deletes.then_some(Operation::Delete).into_iter().collect();
-            operations.extend(element_operations(
-                keys,
-                name,
-                marks,
-                before.at,
-                string.as_deref(),
-            ));
+            let counter = string.as_deref();
+            operations.extend(element_operations(keys, name, marks, before.at, counter));
             let is_changed = state.expiry != before.expiry;
             // The operations may create the key, or empty and recreate it. It then has no expiry time or that of its
             // policy, so the effect must state the right one.

@@ -1,10 +1,21 @@
 //! Reads and writes the ledger of a partition: one hash in a database that no client can select.
+//!
+//! The ledger is logged, replicated and repaired like any key, so a new seat finds in it what the old one has promised.
+//! Its fields are:
+//!
+//! - *Intents*: the prepared writes of a transaction, which lock their keys until it is decided.
+//! - *Decisions*: whether a transaction has committed or aborted.
+//! - *Terms* and *commit records* of the commit in one round (`term`). A *stub* is a record without its writes.
+//! - The saved *bases* of patches (`bases`).
+//!
+//! [`LedgerView`] reads it, and [`Ledger`] writes it.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use smallvec::SmallVec;
 
+use crate::node::keyspace::locked::Readiness;
 use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::{Keyspace, Locked, Refusal};
 use crate::protocol::codec::{self, Malformed, Wire};
@@ -210,16 +221,17 @@ impl<'l, 'a> Ledger<'l, 'a> {
         LedgerView::of(keys.keyspace(), id, keys.partition(id))
     }
 
+    /// Selects the internal database, and returns the ledger's key.
     fn select(&mut self) -> &'a [u8] {
         self.keys.database = Database::INTERNAL;
         self.keys.forget_places();
         self.keys.keyspace().ledger_key(self.partition)
     }
 
-    /// Must it be loaded before it is written?
-    pub(crate) fn is_cold(&mut self) -> bool {
+    /// Requests all of the ledger, which a write needs.
+    pub(crate) fn request(&mut self) -> Readiness {
         let name = self.select();
-        self.keys.request_whole(name).is_pending()
+        self.keys.request_whole(name)
     }
 
     /// See [`TermState::count_merge`].

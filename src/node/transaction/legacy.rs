@@ -185,10 +185,8 @@ impl LegacyApplier {
         // is a sibling, so it is left out only if an earlier seat has written it.
         let is_lww = keys.keyspace().policies.load().of(key).conflict == Conflict::Lww;
         let (record, _) = keys.versions(key)?;
-        let mut later = record
-            .siblings()
-            .iter()
-            .filter(|it| self.is_later_value(it));
+        let siblings = record.siblings().iter();
+        let mut later = siblings.filter(|it| self.is_later_value(it));
         if !later.any(|version| is_lww || version.value.as_deref() == value) {
             keys.write_with_context(key, history, value, expiry)?;
         }

@@ -4,6 +4,9 @@
 //! table does not. A table's mutex may be taken under its partition's lock, never the other way round.
 //!
 //! An intent is *opened* if recovery cannot get its decision, and lets commands bypass it. It still locks strong keys.
+//!
+//! Conflicts follow *wound-wait*: an older request takes the locks of a younger transaction that has not pinned them,
+//! and a younger one waits. Locks have a *lease*, so those of a failed executor end by themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,6 +39,7 @@ impl Signal {
     }
 }
 
+/// The locks of one partition.
 #[derive(Debug, Default)]
 struct State {
     table: LockTable<Arc<Signal>>,
@@ -69,6 +73,7 @@ impl Locks {
         }
     }
 
+    /// Runs `act` under a table's mutex, and keeps `busy` current.
     fn with<T>(&self, partition: PartitionId, act: impl FnOnce(&mut State) -> T) -> T {
         let index = usize::from(partition.0);
         let table = self.states.get(index).zip(self.busy.get(index));
@@ -198,6 +203,7 @@ pub(crate) struct Ticket {
     wanted: Vec<(PartitionId, Scope)>,
     signal: Arc<Signal>,
     since_us: u64,
+    /// It has entered a queue, so its drop must leave the queues.
     has_waited: AtomicBool,
     has_timed_out: AtomicBool,
     has_met_orphan: AtomicBool,
@@ -288,6 +294,7 @@ impl Ticket {
         is_free
     }
 
+    /// Clears the signal before the locks are checked, so that a release in between is not missed. Returns the time.
     fn begin_try(&self) -> MonoMs {
         self.signal.is_raised.store(false, Ordering::SeqCst);
         self.has_met_orphan.store(false, Ordering::Relaxed);

@@ -53,7 +53,7 @@ impl Hollowed {
         let (name, pieces) = (select(keys, &write.key), borrowed(&self.pieces));
         let (base, length) = (self.base.dot(), length_with(self.base.length, &pieces));
         let new = Outline::of(&write.bytes).filter(|new| {
-            is_seated && new.hollow.history.covers(base) && have_replicas(keys, name, base)
+            is_seated && new.hollow.history.covers(base) && replicas_have(keys, name, base)
         });
         if let Some(new) = new {
             write.bytes = Patch::between(base, &new.hollow, length, &pieces).into();
@@ -61,27 +61,25 @@ impl Hollowed {
         } else {
             let mut value = self.value.to_vec();
             write_pieces(&mut value, &pieces);
-            write.bytes = filled(&write.bytes, &value.into()).into();
+            write.bytes = fill_hollow(&write.bytes, &value.into()).into();
         }
     }
 }
 
 /// Puts the value into a hollow record.
-fn filled(hollow: &[u8], value: &Bytes) -> Vec<u8> {
+fn fill_hollow(hollow: &[u8], value: &Bytes) -> Vec<u8> {
     let hollow = record::decode(hollow).expect("the dry run has just encoded it");
     let (mut cells, mut out) = (hollow.cells().to_vec(), Vec::new());
     for version in cells.iter_mut().flat_map(|cell| &mut cell.versions) {
         version.value = version.value.is_some().then(|| value.clone());
     }
-    record::encode(
-        &Record::from_parts(hollow.history().clone(), cells),
-        &mut out,
-    );
+    let whole = Record::from_parts(hollow.history().clone(), cells);
+    record::encode(&whole, &mut out);
     out
 }
 
 /// Whether this worker's next write of the key goes only to owners to which it has sent this version.
-fn have_replicas(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
+fn replicas_have(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
     let place = keys.place(name);
     keys.stage.fanout.as_ref().is_none_or(|fanout| {
         let location = place.in_database(keys.database);
@@ -107,7 +105,7 @@ pub(super) fn resolve(
     let (name, patch) = (select(keys, &write.key), Patch::decode(&write.bytes)?);
     let (place, base) = (keys.place(name), patch.changed);
     let only = keys.record_bytes_at(place, name).and_then(Outline::of);
-    if only.is_some_and(|it| it.dot() == base) && have_replicas(keys, name, base) {
+    if only.is_some_and(|it| it.dot() == base) && replicas_have(keys, name, base) {
         return Ok(());
     }
     let encoded = keys
@@ -123,6 +121,7 @@ pub(super) fn resolve(
         || keys.is_flushed_dot(base);
     let at = branch.partition;
     let ledger = LedgerView::of(keys.keyspace(), at, keys.partition(at));
+    // The base may be a sibling here, or saved in the ledger.
     write.bytes = if let Some(value) = ours.version(base).and_then(|it| it.value.as_ref()) {
         patch.apply(value).into()
     } else if let Some(value) = ledger.saved_base(Field::base(branch.id, &patch))? {

@@ -106,7 +106,8 @@ impl ReadSet {
     /// Each key with the version that the run saw.
     pub(crate) fn keys(&self) -> impl Iterator<Item = (ReadKey<'_>, u64)> {
         self.entries.iter().scan(0, |start, entry| {
-            let name = self.names.get(*start..entry.name_end)?;
+            let name = self.names.get(*start..entry.name_end);
+            let name = name.expect("the names are in the order of the entries");
             *start = entry.name_end;
             let key = ReadKey {
                 database: entry.database,

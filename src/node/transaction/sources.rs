@@ -41,6 +41,7 @@ struct Local {
 /// The sources of one run, and what the seats must still send or confirm.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
+    /// What the seats have sent for the locked keys.
     snapshots: Arc<BTreeMap<Key, Snapshot>>,
     replica: Option<Replica>,
     /// Seeds the random picks from excerpts.
@@ -109,11 +110,8 @@ impl Sources {
 
     /// Requires the seat's help if the run has read bytes of this key that were not at hand.
     pub(crate) fn check_string(&mut self, key: &Key) {
-        if self
-            .strings
-            .get(key)
-            .is_some_and(|it| !it.lacked.is_empty())
-        {
+        let excerpt = self.strings.get(key);
+        if excerpt.is_some_and(|it| !it.lacked.is_empty()) {
             self.needed.insert(key.clone());
         }
     }
@@ -125,18 +123,17 @@ impl Sources {
         }
         let snapshots = Arc::clone(&self.snapshots);
         let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
-        if let Some(Snapshot {
-            fingerprint,
-            content,
-        }) = snapshots.get(key)
-            && content.digest().is_none()
+        // The first and third rows of the module's table.
+        if let Some(snapshot) = snapshots.get(key)
+            && snapshot.content.digest().is_none()
         {
-            self.put(copies, key, content, *fingerprint);
-            return content.writer();
+            self.put(copies, key, &snapshot.content, snapshot.fingerprint);
+            return snapshot.content.writer();
         }
         let replica = self.replica.as_ref();
         let copy = replica.and_then(|replica| {
             let copy = replica.copy(key, copies.now)?;
+            // The run's writes must rank after the versions that it has copied.
             copies.keyspace().clock.observe(replica.latest());
             Some(copy)
         });
@@ -162,6 +159,7 @@ impl Sources {
             let lacked = None;
             self.local.insert(key.clone(), Local { digest, lacked });
         }
+        // The seat's digest confirms or refutes the local copy. Without one, the copy is a guess.
         match sent {
             Some(sent) if sent.digest() == digest => {}
             Some(_) => drop(self.needed.insert(key.clone())),
@@ -188,6 +186,7 @@ impl Sources {
         copies.extend_excerpt(name, &items).ok()
     }
 
+    /// Stores encoded content as the copy of a key. An error becomes the failure of the run.
     fn put(&mut self, copies: &mut Locked<'_>, key: &Key, content: &Content, fingerprint: u64) {
         let name = select(copies, key);
         let put = match content {
@@ -228,6 +227,7 @@ impl Sources {
     }
 }
 
+/// Stores a portable record. A large collection is built straight from the bytes if they allow it.
 fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
     let keyspace = copies.keyspace();
     let actors = &keyspace.actors;

@@ -27,8 +27,11 @@ type Sparse<T> = BTreeMap<usize, T>;
 pub(crate) struct StringExcerpt {
     /// The length before the run.
     stored_len: usize,
+    /// The length with the writes. It is never below `stored_len`.
     len: usize,
+    /// The known parts of the value before the run.
     stored: Sparse<Bytes>,
+    /// The run's writes, which take precedence.
     written: Sparse<Vec<u8>>,
     /// The value with all writes, once a command has needed it in one piece.
     whole: Option<Vec<u8>>,
@@ -62,6 +65,7 @@ impl StringExcerpt {
             .is_some_and(|it| it.len() == self.stored_len)
     }
 
+    /// Reads a range, and adds it to `lacked` unless all of its stored bytes are at hand.
     pub(in crate::node) fn read(&mut self, range: Range<usize>) -> Vec<u8> {
         let mut out = vec![0; range.len()];
         let needed = range.start..range.end.min(self.stored_len);
@@ -86,6 +90,7 @@ impl StringExcerpt {
         if let Some(whole) = &mut self.whole {
             crate::record::write_pieces(whole, &[(at, bytes)]);
         }
+        // Overwrite the existing pieces, and add new ones only for the gaps between them.
         let (first, mut next, mut gaps) = (first_near(&self.written, at), at, Vec::new());
         for (&start, piece) in self.written.range_mut(first..end) {
             copy_overlap(at, bytes, start, piece);

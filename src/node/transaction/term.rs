@@ -1,4 +1,14 @@
 //! A seat's term and commit records in the ledger of one partition (`protocol::transaction::one_round`).
+//!
+//! A transaction in one partition commits by writing a *commit record* with its deltas. The record counts only while
+//! the seat's *term*, a ledger entry that names its epoch, exists. The steps are:
+//!
+//! 1. [`Term::open`] writes the term, once for each epoch.
+//! 2. [`Term::record`] writes a record. Once that is durable, [`Term::merge`] applies its deltas.
+//! 3. [`Term::stub`] then replaces it with a *stub*, which only says that it has committed. [`Term::tidy`] removes the
+//!    stub when the executor no longer needs it.
+//! 4. A new seat *adopts* the records that it finds, and then *seals*: it removes the earlier terms. A record that
+//!    turns up later is void, so the seat is *fenced* and may serve.
 
 use std::collections::BTreeSet;
 
@@ -139,13 +149,8 @@ impl<'a> Term<'_, 'a> {
     pub(crate) fn merge(&mut self, id: TransactionId, deltas: &mut Deltas) -> Result<(), Unmerged> {
         let (branch, now) = (id.at(self.partition), MonoMs(self.node.mono_ms()));
         let locks = &self.node.transactions.locks;
-        merge_deltas(
-            self.node,
-            self.keys,
-            branch,
-            deltas,
-            locks.is_active(branch, now),
-        )?;
+        let is_isolated = locks.is_active(branch, now);
+        merge_deltas(self.node, self.keys, branch, deltas, is_isolated)?;
         self.state().note_merged(id, now);
         locks.release(branch);
         Ok(())

@@ -80,7 +80,7 @@ impl StepContext<'_> {
         {
             return Err(Halt::Unable);
         }
-        if Ledger::new(&mut keys, partition).is_cold() {
+        if Ledger::new(&mut keys, partition).request().is_pending() {
             let ledger = node.keyspace.ledger_key(partition).into();
             return Err(Halt::Cold([(Database::INTERNAL, ledger)].into()));
         }

@@ -62,7 +62,7 @@ impl Keyspace {
         self.floors.lose();
         drop((logging, partition));
         tracing::debug!(partition = id.0, keys = gone.keys(), "released a partition");
-        gone.let_go();
+        gone.dispose();
         Ok(true)
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         }
         // The entries are visited only now, without a lock.
         assert!(gone.keys() == 100 && keyspace.sums.table_bytes.load(Ordering::Relaxed) > 0);
-        gone.let_go();
+        gone.dispose();
         assert_eq!(keyspace.sums.table_bytes.load(Ordering::Relaxed), 0);
         assert_eq!(fixture.count(), 0);
     }

@@ -1,4 +1,8 @@
 //! Decides when a collection's clock is trimmed, and when a write must restore it (`record/collection/sync/trim.rs`).
+//!
+//! The *clock* is the causal history of the whole collection. It gains an actor with every restart of a writer.
+//! *Trimming* drops the actors that are retired and that the partition's floor covers: the floor says the same for
+//! them.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;

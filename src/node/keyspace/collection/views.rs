@@ -50,6 +50,7 @@ pub fn scan_reach(kind: Kind, cursor: u64, count: usize) -> Reach {
     Reach::From(kind, place_of(cursor), count)
 }
 
+/// One step of a scan. A cursor is 1 plus the top bits of an element's hash, so 0 can mean both the start and the end.
 fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan {
     let start = place_of(cursor);
     // In a partly loaded collection, stop at the end of the loaded range.
@@ -57,18 +58,19 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
     let total = collection.elements_before(kind, |prefix, _| prefix <= known);
     let from = collection.elements_before(kind, |prefix, _| prefix < start);
     let mut to = from.saturating_add(count.max(1)).min(total);
-    let stretch = |rank: usize| {
+    let top_bits_at = |rank: usize| {
         use crate::datatypes::ordered::Item as _;
         let element = collection.element_at(kind, rank)?;
         Some(element.prefix() >> CURSOR_SHIFT)
     };
     // Return all elements that share a cursor in the same step.
-    let last = to.checked_sub(1).and_then(stretch);
-    while to < total && stretch(to) == last {
+    let last = to.checked_sub(1).and_then(top_bits_at);
+    while to < total && top_bits_at(to) == last {
         to += 1;
     }
-    let cursor = match stretch(to) {
+    let cursor = match top_bits_at(to) {
         Some(next) if to < total => next + 1,
+        // Continue just after the loaded range.
         _ if known < u64::MAX => (known >> CURSOR_SHIFT) + 2,
         _ => 0,
     };
@@ -98,6 +100,8 @@ impl Locked<'_> {
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> Result<SmallVec<[Option<SetView<'_>>; 4]>, Refusal> {
         let mut found: SmallVec<[(&[u8], Option<Place>); 4]> = SmallVec::new();
+        // Each lookup discards the packed set that the last one has opened. So collect those first, and borrow
+        // afterwards.
         let mut packed = Vec::new();
         for key in keys {
             let is_there = self.collection(key, Kind::Set)?.is_some();

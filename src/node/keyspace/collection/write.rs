@@ -159,12 +159,13 @@ impl Change<'_, '_> {
             let floor = locked.settled(partition);
             floor.as_deref().cloned().unwrap_or_default()
         };
-        let gone = gone(self.has_consumer, &mut self.history);
+        let note_superseded = note_superseded(self.has_consumer, &mut self.history);
         let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         let count = self.changed.len();
         let is_kept = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
         let kept = is_kept.then(|| value.clone());
-        let (stood, created) = collection.put_dated(kind, element, value, mint, settled, gone);
+        let (stood, created) =
+            collection.put_dated(kind, element, value, mint, settled, note_superseded);
         if let Some(stamp) = locked.backdated {
             collection.backdate(kind, element, stamp);
         } else if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
@@ -191,7 +192,7 @@ impl Change<'_, '_> {
         if let Some(draft) = &mut self.locked.stage.command.draft {
             let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
             let before = collection.element(self.kind, element).map(Element::value);
-            draft.incremented(self.locked.database, self.key, self.kind, element, before);
+            draft.mark_incremented(self.locked.database, self.key, self.kind, element, before);
         }
         let mint = self.mint();
         self.adds_only = false;
@@ -256,7 +257,7 @@ impl Change<'_, '_> {
     pub fn remove(&mut self, element: &[u8]) -> Option<Value> {
         let (kind, has_consumer) = (self.kind, self.has_consumer);
         let (collection, history) = self.parts();
-        let removed = collection.take(kind, element, gone(has_consumer, history))?;
+        let removed = collection.take(kind, element, note_superseded(has_consumer, history))?;
         self.note(element);
         if kind == Kind::Hash {
             self.displace(element);
@@ -284,11 +285,11 @@ impl Change<'_, '_> {
     pub(super) fn remove_rank(&mut self, rank: usize, scored: bool) -> Option<(Brief, Value)> {
         let (kind, has_consumer) = (self.kind, self.has_consumer);
         let (collection, history) = self.parts();
-        let gone = gone(has_consumer, history);
+        let note_superseded = note_superseded(has_consumer, history);
         let removed = if scored {
-            collection.take_scored(rank, gone)?
+            collection.take_scored(rank, note_superseded)?
         } else {
-            collection.take_at(kind, rank, gone)?
+            collection.take_at(kind, rank, note_superseded)?
         };
         self.note(removed.element());
         self.adds_only = false;
@@ -319,13 +320,13 @@ impl Change<'_, '_> {
         }
         let bytes = if let Some(draft) = &mut self.locked.stage.command.draft {
             if self.is_filled {
-                draft.filled(self.locked.database, self.key);
+                draft.mark_filled(self.locked.database, self.key);
             }
             let elements = self.changed.iter().map(|element| &**element);
-            draft.written(self.locked.database, self.key, self.kind, elements, has_put);
+            draft.mark_written(self.locked.database, self.key, self.kind, elements, has_put);
             Vec::new()
         } else {
-            self.delta(&collection)
+            self.encode_delta(&collection)
         };
         self.locked
             .trim_clock(self.place.partition, &mut collection);
@@ -351,7 +352,7 @@ impl Drop for Change<'_, '_> {
 
 /// A callback that adds superseded dots to the delta's history, if a delta is needed.
 #[inline]
-fn gone(has_consumer: bool, history: &mut History) -> impl FnMut(Dot) {
+fn note_superseded(has_consumer: bool, history: &mut History) -> impl FnMut(Dot) {
     move |dot| {
         if has_consumer {
             history.insert_dot(dot);

@@ -1,4 +1,7 @@
 //! Decides which removals get the volatile mark (`record/volatile.rs`).
+//!
+//! Under a `volatile-*` policy, a full disk may drop the tombstone of a key only if the key had a TTL. A removal erases
+//! the TTL, so it leaves a *mark* in its place: an extra version that says only that.
 
 use std::borrow::Cow;
 
@@ -23,6 +26,7 @@ impl Locked<'_> {
         }
         let policy = keyspace.policies.load().of(key);
         let fanout = self.stage.fanout.as_ref();
+        // The tombstone of a strong key always stays, and a policy with a TTL says as much as the mark.
         self.stage.logged
             && fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks))
             && !self.runs_on_copies()

@@ -20,6 +20,7 @@ pub(in crate::node) struct Pins {
     outage: OutageId,
     /// Sorted. Each has the size of its tombstone when it was pinned, or 0.
     tokens: Box<[(Token, u64)]>,
+    /// The number and the sum of the sizes in `tokens` that are not 0.
     pub(in crate::node) count: u64,
     pub(in crate::node) bytes: u64,
 }
@@ -45,6 +46,7 @@ impl Pins {
 impl Space {
     /// Pins a tombstone that has left the queue. Returns false if there is none, or if no member needs it.
     pub(in crate::node::keyspace) fn pin(&mut self, token: Token, outage: OutageId) -> bool {
+        // The first pin of an outage lists the keys that exist. The pins of an earlier outage carry over.
         if self.pins.as_ref().is_none_or(|it| it.outage != outage) {
             let mut tokens: Box<[(Token, u64)]> =
                 self.table.iter().map(|slot| (slot.token, 0)).collect();

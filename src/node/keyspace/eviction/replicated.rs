@@ -3,6 +3,10 @@
 //! A seat decides writes on its own copy, so it must never lack a key that a replica still has. An eviction is
 //! therefore a replicated write. A full node *nominates* victims among all its keys, and their seats evict them
 //! (`server/eviction.rs`). If it evicted only its own partitions, the fullest node would empty them.
+//!
+//! A *round* has three steps: [`Evictor::nominate`] on the full node, [`Evictor::serve`] on each seat, and
+//! [`Evictor::conclude`] on the full node again. Writers go on meanwhile, and evict by themselves only if the rounds
+//! fall behind ([`Evictor::admit`]). The disk engine chooses its victims elsewhere, and uses only [`evict_stored`].
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +18,7 @@ use tokio::sync::Notify;
 
 use super::quorum::{Evidence, RemovalQuorum};
 use super::{
-    Candidate, DEAD_BYTES, DEAD_SHARE, Reach, Room, SAMPLED_PARTITIONS, Search, TRIES, drop_key,
+    Breadth, Candidate, DEAD_BYTES, DEAD_SHARE, Room, SAMPLED_PARTITIONS, Search, TRIES, drop_key,
     used_bytes,
 };
 use crate::env::rng::Sampler;
@@ -114,6 +118,7 @@ pub(crate) struct Evictor<'a> {
     write_batch: &'a mut WriteBatch,
     routing: Arc<RoutingTable>,
     sampler: Sampler,
+    /// The memory limit, raised if pinned tombstones would leave too little for the other keys.
     limit: u64,
     /// These two are computed at their first use, because every write at a full node makes an evictor.
     withheld: OnceCell<Option<Withheld>>,
@@ -184,7 +189,7 @@ impl<'a> Evictor<'a> {
             };
             freed += victim.bytes;
             if self.surplus_tombstones() > 0 {
-                let (until, outage) = (self.aged(0), self.node.observe_outage());
+                let (until, outage) = (self.time_of_age(0), self.node.observe_outage());
                 forget_first(keyspace, self.write_batch, victim.id, until, outage);
             }
         }
@@ -201,10 +206,8 @@ impl<'a> Evictor<'a> {
         count_dead(keyspace);
         // Surplus tombstones that remain will be dropped soon, so no keys are evicted for their bytes.
         let waiting = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
-        let wanted = match self
-            .excess()
-            .saturating_sub(waiting * self.tombstone_bytes())
-        {
+        let excess = self.excess();
+        let wanted = match excess.saturating_sub(waiting * self.tombstone_bytes()) {
             0 => 0,
             // The other owners are usually just as full, and nominate their shares.
             excess => {
@@ -240,7 +243,7 @@ impl<'a> Evictor<'a> {
         let (mut chosen, mut bytes, mut failures) = (BTreeSet::new(), 0, 0);
         while bytes < wanted && chosen.len() < ROUND_KEYS && failures <= TRIES {
             let victim = self
-                .begin_search(Reach::after(failures))
+                .begin_search(Breadth::after(failures))
                 .anywhere(&mut self.sampler);
             match victim.filter(|it| chosen.insert(Key::new(it.database, &it.key))) {
                 Some(victim) => {
@@ -285,16 +288,13 @@ impl<'a> Evictor<'a> {
     pub(crate) fn conclude(&mut self, key: &Key, verdict: Verdict) -> bool {
         let keyspace = &self.node.keyspace;
         let place = keyspace.place(&key.name);
-        let (id, token) = (place.partition, place.token);
+        let id = place.partition;
+        let key_ref = place.in_database(key.database).with_key(&key.name);
         match verdict {
             Verdict::Evicted => {
                 // If the seat has spared the key, it is in use elsewhere and must not be nominated in every round.
-                let mut keys = Locked::new(
-                    keyspace,
-                    key.database,
-                    self.node.clock.wall(),
-                    self.write_batch,
-                );
+                let now = self.node.clock.wall();
+                let mut keys = Locked::new(keyspace, key.database, now, self.write_batch);
                 if keys.try_lock_one(&key.name, Some(place)).is_ok() {
                     keys.note_remote_read(place, &key.name);
                 }
@@ -304,14 +304,7 @@ impl<'a> Evictor<'a> {
             Verdict::Declined | Verdict::Unknown => {
                 keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
                     !is_seat(&self.node.routing(), id)
-                        && drop_key(
-                            keyspace,
-                            &mut partition,
-                            self.write_batch,
-                            key.database,
-                            token,
-                            &key.name,
-                        )
+                        && drop_key(keyspace, &mut partition, self.write_batch, key_ref)
                 })
             }
         }
@@ -326,7 +319,7 @@ impl<'a> Evictor<'a> {
         .collect()
     }
 
-    fn begin_search(&self, reach: Reach) -> Search<'a> {
+    fn begin_search(&self, breadth: Breadth) -> Search<'a> {
         let withheld = self.withheld.get_or_init(|| {
             let quorum = RemovalQuorum::reachable(self.node);
             (!quorum.is_complete()).then(|| Withheld {
@@ -336,13 +329,13 @@ impl<'a> Evictor<'a> {
         });
         Search {
             withheld: withheld.clone(),
-            ..Search::new(&self.node.keyspace, reach)
+            ..Search::new(&self.node.keyspace, breadth)
         }
     }
 
     /// Samples a few of these partitions.
     fn search(&mut self, among: &[PartitionId]) -> Search<'a> {
-        let mut search = self.begin_search(Reach::Somewhere);
+        let mut search = self.begin_search(Breadth::Somewhere);
         for _ in 0..SAMPLED_PARTITIONS.min(among.len()) {
             if let Some(id) = among.get(self.sampler.below(among.len())) {
                 search.sample(*id, &mut self.sampler);
@@ -360,7 +353,7 @@ impl<'a> Evictor<'a> {
             self.quorum
                 .get_or_init(|| RemovalQuorum::confirmed(self.node)),
             victim.database,
-            &*victim.key,
+            &victim.key,
         )
     }
 
@@ -401,7 +394,7 @@ impl<'a> Evictor<'a> {
     }
 
     /// The latest timestamp that had this age when all reachable peers still answered.
-    fn aged(&self, age_ms: u64) -> Hlc {
+    fn time_of_age(&self, age_ms: u64) -> Hlc {
         let now = self.node.keyspace.tick(self.node.clock.wall());
         match age_ms + self.silence_ms() {
             0 => now,
@@ -418,7 +411,7 @@ impl<'a> Evictor<'a> {
         let outage = self.node.observe_outage();
         for age_ms in TOMBSTONE_AGES_MS.into_iter().chain(of_any_age.then_some(0)) {
             let (until, mut ids) = (
-                self.aged(age_ms),
+                self.time_of_age(age_ms),
                 keyspace.partition_ids().collect::<Vec<_>>(),
             );
             let first = self.sampler.below(ids.len());
@@ -474,11 +467,12 @@ pub(crate) fn evict_stored(
     // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
     let was_deferring = write_batch.set_deferring(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
-        && evict_everywhere(node, write_batch, routing, quorum, key.database, &*key.name);
+        && evict_everywhere(node, write_batch, routing, quorum, key.database, &key.name);
     write_batch.set_deferring(was_deferring);
     is_evicted
 }
 
+/// Writes a replicated removal of a key. Returns false if the node lacks the key's quorums, or the key must stay.
 fn evict_everywhere(
     node: &Node,
     write_batch: &mut WriteBatch,
@@ -491,10 +485,8 @@ fn evict_everywhere(
     if !quorum.allows(keyspace, key) {
         return false;
     }
-    let Place {
-        partition: id,
-        token,
-    } = keyspace.place(key);
+    let place = keyspace.place(key);
+    let (id, token) = (place.partition, place.token);
     let mut keys = Locked::new(keyspace, database, node.clock.wall(), write_batch);
     // As for a command, the routing table must be current under the lock.
     if keys.try_lock_one(key, None).is_err() || !Arc::ptr_eq(&node.routing(), routing) {
@@ -505,10 +497,7 @@ fn evict_everywhere(
         return false;
     }
     // The removal is no part of the command that caused it, and no reply waits for it.
-    let (was_on, writes) = (
-        keys.stage.fanout.as_ref().is_some_and(|it| it.on),
-        keys.stage.writes,
-    );
+    let (was_on, writes) = (keys.stage.is_replicating(), keys.stage.writes);
     keys.stage.fan_out(true);
     let is_evicted = keys.evict(key);
     keys.stage.fan_out(was_on);
@@ -531,10 +520,8 @@ impl Search<'_> {
     /// caller then evicts nothing.
     fn offer(&mut self, key: &Key, sampler: &mut Sampler) -> Result<(), Verdict> {
         let keyspace = self.keyspace;
-        let Place {
-            partition: id,
-            token,
-        } = keyspace.place(&key.name);
+        let place = keyspace.place(&key.name);
+        let (id, token) = (place.partition, place.token);
         let partition = keyspace
             .lock_unless_busy(id)
             .map_err(|_| Verdict::Declined)?;
@@ -564,16 +551,12 @@ impl Locked<'_> {
         if is_strong || !eviction.has_policy() || self.request_header_at(place, key).is_pending() {
             return false;
         }
+        let space = self.partition(place.partition).space(self.database);
         !eviction.policy().only_volatile()
-            || self
-                .partition(place.partition)
-                .space(self.database)
-                .is_some_and(|space| {
-                    let mut slots = space.table.slots_of(place.token);
-                    slots.any(|slot| {
-                        slot.entry.key() == key && super::expiry_of(space, slot).is_some()
-                    })
-                })
+            || space.is_some_and(|space| {
+                let mut slots = space.table.slots_of(place.token);
+                slots.any(|it| it.entry.key() == key && super::expiry_of(space, it).is_some())
+            })
     }
 
     /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a sibling.
@@ -583,10 +566,8 @@ impl Locked<'_> {
         if !found.is_some_and(|found| found.is(entry::COUNTED)) {
             return false;
         }
-        let Some(seen) = self
-            .collection_header(place, key)
-            .or_else(|| self.record(key).ok())
-        else {
+        let header = self.collection_header(place, key);
+        let Some(seen) = header.or_else(|| self.record(key).ok()) else {
             return false;
         };
         let mut removal =

@@ -13,7 +13,7 @@ use crate::node::transaction::{Key, LedgerView};
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Database, Hlc, KeyLocation, PartitionId, WallMs};
+use crate::types::{Database, Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
 /// What a node risks by dropping a tombstone.
@@ -66,13 +66,8 @@ impl TombstoneRules<'_> {
         let too_low = dead.history().iter().filter_map(|(actor, interval)| {
             Some(self.floor.get(actor).unwrap_or_default()).filter(|floor| *floor < interval.to)
         });
-        Some(
-            too_low
-                .min()
-                .map_or(Risk::ConcurrentWrite { deleted }, |floor| Risk::OldValue {
-                    floor,
-                }),
-        )
+        let old_value = too_low.min().map(|floor| Risk::OldValue { floor });
+        Some(old_value.unwrap_or(Risk::ConcurrentWrite { deleted }))
     }
 
     fn is_collectable(&self, dead: &Record) -> bool {
@@ -85,6 +80,7 @@ impl TombstoneRules<'_> {
             && floors.has_ended_everywhere(dead, self.now)
     }
 
+    /// Whether the policy could have evicted the key while it lived. Only such a key is treated as cached data.
     fn was_evictable(&self, key: &[u8], dead: &Record) -> bool {
         let (eviction, policy) = (
             &self.keyspace.eviction,
@@ -120,13 +116,10 @@ pub(crate) fn drop_tombstone(
         until,
         now,
     };
-    let goes = |dead: &Record| rules.risk(key, dead).is_some();
-    let fate = forget_one(
-        partition.space_mut(database),
-        write_batch,
-        KeyLocation::new(id, database, token).with_key(&key.name),
-        goes,
-    );
+    let may_drop = |dead: &Record| rules.risk(key, dead).is_some();
+    let key_ref = place.in_database(database).with_key(&key.name);
+    let space = partition.space_mut(database);
+    let fate = forget_one(space, write_batch, key_ref, may_drop);
     let is_dropped = matches!(fate, Fate::Forgotten);
     if is_dropped {
         partition.tombstones_dropped_until = partition.tombstones_dropped_until.max(until);

@@ -6,8 +6,6 @@
 //! every covered element was removed. A replica that missed a TTL extension would then delete the elements on all
 //! nodes.
 
-use std::borrow::Cow;
-
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::{Keyspace, Place};
@@ -54,8 +52,8 @@ impl Keyspace {
 }
 
 impl Space {
-    /// The expiry time of a collection, if it has passed. Also schedules another check.
-    pub(in crate::node) fn overdue_since(
+    /// If a collection has expired, schedules another check and returns its expiry time.
+    pub(in crate::node) fn recheck_if_overdue(
         &mut self,
         token: Token,
         key: &[u8],
@@ -99,10 +97,8 @@ impl Locked<'_> {
             return;
         };
         let actors = || self.keyspace.actors.read().clone();
-        let mut left = if collection
-            .visible(self.now, actors)
-            .has_only_expired_fields(self.now)
-        {
+        let visible = collection.visible(self.now, actors);
+        let mut left = if visible.has_only_expired_fields(self.now) {
             collection.without_parts()
         } else {
             collection.past_deadline(&self.keyspace.actors.read())
@@ -123,29 +119,5 @@ impl Locked<'_> {
     #[inline]
     pub(in crate::node) fn visible<'c>(&self, collection: &'c Collection) -> &'c Collection {
         collection.visible(self.now, || self.keyspace.actors.read().clone())
-    }
-
-    /// The collection of a key, in either form.
-    pub(in crate::node) fn collection_at(
-        &self,
-        place: Place,
-        key: &[u8],
-    ) -> Option<Cow<'_, Collection>> {
-        let space = self.partition(place.partition).space(self.database)?;
-        let record = space.table.get(place.token, key)?.record();
-        space.collections.of(record, self.keyspace.element_key())
-    }
-
-    /// The collection of a key, unless it is packed.
-    pub(in crate::node) fn tree_at(&self, place: Place, key: &[u8]) -> Option<&Collection> {
-        let number = self.number_of(place, key)?;
-        let space = self.partition(place.partition).space(self.database)?;
-        space.collections.get(number)
-    }
-
-    /// The slab index of a key's collection.
-    pub(in crate::node) fn number_of(&self, place: Place, key: &[u8]) -> Option<u32> {
-        let space = self.partition(place.partition).space(self.database)?;
-        space.number_of(place.token, key)
     }
 }

@@ -83,6 +83,7 @@ impl Space {
                 let Some(hash) = number.and_then(|number| self.collections.get_mut(number)) else {
                     continue;
                 };
+                // Skip an outdated entry.
                 let check = hash.field_check();
                 if check.and_then(|it| it.take_if(|it| *it == at)).is_none() {
                     continue;
@@ -131,10 +132,8 @@ impl Locked<'_> {
         self.tree_at(place, key)?
             .field_deadlines()
             .filter(|it| it.first <= now)?;
-        if self
-            .request_reach(key, |hash| reach_of_reclaim(hash, now))
-            .is_pending()
-        {
+        let readiness = self.request_reach(key, |hash| reach_of_reclaim(hash, now));
+        if readiness.is_pending() {
             return Some(Expired::Cold);
         }
         let hash = self.tree_at(place, key)?;
@@ -165,10 +164,8 @@ impl Locked<'_> {
         if deadlines.is_none_or(|deadlines| deadlines.first > now) {
             return Some(0);
         }
-        if self
-            .request_reach(key, |hash| reach_of_reclaim(hash, now))
-            .is_pending()
-        {
+        let readiness = self.request_reach(key, |hash| reach_of_reclaim(hash, now));
+        if readiness.is_pending() {
             let space = self.partition_mut(place.partition).space_mut(database);
             let number = space.number_of(place.token, key)?;
             let (hash, soon) = (space.collections.get_mut(number)?, WallMs(now.0 + 1));

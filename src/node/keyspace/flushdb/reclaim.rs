@@ -38,7 +38,7 @@ impl Emptied {
     }
 
     /// Drops the tables, in the background if they are large.
-    pub(in crate::node) fn let_go(self) {
+    pub(in crate::node) fn dispose(self) {
         let entries: usize = self.spaces.iter().map(|space| space.table.len()).sum();
         if entries > FEW {
             free(self);

@@ -5,11 +5,12 @@
 //! combines them, or the read fails with CONFLICT. An expired value reads as missing, although its record is still
 //! there.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Locked, Refusal, Shown, find};
-use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::policy::Conflict;
+use crate::node::keyspace::{Keyspace, Place};
 use crate::record::{self, Collection, Kind, Peek, Record, Simple};
 use crate::types::WallMs;
 use crate::version::History;
@@ -105,6 +106,30 @@ impl Locked<'_> {
         let tracking = &self.keyspace.tracking;
         tracking.note_siblings(key, &decoded, self.now);
         Ok(decoded)
+    }
+
+    /// The collection of a key, in either form.
+    pub(in crate::node) fn collection_at(
+        &self,
+        place: Place,
+        key: &[u8],
+    ) -> Option<Cow<'_, Collection>> {
+        let space = self.partition(place.partition).space(self.database)?;
+        let record = space.table.get(place.token, key)?.record();
+        space.collections.of(record, self.keyspace.element_key())
+    }
+
+    /// The collection of a key, unless it is packed.
+    pub(in crate::node) fn tree_at(&self, place: Place, key: &[u8]) -> Option<&Collection> {
+        let number = self.number_of(place, key)?;
+        let space = self.partition(place.partition).space(self.database)?;
+        space.collections.get(number)
+    }
+
+    /// The slab index of a key's collection.
+    pub(in crate::node) fn number_of(&self, place: Place, key: &[u8]) -> Option<u32> {
+        let space = self.partition(place.partition).space(self.database)?;
+        space.number_of(place.token, key)
     }
 
     /// The key's collection, or `None` for a missing key. Fails with WRONGTYPE if the key has another type.

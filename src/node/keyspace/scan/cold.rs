@@ -1,4 +1,8 @@
 //! Scans the keys that are only on disk.
+//!
+//! In the LSM tree, a key's record or header comes first, and the cells of a collection follow it. The header usually
+//! shows whether the key exists. After a FLUSHDB or an expiry that covers only some cells, the key stays *undecided*
+//! until a surviving cell is found.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -60,6 +64,7 @@ impl<'a> ColdScan<'a> {
             let Some(parsed) = parse_record_key(name) else {
                 return ControlFlow::Continue(());
             };
+            // Stop only where a cursor can point.
             if (self.keys.len() >= query.wanted || looked >= query.left)
                 && let Some(boundary) = last_seen.and_then(behind)
                 && parsed.token >= boundary
@@ -112,7 +117,7 @@ impl<'a> ColdScan<'a> {
                 }
             };
         }
-        select.in_tree(keyspace, key, &*bytes, self.now)
+        select.in_tree(keyspace, key, &bytes, self.now)
     }
 
     /// The type of the undecided key, if this cell shows that it exists.

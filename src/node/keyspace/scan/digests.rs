@@ -1,6 +1,9 @@
 //! Reads pages of digests for partition sync.
 //!
 //! A page lists the location and digest of every record in a range, including tombstones and cold records.
+//!
+//! Two owners compare their pages to find the keys that differ. In this file a `Place` is a database and a token, and a
+//! [`Held`] is the digest that this node holds at one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +11,7 @@ use std::sync::Arc;
 use siphasher::sip::SipHasher13;
 
 use super::Locked;
-use super::stored::{Found, Where, stored};
+use super::stored::{Found, TokenRange, read_stored};
 use crate::node::keyspace::digest::digest_in;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, WriteBatch};
@@ -48,6 +51,7 @@ impl Wanted {
             None => from,
         };
         let inside = self.stretch.to.is_none_or(|to| next < to);
+        // Skip the numbers between the last configured database and the internal one.
         if (self.databases..Database::INTERNAL.0).contains(&next.database.0) {
             return self.next(Place {
                 database: Database::INTERNAL,
@@ -84,7 +88,7 @@ impl Locked<'_> {
             let (mut found, end) = read_digests(self, wanted, at, left, durable, actors)?;
             found.sort_unstable();
             for (token, key, digest) in found {
-                let (database, digest) = (at.database, named(&key, digest));
+                let (database, digest) = (at.database, keyed_digest(&key, digest));
                 page.add(Place { database, token }, key, digest);
             }
             page.end = match end {
@@ -114,6 +118,7 @@ fn read_digests(
 ) -> Option<(Vec<Found>, Option<Token>)> {
     let (id, database, from) = (wanted.partition, at.database, at.token);
     let has = |token| wanted.has(Place { database, token });
+    // Keys that are gone, although the tree has them until the next flush.
     let mut gone: BTreeSet<Vec<u8>> = BTreeSet::new();
     let (mut found, mut end, complete) = locked.with_partition(id, |partition| {
         let Some(space) = partition.space(database) else {
@@ -149,13 +154,13 @@ fn read_digests(
     }
     let hot: BTreeSet<&[u8]> = found.iter().map(|(_, key, _)| key.as_slice()).collect();
     let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
-    let at = Where {
+    let at = TokenRange {
         partition: id,
         database,
         from,
         to: end,
     };
-    let (cold, stopped) = stored(locked.keyspace(), durable, at, items, actors, known)?;
+    let (cold, stopped) = read_stored(locked.keyspace(), durable, at, items, actors, known)?;
     if let Some(stopped) = stopped {
         end = Some(stopped);
         found.retain(|(token, ..)| *token < stopped);
@@ -177,7 +182,7 @@ impl HeldPage {
 
 /// Combines a record's digest with its key. An undecodable record gets a special digest, so that it differs from an
 /// intact copy.
-fn named(key: &[u8], digest: Option<u64>) -> u64 {
+fn keyed_digest(key: &[u8], digest: Option<u64>) -> u64 {
     SipHasher13::new().hash(key).rotate_left(17) ^ digest.unwrap_or(u64::MAX)
 }
 
@@ -200,12 +205,8 @@ impl Node {
     pub fn held_now(&self, wanted: &Wanted, write_batch: &mut WriteBatch) -> Option<HeldPage> {
         let actors = self.keyspace.actors.lock().entries().to_vec();
         let now = self.clock.wall();
-        let mut locked = Locked::new(
-            &self.keyspace,
-            wanted.stretch.from.database,
-            now,
-            write_batch,
-        );
+        let database = wanted.stretch.from.database;
+        let mut locked = Locked::new(&self.keyspace, database, now, write_batch);
         locked.held(wanted, self.durable.as_deref(), &actors)
     }
 }

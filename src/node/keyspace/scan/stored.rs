@@ -21,7 +21,7 @@ pub(in crate::node) type Found = (Token, Vec<u8>, Option<u64>);
 
 /// Where to read: one database of a partition, from a token up to another.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct Where {
+pub(in crate::node) struct TokenRange {
     pub(in crate::node) partition: PartitionId,
     pub(in crate::node) database: Database,
     pub(in crate::node) from: Token,
@@ -30,10 +30,10 @@ pub(in crate::node) struct Where {
 
 /// Reads about `items` records that are not `known`, without splitting a token. Also returns the next token if it
 /// stopped early. Returns `None` on a read error.
-pub(in crate::node) fn stored(
+pub(in crate::node) fn read_stored(
     keyspace: &Keyspace,
     durable: &DiskEngine,
-    at: Where,
+    at: TokenRange,
     items: usize,
     actors: &[Actor],
     known: impl Fn(&[u8]) -> bool,
@@ -56,16 +56,16 @@ pub(in crate::node) fn stored(
             return ControlFlow::Continue(());
         };
         if !parsed.rest.is_empty() {
-            reading.cell(parsed.rest, value);
+            reading.add_cell(parsed.rest, value);
             return ControlFlow::Continue(());
         }
         reading.close();
-        let behind = |(token, ..): &Found| *token != parsed.token;
-        if reading.found.len() >= items && reading.found.last().is_some_and(behind) {
+        let has_other_token = |(token, ..): &Found| *token != parsed.token;
+        if reading.found.len() >= items && reading.found.last().is_some_and(has_other_token) {
             stopped = Some(parsed.token);
             return ControlFlow::Break(());
         }
-        reading.record(&parsed, value, &known);
+        reading.add_record(&parsed, value, &known);
         ControlFlow::Continue(())
     });
     reading.close();
@@ -77,6 +77,7 @@ pub(in crate::node) fn stored(
     Some((reading.found, stopped))
 }
 
+/// Turns the tree's entries into digests. A header opens a collection, and the next record or header closes it.
 struct Reading<'a> {
     keyspace: &'a Keyspace,
     marker: &'a Floor,
@@ -88,7 +89,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    fn record(&mut self, at: &RecordKey<'_>, value: &[u8], known: impl Fn(&[u8]) -> bool) {
+    fn add_record(&mut self, at: &RecordKey<'_>, value: &[u8], known: impl Fn(&[u8]) -> bool) {
         let Some((key, bytes)) = parse_record_value(at.name, value) else {
             return;
         };
@@ -113,7 +114,7 @@ impl Reading<'_> {
     }
 
     /// Adds a cell to the open collection, unless it is from another generation.
-    fn cell(&mut self, rest: &[u8], value: &[u8]) {
+    fn add_cell(&mut self, rest: &[u8], value: &[u8]) {
         let Some((_, _, generation, digest)) = &mut self.open else {
             return;
         };
@@ -127,6 +128,7 @@ impl Reading<'_> {
         }
     }
 
+    /// Finishes the open collection. If a FLUSHDB has left it no cell, it counts as a plain record, or as nothing.
     fn close(&mut self) {
         let Some((token, key, _, stored)) = self.open.take() else {
             return;

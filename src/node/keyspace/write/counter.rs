@@ -146,7 +146,7 @@ impl Locked<'_> {
         let database = self.database;
         self.stage
             .draft()
-            .incremented(database, key, Kind::String, b"", before.as_ref());
+            .mark_incremented(database, key, Kind::String, b"", before.as_ref());
     }
 
     /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's tag in it.
@@ -187,7 +187,7 @@ impl Locked<'_> {
         let is_merged = keyspace.merge_function(key, &record, self.now).is_some();
         if is_merged && let Some(draft) = &mut self.stage.command.draft {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
-            draft.replaced(self.database, key);
+            draft.mark_replaced(self.database, key);
         }
         // A TTL needs a base value to attach to. A value also replaces siblings whose winner is not what readers see.
         // Dead siblings get none: it would outrank a concurrent SET, but only until they are collected.

@@ -187,7 +187,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         if !pieces.is_empty() {
             hollow.version.stamp = self.locked.backdated.unwrap_or(mint.dot.hlc);
             if let Some(draft) = &mut self.locked.stage.command.draft {
-                draft.replaced(self.locked.database, self.key);
+                draft.mark_replaced(self.locked.database, self.key);
             }
         }
         let length = length_with(old.length, pieces);

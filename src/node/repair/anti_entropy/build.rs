@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Kept, UNREADABLE};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
-use crate::node::keyspace::scan::{Where, stored};
+use crate::node::keyspace::scan::{TokenRange, read_stored};
 use crate::node::storage::DiskEngine;
 use crate::protocol::anti_entropy::{HashTree, contribution};
 use crate::record::{self, Peek};
@@ -47,7 +47,7 @@ impl Keyspace {
         }
         let space = partition.space_mut(database);
         let to = space.table.page_end(from);
-        let at = Where {
+        let at = TokenRange {
             partition: id,
             database,
             from,
@@ -60,7 +60,7 @@ impl Keyspace {
                 .space(database)
                 .is_some_and(|it| it.hashes.0.is_none() && it.table.is_empty())
             {
-                let all = Where {
+                let all = TokenRange {
                     database,
                     from: Token(0),
                     to: None,
@@ -99,7 +99,7 @@ impl Keyspace {
             }
             let space = partition.space(database);
             let to = space.and_then(|space| space.table.page_end(from));
-            let at = Where {
+            let at = TokenRange {
                 partition: id,
                 database,
                 from,
@@ -109,11 +109,11 @@ impl Keyspace {
         };
         let flushed = self.flushed.load_full();
         let actors = self.actors.read().entries().to_vec();
-        let read = stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
+        let read = read_stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
         let Some((cold, stopped)) = read else {
             return Some(Hashing::Cold);
         };
-        let Where { database, from, .. } = at;
+        let TokenRange { database, from, .. } = at;
         let mut partition = self.lock(id);
         let same = partition.evictions == evictions
             && partition.unhashed(databases) == Some((database, from))
@@ -121,7 +121,7 @@ impl Keyspace {
         if same {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
-            space.hash_stretch(Where { to, ..at }, self, &cold);
+            space.hash_stretch(TokenRange { to, ..at }, self, &cold);
             if database > Database::INTERNAL
                 && to.is_none()
                 && cold.is_empty()
@@ -136,7 +136,7 @@ impl Keyspace {
 
 impl Space {
     /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
-    fn hash_stretch(&mut self, at: Where, keyspace: &Keyspace, cold: &[Found]) {
+    fn hash_stretch(&mut self, at: TokenRange, keyspace: &Keyspace, cold: &[Found]) {
         let (database, to) = (at.database, at.to);
         let Self {
             table,

@@ -1,4 +1,7 @@
 //! Builds the operations of an effect from the elements that a transaction has touched, and their final values.
+//!
+//! The operations come in four groups: removals, moves of hash fields (`field_order`), puts and increments, and changes
+//! of field TTLs. Consecutive puts share one operation.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +23,7 @@ pub(super) fn element_operations(
     string: Option<&[u8]>,
 ) -> Vec<Operation> {
     let collection = keys.shown_collection(name).ok().flatten();
+    // The marks do not list the elements of a filled collection, so all of them count as touched.
     if let Some(all) = collection.filter(|_| marks.is_filled)
         && let Some(kind) = all.kinds().next()
     {
@@ -60,6 +64,8 @@ pub(super) fn element_operations(
             is_placeholder: false,
         });
     let mut elements: Vec<Write> = elements.collect();
+    // The seat assigns dots in this order. A hash must repeat its copy's order. Otherwise increments follow puts, and
+    // the summaries of a stream follow its entries.
     match order {
         Some(order) => elements = order.sorted(elements),
         None => elements.sort_by_cached_key(|it| {
@@ -81,6 +87,7 @@ pub(super) fn element_operations(
             Kind::String => string.map(Text::from),
             _ => collection.and_then(|all| Some(encoded(all.element(kind, &name)?.value()))),
         };
+        // `value` is `None` for a removed element. `before` is `Some` for one that was only incremented.
         match (value, before) {
             (Some(to), Some(from)) if !marks.is_replaced => {
                 writes.push(Operation::Increment {
@@ -103,6 +110,7 @@ pub(super) fn element_operations(
                     elements: vec![(name, value)],
                 }),
             },
+            // The effect deletes the whole key, so the element needs no removal.
             (None, _) if marks.is_replaced || kind == Kind::String => {}
             (None, _) => removed.entry(kind).or_default().push(name),
         }

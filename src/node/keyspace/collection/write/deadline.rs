@@ -1,4 +1,11 @@
 //! Changes the expiry time of the collection that is being written.
+//!
+//! The expiry time (*deadline*) is a cell of its own, with versions like any element. It also lists the writes that it
+//! covers. A concurrent write that has not seen the TTL is not covered, so its elements *survive* the expiry. A write
+//! that has seen it *joins* the deadline, which then covers that write too.
+//!
+//! A *leftover* is the deadline of a deleted collection whose key was created again. The key shows no TTL then, and a
+//! write *leaves* that deadline instead. `record/collection/expiry/deadline.rs` has the rules.
 
 use bytes::Bytes;
 
@@ -12,7 +19,7 @@ use crate::types::planted::{Wrong, inject};
 impl Change<'_, '_> {
     /// EXPIRE and PERSIST of the whole collection.
     pub fn set_deadline(&mut self, expiry: Option<WallMs>) {
-        let seen = self.seen();
+        let seen = self.covered_history();
         let mint = self.mint();
         let (collection, history) = self.parts();
         collection.put_deadline(expiry, seen, mint, |dot| history.insert_dot(dot));
@@ -23,7 +30,7 @@ impl Change<'_, '_> {
     }
 
     /// The encoded history that a new deadline covers. Empty on a single node, where it covers everything.
-    fn seen(&self) -> Bytes {
+    fn covered_history(&self) -> Bytes {
         let keyspace = self.locked.keyspace;
         if keyspace.floors.is_alone() {
             return Bytes::new();
@@ -38,6 +45,7 @@ impl Change<'_, '_> {
         let Some(collection) = &mut self.collection else {
             return;
         };
+        // It has no elements left. In a cache, a mark records that it had a TTL (`eviction/marks.rs`).
         if collection.is_plain() {
             let (locked, history) = (&self.locked, &mut self.history);
             if locked.marks_removals_of(self.key)
@@ -72,12 +80,14 @@ impl Change<'_, '_> {
             .deadline(|| keyspace.actors.read().clone())
             .is_none()
         {
+            // The winning version is a PERSIST. The TTLs that lost to it must not apply to the new elements later.
             let (collection, history) = self.parts();
             if adds && collection.drop_outranked_deadlines(|dot| history.insert_dot(dot)) {
                 self.single.push(Kind::Deadline);
             }
             return;
         }
+        // A concurrent DEL would remove the deadline but not this write, so the write carries the deadline again.
         let may_outlive = !keyspace.floors.is_alone();
         inject!(Wrong::SurvivorsLoseTtl, may_outlive = false);
         let leaves = self.has_leftover;

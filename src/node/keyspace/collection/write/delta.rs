@@ -1,4 +1,7 @@
 //! Builds the delta of a collection write for the commit log and the replicas.
+//!
+//! A delta has the new versions of the changed cells, and a history that covers the versions that they replace. The
+//! fast path, `encode_written`, needs no lookups. Debug builds compare each of its results with `encode_by_lookup`.
 
 use smallvec::SmallVec;
 
@@ -11,17 +14,17 @@ const FEW: usize = 64;
 
 impl Change<'_, '_> {
     /// Encodes the changes. Empty if the delta has no consumer.
-    pub(super) fn delta(&mut self, collection: &Collection) -> Vec<u8> {
+    pub(super) fn encode_delta(&mut self, collection: &Collection) -> Vec<u8> {
         if !self.has_consumer {
             return Vec::new();
         }
         let mut bytes = self.locked.stage.scratch.take_delta();
         bytes.reserve(128 + 64 * self.changed.len().min(FEW));
         if !self.is_filled && self.encode_written(collection, &mut bytes) {
-            debug_assert_eq!(bytes, self.looked_up(collection, Vec::new()));
+            debug_assert_eq!(bytes, self.encode_by_lookup(collection, Vec::new()));
             return bytes;
         }
-        self.looked_up(collection, bytes)
+        self.encode_by_lookup(collection, bytes)
     }
 
     /// Encodes a write that has only put distinct elements, from the versions that it has kept. Returns false for any
@@ -43,7 +46,7 @@ impl Change<'_, '_> {
     }
 
     /// Encodes the changed cells as the collection has them, into the empty `bytes`.
-    fn looked_up(&mut self, collection: &Collection, mut bytes: Vec<u8>) -> Vec<u8> {
+    fn encode_by_lookup(&mut self, collection: &Collection, mut bytes: Vec<u8>) -> Vec<u8> {
         let is_new =
             self.begun && self.adds_only && self.changed.len() == collection.count(self.kind);
         if self.is_filled || is_new && self.changed.len() > FEW {

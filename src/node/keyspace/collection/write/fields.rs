@@ -38,7 +38,7 @@ impl Change<'_, '_> {
     #[inline]
     pub(super) fn displace(&mut self, field: &[u8]) {
         if let Some(draft) = &mut self.locked.stage.command.draft {
-            draft.displaced(self.locked.database, self.key, field);
+            draft.mark_displaced(self.locked.database, self.key, field);
         }
     }
 
@@ -56,7 +56,7 @@ impl Change<'_, '_> {
         collection.retime_field(field, at, mint, &keyspace.actors.read(), add_to_history);
         // A transaction records the change in its draft. Any other write lists the field for its delta.
         match &mut self.locked.stage.command.draft {
-            Some(draft) => draft.retimed(self.locked.database, self.key, field),
+            Some(draft) => draft.mark_retimed(self.locked.database, self.key, field),
             None => self.note(field),
         }
     }

@@ -1,4 +1,6 @@
 //! Writes many elements in one call. A new collection takes them as a fill (`record/collection/write/fill.rs`).
+//!
+//! A *fill* sorts the elements once and builds the tree from them, instead of searching it for each.
 
 use super::Change;
 use crate::record::collection::{FILL_MIN, Fill, Value};
@@ -9,6 +11,7 @@ impl Change<'_, '_> {
         &mut self,
         elements: impl ExactSizeIterator<Item = (&'n [u8], Value)>,
     ) {
+        // It needs many elements, and a collection that this write has created and not changed yet.
         let fills = elements.len() >= FILL_MIN
             && self.begun
             && !self.touched
