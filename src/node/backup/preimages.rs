@@ -182,7 +182,7 @@ impl Preimages {
         if self.images.contains_key(&position) {
             return;
         }
-        let is_stored = self.durable.as_ref().map(|durable| durable.has());
+        let is_stored = self.durable.as_ref().map(|durable| durable.flushed_test());
         let found = space.table.get(token, key);
         let found = found.filter(|found| !is_stored.as_ref().is_some_and(|is| is(found)));
         let bytes = IMAGE_BYTES + key.len() + found.map_or(0, |found| found.record().len());
@@ -205,7 +205,7 @@ impl Preimages {
     /// of the LSM tree.
     fn seal(&mut self, space: &mut Space, pages: usize) {
         // Read the flush epoch before opening the tree, because a running flush may end in between.
-        let is_stored = self.durable.as_ref().map(|durable| durable.has());
+        let is_stored = self.durable.as_ref().map(|durable| durable.flushed_test());
         for _ in 0..pages {
             let Some(from) = self.next else {
                 return;

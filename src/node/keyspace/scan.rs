@@ -15,13 +15,11 @@ mod unreaped;
 
 pub use digests::{HeldPage, Wanted};
 pub(crate) use select::Select;
-pub(in crate::node) use stored::{TokenRange, stored};
+pub(in crate::node) use stored::{TokenRange, read_stored};
 
 use std::collections::BTreeSet;
 
 use super::Place;
-use super::blocked::wake_flushed;
-use super::flushdb::reclaim::Emptied;
 use super::locked::Locked;
 use crate::env::rng::Sampler;
 use crate::node::storage::DiskEngine;
@@ -251,7 +249,7 @@ impl Scanner<'_, '_> {
                         && space
                             .standing_for(&slot.entry)
                             .is_some_and(Collection::is_partial)
-                        && durable.is_some_and(|it| it.has()(&slot.entry))
+                        && durable.is_some_and(|it| it.flushed_test()(&slot.entry))
                     {
                         continue;
                     }

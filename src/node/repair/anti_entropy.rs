@@ -6,8 +6,11 @@
 //! A single node has no trees, which costs one branch per write. Once it has peers, the trees are built page by page
 //! (`build`), and again after a FLUSHDB.
 //!
-//! Invariants: a tree covers exactly the keys below `Kept::upto`, resident or cold. A collection remembers the digest
+//! Invariants: a tree covers exactly the keys below `upto`, resident or cold. A collection remembers the digest
 //! that the tree holds for it.
+//!
+//! A *leaf* is the XOR of the digests in one range of tokens. So *toggling* a digest adds it, and toggling it again
+//! removes it. Peers ask for *rows*, each the children of one node: partitions, databases, groups of leaves, or leaves.
 
 mod build;
 pub mod status;
@@ -20,7 +23,7 @@ pub use build::Hashing;
 
 use crate::node::keyspace::actors::SharedActors;
 use crate::node::keyspace::digest::{digest_in, digest_of};
-use crate::node::keyspace::partition::{Partition, Residency, Space};
+use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::{Locked, Place};
 use crate::protocol::anti_entropy::{DATABASES, HashTree, Row, UNREADY, contribution};
 use crate::protocol::partition_sync::{LEAVES, LeafId, SUBLEAVES, subleaves_of};
@@ -40,13 +43,13 @@ pub(crate) const NARROWED_LEAVES_MAX: usize = 32;
 
 /// The Merkle tree of one database in one partition, if it has one.
 #[derive(Debug, Default)]
-pub struct Hashes(Option<Box<Kept>>);
+pub struct Hashes(Option<Box<GrowingTree>>);
 
 /// A Merkle tree and the progress of building it. The fields that every write needs come first, next to the tree's
 /// root, for cache locality.
 #[derive(Debug)]
 #[repr(C)]
-struct Kept {
+struct GrowingTree {
     database: Database,
     /// The first token that is not covered yet. `None` once the tree is complete.
     upto: Option<Token>,
@@ -59,7 +62,7 @@ struct Kept {
 impl Hashes {
     /// The tree, if it covers this token.
     #[inline]
-    fn of(&mut self, token: Token) -> Option<&mut Kept> {
+    fn of(&mut self, token: Token) -> Option<&mut GrowingTree> {
         let kept = self.0.as_deref_mut()?;
         kept.upto.is_none_or(|upto| token < upto).then_some(kept)
     }
@@ -145,7 +148,7 @@ impl Hashes {
     }
 }
 
-impl Kept {
+impl GrowingTree {
     fn new(database: Database, tree: HashTree, table: &Arc<SharedActors>) -> Self {
         Self {
             database,
@@ -162,16 +165,16 @@ impl Kept {
         if let Some(digest) = of(&self.actors) {
             return digest;
         }
-        self.meet();
+        self.refresh_actors();
         of(&self.actors).unwrap_or(UNREADABLE)
     }
 
     /// Copies the actor table's new entries into the cache.
     #[cold]
-    fn meet(&mut self) {
+    fn refresh_actors(&mut self) {
         let table = self.table.read();
-        let new = table.entries().get(self.actors.len()..);
-        self.actors.extend_from_slice(new.unwrap_or_default());
+        let (_, new) = table.entries().split_at(self.actors.len());
+        self.actors.extend_from_slice(new);
     }
 
     #[inline]
@@ -237,22 +240,35 @@ impl Partition {
     ) {
         self.hashed = true;
         for (database, tree) in trees {
-            let mut kept = Kept::new(database, tree, actors);
+            let mut kept = GrowingTree::new(database, tree, actors);
             kept.upto = None;
-            let Space {
-                table,
-                collections,
-                hashes,
-                ..
-            } = self.space_mut(database);
-            *hashes = Hashes(Some(Box::new(kept)));
-            for slot in table.iter() {
+            let space = self.space_mut(database);
+            space.hashes = Hashes(Some(Box::new(kept)));
+            for slot in space.table.iter() {
                 if let Ok(Peek::Collection(number)) = record::peek(slot.entry.record())
-                    && let Some(collection) = collections.get_mut(number)
+                    && let Some(collection) = space.collections.get_mut(number)
                 {
-                    hashes.met(slot.token, collection);
+                    space.hashes.met(slot.token, collection);
                 }
             }
+        }
+    }
+
+    /// The digest of a key. `None` if it is cold or does not decode.
+    pub(super) fn digest(
+        &self,
+        database: Database,
+        token: Token,
+        key: &[u8],
+        actors: &[Actor],
+    ) -> Option<u64> {
+        match self.look(database, token, key) {
+            Residency::Here(found) => {
+                digest_in(&self.space(database)?.collections, found.record(), actors)
+            }
+            Residency::Partly(collection) => collection.digest(actors),
+            Residency::Absent => Some(0),
+            Residency::Cold | Residency::Loading => None,
         }
     }
 
@@ -345,16 +361,7 @@ impl crate::node::Keyspace {
         if partition.leaf_hash(database, place.token) != Some(hash) {
             return None;
         }
-        match partition.look(database, place.token, key) {
-            Residency::Here(found) => digest_in(
-                &partition.space(database)?.collections,
-                found.record(),
-                actors,
-            ),
-            Residency::Partly(collection) => collection.digest(actors),
-            Residency::Absent => Some(0),
-            Residency::Cold | Residency::Loading => None,
-        }
+        partition.digest(database, place.token, key, actors)
     }
 
     /// The concatenated hashes of `rows`. A partition is reported as unready if its trees are incomplete, it `lacks`

@@ -6,20 +6,16 @@
 
 use std::borrow::Cow;
 
-use crate::node::keyspace::digest::digest_in;
-use crate::node::keyspace::locked::{Locked, Refusal};
+use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::merge::{Absorbed, NotAbsorbed};
 use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::keyspace::{Keyspace, Place};
 use crate::protocol::collection_sync::LARGE_CELLS;
 use crate::record::collection::ElementKey;
 use crate::record::collection::delta::Delta;
-use crate::record::{self, Cell, Collection, Kind, Record};
+use crate::record::{self, Collection};
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 use crate::version::{Dot, Floor, History};
-
-/// A longer floor could make a context too long for a client to send back.
-const CONTEXT_ACTORS_MAX: usize = 2_000;
 
 impl Partition {
     /// A key's history joined with the floor, and the timestamp of its oldest version. `None` if the key is cold or
@@ -86,15 +82,7 @@ impl Keyspace {
         actors: &[Actor],
     ) -> Option<u64> {
         let partition = self.lock(place.partition);
-        match partition.look(database, place.token, key) {
-            Residency::Cold | Residency::Loading => None,
-            Residency::Absent => Some(0),
-            Residency::Partly(collection) => collection.digest(actors),
-            Residency::Here(found) => {
-                let collections = &partition.space(database)?.collections;
-                digest_in(collections, found.record(), actors)
-            }
-        }
+        partition.digest(database, place.token, key, actors)
     }
 }
 
@@ -149,35 +137,6 @@ impl<'l> SyncView<'l, '_> {
 }
 
 impl Locked<'_> {
-    /// The string versions of a key, and a context that covers the whole key. Does not read a collection's elements.
-    pub fn versions(&mut self, key: &[u8]) -> Result<(Record, History), Refusal> {
-        let place = self.place(key);
-        let floor = self.floor_at(place.partition);
-        let Some(collection) = self.collection_at(place, key) else {
-            let record = self.record(key)?;
-            let context = record.context(&floor);
-            return Ok((record, context));
-        };
-        let mut context = collection.context(&floor);
-        if floor.len() <= CONTEXT_ACTORS_MAX {
-            context.untrim(&floor);
-        }
-        let string = collection.single().iter();
-        let string = string.filter(|cell| cell.kind == Kind::String).cloned();
-        let record = Record::from_parts(collection.clock().clone(), string.collect());
-        Ok((record, context))
-    }
-
-    /// The conflicts in a collection: its types if there are several, and the elements that have siblings.
-    pub fn conflicts(&mut self, key: &[u8]) -> (Vec<(Kind, usize)>, Vec<Cell>) {
-        let place = self.place(key);
-        let Some(collection) = self.collection_at(place, key) else {
-            return (Vec::new(), Vec::new());
-        };
-        let types = Some(collection.types()).filter(|types| types.len() > 1);
-        (types.unwrap_or_default(), collection.divided().collect())
-    }
-
     /// Merges a delta that depends on `base`. Returns `None` if this node has not seen all of `base`.
     pub fn take_cells(
         &mut self,

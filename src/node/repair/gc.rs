@@ -9,6 +9,10 @@
 //!   logged. Its age does not.
 //! - A node's own entry stays below the dots that it has reserved for intents.
 //! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
+//!
+//! This node's own entry rises in *periods*: the start of one period is reported when the next begins, by which time
+//! its writes are logged. A tombstone must also be older than the *horizon*, up to which deletes have met all
+//! concurrent writes (`horizon`). The floors of actors that write no more are raised by `retirement`.
 
 pub(crate) mod horizon;
 pub(crate) mod retirement;
@@ -172,11 +176,8 @@ impl Keyspace {
     pub fn known(&self, id: PartitionId) -> Floor {
         let settled = {
             let limits = self.floors.limits.lock();
-            limited(
-                Hlc(self.floors.settled.load(Ordering::Acquire)),
-                &limits.0,
-                id,
-            )
+            let settled = Hlc(self.floors.settled.load(Ordering::Acquire));
+            limited(settled, &limits.0, id)
         };
         let partition = self.lock(id);
         let mut floor = partition.floor.as_ref().clone();

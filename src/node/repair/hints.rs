@@ -208,11 +208,8 @@ impl Handoff {
             let started = missed_keys::Input::Started;
             machines.missed.step(now, started, &mut due.missed);
         }
-        for id in up
-            .iter()
-            .filter_map(|up| routing.node(*up))
-            .map(|node| node.id)
-        {
+        let reachable = up.iter().filter_map(|up| routing.node(*up));
+        for id in reachable.map(|node| node.id) {
             let input = hints::Input::BelievedUp(id);
             machines.book.step(now, input, &mut due.hints);
             let input = missed_keys::Input::BelievedUp(id);

@@ -39,8 +39,10 @@ struct Lost {
 /// Tracks which partitions lack data after a loss.
 #[derive(Debug, Default)]
 pub struct RebuildState {
+    /// Whether `lost` is `Some`, for readers without its lock.
     is_partial: AtomicBool,
     lost: Mutex<Option<Lost>>,
+    /// The marker file. `None` with the memory engine.
     file: Option<PathBuf>,
     /// Grows with each change.
     changes: AtomicU64,

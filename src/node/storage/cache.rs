@@ -1,5 +1,9 @@
 //! The cache thread, which evicts clean (flushed) records from the memtable when the cache is full.
 //!
+//! It samples a few pages of each memtable, and evicts their least recently used records. An evicted key is *cold*: it
+//! enters the partition's filter, and the next command on it loads it again. Between evictions, the thread builds those
+//! filters and recounts keys.
+//!
 //! This file also adds loaded and replayed records to the expiry index.
 
 use std::sync::Arc;
@@ -22,7 +26,7 @@ use crate::node::status::headroom::memory_limit;
 use crate::node::status::memory_watch::is_short;
 use crate::node::transaction::{Key, LedgerView};
 use crate::record::collection::{Lack, packed_deadline};
-use crate::record::{self, Collection, Peek, Simple};
+use crate::record::{self, Collection, Peek};
 use crate::store::table::{Entry, Slot, entry};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, PartitionId, Token};
@@ -94,11 +98,8 @@ impl DiskEngine {
             }
             sleep(TURN_STEP).await;
         }
-        let usual = self
-            .limits
-            .cache_bytes()
-            .max(self.dirty_bytes())
-            .max(memory_limit() / 4);
+        let in_use = self.limits.cache_bytes().max(self.dirty_bytes());
+        let usual = in_use.max(memory_limit() / 4);
         let ceiling = usual.saturating_add(memory_limit() / HELD_FRACTION);
         self.loader
             .loads
@@ -168,7 +169,7 @@ impl DiskEngine {
         bytes.max(0) as u64
     }
 
-    pub(super) fn over_bound(&self) -> bool {
+    pub(super) fn is_cache_full(&self) -> bool {
         self.table_bytes() > self.limits.cache_bytes()
     }
 
@@ -207,7 +208,7 @@ impl DiskEngine {
             // The tree still has stale records from before the release, so it must not be read.
             return 0;
         }
-        let victims = self.victims(partition, sampler);
+        let victims = self.choose_victims(partition, sampler);
         if victims.is_empty() {
             return 0;
         }
@@ -226,11 +227,8 @@ impl DiskEngine {
             }
             let space = partition.space_mut(database);
             if is_observed && let Some(deadline) = next_deadline(space, token, &victim.key) {
-                self.keyspace.cold_deadlines.add(
-                    Key::new(database, &victim.key),
-                    deadline,
-                    self.now(),
-                );
+                let key = Key::new(database, &victim.key);
+                self.keyspace.cold_deadlines.add(key, deadline, self.now());
             }
             gone += usize::from(self.evict_key(space, token, &victim.key));
             debug_assert!(
@@ -245,7 +243,7 @@ impl DiskEngine {
     }
 
     /// The least recently used clean entries of some pages.
-    fn victims(&self, partition: &Partition, sampler: &mut Sampler) -> Vec<Victim> {
+    fn choose_victims(&self, partition: &Partition, sampler: &mut Sampler) -> Vec<Victim> {
         let epoch = self.flusher.epoch.load(Ordering::Acquire);
         let now = self.keyspace.use_clock.load(Ordering::Relaxed);
         let mut clean: Vec<(u32, Database, &Slot)> = Vec::new();
@@ -256,6 +254,7 @@ impl DiskEngine {
                 let found = &slot.entry;
                 // Evicting a collection during an incremental delete would restart that delete each time.
                 let is_sifted = || space.standing_for(found).is_some_and(Collection::has_sieve);
+                // A ledger stays while a patch needs its base (`node/transaction/bases.rs`).
                 let names_bases =
                     |ledger| LedgerView::Here(ledger, &partition.term).names_bases(&self.keyspace);
                 let must_stay = || {
@@ -318,11 +317,9 @@ impl DiskEngine {
         evictions.fetch_add(1, Ordering::Relaxed);
         true
     }
-}
 
-impl DiskEngine {
     /// Returns a predicate for entries whose current state is in the LSM tree. The caller holds their partition's lock.
-    pub(in crate::node) fn has(&self) -> impl Fn(&Entry) -> bool + use<> {
+    pub(in crate::node) fn flushed_test(&self) -> impl Fn(&Entry) -> bool + use<> {
         let epoch = self.flusher.epoch.load(Ordering::Acquire);
         move |found| is_evictable(found, epoch)
     }
@@ -339,19 +336,11 @@ pub(super) fn is_evictable(found: &Entry, epoch: u8) -> bool {
 /// Adds a loaded or replayed record to the expiry index, or to the GC queue if it is a tombstone.
 pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
     match record::peek(entry.record()) {
-        Ok(Peek::Simple(Simple {
-            expiry,
-            value: Some(_),
-            ..
-        })) => {
-            if let Some(at) = expiry {
+        Ok(Peek::Simple(it)) if it.value.is_none() => space.dead.push(it.dot.hlc, token),
+        Ok(Peek::Simple(it)) => {
+            if let Some(at) = it.expiry {
                 space.expiring.insert((at, token));
             }
-        }
-        Ok(Peek::Simple(Simple {
-            dot, value: None, ..
-        })) => {
-            space.dead.push(dot.hlc, token);
         }
         Ok(Peek::Packed) => {
             if let Some(at) = packed_deadline(entry.record()) {
@@ -374,21 +363,14 @@ pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
 
 /// Adds every collection with a TTL to the expiry index.
 pub(super) fn index_collections(keyspace: &Keyspace, space: &mut Space) {
-    let Space {
-        table,
-        collections,
-        expiring,
-        field_checks,
-        ..
-    } = space;
-    for slot in table.iter() {
+    for slot in space.table.iter() {
         if let Ok(Peek::Collection(number)) = record::peek(slot.entry.record())
-            && let Some(collection) = collections.get_mut(number)
+            && let Some(collection) = space.collections.get_mut(number)
         {
-            field_checks.loaded(slot.token, collection);
+            space.field_checks.loaded(slot.token, collection);
             if let Some(at) = collection.deadline(|| keyspace.actors.lock().clone()) {
                 collection.index(Some(at));
-                expiring.insert((at, slot.token));
+                space.expiring.insert((at, slot.token));
             }
         }
     }

@@ -1,4 +1,6 @@
-//! An open data directory.
+//! Opens a data directory: its lock, the commit log in `log`, and the LSM tree in `tree`.
+//!
+//! Nothing is replayed here. Recovery takes the resulting [`Storage`], for which tests substitute simulated files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -79,6 +81,7 @@ impl Storage {
     }
 }
 
+/// Opens or creates a tree. `shown` names the data directory in errors.
 pub(super) fn open_tree(directory: &Path, shown: &str) -> Result<Arc<dyn Tree>, OpenError> {
     open_cached(directory, shown, FjallConfig::default().cache_bytes)
 }

@@ -1,4 +1,8 @@
 //! The state of `storage.max_disk`. `protocol::disk_limit` decides, and `server::disk_limit` evicts.
+//!
+//! Deleting a key frees no disk space by itself. So an eviction *cycle* removes keys, flushes the removals, has the
+//! sweep delete what they leave behind, and then *rewrites* (compacts) the whole tree. This file has the engine's side
+//! of those steps, and the [`Admission`] that says which writes may go on meanwhile.
 
 pub(crate) mod ranking;
 
@@ -81,6 +85,7 @@ impl DiskLimit {
         self.is_rewriting.load(Relaxed)
     }
 
+    /// The limit divided by `part`, or `u64::MAX` without a limit.
     #[inline]
     fn share(&self, part: u64) -> u64 {
         match self.bytes.load(Relaxed) {
@@ -196,6 +201,7 @@ impl DiskEngine {
         self.scan_urgently().await
     }
 
+    /// Runs one scan of the sweep without pauses. Returns false if it stops making progress.
     async fn scan_urgently(&self) -> bool {
         let position = || self.flusher.walk.lock().position();
         self.flusher.sweep_urgently();

@@ -92,6 +92,7 @@ const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_by
 struct Writer {
     log: Log<NodeDisk>,
     counts: Counts,
+    /// The floors that the log has so far.
     known: LoggedFloors,
 }
 
@@ -111,6 +112,7 @@ pub struct DiskEngine {
     /// The file that records how far the log is fsynced and flushed, so that a start can detect lost data.
     high_water: Mutex<HighWater<NodeDisk>>,
     name_key: [u8; 16],
+    /// The reason for the first failure. It is set before `failed`, which the write path reads, and neither is cleared.
     failure: OnceLock<String>,
     failed: AtomicBool,
     directory: PathBuf,
@@ -142,7 +144,7 @@ pub struct DiskEngine {
     warmed: AtomicBool,
     /// Sequence of the last appended group.
     appended: AtomicU64,
-    /// Publishes the sequence number up to which the log is fsynced.
+    /// The sequence number up to which the log is fsynced, or `FAILED`. It never falls.
     synced: watch::Sender<u64>,
     /// Held during a segment rotation, and while a large group is appended in pieces.
     rotating: Mutex<()>,

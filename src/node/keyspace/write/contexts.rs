@@ -14,12 +14,44 @@ use crate::node::keyspace::locked::{Locked, Readiness, Refusal};
 use crate::node::sim_hooks::{injected_bugs, observer};
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Arrival;
-use crate::record::{self, Kind, Payload, Record, SIBLINGS_MAX};
+use crate::record::{self, Cell, Kind, Payload, Record, SIBLINGS_MAX};
 use crate::store::log::EntryKind;
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, History};
 
+/// A longer floor could make a context too long for a client to send back.
+const CONTEXT_ACTORS_MAX: usize = 2_000;
+
 impl Locked<'_> {
+    /// The string versions of a key, and a context that covers the whole key. Does not read a collection's elements.
+    pub fn versions(&mut self, key: &[u8]) -> Result<(Record, History), Refusal> {
+        let place = self.place(key);
+        let floor = self.floor_at(place.partition);
+        let Some(collection) = self.collection_at(place, key) else {
+            let record = self.record(key)?;
+            let context = record.context(&floor);
+            return Ok((record, context));
+        };
+        let mut context = collection.context(&floor);
+        if floor.len() <= CONTEXT_ACTORS_MAX {
+            context.untrim(&floor);
+        }
+        let string = collection.single().iter();
+        let string = string.filter(|cell| cell.kind == Kind::String).cloned();
+        let record = Record::from_parts(collection.clock().clone(), string.collect());
+        Ok((record, context))
+    }
+
+    /// The conflicts in a collection: its types if there are several, and the elements that have siblings.
+    pub fn conflicts(&mut self, key: &[u8]) -> (Vec<(Kind, usize)>, Vec<Cell>) {
+        let place = self.place(key);
+        let Some(collection) = self.collection_at(place, key) else {
+            return (Vec::new(), Vec::new());
+        };
+        let types = Some(collection.types()).filter(|types| types.len() > 1);
+        (types.unwrap_or_default(), collection.divided().collect())
+    }
+
     /// Writes a value, or a tombstone for `None`, over the versions that `context` covers. Returns the record after the
     /// write and the dot of the new version.
     pub fn write_with_context(

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Kept, UNREADABLE};
+use super::{GrowingTree, UNREADABLE};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::scan::{TokenRange, read_stored};
@@ -115,10 +115,10 @@ impl Keyspace {
         };
         let TokenRange { database, from, .. } = at;
         let mut partition = self.lock(id);
-        let same = partition.evictions == evictions
+        let is_current = partition.evictions == evictions
             && partition.unhashed(databases) == Some((database, from))
             && Arc::ptr_eq(&flushed, &self.flushed.load());
-        if same {
+        if is_current {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
             space.hash_stretch(TokenRange { to, ..at }, self, &cold);
@@ -138,16 +138,11 @@ impl Space {
     /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
     fn hash_stretch(&mut self, at: TokenRange, keyspace: &Keyspace, cold: &[Found]) {
         let (database, to) = (at.database, at.to);
-        let Self {
-            table,
-            collections,
-            hashes,
-            ..
-        } = self;
+        let (table, collections) = (&self.table, &mut self.collections);
         let tree = HashTree::new(keyspace.has_subleaves());
-        let begin = || Box::new(Kept::new(database, tree, &keyspace.actors));
-        let kept = hashes.0.get_or_insert_with(begin);
-        let mut known: BTreeSet<&[u8]> = BTreeSet::new();
+        let begin = || Box::new(GrowingTree::new(database, tree, &keyspace.actors));
+        let kept = self.hashes.0.get_or_insert_with(begin);
+        let mut resident: BTreeSet<&[u8]> = BTreeSet::new();
         let mut next = Some(at.from);
         while let Some(at) = next.filter(|at| to.is_none_or(|to| *at < to)) {
             let (slots, end) = table.page_sorted(at);
@@ -157,7 +152,7 @@ impl Space {
                     continue;
                 }
                 if !cold.is_empty() {
-                    known.insert(slot.entry.key());
+                    resident.insert(slot.entry.key());
                 }
                 match record::peek(slot.entry.record()) {
                     Ok(Peek::Collection(number)) => {
@@ -171,7 +166,7 @@ impl Space {
             next = end;
         }
         for (token, key, digest) in cold {
-            if !known.contains(key.as_slice()) {
+            if !resident.contains(key.as_slice()) {
                 let digest = digest.unwrap_or(UNREADABLE);
                 kept.tree
                     .toggle(*token, contribution(database, *token, digest));

@@ -1,4 +1,8 @@
 //! This node's GC horizon (`protocol::gc::horizon`), and the test of whether unreachable members can be writing.
+//!
+//! A tombstone must meet every concurrent write before it is dropped. Otherwise a write that it should have outranked
+//! would win. The *horizon* is the time up to which that has happened. It stops during a *split*, while the unreachable
+//! members are enough to accept writes of their own.
 
 use std::sync::atomic::Ordering::Relaxed;
 

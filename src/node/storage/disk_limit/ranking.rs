@@ -96,15 +96,13 @@ impl Ranking {
             return keys.pop()?.rank;
         }
         let partition = node.keyspace.lock_unless_busy(id).ok()?;
-        let found = partition
-            .space(key.database)?
-            .table
-            .get(stored.token, &key.name)?;
+        let found = partition.entry(key.database, stored.token, &key.name)?;
         let is_evictable = found.is(entry::COUNTED) && !node.keyspace.is_spared(&key.name);
         self.rank(&stored, Some(found.used()))
             .filter(|_| is_evictable)
     }
 
+    /// The rank of a key whose entry has the access time or frequency `used`. `None`: the policy does not evict it.
     fn rank(self, key: &StoredKey, used: Option<u32>) -> Option<u64> {
         if key.key.database == Database::INTERNAL
             || self.policy.only_volatile() && key.expiry.is_none()
@@ -125,11 +123,8 @@ impl Ranking {
             }
             EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
                 let read = used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000);
-                (
-                    0,
-                    read.filter(|at| *at > written_ms + SAME_USE_MS)
-                        .map_or(written_ms, |at| at + SAME_USE_MS),
-                )
+                let read = read.filter(|at| *at > written_ms + SAME_USE_MS);
+                (0, read.map_or(written_ms, |at| at + SAME_USE_MS))
             }
         };
         Some(!((u64::from(frequency) << 56) | (time.min(TIME_MAX) << 12) | (key.token.0 & 0xFFF)))
@@ -245,6 +240,8 @@ impl DiskEngine {
                     return ControlFlow::Continue(());
                 };
                 let bytes = (name.len() + value.len()) as u64;
+                // An entry is a key's record or header, or else one of its cells. A cell counts towards the live key
+                // before it, if it has that key's generation.
                 let mut is_garbage = !place.rest.is_empty();
                 if place.rest.is_empty() {
                     if page.keys.len() + page.tombstones.len() >= PAGE_KEYS
@@ -260,11 +257,8 @@ impl DiskEngine {
                         Some(Stored::Live(key)) => page.keys.push(key),
                         Some(Stored::Dead(key, dead)) => {
                             let rank = rules.risk(&key, &dead).map(Risk::rank);
-                            page.tombstones.extend(rank.map(|rank| StoredTombstone {
-                                key,
-                                bytes,
-                                rank,
-                            }));
+                            let ranked = rank.map(|rank| StoredTombstone { key, bytes, rank });
+                            page.tombstones.extend(ranked);
                         }
                         Some(Stored::Flushed) => (is_garbage, page.has_flushed_keys) = (true, true),
                         None => {}

@@ -20,15 +20,22 @@ const NEVER: WallMs = WallMs(u64::MAX);
 /// An event after which a record needs a visit. Of two events of one kind, the lesser comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
+    /// Due at once.
     NextScan,
+    /// Never due by itself. The next flush adds `NextScan` for it.
     NextFlush,
     StringExpires(WallMs),
     CollectionExpires(WallMs),
     FieldExpires(WallMs),
+    /// The GC horizon passes a delete, so that it has met all concurrent writes.
     HorizonPassesWrite(Hlc),
+    /// The same for an expiry, which a concurrent write may have extended.
     HorizonPassesExpiry(WallMs),
+    /// Every owner treats this expiry time as past.
     AllClocksPass(WallMs),
+    /// All members have been reachable for some time.
     AllHaveHeard,
+    /// The partition's floor covers this write.
     FloorCovers(ActorIndex, Hlc),
 }
 
@@ -89,6 +96,7 @@ pub(super) struct Present {
     now: WallMs,
     /// How long an expired collection must stay. If it were loaded earlier, it would only be evicted again.
     grace_ms: u64,
+    /// Expired hash fields must stay too.
     keeps_fields: bool,
     horizon: Time,
     passed_everywhere: WallMs,

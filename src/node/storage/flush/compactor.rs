@@ -44,7 +44,7 @@ pub(in crate::node::storage) struct Compactor {
 
 impl Compactor {
     /// Counts the entries of a finished ingestion.
-    pub(in crate::node::storage) fn note(&self, entries: u64) {
+    pub(in crate::node::storage) fn note_ingested(&self, entries: u64) {
         self.ingested.fetch_add(entries, Ordering::Relaxed);
     }
 
@@ -92,7 +92,7 @@ impl DiskEngine {
     }
 
     /// Compacts a small tree synchronously. A large one is skipped, because nothing is flushed while this thread waits.
-    pub(in crate::node::storage) fn settle(&self) {
+    pub(in crate::node::storage) fn compact_if_small(&self) {
         let is_small = |sizes: TreeSizes| sizes.data_bytes <= SYNC_COMPACTION_BYTES;
         if !self.tree.sizes().is_ok_and(is_small) {
             return;
@@ -107,6 +107,7 @@ impl DiskEngine {
         }
     }
 
+    /// Whether the tree has more than `percent` entries per 100 live ones, and the disk has room to compact it.
     pub(in crate::node::storage) fn is_bloated(&self, percent: u64) -> bool {
         let Ok(sizes) = self.tree.sizes() else {
             return false;

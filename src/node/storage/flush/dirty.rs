@@ -2,6 +2,10 @@
 //!
 //! Each *step* holds a partition's lock for a few pages of its memtable. A write between two steps is in a later log
 //! segment than the flush covers, so the flush may include it or not.
+//!
+//! Taking a record clears its dirty flag and tags it with the flush's *epoch*, which keeps it in the cache until the
+//! flush ends. A small record is copied under the lock. A large one is only referenced there, and copied afterwards. A
+//! large collection gives its header and its changed cells.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,6 +63,7 @@ struct LargeRecord {
 pub(in crate::node::storage) struct Collected {
     /// Tags the collected entries, so that the cache keeps them until this flush ends.
     pub(super) epoch: u8,
+    /// The keys that this flush deletes. Their markers leave the memtable when it ends.
     pub(super) absent: Vec<OwnedKey>,
     /// What the records wait for, in the partitions that the sweep must visit.
     pub(super) agendas: Vec<(PartitionId, Agenda)>,
@@ -124,6 +129,7 @@ impl DiskEngine {
         steps.flatten()
     }
 
+    /// Takes one step's records under the lock, and then encodes and sorts them without it.
     fn collect_step(
         &self,
         collected: &mut Collected,
@@ -149,7 +155,7 @@ impl DiskEngine {
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, cursor.given_up, &mut changes);
-        merged(changes.into_iter(), cells).map(move |change| match shared.remove(&change.0) {
+        merge_sorted(changes.into_iter(), cells).map(move |change| match shared.remove(&change.0) {
             Some(value) => (change.0, Some(value)),
             None => Value::wrap(change),
         })
@@ -213,6 +219,7 @@ impl DiskEngine {
                 cursor.next = None;
                 break;
             };
+            // A backup must first save its view of this space. That work takes the place of this step.
             if !space.continue_sealing() {
                 break;
             }
@@ -305,11 +312,8 @@ impl Taken {
         self,
         name_key: [u8; 16],
     ) -> (Vec<Change>, impl Iterator<Item = Change>) {
-        let Self {
-            mut changes,
-            mut cells,
-            ..
-        } = self;
+        let mut changes = self.changes;
+        let mut cells = self.cells;
         cells.cold_sort_by(|one, other| one.name.cmp(&other.name));
         for taken in &mut cells {
             let change = |entry| index_change(&taken.name, taken.generation, &entry, &name_key);
@@ -327,7 +331,7 @@ impl Taken {
 }
 
 /// Merges two sorted sequences.
-fn merged(
+fn merge_sorted(
     one: impl Iterator<Item = Change>,
     other: impl Iterator<Item = Change>,
 ) -> impl Iterator<Item = Change> {

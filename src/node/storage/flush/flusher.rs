@@ -239,7 +239,7 @@ impl DiskEngine {
                     // Under steady load there is no idle step, and only ticks delete merged tables.
                     self.tend_tree();
                 } else if result.is_ok() {
-                    self.settle();
+                    self.compact_if_small();
                     self.delete_replaced_files();
                 }
                 let result = result.map(drop);

@@ -1,4 +1,11 @@
 //! One ingestion: seal the log's segment, write the dirty records to the tree, and delete the segment.
+//!
+//! The order makes a crash safe at any point:
+//!
+//! 1. Seal the segment, and capture the metadata that is valid at its end.
+//! 2. Write the dirty records to the tree. They commit only once the log has them durably too.
+//! 3. Store the metadata, which names the sealed segment. Until then, a start replays that segment again.
+//! 4. Delete the segment, and let the cache evict the records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -110,9 +117,10 @@ impl DiskEngine {
         &self,
         changes: impl Iterator<Item = ValueChange>,
     ) -> Result<u64, String> {
+        // This runs after the last change. It yields nothing, or after an error a change that aborts the ingestion.
         let log_first = std::iter::from_fn(|| Some(self.abort_ingestion(&self.log_first().err()?)));
         let ingested = self.ingest(changes.chain(log_first.map(Value::wrap)))?;
-        self.compactor.note(ingested);
+        self.compactor.note_ingested(ingested);
         Ok(ingested)
     }
 
@@ -184,6 +192,7 @@ impl DiskEngine {
         (Vec::new(), None)
     }
 
+    /// Stores all metadata in one write. `sweep` tells the next start that the sweep has work left.
     fn put_meta(
         &self,
         sealed: u64,
@@ -194,35 +203,24 @@ impl DiskEngine {
         let keyspace = &self.keyspace;
         let actors = meta::encode_actors(&keyspace.actors.lock());
         let mark = ClockMark::now(keyspace, keyspace.clock.ceiling(), self.now());
-        let ceiling = meta::encode_u64(mark.ceiling.0);
-        let mut all = vec![
-            (meta::COUNTS.to_vec(), Some(metadata.counts)),
-            (
-                meta::RECOUNT.to_vec(),
-                metadata.needs_recount.then(|| meta::encode_u64(1)),
-            ),
-            (meta::ACTORS.to_vec(), Some(actors)),
-            (meta::CEILING.to_vec(), Some(ceiling)),
-            (meta::CLOCK_MARK.to_vec(), Some(mark.encode())),
-            (meta::FLOORS.to_vec(), Some(metadata.floors)),
-            (meta::FLUSHED.to_vec(), Some(metadata.flushed)),
-            (
-                meta::POLICIES.to_vec(),
-                Some(meta::encode_policies(&keyspace.policies.load())),
-            ),
-            (
-                meta::SWEEP.to_vec(),
-                Some(meta::encode_u64(u64::from(sweep))),
-            ),
-            (
-                meta::CELLS.to_vec(),
-                Some(meta::encode_u64(u64::from(
-                    self.flusher.has_had_cells.load(Ordering::Relaxed),
-                ))),
-            ),
-            (meta::LAST.to_vec(), Some(meta::encode_u64(last.0))),
-            (meta::APPLIED.to_vec(), Some(meta::encode_u64(sealed))),
+        let policies = meta::encode_policies(&keyspace.policies.load());
+        let has_had_cells = self.flusher.has_had_cells.load(Ordering::Relaxed);
+        let number = |value: u64| Some(meta::encode_u64(value));
+        let all = [
+            (meta::COUNTS, Some(metadata.counts)),
+            (meta::RECOUNT, number(1).filter(|_| metadata.needs_recount)),
+            (meta::ACTORS, Some(actors)),
+            (meta::CEILING, number(mark.ceiling.0)),
+            (meta::CLOCK_MARK, Some(mark.encode())),
+            (meta::FLOORS, Some(metadata.floors)),
+            (meta::FLUSHED, Some(metadata.flushed)),
+            (meta::POLICIES, Some(policies)),
+            (meta::SWEEP, number(sweep.into())),
+            (meta::CELLS, number(has_had_cells.into())),
+            (meta::LAST, number(last.0)),
+            (meta::APPLIED, number(sealed)),
         ];
+        let mut all = Vec::from(all.map(|(name, value)| (name.to_vec(), value)));
         // Hints and missed lists must outlive the log segments that hold their entries.
         if let Some(missed) = keyspace.handoff.changed_missed() {
             let missed = meta::encode_handoff(&missed);
@@ -237,14 +235,9 @@ impl DiskEngine {
 
     /// Removes the "absent" markers of keys that the tree has now dropped.
     fn forget_absent(&self, absent: Vec<OwnedKey>) {
-        for OwnedKey {
-            partition: id,
-            database,
-            token,
-            key,
-        } in absent
-        {
-            let mut partition = self.keyspace.lock(id);
+        for marker in absent {
+            let (database, token, key) = (marker.database, marker.token, marker.key);
+            let mut partition = self.keyspace.lock(marker.partition);
             // Invalidates reads of the tree that began before this flush.
             partition.evictions += 1;
             let table = &mut partition.space_mut(database).table;

@@ -2,6 +2,9 @@
 //!
 //! A release (`node::control::rebalance::release`) is logged at once. The next ingestion deletes the partition's
 //! records from the LSM tree. It holds those deletes in memory and delays the next flush, so releases are paced.
+//!
+//! `Partition::given_up` holds the number of the release until then, so that a second release during a flush is
+//! noticed.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,7 +50,7 @@ impl DiskEngine {
         given_up: Option<u64>,
         changes: &mut Vec<Change>,
     ) {
-        let Some(time) = given_up else { return };
+        let Some(release) = given_up else { return };
         let (from, to) = partition_range(id);
         let mut gone: Vec<Change> = Vec::new();
         let visited = self.tree.visit(&from, Some(&to), &mut |name, _| {
@@ -68,16 +71,16 @@ impl DiskEngine {
         }
         changes.append(&mut gone);
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        self.flusher.emptied.lock().push((id, time));
+        self.flusher.emptied.lock().push((id, release));
     }
 
     /// Allows tree reads for the released partitions again, now that the delete of their `keys` is durable.
     pub(super) fn finish_releases(&self, keys: u64) {
         self.flusher.released_keys.fetch_sub(keys, Relaxed);
-        for (id, time) in std::mem::take(&mut *self.flusher.emptied.lock()) {
+        for (id, release) in std::mem::take(&mut *self.flusher.emptied.lock()) {
             let mut partition = self.keyspace.lock(id);
             // If it was released again meanwhile, the next ingestion must delete what this one wrote.
-            partition.given_up = partition.given_up.filter(|last| *last != time);
+            partition.given_up = partition.given_up.filter(|last| *last != release);
         }
     }
 }

@@ -42,10 +42,12 @@ pub(super) struct Observed {
     pub(super) is_awaited: bool,
 }
 
+/// Decides on the flushes that neither a caller nor a full buffer forces. Times count from the start.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     flushed_at: Duration,
     dirty_bytes: u64,
+    /// When `dirty_bytes` last changed.
     dirtied_at: Duration,
     /// When all early flushes will have been earned back.
     repaid_at: Duration,
@@ -87,6 +89,7 @@ impl Schedule {
 /// Detects the end of a mass delete. Under a light load, the merge that would free its space is hours away.
 #[derive(Debug, Default)]
 pub(super) struct MassDelete {
+    /// The highest key count since the last mass delete.
     most_keys: u64,
     swept: u64,
     /// The number of deleted entries when it last grew notably, and that time.

@@ -125,10 +125,9 @@ impl Extent {
     /// Combines what the last command needed of a key with what the batch needs. Returns `None` if nothing is needed or
     /// the key is already being read.
     fn take(partition: &mut Partition, key_ref: KeyRef<'_>, mut need: Need) -> Option<Self> {
-        let mut wanted = partition
-            .space_mut(key_ref.database)
-            .wanted
-            .remove(key_ref.key);
+        let space = partition.space_mut(key_ref.database);
+        let mut wanted = space.wanted.remove(key_ref.key);
+        // Without a request, a required key is read whole, and a prefetched one only as far as the batch needs it.
         match &mut wanted {
             Some(Lack::Cells(cells)) => cells.append(&mut need.cells),
             None if !need.is_required => wanted = Some(Lack::Cells(need.cells)),
@@ -297,12 +296,7 @@ impl Loader {
         partition: &mut Partition,
         key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        let KeyRef {
-            database,
-            token,
-            key,
-            ..
-        } = key_ref;
+        let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
         // A background read of this key waits for our lock. Without its placeholder, it discards its result.
         if take_placeholder(partition.space_mut(database), token, key) {
             return Ok(());

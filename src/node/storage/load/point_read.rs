@@ -1,4 +1,8 @@
 //! Reads one key from the LSM tree and installs it in memory.
+//!
+//! The loader has put a *placeholder* into the memtable, so the key cannot change while a reader thread reads it
+//! without a lock. The result replaces the placeholder: a record, a collection, or a marker for an absent or unreadable
+//! key. FLUSHDB does not touch the tree, so its marker is applied here.
 
 use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
@@ -133,6 +137,7 @@ impl Loads {
             self.record_unreadable(keyspace, key_ref.into());
             ReadResult::Unreadable
         };
+        // One command has suspended eviction, and its keys have filled the memory.
         let ceiling = self.ceiling_bytes.load(Relaxed) as i64;
         if ceiling > 0
             && database != Database::INTERNAL
@@ -195,9 +200,7 @@ impl ReadResult {
                 if install_found(keyspace, space, key_ref, found) {
                     return Ok(());
                 }
-                let mut marker = Entry::marker(key, entry::ABSENT);
-                marker.set_used(keyspace.use_now().first());
-                marker
+                new_entry(keyspace, key, entry::ABSENT, &[])
             }
         };
         keyspace.add_sums(entry.bytes() as isize, 0);
@@ -316,9 +319,7 @@ fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entr
         0
     };
     let state = entry::COUNTED | entry::COLLECTION | cells;
-    let mut entry = Entry::new(key, state, record.len(), |to| to.copy_from_slice(&record));
-    entry.set_used(keyspace.use_now().first());
-    entry
+    new_entry(keyspace, key, state, &record)
 }
 
 /// Stores a loaded collection, and returns a clean entry that refers to it.
@@ -339,7 +340,12 @@ fn cold_collection(
     space.field_checks.loaded(token, &mut collection);
     let mark = record::collection_mark(space.collections.add(collection));
     let state = entry::COUNTED | entry::COLLECTION;
-    let mut entry = Entry::new(key, state, mark.len(), |to| to.copy_from_slice(&mark));
+    new_entry(keyspace, key, state, &mark)
+}
+
+/// An entry that counts as just used.
+fn new_entry(keyspace: &Keyspace, key: &[u8], state: u8, bytes: &[u8]) -> Entry {
+    let mut entry = Entry::new(key, state, bytes.len(), |to| to.copy_from_slice(bytes));
     entry.set_used(keyspace.use_now().first());
     entry
 }
@@ -351,7 +357,5 @@ pub(super) fn cold_entry(keyspace: &Keyspace, key: &[u8], bytes: &[u8]) -> Entry
         _ => record::decode(bytes).is_ok_and(|decoded| decoded.has_value()),
     };
     let state = if counted { entry::COUNTED } else { 0 };
-    let mut entry = Entry::new(key, state, bytes.len(), |to| to.copy_from_slice(bytes));
-    entry.set_used(keyspace.use_now().first());
-    entry
+    new_entry(keyspace, key, state, bytes)
 }

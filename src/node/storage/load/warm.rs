@@ -45,19 +45,16 @@ impl DiskEngine {
         let mut complete = 0;
         for id in self.keyspace.partition_ids() {
             // Retry if keys were removed meanwhile. Stop if the cache is full.
-            let warmed = (0..WARM_TRIES).any(|_| self.over_bound() || self.warm_one(id));
-            if !warmed || self.over_bound() || self.stopping.load(Ordering::Acquire) {
+            let warmed = (0..WARM_TRIES).any(|_| self.is_cache_full() || self.warm_one(id));
+            if !warmed || self.is_cache_full() || self.stopping.load(Ordering::Acquire) {
                 return;
             }
             complete += 1;
         }
         self.keyspace.may_be_cold.store(false, Ordering::Release);
         // An eviction between the last partition and the line above would be overlooked.
-        if self
-            .keyspace
-            .partition_ids()
-            .any(|id| !self.keyspace.lock(id).complete)
-        {
+        let mut ids = self.keyspace.partition_ids();
+        if ids.any(|id| !self.keyspace.lock(id).complete) {
             self.keyspace.may_be_cold.store(true, Ordering::Release);
         }
         let millis = self.clock.now().duration_since(started).as_millis() as u64;
@@ -68,6 +65,7 @@ impl DiskEngine {
         );
     }
 
+    /// Loads one partition, and returns whether it is now complete.
     pub(in crate::node::storage) fn warm_one(&self, id: PartitionId) -> bool {
         let evictions = {
             let partition = self.keyspace.lock(id);
@@ -116,10 +114,11 @@ impl DiskEngine {
         // Wait for keys that are still being loaded. Such reads are short.
         for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
-            let whole = partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
-            if !whole || !self.loader.loads.has_placeholder_in(&partition) {
+            let is_current =
+                partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
+            if !is_current || !self.loader.loads.has_placeholder_in(&partition) {
                 // A concurrent load may have installed only part of a collection.
-                partition.complete = whole && !has_partial(&partition);
+                partition.complete = is_current && !has_partial(&partition);
                 return partition.complete;
             }
             drop(partition);
@@ -132,7 +131,7 @@ impl DiskEngine {
     /// been written meanwhile.
     fn install_warm(&self, id: PartitionId, evictions: u64, batch: &mut Batch) -> bool {
         let mut partition = self.keyspace.lock(id);
-        if self.over_bound() || partition.evictions != evictions {
+        if self.is_cache_full() || partition.evictions != evictions {
             return false;
         }
         for (owned, found) in batch.keys.drain(..) {
@@ -164,6 +163,7 @@ struct Open {
 }
 
 impl Batch {
+    /// Adds the tree's next entry: a record, a header, or a cell of the open collection.
     fn take(
         &mut self,
         name: &[u8],
@@ -197,6 +197,7 @@ impl Batch {
         Ok(())
     }
 
+    /// Finishes the open collection.
     fn end(&mut self) {
         if let Some(open) = self.open.take() {
             let found = Found::Collection(open.gathered.finish());

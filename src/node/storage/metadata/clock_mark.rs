@@ -2,6 +2,9 @@
 //!
 //! A mark accompanies each lease. It also says that the time of each group in the commit log is the node's hybrid time.
 //! Frozen by `tests/fixtures/clock_mark_v1.hex`.
+//!
+//! A *lease* is a ceiling for the clock that is stored ahead of use. Resuming from it is always safe, but puts the
+//! node's writes ahead of its peers' for a while. The mark lets the node resume just after its last write instead.
 
 use crate::node::Keyspace;
 use crate::store::log::EntryKind;

@@ -46,23 +46,23 @@ impl Counts {
         database: Database,
         by: i64,
     ) {
-        let Some(of) = self.partitions.get_mut(usize::from(partition.0)) else {
+        let Some(by_database) = self.partitions.get_mut(usize::from(partition.0)) else {
             return;
         };
         let index = usize::from(database.0);
-        if index >= of.len() {
-            of.resize((index + 1).min(DATABASES), 0);
+        if index >= by_database.len() {
+            by_database.resize((index + 1).min(DATABASES), 0);
         }
-        if let Some(count) = of.get_mut(index) {
+        if let Some(count) = by_database.get_mut(index) {
             *count += by;
         }
     }
 
     /// Resets the counts of these databases.
     pub(in crate::node::storage) fn clear(&mut self, databases: &[Database]) {
-        for of in &mut self.partitions {
+        for by_database in &mut self.partitions {
             for database in databases {
-                if let Some(count) = of.get_mut(usize::from(database.0)) {
+                if let Some(count) = by_database.get_mut(usize::from(database.0)) {
                     *count = 0;
                 }
             }
@@ -71,8 +71,8 @@ impl Counts {
 
     /// Resets the counts of a partition, and returns their sum.
     pub(in crate::node::storage) fn clear_partition(&mut self, partition: PartitionId) -> u64 {
-        let of = self.partitions.get_mut(usize::from(partition.0));
-        let keys: i64 = of.map_or(0, |of| of.drain(..).sum());
+        let by_database = self.partitions.get_mut(usize::from(partition.0));
+        let keys: i64 = by_database.map_or(0, |by_database| by_database.drain(..).sum());
         keys.max(0).cast_unsigned()
     }
 
@@ -89,8 +89,8 @@ impl Counts {
     /// creation.
     fn all(&self) -> impl Iterator<Item = (PartitionId, Database, i64)> {
         let partitions = (0..).map(PartitionId).zip(&self.partitions);
-        partitions.flat_map(|(partition, of)| {
-            let counts = of.iter().zip(0..=u8::MAX);
+        partitions.flat_map(|(partition, by_database)| {
+            let counts = by_database.iter().zip(0..=u8::MAX);
             let counts =
                 counts.map(move |(count, database)| (partition, Database(database), *count));
             counts.filter(|(.., count)| *count != 0)
@@ -102,6 +102,7 @@ impl Counts {
         self.iter().map(|(.., count)| count).sum()
     }
 
+    /// A version byte, and for each count its partition (2 bytes), database (1) and value (8).
     pub(in crate::node::storage) fn encode(&self) -> Vec<u8> {
         let mut out = vec![1];
         for (partition, database, count) in self.all() {
@@ -120,11 +121,7 @@ impl Counts {
         while let Some((one, tail)) = rest.split_first_chunk::<11>() {
             let [p0, p1, database, count @ ..] = *one;
             let partition = PartitionId(u16::from_le_bytes([p0, p1]));
-            counts.change(
-                partition,
-                Database(database),
-                u64::from_le_bytes(count) as i64,
-            );
+            counts.change(partition, Database(database), i64::from_le_bytes(count));
             rest = tail;
         }
         rest.is_empty().then_some(counts)

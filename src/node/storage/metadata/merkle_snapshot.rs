@@ -30,22 +30,22 @@ pub(in crate::node::storage) type Trees = Vec<(Database, HashTree)>;
 
 /// The Merkle trees found during replay. Empty unless the log ends with them.
 #[derive(Debug, Default)]
-pub(in crate::node::storage) struct Hashed(BTreeMap<PartitionId, Trees>);
+pub(in crate::node::storage) struct SavedTrees(BTreeMap<PartitionId, Trees>);
 
-impl Hashed {
+impl SavedTrees {
     /// Replays a `HASHES` entry.
-    pub(in crate::node::storage) fn entry(&mut self, bytes: &[u8]) {
+    pub(in crate::node::storage) fn replay(&mut self, bytes: &[u8]) {
         match decode(bytes) {
             Some((partition, trees)) => {
                 self.0.insert(partition, trees);
             }
-            None => self.outdated(),
+            None => self.discard(),
         }
     }
 
     /// Discards the trees, because another entry follows them.
     #[inline]
-    pub(in crate::node::storage) fn outdated(&mut self) {
+    pub(in crate::node::storage) fn discard(&mut self) {
         if !self.0.is_empty() {
             self.0.clear();
         }
@@ -72,23 +72,24 @@ impl DiskEngine {
         if !before.is_logged() {
             return Ok(0);
         }
-        let mut kept = 0;
+        let mut saved = 0;
         for id in self.keyspace.partition_ids() {
             let partition = self.keyspace.lock(id);
             // Checked under the lock, so that an ingestion that holds records of this partition is seen as running.
-            let rests =
+            let is_flushed =
                 self.flusher.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
-            let Some(trees) = partition.complete_hashes(databases).filter(|_| rests) else {
+            let Some(trees) = partition.complete_hashes(databases).filter(|_| is_flushed) else {
                 continue;
             };
             self.append_own(&[(EntryKind::HASHES, encode(id, &trees))], |_| {})?;
-            kept += 1;
+            saved += 1;
         }
+        // A write has come in between, so revoke the trees.
         if self.keyspace.moment().groups != before.groups {
             self.append_own(&[(EntryKind::HASHES, vec![VERSION])], |_| {})?;
             return Ok(0);
         }
-        Ok(kept)
+        Ok(saved)
     }
 }
 

@@ -15,14 +15,18 @@ pub(in crate::node::storage) const APPLIED: &[u8] = b"applied";
 /// An upper bound on the timestamps of writes in flushed segments.
 pub(in crate::node::storage) const LAST: &[u8] = b"last";
 pub(in crate::node::storage) const ACTORS: &[u8] = b"actors";
+/// The leased ceiling of the hybrid clock.
 pub(in crate::node::storage) const CEILING: &[u8] = b"ceiling";
 pub(in crate::node::storage) const CLOCK_MARK: &[u8] = b"clock";
+/// The number of keys by partition and database.
 pub(in crate::node::storage) const COUNTS: &[u8] = b"counts";
 /// Present if the counts may be wrong.
 pub(in crate::node::storage) const RECOUNT: &[u8] = b"recount";
 pub(in crate::node::storage) const FLOORS: &[u8] = b"floors";
+/// The FLUSHDB marker of each database.
 pub(in crate::node::storage) const FLUSHED: &[u8] = b"flushed";
 pub(in crate::node::storage) const POLICIES: &[u8] = b"policies";
+/// Whether the sweep has work left.
 pub(in crate::node::storage) const SWEEP: &[u8] = b"sweep";
 /// Whether the tree has had cells of collections.
 pub(in crate::node::storage) const CELLS: &[u8] = b"cells";
@@ -43,9 +47,7 @@ pub(in crate::node::storage) fn encode_u64(value: u64) -> Vec<u8> {
 }
 
 pub(in crate::node::storage) fn decode_u64(bytes: &[u8]) -> Option<u64> {
-    let (&VERSION, rest) = bytes.split_first()? else {
-        return None;
-    };
+    let rest = bytes.strip_prefix(&[VERSION])?;
     Some(u64::from_le_bytes(rest.try_into().ok()?))
 }
 
@@ -70,9 +72,7 @@ pub(in crate::node::storage) fn encode_handoff(entries: &[(EntryKind, Vec<u8>)])
 }
 
 pub(in crate::node::storage) fn decode_handoff(bytes: &[u8]) -> Option<Vec<(EntryKind, Vec<u8>)>> {
-    let (&VERSION, rest) = bytes.split_first()? else {
-        return None;
-    };
+    let rest = bytes.strip_prefix(&[VERSION])?;
     let mut all = Vec::new();
     for entry in Entries::new(rest) {
         let entry = entry.ok()?;
@@ -93,9 +93,7 @@ pub(in crate::node::storage) fn encode_actor(index: ActorIndex, actor: Actor) ->
 }
 
 pub(in crate::node::storage) fn decode_actor(bytes: &[u8]) -> Option<(ActorIndex, Actor)> {
-    let (&VERSION, rest) = bytes.split_first()? else {
-        return None;
-    };
+    let rest = bytes.strip_prefix(&[VERSION])?;
     let (index, rest) = rest.split_first_chunk::<4>()?;
     let actor = Actor(u64::from_le_bytes(rest.try_into().ok()?));
     Some((ActorIndex(u32::from_le_bytes(*index)), actor))
@@ -110,9 +108,7 @@ pub(in crate::node::storage) fn encode_actors(actors: &ActorTable) -> Vec<u8> {
 }
 
 pub(in crate::node::storage) fn decode_actors(bytes: &[u8]) -> Option<ActorTable> {
-    let (&VERSION, rest) = bytes.split_first()? else {
-        return None;
-    };
+    let rest = bytes.strip_prefix(&[VERSION])?;
     let (chunks, []) = rest.as_chunks::<8>() else {
         return None;
     };
@@ -164,9 +160,7 @@ pub(in crate::node::storage) fn encode_floors(by: ActorIndex, floors: &Floors) -
 }
 
 pub(in crate::node::storage) fn decode_floors(bytes: &[u8]) -> Option<(ActorIndex, Floors)> {
-    let (&VERSION, rest) = bytes.split_first()? else {
-        return None;
-    };
+    let rest = bytes.strip_prefix(&[VERSION])?;
     let (by, mut rest) = rest.split_first_chunk::<4>()?;
     let mut floors = Floors::new();
     while !rest.is_empty() {
@@ -185,11 +179,8 @@ pub(in crate::node::storage) fn decode_floors(bytes: &[u8]) -> Option<(ActorInde
 /// One database's flush marker, as the log carries it.
 pub(in crate::node::storage) fn encode_flush(database: Database, flushed: &[Floor]) -> Vec<u8> {
     let mut out = vec![VERSION, database.0];
-    let none = Floor::default();
-    append_floor(
-        &mut out,
-        flushed.get(usize::from(database.0)).unwrap_or(&none),
-    );
+    let marker = flushed.get(usize::from(database.0));
+    append_floor(&mut out, marker.unwrap_or(Floor::NONE));
     out
 }
 
@@ -210,9 +201,7 @@ pub(in crate::node::storage) fn encode_flushed(flushed: &[Floor]) -> Vec<u8> {
 }
 
 pub(in crate::node::storage) fn decode_flushed(bytes: &[u8]) -> Option<Vec<Floor>> {
-    let (&VERSION, mut rest) = bytes.split_first()? else {
-        return None;
-    };
+    let mut rest = bytes.strip_prefix(&[VERSION])?;
     let mut flushed = Vec::new();
     while !rest.is_empty() {
         flushed.push(take_floor(&mut rest)?);

@@ -5,6 +5,9 @@
 //!
 //! Invariant: every write that a floor covers precedes it in the log, or is in the tree. So whichever prefix of the log
 //! survives a crash, the recovered floors are valid for the recovered keys. This does not depend on any clock.
+//!
+//! A *floor* gives, for each actor, the time up to which this node has seen all of its writes. An *incarnation* is one
+//! run of the node's process. Each has its own actor.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,7 +40,7 @@ impl LoggedFloors {
     }
 
     /// Replays a log entry. One without floors marks a data loss, which invalidates all earlier floors.
-    pub(in crate::node::storage) fn entry(&mut self, bytes: &[u8]) -> Option<()> {
+    pub(in crate::node::storage) fn replay(&mut self, bytes: &[u8]) -> Option<()> {
         let Self { floors, by } = Self::decode(bytes)?;
         if floors.is_empty() {
             self.floors.clear();

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use self::install::{content, flush, put, put_back};
 use self::lost_actors::LostActors;
-use self::states::{MergeFloors, counted, is_after, joined};
+use self::states::{MergeFloors, counted_flag, is_after, merge_states};
 use crate::env::rng::Sampler;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::policy::Policies;
@@ -29,7 +29,7 @@ use crate::node::storage::OpenError;
 use crate::node::storage::cells::DecodeContext;
 use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
-use crate::node::storage::metadata::merkle_snapshot::Hashed;
+use crate::node::storage::metadata::merkle_snapshot::SavedTrees;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::record::collection::Arrival;
@@ -53,7 +53,7 @@ pub(in crate::node::storage) struct Constants {
 /// The state that replay builds.
 pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) actors: ActorTable,
-    nameless: LostActors,
+    lost_actors: LostActors,
     pub(in crate::node::storage) counts: Counts,
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
@@ -68,7 +68,7 @@ pub(in crate::node::storage) struct Replay {
     /// An entry has cancelled the floors, which records a loss of data. The caller resets this.
     pub(super) has_cancelled_floors: bool,
     /// The Merkle trees at the end of the log.
-    pub(super) hashed: Hashed,
+    pub(super) hashed: SavedTrees,
     pub(in crate::node::storage) spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
     /// Released partitions, whose records in the tree are stale.
     pub(in crate::node::storage) given_up: BTreeSet<PartitionId>,
@@ -79,7 +79,7 @@ pub(in crate::node::storage) struct Replay {
     /// The first read error. It invalidates the replay, because existing data would appear to be missing.
     read_error: OnceCell<TreeError>,
     /// An entry has the format of a later release. It may be the only copy of an acknowledged write.
-    pub(super) is_later: bool,
+    pub(super) has_later_format: bool,
     name_key: [u8; 16],
     element_key: [u8; 16],
     sampler: Sampler,
@@ -103,7 +103,7 @@ impl Replay {
     ) -> Self {
         Self {
             actors,
-            nameless: LostActors::default(),
+            lost_actors: LostActors::default(),
             counts,
             flushed,
             policies,
@@ -114,13 +114,13 @@ impl Replay {
             known: LoggedFloors::default(),
             precedes_loss: false,
             has_cancelled_floors: false,
-            hashed: Hashed::default(),
+            hashed: SavedTrees::default(),
             spaces: BTreeMap::new(),
             given_up: BTreeSet::new(),
             last: Hlc(0),
             tree,
             read_error: OnceCell::new(),
-            is_later: false,
+            has_later_format: false,
             name_key: constants.name_key,
             element_key: constants.element_key,
             sampler: Sampler::from_system(),
@@ -132,26 +132,26 @@ impl Replay {
     }
 
     /// Raises the clock ceiling to that of an earlier incarnation.
-    pub(in crate::node::storage) fn ceiling(&mut self, ceiling: Hlc) {
+    pub(in crate::node::storage) fn raise_ceiling(&mut self, ceiling: Hlc) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
     /// Checks that the replay is complete enough for the node to start.
     pub(in crate::node::storage) fn check(&mut self, directory: &str) -> Result<(), OpenError> {
         match self.read_error.take() {
-            None if !self.is_later => Ok(()),
+            None if !self.has_later_format => Ok(()),
             None | Some(TreeError::Later(_)) => Err(OpenError::Later(directory.to_owned())),
             Some(error) => Err(OpenError::Tree(error, directory.to_owned())),
         }
     }
 
     /// Replays one entry.
-    pub(in crate::node::storage) fn entry(&mut self, entry: &EntryRef<'_>) {
-        if self.read_error.get().is_some() || self.is_later {
+    pub(in crate::node::storage) fn apply_entry(&mut self, entry: &EntryRef<'_>) {
+        if self.read_error.get().is_some() || self.has_later_format {
             return;
         }
         if entry.kind != EntryKind::HASHES {
-            self.hashed.outdated();
+            self.hashed.discard();
         }
         let change = i8::from(entry.appeared()) - i8::from(entry.vanished());
         match entry.body {
@@ -163,42 +163,42 @@ impl Replay {
                 record,
             } => {
                 if partition.0 < self.partitions {
-                    self.record(
-                        KeyLocation::new(partition, database, token),
-                        key,
-                        record,
-                        change,
-                    );
+                    let location = KeyLocation::new(partition, database, token);
+                    self.apply_record(location, key, record, change);
                 }
             }
             Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => match DeltaRef::parse(bytes) {
-                Some(delta) if delta.partition.0 < self.partitions => self.delta(&delta, change),
+                Some(delta) if delta.partition.0 < self.partitions => {
+                    self.apply_delta(&delta, change)
+                }
                 Some(_) => {}
-                None => self.is_later = true,
+                None => self.has_later_format = true,
             },
             Body::Opaque(bytes) if entry.kind == EntryKind::PIECE => {
                 if let Some(payload) = self.pieces.take(bytes) {
                     let entries = Entries::new(&payload).filter_map(Result::ok);
-                    entries.for_each(|entry| self.entry(&entry));
+                    entries.for_each(|entry| self.apply_entry(&entry));
                 }
             }
-            Body::Opaque(bytes) => self.is_later = self.own(entry.kind, bytes).is_none(),
+            Body::Opaque(bytes) => {
+                self.has_later_format = self.apply_metadata(entry.kind, bytes).is_none()
+            }
         }
         self.beside = entry.kind == EntryKind::BESIDE;
     }
 
     /// Replays a metadata entry. Returns `None` if it is not understood and not optional.
-    fn own(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
+    fn apply_metadata(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
         match kind {
-            EntryKind::HLC_LEASE => self.ceiling(Hlc(meta::decode_u64(bytes)?)),
+            EntryKind::HLC_LEASE => self.raise_ceiling(Hlc(meta::decode_u64(bytes)?)),
             EntryKind::ACTOR => {
                 let (index, actor) = meta::decode_actor(bytes)?;
-                self.meet(index, actor);
+                self.apply_actor(index, actor);
             }
             EntryKind::POLICY => self.policies = meta::decode_policies(bytes)?,
             EntryKind::FLUSH => {
                 let (database, marker) = meta::decode_flush(bytes)?;
-                self.flush(database, &marker);
+                self.apply_flush(database, &marker);
             }
             EntryKind::GIVEN_UP => {
                 let partition = PartitionId(u16::from_le_bytes(bytes.try_into().ok()?));
@@ -209,10 +209,10 @@ impl Replay {
             }
             EntryKind::FLOORS => {
                 let had_floors = !self.known.floors().is_empty();
-                self.known.entry(bytes)?;
+                self.known.replay(bytes)?;
                 self.has_cancelled_floors |= had_floors && self.known.floors().is_empty();
             }
-            EntryKind::HASHES => self.hashed.entry(bytes),
+            EntryKind::HASHES => self.hashed.replay(bytes),
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
             EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
             EntryKind::RECOUNT => self.counts.needs_recount = true,
@@ -226,7 +226,8 @@ impl Replay {
         Some(())
     }
 
-    fn flush(&mut self, database: Database, marker: &Floor) {
+    /// Raises a FLUSHDB marker, and removes what it covers from the state so far.
+    fn apply_flush(&mut self, database: Database, marker: &Floor) {
         let index = usize::from(database.0);
         if self.flushed.len() <= index {
             self.flushed.resize(index + 1, Floor::default());
@@ -246,12 +247,9 @@ impl Replay {
         }
     }
 
-    fn record(&mut self, location: KeyLocation, key: &[u8], bytes: &[u8], change: i8) {
-        let KeyLocation {
-            partition,
-            database,
-            token,
-        } = location;
+    /// Merges a logged record into the key's replayed state. `change` is its effect on the key count.
+    fn apply_record(&mut self, location: KeyLocation, key: &[u8], bytes: &[u8], change: i8) {
+        let (partition, database, token) = location.into_tuple();
         if self.is_lost(bytes) {
             return;
         }
@@ -273,8 +271,8 @@ impl Replay {
         };
         if !plain {
             match record::decode(bytes) {
-                Ok(record) => self.arrive(location, key, record.into()),
-                Err(_) => self.is_later = true,
+                Ok(record) => self.merge_collection(location, key, record.into()),
+                Err(_) => self.has_later_format = true,
             }
             return;
         }
@@ -284,43 +282,39 @@ impl Replay {
             space.stale |= self.cells;
             return;
         };
-        if let Some(merged) = joined(found.record(), bytes, floors) {
+        if let Some(merged) = merge_states(found.record(), bytes, floors) {
             found.hold(content(&merged));
-            found.change_state(counted(&merged), entry::COUNTED & !counted(&merged));
+            found.change_state(
+                counted_flag(&merged),
+                entry::COUNTED & !counted_flag(&merged),
+            );
         }
     }
 
-    fn delta(&mut self, delta: &DeltaRef<'_>, change: i8) {
-        let DeltaRef {
-            partition,
-            database,
-            token,
-            key,
-            delta,
-        } = *delta;
-        let location = KeyLocation::new(partition, database, token);
+    fn apply_delta(&mut self, entry: &DeltaRef<'_>, change: i8) {
+        let (partition, database, key) = (entry.partition, entry.database, entry.key);
+        let location = KeyLocation::new(partition, database, entry.token);
+        let delta = entry.delta;
         if Patch::is(delta) {
-            return self.patch(location, key, delta, change);
+            return self.apply_patch(location, key, delta, change);
         }
         let Ok(delta) = Delta::decode(delta) else {
-            self.is_later = true;
+            self.has_later_format = true;
             return;
         };
         if self.has_lost_actor(&delta.history) {
             return;
         }
-        if let Some(marker) = self.flushed.get(usize::from(database.0))
-            && !marker.is_empty()
-            && delta.history.is_below(marker)
-        {
+        let marker = self.marker(database);
+        if !marker.is_empty() && delta.history.is_below(marker) {
             return;
         }
         self.counts.change(partition, database, i64::from(change));
-        self.arrive(location, key, delta.into());
+        self.merge_collection(location, key, delta.into());
     }
 
     /// Merges a collection's record or delta with the key's replayed state, or else with its state in the tree.
-    fn arrive(&mut self, location: KeyLocation, key: &[u8], mut arrival: Arrival) {
+    fn merge_collection(&mut self, location: KeyLocation, key: &[u8], mut arrival: Arrival) {
         // It was logged as received, without the FLUSHDB marker applied.
         arrival.strip(self.marker(location.database));
         self.load_before_replay(location, key, false);
@@ -345,12 +339,8 @@ impl Replay {
         collection.merge(floors.replayed, arrival, floors.entry, &self.actors);
         let space = space_of(&mut self.spaces, location);
         space.stale |= replaced;
-        put_back(
-            space,
-            location.with_key(key),
-            (number, collection),
-            &self.actors,
-        );
+        let key_ref = location.with_key(key);
+        put_back(space, key_ref, (number, collection), &self.actors);
     }
 
     /// Borrows the key's collection with its slab index, or converts its record to a collection.
@@ -378,12 +368,8 @@ impl Replay {
 /// The replayed state of one database in one partition, created on demand.
 fn space_of(
     spaces: &mut BTreeMap<PartitionId, BTreeMap<Database, Space>>,
-    KeyLocation {
-        partition,
-        database,
-        ..
-    }: KeyLocation,
+    location: KeyLocation,
 ) -> &mut Space {
-    let of_partition = spaces.entry(partition).or_default();
-    of_partition.entry(database).or_default()
+    let of_partition = spaces.entry(location.partition).or_default();
+    of_partition.entry(location.database).or_default()
 }

@@ -6,6 +6,7 @@ mod rehearsal;
 mod source;
 mod stored;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,7 @@ use super::replay::{Constants, Replay};
 use crate::config::Durability;
 use crate::env::{Clock, rng, task};
 use crate::node::ClockAtStart;
+use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::storage::flush::compactor::Compactor;
 use crate::node::storage::flush::flusher::Flusher;
@@ -33,7 +35,7 @@ use crate::store::lock::LockError;
 use crate::store::log::{EntryKind, Log, LogConfig, LogError, Reason};
 use crate::store::tree::TreeError;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Actor, ActorIndex, Hlc, PartitionId, ShellWord, WallMs};
+use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, ShellWord, WallMs};
 use crate::version::Floor;
 
 /// The settings of the disk engine.
@@ -203,7 +205,7 @@ pub(in crate::node) fn open_with(
     let (stored_any, sweep) = (stored.any, stored.sweep);
     let mut replay = source.replay(stored, config.whole)?;
     if !config.whole {
-        replay.hashed.outdated();
+        replay.hashed.discard();
         // The floors cover lost writes. Drop them for good, or a later start would restore them after the rebuild.
         replay.known = LoggedFloors::default();
     }
@@ -215,21 +217,16 @@ pub(in crate::node) fn open_with(
     );
     let cells = replay.cells;
     let needs_recount = std::mem::take(&mut replay.counts.needs_recount);
-    let begun = Begun {
+    let begun = Start {
         // A crash may have come between an ingestion and its metadata.
         stored_any: stored_any || cells,
         now,
         resumed: (at_start == ClockAtStart::Doubted)
             .then(|| ClockMark::at_end(replay.clock_mark, replay.ceiling, recovery.last_good_time)),
     };
-    let (keyspace, (counts, known), own_entries, ceiling) = begun.keyspace(&config, replay);
+    let (keyspace, (counts, known), own_entries, ceiling) = begun.build_keyspace(&config, replay);
     // A FLUSHDB that is only in the log has left dead records in the tree.
-    let sweep = sweep
-        || keyspace
-            .flushed
-            .load()
-            .iter()
-            .any(|marker| !marker.is_empty());
+    let sweep = sweep || keyspace.flushed.load().iter().any(|it| !it.is_empty());
     let sequence = log.position().sequence;
     let durable = Arc::new(DiskEngine {
         keyspace: Arc::clone(&keyspace),
@@ -304,7 +301,7 @@ type RecoveredKeyspace = (
 );
 
 /// The inputs for the new keyspace that do not come from the replay.
-struct Begun {
+struct Start {
     /// The LSM tree may have records, so keys may be cold.
     stored_any: bool,
     now: WallMs,
@@ -312,9 +309,9 @@ struct Begun {
     resumed: Option<ClockMark>,
 }
 
-impl Begun {
+impl Start {
     /// Builds the keyspace of the new incarnation.
-    fn keyspace(self, config: &DurableConfig, replay: Replay) -> RecoveredKeyspace {
+    fn build_keyspace(self, config: &DurableConfig, replay: Replay) -> RecoveredKeyspace {
         let Replay {
             mut actors,
             counts,
@@ -384,33 +381,42 @@ impl Begun {
         for (partition, database, count) in counts.iter() {
             keyspace.lock(partition).space_mut(database).keys = count;
         }
+        // The tree's records of a released partition are stale, so its memtable counts as complete.
         for id in given_up.into_iter().filter(|id| id.0 < config.partitions) {
             let mut partition = keyspace.lock(id);
             (partition.complete, partition.given_up) = (true, Some(partition.evictions));
         }
-        let (mut table_bytes, mut dirty_bytes) = (0, 0);
-        for (id, spaces) in spaces {
-            let mut partition = keyspace.lock(id);
-            for (database, replayed) in spaces {
-                let space = partition.space_mut(database);
-                for collection in replayed.collections.iter() {
-                    table_bytes += collection.settled_bytes() as isize;
-                }
-                for slot in replayed.table.iter() {
-                    table_bytes += slot.entry.bytes() as isize;
-                    dirty_bytes += slot.entry.bytes() as isize;
-                    crate::node::storage::cache::index_expiry(space, slot.token, &slot.entry);
-                }
-                space.table = replayed.table;
-                space.collections = replayed.collections;
-                crate::node::storage::cache::index_collections(&keyspace, space);
-                space.stale = replayed.stale;
-            }
-        }
-        keyspace.add_sums(table_bytes, dirty_bytes);
+        install_memtables(&keyspace, spaces);
         hashed.restore(&keyspace);
         (keyspace, (counts, known), entries, next_ceiling)
     }
+}
+
+/// Moves the replayed memtables into the keyspace, and builds their expiry indexes and the size totals.
+fn install_memtables(
+    keyspace: &Keyspace,
+    spaces: BTreeMap<PartitionId, BTreeMap<Database, Space>>,
+) {
+    let (mut table_bytes, mut dirty_bytes) = (0, 0);
+    for (id, spaces) in spaces {
+        let mut partition = keyspace.lock(id);
+        for (database, replayed) in spaces {
+            let space = partition.space_mut(database);
+            for collection in replayed.collections.iter() {
+                table_bytes += collection.settled_bytes() as isize;
+            }
+            for slot in replayed.table.iter() {
+                table_bytes += slot.entry.bytes() as isize;
+                dirty_bytes += slot.entry.bytes() as isize;
+                crate::node::storage::cache::index_expiry(space, slot.token, &slot.entry);
+            }
+            space.table = replayed.table;
+            space.collections = replayed.collections;
+            crate::node::storage::cache::index_collections(keyspace, space);
+            space.stale = replayed.stale;
+        }
+    }
+    keyspace.add_sums(table_bytes, dirty_bytes);
 }
 
 fn start_threads(durable: &Arc<DiskEngine>) -> std::io::Result<()> {
@@ -425,6 +431,7 @@ fn start_threads(durable: &Arc<DiskEngine>) -> std::io::Result<()> {
     })?;
     let cache = Arc::clone(durable);
     task::thread("cache", move || cache.run_cache_thread())?;
+    // The replayed log does not count as pending. One byte makes the flusher consider it.
     if durable.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0 {
         durable.flusher.note_appended(1);
     }

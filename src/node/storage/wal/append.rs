@@ -1,4 +1,8 @@
 //! Appending to the commit log: the workers' groups, and the node's own entries.
+//!
+//! A *group* is all that one worker has written since its last commit. It is appended under the log's lock, together
+//! with its changes to the key counts, and fsynced outside that lock. On a full disk it waits in the log's *backlog*,
+//! and is not acknowledged. Any other error fails the node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

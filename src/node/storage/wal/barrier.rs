@@ -43,6 +43,7 @@ impl Groups {
 pub(in crate::node) struct WriteBatches(Mutex<(Vec<Groups>, u64)>);
 
 impl WriteBatches {
+    /// Registers a new write batch, and removes the counters of dropped ones.
     fn join(&self) -> Groups {
         let (all, gone) = &mut *self.0.lock();
         // Keep the counter of a batch that was dropped with an open group, which will never be logged.
@@ -83,6 +84,7 @@ pub struct Moment {
     pub(in crate::node) limits: FloorLimits,
     /// The number of groups opened so far.
     pub groups: u64,
+    /// The counter of each open group, with the odd value that it had.
     under_way: Vec<(Groups, u64)>,
 }
 

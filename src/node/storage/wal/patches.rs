@@ -18,7 +18,7 @@ const KNOWN_MAX: usize = 4_096;
 
 /// A version that this worker has batched.
 #[derive(Clone, Copy, Debug)]
-struct StagedVersion {
+struct BatchedVersion {
     version: Dot,
     /// The number of the routing table under which it was sent to the other owners, if it was sent.
     sent: Option<u64>,
@@ -34,9 +34,9 @@ struct Changed {
 /// The long strings that a worker has batched recently, and the ranges that the current write changes.
 #[derive(Debug, Default)]
 pub struct Parts {
-    known: BTreeMap<KeyLocation, StagedVersion>,
+    known: BTreeMap<KeyLocation, BatchedVersion>,
     changed: Option<Changed>,
-    /// The keyspace's reset count at the last check.
+    /// `Keyspace::resets` at the last write. A *reset*, such as a FLUSHDB, removes keys without writing them.
     resets: u64,
 }
 
@@ -65,7 +65,7 @@ impl Parts {
         }
         let before = self
             .known
-            .insert(location, StagedVersion { version, sent })?;
+            .insert(location, BatchedVersion { version, sent })?;
         let changed = self.changed.take().filter(|it| it.base == before.version)?;
         let pieces: SmallVec<[Piece<'_>; 1]> = changed
             .ranges
@@ -80,15 +80,13 @@ impl Parts {
 
     /// Records that a batched version has now been sent under this routing table.
     pub(in crate::node) fn note_sent(&mut self, location: KeyLocation, version: Dot, table: u64) {
-        if let Some(known) = self
-            .known
-            .get_mut(&location)
-            .filter(|it| it.version == version)
-        {
+        let known = self.known.get_mut(&location);
+        if let Some(known) = known.filter(|it| it.version == version) {
             known.sent = Some(table);
         }
     }
 
+    /// Whether this is the key's last batched version, and was sent under this routing table.
     pub(in crate::node) fn has_sent(
         &self,
         location: KeyLocation,

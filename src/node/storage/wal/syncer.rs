@@ -75,6 +75,7 @@ impl DiskEngine {
         }
     }
 
+    /// One step of the sync thread. It fsyncs if a caller has `asked`, and does the periodic work once a second.
     pub(in crate::node::storage) fn sync_once(
         &self,
         asked: bool,
@@ -124,9 +125,9 @@ impl DiskEngine {
             if delegates {
                 self.want_sync();
             }
-            if !delegates && let Some(mine) = self.syncing.try_lock() {
-                let result = self.sync_holding(&mine);
-                drop(mine);
+            if !delegates && let Some(guard) = self.syncing.try_lock() {
+                let result = self.sync_holding(&guard);
+                drop(guard);
                 match result {
                     Ok(synced) => self.publish_synced(synced.sequence),
                     Err(reason) => self.fail(&reason),
@@ -139,9 +140,9 @@ impl DiskEngine {
 
     /// Fsyncs everything appended so far, except a backlog, without holding the log's lock.
     pub(in crate::node::storage) fn sync_now(&self) -> Result<Synced, String> {
-        let mine = self.syncing.lock();
-        let result = self.sync_holding(&mine);
-        drop(mine);
+        let guard = self.syncing.lock();
+        let result = self.sync_holding(&guard);
+        drop(guard);
         if let Ok(synced) = &result {
             self.publish_synced(synced.sequence);
         }
@@ -149,7 +150,7 @@ impl DiskEngine {
     }
 
     /// The caller must publish the result after it releases the lock, so that waiters retry.
-    fn sync_holding(&self, _mine: &MutexGuard<'_, ()>) -> Result<Synced, String> {
+    fn sync_holding(&self, _guard: &MutexGuard<'_, ()>) -> Result<Synced, String> {
         let handle = self.writer.lock().log.sync_handle();
         if handle_is_current(*self.synced.borrow(), handle.synced().sequence) {
             return Ok(handle.synced());

@@ -1,10 +1,13 @@
 //! Installs the result of a replayed entry in its partition.
+//!
+//! Every replayed key is dirty, so the first flush stores it. Unlike a write, this updates no index and no total. The
+//! start builds those once, from the finished memtables.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::states::counted;
+use super::states::counted_flag;
 use crate::node::AHEAD_BYTES;
 use crate::node::keyspace::collection::slab::{Lent, pack};
 use crate::node::keyspace::partition::Space;
@@ -16,7 +19,7 @@ use crate::version::{ActorTable, Floor};
 
 /// Inserts a dirty record whose key is not in the memtable.
 pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
-    let state = entry::DIRTY | counted(bytes);
+    let state = entry::DIRTY | counted_flag(bytes);
     space
         .table
         .insert(token, Entry::holding(key, state, content(bytes)));
@@ -46,7 +49,7 @@ pub(super) fn put_back(space: &mut Space, key_ref: KeyRef<'_>, lent: Lent, actor
         space.stale = true;
         let mut encoded = Vec::new();
         record::encode(&collection.into_plain(), &mut encoded);
-        let state = counted(&encoded);
+        let state = counted_flag(&encoded);
         (encoded, state)
     } else if pack(&mut collection, database) {
         if let Some(number) = number {

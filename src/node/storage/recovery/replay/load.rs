@@ -31,11 +31,7 @@ impl Replay {
         if is_after && !self.beside {
             return;
         }
-        let KeyLocation {
-            partition,
-            database,
-            token,
-        } = location;
+        let (partition, database, token) = location.into_tuple();
         let there = self
             .spaces
             .get(&partition)
@@ -71,7 +67,7 @@ impl Replay {
             cells::read_some(reader, &name, key, &none, marker, serial(), decoding)
         });
         read.unwrap_or_else(|error| {
-            self.give_up(error);
+            self.note_read_error(error);
             None
         })
     }
@@ -111,11 +107,11 @@ impl Replay {
             })
         };
         if let Err(error) = read {
-            self.give_up(error);
+            self.note_read_error(error);
         }
     }
 
-    fn give_up(&self, error: TreeError) {
+    fn note_read_error(&self, error: TreeError) {
         // Keep the first error.
         let _ = self.read_error.set(error);
     }

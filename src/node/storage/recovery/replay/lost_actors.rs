@@ -24,12 +24,12 @@ pub(super) struct LostActors {
 
 impl Replay {
     /// Sets whether the following entries were already in the log when part of it was lost.
-    pub(in crate::node::storage) fn has_gaps(&mut self, gaps: bool) {
-        self.nameless.is_possible = gaps;
+    pub(in crate::node::storage) fn set_after_gap(&mut self, gaps: bool) {
+        self.lost_actors.is_possible = gaps;
     }
 
     /// Replays one row of the actor table.
-    pub(super) fn meet(&mut self, index: ActorIndex, actor: Actor) {
+    pub(super) fn apply_actor(&mut self, index: ActorIndex, actor: Actor) {
         self.fill_lost_actors(index);
         self.actors.intern(actor);
     }
@@ -42,7 +42,7 @@ impl Replay {
             let name = SipHasher13::new_with_key(&self.name_key).hash(&place);
             let (lost, _) = self.actors.intern(Actor(name));
             if !self.alone {
-                self.nameless.places.insert(lost);
+                self.lost_actors.places.insert(lost);
             }
         }
     }
@@ -50,13 +50,13 @@ impl Replay {
     /// Whether a record refers to a lost actor. It must then be dropped, because peers know it under the original ID.
     #[inline]
     pub(super) fn is_lost(&mut self, record: &[u8]) -> bool {
-        self.nameless.is_possible
+        self.lost_actors.is_possible
             && record::decode(record).is_ok_and(|record| self.has_lost_actor(record.history()))
     }
 
     /// Whether a hint entry refers to a lost actor.
     pub(super) fn is_lost_hint(&mut self, entry: &[u8]) -> bool {
-        if !self.nameless.is_possible {
+        if !self.lost_actors.is_possible {
             return false;
         }
         match hints::decode_entry(entry) {
@@ -68,16 +68,16 @@ impl Replay {
         }
     }
 
-    /// Whether a history refers to a lost actor.
+    /// Whether a history refers to a lost actor. Its rows that are missing from the table first get their substitutes.
     pub(super) fn has_lost_actor(&mut self, history: &History) -> bool {
-        if !self.nameless.is_possible {
+        if !self.lost_actors.is_possible {
             return false;
         }
         let last = history.iter().map(|(actor, _)| actor).max();
         if let Some(ActorIndex(last)) = last {
             self.fill_lost_actors(ActorIndex(last + 1));
         }
-        let places = &self.nameless.places;
+        let places = &self.lost_actors.places;
         history.iter().any(|(actor, _)| places.contains(&actor))
     }
 }

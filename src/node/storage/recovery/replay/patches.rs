@@ -11,16 +11,18 @@ use crate::version::Dot;
 impl Replay {
     /// Applies a logged patch. Its base version is earlier in the log or in the tree, unless it was overwritten,
     /// deleted by FLUSHDB or lost with part of the log.
-    pub(super) fn patch(&mut self, location: KeyLocation, key: &[u8], patch: &[u8], change: i8) {
+    pub(super) fn apply_patch(
+        &mut self,
+        location: KeyLocation,
+        key: &[u8],
+        patch: &[u8],
+        change: i8,
+    ) {
         let Ok(patch) = Patch::decode(patch) else {
-            self.is_later = true;
+            self.has_later_format = true;
             return;
         };
-        let KeyLocation {
-            partition,
-            database,
-            token,
-        } = location;
+        let (partition, database, token) = location.into_tuple();
         let marker = self.flushed.get(usize::from(database.0));
         if marker.is_some_and(|marker| marker.covers(patch.made)) {
             return;
@@ -43,17 +45,13 @@ impl Replay {
         }
         if let Some(value) = self.value_of(location, key, patch.changed) {
             let whole = patch.apply(&value);
-            self.record(location, key, &whole, change);
+            self.apply_record(location, key, &whole, change);
         }
     }
 
     /// The value of a version, from the replayed state or else from the tree.
     fn value_of(&self, location: KeyLocation, key: &[u8], version: Dot) -> Option<Vec<u8>> {
-        let KeyLocation {
-            partition,
-            database,
-            token,
-        } = location;
+        let (partition, database, token) = location.into_tuple();
         let space = self
             .spaces
             .get(&partition)

@@ -1,4 +1,7 @@
 //! Combines two logged states of one key.
+//!
+//! A stored history omits the dots that the partition's floor covered when it was written. So each side of the merge
+//! brings a floor, which stands for the writes that it has seen without naming them.
 
 use std::borrow::Cow;
 
@@ -45,7 +48,7 @@ pub(super) fn is_after(bytes: &[u8], last: Hlc) -> bool {
 }
 
 /// The entry flag `COUNTED` if the record has a value, and otherwise 0.
-pub(super) fn counted(bytes: &[u8]) -> u8 {
+pub(super) fn counted_flag(bytes: &[u8]) -> u8 {
     let value = match record::peek(bytes) {
         Ok(Peek::Simple(simple)) => simple.value.is_some(),
         _ => match record::plain(bytes) {
@@ -57,7 +60,7 @@ pub(super) fn counted(bytes: &[u8]) -> u8 {
 }
 
 /// Merges two states. Returns `None` if `present` already includes the other.
-pub(super) fn joined<'b>(
+pub(super) fn merge_states<'b>(
     present: &[u8],
     bytes: &'b [u8],
     floors: MergeFloors<'_>,

@@ -51,19 +51,19 @@ impl Source<'_> {
             stored.flushed,
             stored.policies,
         );
-        replay.ceiling(stored.ceiling);
+        replay.raise_ceiling(stored.ceiling);
         replay.clock_mark = stored.clock_mark;
         replay.last = stored.last;
         replay.cells = stored.cells;
         replay.known = stored.known;
         for (kind, bytes) in &stored.handoff {
-            replay.is_later |= replay.handoff.entry(*kind, bytes).is_none();
+            replay.has_later_format |= replay.handoff.entry(*kind, bytes).is_none();
         }
         let mut cancelled_at = None;
         let mut enter = |sequence: u64, entry: EntryRef<'_>| {
-            replay.has_gaps(sequence <= stored.gaps);
+            replay.set_after_gap(sequence <= stored.gaps);
             replay.precedes_loss = sequence < loss;
-            replay.entry(&entry);
+            replay.apply_entry(&entry);
             if std::mem::take(&mut replay.has_cancelled_floors) {
                 cancelled_at = Some(sequence);
             }

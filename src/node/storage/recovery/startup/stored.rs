@@ -64,11 +64,7 @@ impl Stored {
             last: Hlc(last),
             applied: or_default(applied, meta::decode_u64, "applied")?,
             actors: or_default(get(meta::ACTORS)?, meta::decode_actors, "actors")?,
-            ceiling: Hlc(or_default(
-                get(meta::CEILING)?,
-                meta::decode_u64,
-                "ceiling",
-            )?),
+            ceiling: or_default(get(meta::CEILING)?, meta::decode_u64, "ceiling").map(Hlc)?,
             clock_mark: get(meta::CLOCK_MARK)?.and_then(|it| ClockMark::decode(&it)),
             counts,
             known: or_default(get(meta::FLOORS)?, LoggedFloors::decode, "floors")?,
