@@ -47,7 +47,7 @@ pub fn subsequence(first: &[u8], second: &[u8]) -> Result<Vec<u8>, LcsError> {
     let runs = found
         .iter()
         .rev()
-        .filter_map(|run| first.get(run.first.0..=run.first.1));
+        .map(|run| first.get(run.first.0..=run.first.1).expect("found in it"));
     Ok(runs.flatten().copied().collect())
 }
 

@@ -102,7 +102,8 @@ pub(super) fn cold_key<'a>(keys: &mut Locked<'_>, argv: Argv<'a>) -> Option<&'a 
     let (key, saved, option) = (argv.get(2)?, argv.get(3)?, argv.get(4));
     if option.is_none_or(|it| it.eq_ignore_ascii_case(b"APPEND")) {
         return RestoreTarget::new(keys, key)
-            .must_load(saved, option.is_some())
+            .request_load(saved, option.is_some())
+            .is_pending()
             .then_some(key);
     }
     keys.request_whole(key).is_pending().then_some(key)

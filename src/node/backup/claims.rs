@@ -16,27 +16,27 @@ use crate::types::{Actor, Database, Hlc};
 use crate::version::{ActorTable, Dot, History};
 
 /// A dot in its cluster-wide form.
-type Name = (Actor, Hlc);
+type GlobalDot = (Actor, Hlc);
 
 /// A key and its database.
 type Key = (Database, Vec<u8>);
 
 /// The part of one copy that has been read.
 #[derive(Debug, Default)]
-struct Seen {
+struct CopyState {
     /// The live versions of each key, including tombstones.
-    versions: BTreeMap<Key, BTreeSet<Name>>,
+    versions: BTreeMap<Key, BTreeSet<GlobalDot>>,
     /// The copy's floor. While it is empty, the copy claims nothing.
     floor: BTreeMap<Actor, Hlc>,
     /// Some records have a later format, so the copy may hold versions that it seems to lack.
     is_unclear: bool,
 }
 
-impl Seen {
-    fn claims(&self, key: &Key, name: &Name) -> bool {
+impl CopyState {
+    fn claims(&self, key: &Key, name: &GlobalDot) -> bool {
         let (actor, hlc) = name;
         let is_known = self.floor.get(actor).is_some_and(|known| hlc <= known);
-        let is_dead = |live: &BTreeSet<Name>| !live.contains(name);
+        let is_dead = |live: &BTreeSet<GlobalDot>| !live.contains(name);
         is_known && self.versions.get(key).is_none_or(is_dead)
     }
 }
@@ -44,50 +44,50 @@ impl Seen {
 /// Compares the copies of one partition, which are read in turn. The hints count as the first copy.
 #[derive(Debug, Default)]
 pub struct Claims {
-    before: Vec<Seen>,
-    present: Seen,
+    earlier: Vec<CopyState>,
+    current: CopyState,
 }
 
 impl Claims {
     /// Starts the next copy.
     pub fn begin(&mut self) {
-        self.before.push(std::mem::take(&mut self.present));
+        self.earlier.push(std::mem::take(&mut self.current));
     }
 
     /// Adds a record of the current copy. An authoritative copy (`vouches`) has seen every acknowledged delete, so only
     /// its keys that also occur in earlier copies are tracked.
     pub fn see(&mut self, saved: &SavedRef<'_>, vouches: bool) {
         let key = (saved.database, saved.key.to_vec());
-        let was_seen = |copy: &Seen| copy.versions.contains_key(&key);
-        if vouches && !self.before.iter().any(was_seen) {
+        let was_seen = |copy: &CopyState| copy.versions.contains_key(&key);
+        if vouches && !self.earlier.iter().any(was_seen) {
             return;
         }
         let Ok(read) = Portable::parse(saved.record) else {
-            self.present.is_unclear = true;
+            self.current.is_unclear = true;
             return;
         };
         let names = read.decoded.dots().filter_map(|dot| read.name(dot));
-        self.present.versions.entry(key).or_default().extend(names);
+        self.current.versions.entry(key).or_default().extend(names);
     }
 
     /// Completes the current copy with its floor ([`Page::floor`](super::Page::floor)).
     pub fn know(&mut self, floor: &[u8]) {
         if let Ok(floor) = Portable::parse(floor)
-            && !self.present.is_unclear
+            && !self.current.is_unclear
         {
             let known = floor.decoded.history().iter();
             let known = known.map(|(actor, known)| Dot::new(actor, known.to));
-            self.present.floor = known.filter_map(|dot| floor.name(dot)).collect();
+            self.current.floor = known.filter_map(|dot| floor.name(dot)).collect();
         }
     }
 
     /// Records for the versions that one copy holds and another claims. Returns the encoded log entries and their
     /// count.
     pub fn dead(&self) -> (Vec<u8>, u32) {
-        let all = || self.before.iter().chain([&self.present]);
-        let mut dead: BTreeMap<&Key, BTreeSet<&Name>> = BTreeMap::new();
+        let all = || self.earlier.iter().chain([&self.current]);
+        let mut dead: BTreeMap<&Key, BTreeSet<&GlobalDot>> = BTreeMap::new();
         for (key, names) in all().flat_map(|copy| &copy.versions) {
-            let is_dead = |name: &&Name| all().any(|copy| copy.claims(key, name));
+            let is_dead = |name: &&GlobalDot| all().any(|copy| copy.claims(key, name));
             for name in names.iter().filter(is_dead) {
                 dead.entry(key).or_default().insert(name);
             }
@@ -104,7 +104,7 @@ impl Claims {
 }
 
 /// A record whose history has exactly these dots. It must cover no others, which may still be live.
-fn record_covering(names: &BTreeSet<&Name>) -> Option<Vec<u8>> {
+fn record_covering(names: &BTreeSet<&GlobalDot>) -> Option<Vec<u8>> {
     let (mut actors, mut past) = (ActorTable::default(), History::default());
     for (actor, hlc) in names {
         past.insert_dot(Dot::new(actors.intern(*actor).0, *hlc));

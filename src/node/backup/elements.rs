@@ -1,5 +1,8 @@
 //! Reads a collection of a backup snapshot in pieces: first the elements in memory, then those that only the LSM tree
 //! has.
+//!
+//! A *piece* is a record with some of the cells. Only the last piece has the history, so a reader must join all of them
+//! ([`saved_key`](super::saved_key)) before it merges the key.
 
 use std::iter::Peekable;
 
@@ -35,6 +38,7 @@ pub(super) fn cell_bytes(cell: &Cell) -> usize {
 }
 
 impl Elements {
+    /// Starts on a collection from the memtable, which may be loaded only in part.
     pub(super) fn in_memory(collection: Collection) -> Self {
         Self {
             kinds: collection.kinds().collect(),
@@ -45,6 +49,7 @@ impl Elements {
         }
     }
 
+    /// Starts on a collection of which only the header has been read from the tree.
     pub(super) fn stored(head: Head, key: ElementKey) -> Self {
         let counts = head.counts.iter().filter(|_| head.has_cells());
         let stored = counts.map(|(_, count)| *count).sum();
@@ -117,6 +122,7 @@ impl Elements {
         }
     }
 
+    /// The next cell of this collection in `tree`. It never moves past the next key's record.
     fn next_stored(&mut self, tree: &mut Peekable<Pairs>) -> Result<Option<Cell>, String> {
         let is_next_key = |pair: &Result<Pair, TreeError>| {
             pair.as_ref()
@@ -127,11 +133,13 @@ impl Elements {
         {
             let (name, value) = pair.map_err(|error| error.to_string())?;
             let cell = parse_record_key(&name).and_then(|it| parse_cell_name(it.rest));
+            // Index entries are no cells, and another generation is left over from an earlier value of the key.
             let Some(cell) = cell.filter(|it| it.generation == self.collection.generation()) else {
                 continue;
             };
             let kind = Kind::from_code(cell.kind).ok_or(UNDECODABLE)?;
             let (element, versions) = parse_record_value(cell.name, &value).ok_or(UNDECODABLE)?;
+            // Memory has the newer state of this element, and has been read already.
             if self.collection.is_partial() && self.collection.knows(kind, element) {
                 continue;
             }

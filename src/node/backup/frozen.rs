@@ -34,6 +34,7 @@ const OVER_BUDGET: &str =
 /// The state that all partitions of one snapshot share.
 pub(super) struct Context {
     pub(super) actors: ActorTable,
+    /// The FLUSHDB marker of each database.
     flushed: Arc<Vec<Floor>>,
     pub(super) budget: Arc<Budget>,
 }
@@ -77,6 +78,7 @@ struct FrozenSpace {
     database: Database,
     /// `None` once all images have been taken.
     preimages: Option<Arc<Mutex<Preimages>>>,
+    /// The images that have been taken from `preimages` but not read.
     images: Images,
     tree: Peekable<Pairs>,
     /// The next key of the tree, with its record or header. Its cells come next in `tree`.
@@ -90,7 +92,7 @@ pub(super) struct Frozen {
     floor: Arc<Floor>,
     spaces: VecDeque<FrozenSpace>,
     /// The collection that is being read.
-    open: Option<(Position, Elements)>,
+    collection: Option<(Position, Elements)>,
 }
 
 impl Frozen {
@@ -134,7 +136,7 @@ impl Frozen {
             context,
             floor: Arc::clone(&partition.floor),
             spaces,
-            open: None,
+            collection: None,
         }
     }
 
@@ -154,11 +156,11 @@ impl Frozen {
         };
         while let Some(space) = self.spaces.front_mut() {
             let marker = self.context.marker(space.database);
-            if let Some((position, mut elements)) = self.open.take() {
+            if let Some((position, mut elements)) = self.collection.take() {
                 let (part, is_last) =
                     elements.read(&mut space.tree, &self.floor, marker, piece_bytes)?;
                 if !is_last {
-                    self.open = Some((position.clone(), elements));
+                    self.collection = Some((position.clone(), elements));
                 }
                 let mut bytes = Vec::new();
                 record::encode(&part, &mut bytes);
@@ -172,12 +174,12 @@ impl Frozen {
                 None => drop(self.spaces.pop_front()),
                 Some((_, Image::Stored | Image::Missing)) => {}
                 Some((position, Image::Collection(collection))) => {
-                    self.open = Some((position, Elements::in_memory(*collection)));
+                    self.collection = Some((position, Elements::in_memory(*collection)));
                 }
                 Some((position, Image::Record(bytes))) if Head::is(&bytes) => {
                     let head = Head::decode(&bytes).map_err(|_| UNDECODABLE)?;
                     if marker.is_empty() || !head.is_flushed(marker) {
-                        self.open =
+                        self.collection =
                             Some((position, Elements::stored(head, *keyspace.element_key())));
                     }
                 }
@@ -229,6 +231,7 @@ impl FrozenSpace {
             return Ok(None);
         };
         budget.refund(bytes);
+        // The unloaded elements of a partial collection follow its header in the tree, so that must be there.
         let image = match (image, self.stored.take_if(|it| it.0 == position)) {
             (Image::Stored, Some((_, bytes))) => Image::Record(bytes),
             (Image::Collection(it), None) if it.is_partial() => return Err(UNDECODABLE.to_owned()),

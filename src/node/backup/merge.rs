@@ -2,10 +2,14 @@
 //!
 //! The merge needs the key's real versions, its floor and the FLUSHDB markers. So it runs only at the seat, and never on
 //! a transaction's copy.
+//!
+//! A counter keeps a *run* of increments for each actor, and later *folds* old runs into one sum. A sum does not say
+//! which runs it includes, so a merge that could lose some is refused.
 
 use super::portable::Portable;
-use super::restore::{Restored, parsed};
+use super::restore::{Restored, parse_portable};
 use super::saved_key::is_live;
+use crate::node::keyspace::locked::Readiness;
 use crate::node::{Absorbed, Incoming, Locked, Place};
 use crate::record::collection::delta::Delta;
 use crate::record::{Cell, Kind, Record};
@@ -45,7 +49,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         actors: &[ActorIndex],
     ) -> Result<Restored, String> {
         debug_assert!(!self.keys.runs_on_copies(), "a merge into a copy is lost");
-        let (place, key, saved) = (self.place, self.key, self.localized(portable)?);
+        let (place, key, saved) = (self.place, self.key, self.localize(portable)?);
         if self.would_expire_later_writes(&saved)? {
             return Ok(Restored::Known);
         }
@@ -78,7 +82,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
 
     /// The result that a merge would have. Nothing is written. Future timestamps and capabilities are not checked.
     pub(crate) fn preview(&mut self, saved: &[u8]) -> Result<Restored, String> {
-        let saved = self.localized(&parsed(saved)?)?;
+        let saved = self.localize(&parse_portable(saved)?)?;
         if self.would_expire_later_writes(&saved)? {
             return Ok(Restored::Known);
         }
@@ -94,30 +98,29 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         Ok(if is_taken { Restored::Taken } else { unchanged })
     }
 
-    /// Whether more of the key must be loaded before a record is merged into it or, if `appends`, added to it.
-    pub(crate) fn must_load(&mut self, saved: &[u8], appends: bool) -> bool {
+    /// Requests as much of the key as it takes to merge a record into it or, if `appends`, to add its elements.
+    pub(crate) fn request_load(&mut self, saved: &[u8], appends: bool) -> Readiness {
         let key = self.key;
         if self.keys.request_header(key).is_pending() {
-            return true;
+            return Readiness::Pending;
         }
         if self.keys.partly(key).is_some()
             && let Ok(portable) = Portable::parse(saved)
             && (appends
                 || self
-                    .localized(&portable)
+                    .localize(&portable)
                     .is_ok_and(|it| self.is_addition(&it.record)))
         {
             let cells = portable.decoded.cells().iter();
             return self
                 .keys
-                .request_cells(key, cells.map(|cell| (cell.kind, &*cell.element)))
-                .is_pending();
+                .request_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
         }
-        self.keys.request_whole(key).is_pending()
+        self.keys.request_whole(key)
     }
 
-    /// Unknown actors get unused indexes.
-    fn localized(&self, portable: &Portable<'_>) -> Result<Saved, String> {
+    /// Translates a record to this node's actor indexes. Unknown actors get unused ones, in a copy of the table.
+    fn localize(&self, portable: &Portable<'_>) -> Result<Saved, String> {
         let mut actors = self.keys.keyspace.actors.lock().clone();
         let record = portable
             .in_table(&mut actors)

@@ -34,6 +34,7 @@ pub(crate) enum NotPortable {
 /// Appends the portable form of a local record. Returns `None` if the record does not decode.
 pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<u8>) -> Option<()> {
     out.push(VERSION);
+    // A single version names one actor, so it needs no decoding and no table of indexes.
     if let Ok(Peek::Simple(simple)) = record::peek(record)
         && simple.counted.is_none()
     {
@@ -43,7 +44,7 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
         record::encode_simple(&Simple { dot, ..simple }, out);
         return Some(());
     }
-    let named = named(&record::decode(record).ok()?);
+    let named = actors_in(&record::decode(record).ok()?);
     put_varint(out, named.len() as u64);
     // Renumber in index order, so that lists sorted by actor stay sorted.
     let mut places = vec![ActorIndex(0); named.last().map_or(0, |last| last.0 as usize + 1)];
@@ -90,7 +91,7 @@ pub(in crate::node) fn encode_bare_history(past: History, actors: &ActorTable) -
 }
 
 /// Every actor that a record names, once, in order.
-pub(in crate::node) fn named(record: &Record) -> Vec<ActorIndex> {
+pub(in crate::node) fn actors_in(record: &Record) -> Vec<ActorIndex> {
     let versions = || record.cells().iter().flat_map(|cell| &cell.versions);
     let seen = versions().flat_map(|version| version.counts.seen.iter());
     let mut all: Vec<ActorIndex> = record.history().iter().map(|(actor, _)| actor).collect();
@@ -107,7 +108,7 @@ impl<'a> Portable<'a> {
         let (actors, record) = split(bytes)?;
         let decoded = record::decode(record).map_err(|_| NotPortable::Damaged)?;
         let known = |index: &ActorIndex| (index.0 as usize) < actors.len();
-        if !named(&decoded).iter().all(known) {
+        if !actors_in(&decoded).iter().all(known) {
             return Err(NotPortable::Damaged);
         }
         Ok(Self {

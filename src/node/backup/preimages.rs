@@ -85,7 +85,9 @@ pub(super) struct Preimages {
     budget: Arc<Budget>,
     /// Keys with a smaller token have been copied. `None` once all keys have been copied, or the budget is exceeded.
     next: Option<Token>,
+    /// The images that the reader has not taken. Only the first image of a key is kept.
     images: Images,
+    /// The snapshot of the LSM tree, from the end of sealing until the reader takes it.
     tree: Option<Pairs>,
 }
 
@@ -124,6 +126,7 @@ impl Space {
         self.snapshots.0.is_empty()
     }
 
+    /// Calls `act` on each open snapshot, and detaches those that need no more images.
     #[cold]
     fn for_each_snapshot(&mut self, act: impl Fn(&mut Preimages, &mut Self)) {
         let mut all = std::mem::take(&mut self.snapshots.0);
@@ -239,6 +242,7 @@ impl Preimages {
             self.next = next;
             let mut bytes = 0;
             for slot in slots {
+                // Pass at least one token, or keys that share it could stop the reader for ever.
                 if bytes >= STEP_BYTES && slot.token > from {
                     self.next = Some(slot.token);
                     break;
@@ -247,6 +251,7 @@ impl Preimages {
                 self.copy(slot.token, &slot.entry, &mut space.collections);
             }
         }
+        // Writers may have saved images beyond the copied keys. Those wait, to keep the key order.
         let end = self.next.map(|next| self.position(next, b""));
         let later = end.map(|end| self.images.split_off(&end));
         let images = std::mem::replace(&mut self.images, later.unwrap_or_default());

@@ -69,9 +69,9 @@ impl<'n> Restorer<'n> {
     fn merge(self, keys: &mut Locked<'_>, key: &[u8], saved: &[u8]) -> Result<Restored, String> {
         let portable = self.parse_for_merge(saved)?;
         self.check_capabilities(&portable)?;
-        let kept = portable.actors.iter();
-        let kept = kept.map(|actor| self.node.intern_actor(*actor));
-        let actors: Vec<ActorIndex> = kept.collect::<Result<_, _>>()?;
+        let interned = portable.actors.iter();
+        let interned = interned.map(|actor| self.node.intern_actor(*actor));
+        let actors: Vec<ActorIndex> = interned.collect::<Result<_, _>>()?;
         RestoreTarget::new(keys, key).merge(&portable, &actors)
     }
 
@@ -82,7 +82,7 @@ impl<'n> Restorer<'n> {
         key: &[u8],
         saved: &[u8],
     ) -> Result<Restored, String> {
-        let (portable, mut actors, now) = (parsed(saved)?, ActorTable::default(), keys.now);
+        let (portable, mut actors, now) = (parse_portable(saved)?, ActorTable::default(), keys.now);
         self.check_capabilities(&portable)?;
         let record = portable
             .in_table(&mut actors)
@@ -93,6 +93,7 @@ impl<'n> Restorer<'n> {
             .next()
             .ok_or("ERR the record has no elements")?;
         let mut elements: Vec<_> = slice.elements(kind, 0..slice.count(kind)).collect();
+        // A small hash lists its fields in the order of their writes, so keep that order.
         elements.sort_by_key(|element| element.dot().hlc);
         let mut change = keys
             .change(key, kind)
@@ -115,7 +116,7 @@ impl<'n> Restorer<'n> {
         key: &[u8],
         copies: &[&[u8]],
     ) -> Result<Restored, String> {
-        let copies = copies.iter().copied().map(parsed);
+        let copies = copies.iter().copied().map(parse_portable);
         let copies: Vec<Portable<'_>> = copies.collect::<Result<_, _>>()?;
         for copy in &copies {
             self.check_capabilities(copy)?;
@@ -128,8 +129,10 @@ impl<'n> Restorer<'n> {
             .collect();
         let merges = keys.keyspace().policies.load().function_for(key).is_some();
         let (policies, now) = (merges.then_some(keys.keyspace()), keys.now);
-        in_scratch(policies, now, &copies, |apart| put_shown(keys, key, apart))
-            .map_err(|refusal| refusal.to_string())
+        in_scratch(policies, now, &copies, |scratch| {
+            copy_visible(keys, key, scratch)
+        })
+        .map_err(|refusal| refusal.to_string())
     }
 
     /// Checks that every member supports the features that the record uses: field TTLs and streams.
@@ -150,7 +153,7 @@ impl<'n> Restorer<'n> {
 
     /// Parses a record for a merge, and advances the clock to its latest timestamp.
     fn parse_for_merge(self, saved: &[u8]) -> Result<Portable<'_>, String> {
-        let portable = parsed(saved)?;
+        let portable = parse_portable(saved)?;
         self.node.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.
         let reached = self.node.time().advance_to(portable.latest());
@@ -159,7 +162,7 @@ impl<'n> Restorer<'n> {
     }
 }
 
-pub(super) fn parsed(saved: &[u8]) -> Result<Portable<'_>, String> {
+pub(super) fn parse_portable(saved: &[u8]) -> Result<Portable<'_>, String> {
     Portable::parse(saved).map_err(|error| format!("ERR {error}"))
 }
 
@@ -173,7 +176,7 @@ pub(crate) fn with_scratch<T>(
 ) -> Result<T, String> {
     let mut copies = Vec::with_capacity(records.len());
     for (position, record) in records {
-        copies.push((position.database, &*position.key, parsed(record)?));
+        copies.push((position.database, &*position.key, parse_portable(record)?));
     }
     Ok(in_scratch(Some(real), now, &copies, read))
 }
@@ -186,11 +189,11 @@ fn in_scratch<T>(
     read: impl FnOnce(&mut Locked<'_>) -> T,
 ) -> T {
     let mut table = ActorTable::default();
-    let mut numbers = |copy: &Portable<'_>| -> Vec<ActorIndex> {
+    let mut indexes = |copy: &Portable<'_>| -> Vec<ActorIndex> {
         let actors = copy.actors.iter();
         actors.map(|actor| table.intern(*actor).0).collect()
     };
-    let numbers: Vec<Vec<ActorIndex>> = copies.iter().map(|(.., copy)| numbers(copy)).collect();
+    let indexes: Vec<Vec<ActorIndex>> = copies.iter().map(|(.., copy)| indexes(copy)).collect();
     let own = table.intern(crate::types::Actor(crate::env::rng::random_u64()));
     let keyspace = Keyspace::new(Founding {
         partitions: 1,
@@ -212,10 +215,10 @@ fn in_scratch<T>(
     if let Some(real) = policies {
         keyspace.adopt_policies(real);
     }
-    let mut apart = Locked::new(&keyspace, Database(0), now, &mut write_batch);
-    apart.lock_all();
-    for ((database, key, copy), actors) in copies.iter().zip(&numbers) {
-        apart.database = *database;
+    let mut scratch = Locked::new(&keyspace, Database(0), now, &mut write_batch);
+    scratch.lock_all();
+    for ((database, key, copy), actors) in copies.iter().zip(&indexes) {
+        scratch.database = *database;
         let incoming = Incoming {
             place: keyspace.place(key),
             key,
@@ -223,18 +226,18 @@ fn in_scratch<T>(
             actors,
         };
         // Cannot fail: its actors are known, and it has been decoded before.
-        let _ = apart.absorb_at_once(&incoming);
+        let _ = scratch.absorb_at_once(&incoming);
     }
-    read(&mut apart)
+    read(&mut scratch)
 }
 
-/// Copies a key's visible value or siblings from the scratch keyspace `apart` to `keys`, with new dots.
-fn put_shown(
+/// Copies a key's visible value or siblings from the scratch keyspace `scratch` to `keys`, with new dots.
+fn copy_visible(
     keys: &mut Locked<'_>,
     key: &[u8],
-    apart: &mut Locked<'_>,
+    scratch: &mut Locked<'_>,
 ) -> Result<Restored, Refusal> {
-    let record = apart.record(key)?;
+    let record = scratch.record(key)?;
     if record.is_dead(keys.now) {
         return Ok(Restored::Known);
     }
@@ -244,19 +247,15 @@ fn put_shown(
         None => record.live_siblings(keys.now).collect(),
     };
     if siblings.len() > 1 && !record.is_counted() {
-        put_siblings(keys, key, siblings, &apart.keyspace().actors.lock())?;
-    } else if let Some(whole) = apart.whole(key)? {
+        put_siblings(keys, key, siblings, &scratch.keyspace().actors.lock())?;
+    } else if let Some(whole) = scratch.whole(key)? {
         keys.put_all(key, whole)?;
-    } else if let Some(shown) = apart.get(key)? {
-        keys.set(key, shown.value, deadline(shown.expiry))?;
+    } else if let Some(shown) = scratch.get(key)? {
+        keys.set(key, shown.value, Deadline::exactly(shown.expiry))?;
     } else {
         return Ok(Restored::Known);
     }
     Ok(Restored::Taken)
-}
-
-fn deadline(expiry: Option<WallMs>) -> Deadline {
-    expiry.map_or(Deadline::Never, Deadline::At)
 }
 
 /// Writes the siblings as concurrent versions, in LWW order, so that the same one wins.
@@ -269,6 +268,7 @@ fn put_siblings(
     siblings.sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
     for (place, version) in siblings.into_iter().enumerate() {
         let value = version.value.as_deref();
+        // The first replaces the key. The others have an empty context, so they supersede nothing.
         if place == 0 {
             keys.overwrite(key, NewVersion::new(value, version.expiry))?;
         } else {

@@ -220,12 +220,14 @@ impl SavedValue {
     /// because a TTL that has passed would delete only the slices before it.
     pub(crate) fn merge_slices(self, limit: usize) -> Result<Vec<Vec<u8>>, NotPortable> {
         let (mut history, mut cells) = self.record.into_parts();
+        // Take the singletons' dots out of the history, or an earlier slice would count as deleting them.
         let single: Vec<Cell> = cells.extract_if(.., |cell| is_single(cell.kind)).collect();
         let mut last = History::default();
         for version in single.iter().flat_map(|cell| &cell.versions) {
             history.subtract([version.dot]);
             last.insert_dot(version.dot);
         }
+        // Give each version a cell of its own, so that each cell belongs to one period.
         let mut siblings = Vec::new();
         for cell in &mut cells {
             for version in cell.versions.drain(1..) {
@@ -245,6 +247,7 @@ impl SavedValue {
                 .peek()
                 .and_then(|next| next.first())
                 .map_or(Hlc(u64::MAX), time_of);
+            // The part of the history in `from..next`.
             let mut period = History::default();
             for (actor, all) in history
                 .iter()
@@ -268,6 +271,7 @@ impl SavedValue {
     }
 }
 
+/// The hybrid time of a cell's first version.
 fn time_of(cell: &Cell) -> Hlc {
     cell.versions
         .first()

@@ -3,6 +3,9 @@
 //! The coordinator (`server/snapshot.rs`) tells each node to pause writes, freeze the partitions whose seats it holds,
 //! and resume. It then reads those partitions. The pause and the frozen partitions have leases, so a coordinator that
 //! dies leaves nothing behind.
+//!
+//! The pause makes the frozen partitions of all nodes show one instant. No transaction is decided during it, and each
+//! node applies those that were decided before. So the snapshot has each transaction in all its partitions or in none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub(crate) struct Cursor {
     pub(crate) id: u64,
     /// The node that has frozen each partition.
     pub(crate) seats: Vec<NodeIndex>,
+    /// The partition that the next page comes from.
     pub(crate) next: PartitionId,
     pub(crate) used_ms: u64,
 }
@@ -113,6 +117,7 @@ impl ClusterSnapshots {
         id: u64,
         partition: PartitionId,
     ) -> Result<Answer, String> {
+        // The partition leaves the map while it is read, so that no disk read holds the lock.
         let all = &self.open;
         let frozen = match all.lock().get_mut(&id) {
             Some(open) if open.is_cancelled => return Err(OVER_DISK_LIMIT.to_owned()),

@@ -27,37 +27,37 @@ const LOG_INTERVAL_MS: u64 = 3_600_000;
 
 /// A ring buffer of an address's last failures. `next` is the oldest slot, and a time of 0 marks an empty one.
 #[derive(Debug, Default)]
-struct Tries {
+struct Failures {
     at_ms: [u64; TRIES],
     /// The hashes of the passwords.
-    what: [u64; TRIES],
+    hashes: [u64; TRIES],
     next: usize,
     /// When the address was last logged, or 0.
     logged_ms: u64,
 }
 
-impl Tries {
+impl Failures {
     fn may_try(&self, now: WallMs) -> bool {
         let oldest = self.at_ms.get(self.next).copied().unwrap_or_default();
         // A wall clock that stepped back locks nobody out.
         oldest == 0 || oldest > now.0 || now.0 - oldest >= WINDOW_MS
     }
 
-    fn knows(&self, what: u64) -> bool {
-        let mut tries = self.at_ms.iter().zip(&self.what);
-        tries.any(|(at, known)| *at > 0 && *known == what)
+    fn contains(&self, hash: u64) -> bool {
+        let mut tries = self.at_ms.iter().zip(&self.hashes);
+        tries.any(|(at, known)| *at > 0 && *known == hash)
     }
 
-    fn note(&mut self, what: u64, now: WallMs) {
+    fn record(&mut self, hash: u64, now: WallMs) {
         let oldest = self.at_ms.get_mut(self.next);
-        if let Some((at, known)) = oldest.zip(self.what.get_mut(self.next)) {
-            (*at, *known) = (now.0, what);
+        if let Some((at, known)) = oldest.zip(self.hashes.get_mut(self.next)) {
+            (*at, *known) = (now.0, hash);
         }
         self.next = (self.next + 1) % TRIES;
     }
 
     /// Whether a log warning is due. If so, restarts the interval.
-    fn is_named(&mut self, now: WallMs) -> bool {
+    fn take_warning(&mut self, now: WallMs) -> bool {
         let is_due = self.logged_ms == 0 || now.0.saturating_sub(self.logged_ms) >= LOG_INTERVAL_MS;
         if is_due {
             self.logged_ms = now.0;
@@ -75,7 +75,7 @@ impl Tries {
 /// The recent AUTH failures of each address.
 #[derive(Debug, Default)]
 pub struct Guesses {
-    addresses: Mutex<BTreeMap<IpAddr, Tries>>,
+    addresses: Mutex<BTreeMap<IpAddr, Failures>>,
     /// A random key for the password hash, so that clients cannot construct collisions.
     key: OnceLock<u128>,
 }
@@ -84,7 +84,7 @@ impl Guesses {
     /// Records a failed attempt. Returns false if it exceeds the limit.
     pub fn failed(&self, from: IpAddr, password: &[u8], now: WallMs) -> bool {
         let key = self.key.get_or_init(rng::random_u128).to_le_bytes();
-        let what = SipHasher13::new_with_key(&key).hash(password);
+        let hash = SipHasher13::new_with_key(&key).hash(password);
         let mut all = self.addresses.lock();
         if all.len() >= ADDRESSES && !all.contains_key(&from) {
             all.retain(|_, tries| !tries.is_quiet(now));
@@ -93,17 +93,17 @@ impl Guesses {
             }
         }
         let tries = all.entry(from).or_default();
-        if tries.knows(what) {
+        if tries.contains(hash) {
             return true;
         }
-        let judged = tries.may_try(now);
-        if judged {
-            tries.note(what, now);
-        } else if tries.is_named(now) {
+        let is_allowed = tries.may_try(now);
+        if is_allowed {
+            tries.record(hash, now);
+        } else if tries.take_warning(now) {
             tracing::warn!(%from, "more than ten wrong passwords per second; rejecting AUTH without checking the \
                 password");
         }
-        judged
+        is_allowed
     }
 
     /// Whether an attempt from this address may be checked now.
@@ -132,8 +132,8 @@ mod tests {
             assert!(guesses.failed(one, b"old", WallMs(now)) && guesses.may_try(one, WallMs(now)));
         }
         // A repeated password is still recognized after the limit is reached.
-        let judged = (0..100).filter(|n| guesses.guess(one, 6_000, *n)).count();
-        assert_eq!(judged, 10, "the first was a second ago");
+        let is_allowed = (0..100).filter(|n| guesses.guess(one, 6_000, *n)).count();
+        assert_eq!(is_allowed, 10, "the first was a second ago");
         assert!(!guesses.may_try(one, WallMs(6_000)));
         assert!(guesses.guess(one, 6_000, 9) && !guesses.guess(one, 6_000, 99));
     }
@@ -142,10 +142,10 @@ mod tests {
     fn each_address_gets_ten_attempts_per_second() {
         let guesses = Guesses::default();
         let (one, other) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
-        let judged = (0..100)
+        let is_allowed = (0..100)
             .filter(|number| guesses.guess(one, 5_000, *number))
             .count();
-        assert_eq!(judged, 10);
+        assert_eq!(is_allowed, 10);
         assert!(!guesses.may_try(one, WallMs(5_999)) && guesses.may_try(one, WallMs(6_000)));
         assert!(guesses.guess(other, 5_000, 0));
     }
@@ -155,15 +155,15 @@ mod tests {
     fn the_limit_applies_to_a_sliding_window() {
         let guesses = Guesses::default();
         let one = IpAddr::from([127, 0, 0, 1]);
-        let judged: Vec<u64> = (5_000..12_345)
+        let is_allowed: Vec<u64> = (5_000..12_345)
             .step_by(7)
             .filter(|at| guesses.guess(one, *at, *at))
             .collect();
-        for tries in judged.windows(TRIES + 1) {
+        for tries in is_allowed.windows(TRIES + 1) {
             assert!(tries[TRIES] - tries[0] >= 1_000, "{tries:?}");
         }
         assert!(
-            judged.len() >= 70,
+            is_allowed.len() >= 70,
             "a guesser is slowed down, not locked out"
         );
     }

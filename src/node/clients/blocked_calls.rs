@@ -6,6 +6,9 @@
 //!
 //! Invariant: a call takes effect once. A commit [claims](BlockedCall::claim) it before its first step, and the
 //! connection neither runs nor ends the call until that claim has ended.
+//!
+//! In XREAD, the ID `$` means the stream's last entry at the time of the call. It must be *resolved* to an ID once, or
+//! each later run would skip what has arrived in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,9 +59,12 @@ pub(crate) enum Service {
     Resolved(OwnedArgv),
 }
 
+/// Who may act on a call. `Claimed` and `Withdrawn` exclude each other, and both can return to `Waiting`.
 #[derive(Debug)]
 enum Stage {
+    /// A commit may claim it, or its connection may withdraw it.
     Waiting,
+    /// A commit has run it, and its outcome is not known yet.
     Claimed,
     /// The connection runs the command outside a transaction, or has stopped waiting.
     Withdrawn,
@@ -92,6 +98,7 @@ pub(crate) struct BlockedCall {
     /// Its position in the order of arrival. It is above 0.
     pub(crate) number: u64,
     state: Mutex<State>,
+    /// Notified whenever a [`Claim`] ends.
     unclaimed: Notify,
 }
 
@@ -158,6 +165,7 @@ impl BlockedCall {
 
     async fn when_unclaimed<T>(&self, act: impl FnOnce(&mut Stage) -> T) -> T {
         loop {
+            // Subscribe before checking, so that the end of a claim is not missed.
             let unclaimed = self.unclaimed.notified();
             {
                 let mut state = self.state.lock();
@@ -206,6 +214,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let mut state = self.call.state.lock();
+        // The run that resolved `$` has not committed, so its IDs are void.
         if matches!(self.service, Some(Service::Resolved(_))) {
             state.words = None;
         }

@@ -44,13 +44,13 @@ pub(crate) async fn yield_to_subscribers(node: &Node, channels: &BTreeSet<Text>)
 
 /// Channels or patterns, and the time until which they count.
 #[derive(Debug)]
-struct Names {
+struct LeasedNames {
     names: BTreeSet<Text>,
     until_ms: u64,
 }
 
 /// Whether a subscription to one of `names`, as a channel or as a pattern, gets a message of these channels.
-fn hears(names: &BTreeSet<Text>, channels: &BTreeSet<Text>) -> bool {
+fn matches_any(names: &BTreeSet<Text>, channels: &BTreeSet<Text>) -> bool {
     let mut patterns = names
         .iter()
         .filter(|it| it.iter().any(|byte| b"*?[\\".contains(byte)));
@@ -60,12 +60,14 @@ fn hears(names: &BTreeSet<Text>, channels: &BTreeSet<Text>) -> bool {
 
 #[derive(Debug, Default)]
 struct State {
-    pins: BTreeMap<u64, Names>,
+    /// The pinned channels, by [`ChannelPin::number`].
+    pins: BTreeMap<u64, LeasedNames>,
     last_pin: u64,
     /// The subscriptions that clients wait to change, by client ID.
-    waiters: BTreeMap<u64, Names>,
+    waiters: BTreeMap<u64, LeasedNames>,
 }
 
+/// The pins of this node, and the clients that wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelPins(Arc<Mutex<State>>);
 
@@ -117,15 +119,16 @@ impl ChannelPins {
     fn has_waiter(&self, channels: &BTreeSet<Text>, now_ms: u64) -> bool {
         let state = self.0.lock();
         let mut waiters = state.waiters.values();
-        waiters.any(|it| now_ms < it.until_ms && hears(&it.names, channels))
+        waiters.any(|it| now_ms < it.until_ms && matches_any(&it.names, channels))
     }
 
+    /// Pins these channels, without waiting. Call [`yield_to_subscribers`] first.
     pub(crate) fn pin(&self, names: BTreeSet<Text>, now_ms: u64) -> ChannelPin {
         let mut state = self.0.lock();
         state.waiters.retain(|_, it| now_ms < it.until_ms);
         state.last_pin += 1;
         let (number, until_ms) = (state.last_pin, now_ms + PIN_MAX_MS);
-        state.pins.insert(number, Names { names, until_ms });
+        state.pins.insert(number, LeasedNames { names, until_ms });
         ChannelPin {
             state: Arc::clone(&self.0),
             number,
@@ -144,10 +147,12 @@ impl ChannelPins {
         if state
             .pins
             .values()
-            .any(|it| now_ms < it.until_ms && hears(&names, &it.names))
+            .any(|it| now_ms < it.until_ms && matches_any(&names, &it.names))
         {
             let until_ms = now_ms + WAITER_LEASE_MS;
-            state.waiters.insert(client, Names { names, until_ms });
+            state
+                .waiters
+                .insert(client, LeasedNames { names, until_ms });
             return None;
         }
         state.waiters.remove(&client);

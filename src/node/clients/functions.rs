@@ -48,6 +48,7 @@ pub(crate) const FLAGS: [&str; 5] = [
 pub(crate) struct Function {
     pub(crate) name: String,
     pub(crate) description: Option<Vec<u8>>,
+    /// Bit `i` stands for `FLAGS[i]`.
     pub(crate) flags: u8,
 }
 
@@ -74,9 +75,11 @@ pub(crate) struct Callable {
 /// The names are in lower case.
 pub(crate) type CallableByName = BTreeMap<Vec<u8>, Arc<Callable>>;
 
+/// This node's view of the libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Functions {
     state: Mutex<State>,
+    /// Derived from `state.libraries` and replaced under that lock, so that FCALL takes no lock.
     callable: ArcSwap<CallableByName>,
 }
 

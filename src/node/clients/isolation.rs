@@ -101,25 +101,24 @@ pub(crate) enum Fault {
 /// The fault for which this client's failed requests close its connection, if there is one.
 #[inline]
 pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault> {
-    if !node.steering.isolation.closes.load(Relaxed) {
+    let isolation = &node.steering.isolation;
+    if !isolation.closes.load(Relaxed) {
         return None;
     }
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-    let fault = match node.steering.isolation.fault(rerouted_ms, node.mono_ms())? {
+    let fault = match isolation.fault(rerouted_ms, node.mono_ms())? {
         // The routing table is newer than the last observation.
         Fault::Failover if is_cut_off(&node.routing()) => Fault::Own,
         fault => fault,
     };
-    node.steering
-        .isolation
-        .closes_silently(client)
-        .then_some(fault)
+    isolation.closes_silently(client).then_some(fault)
 }
 
 /// Whether this node has stalled or been cut off at or after this time of its monotonic clock.
 pub(crate) fn has_failed_since(node: &Node, since_ms: u64) -> bool {
-    node.steering.isolation.own_fault_ms.load(Relaxed) >= since_ms
-        || node.steering.isolation.has_stalled(node.mono_ms())
+    let isolation = &node.steering.isolation;
+    isolation.own_fault_ms.load(Relaxed) >= since_ms
+        || isolation.has_stalled(node.mono_ms())
         || is_cut_off(&node.routing())
 }
 
@@ -137,6 +136,7 @@ pub(crate) struct Isolation {
     is_lasting: AtomicBool,
     /// A copy of `client.when_cut_off = "close"`, which is cheaper to read.
     closes: AtomicBool,
+    /// When [`watch_isolation`] last ran. All times here are in [`Node::mono_ms`].
     observed_ms: AtomicU64,
     /// When the node was last found cut off or stalled. Its start counts too.
     own_fault_ms: AtomicU64,
@@ -194,6 +194,7 @@ impl Isolation {
             .or(is_recent.then_some(began_ms))
     }
 
+    /// The last observation, if the node has since stalled for long enough to end the client lease.
     fn long_stall_began_ms(&self, now_ms: u64) -> Option<u64> {
         let observed_ms = self.observed_ms.load(Relaxed);
         (now_ms >= observed_ms + LAPSE_US / 1_000).then_some(observed_ms)
@@ -234,7 +235,7 @@ impl Isolation {
             && (hosts.len() == HOSTS_MAX || hosts.contains(&canonical(client.peer.ip())))
     }
 
-    /// Returns true once for each time that the node is cut off, when the grace period ends.
+    /// Records one periodic observation. Returns true once for each cut, when its grace period ends.
     fn observe(&self, is_cut_off: bool, now_ms: u64) -> bool {
         if let Some(began_ms) = self.long_stall_began_ms(now_ms) {
             self.outage_began_ms.store(began_ms, Relaxed);
@@ -264,10 +265,11 @@ impl Isolation {
 /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
 /// Publishers go with them, or an application's request to catch up would be lost here.
 pub(crate) fn watch_isolation(node: &Node) {
+    let isolation = &node.steering.isolation;
     let closes = node.config.load().client.closes_when_cut_off;
-    node.steering.isolation.closes.store(closes, Relaxed);
+    isolation.closes.store(closes, Relaxed);
     let is_cut_off = is_cut_off(&node.routing());
-    let begins_to_last = node.steering.isolation.observe(is_cut_off, node.mono_ms());
+    let begins_to_last = isolation.observe(is_cut_off, node.mono_ms());
     ClientLease(node).watch(closes);
     if !begins_to_last {
         return;
@@ -276,7 +278,7 @@ pub(crate) fn watch_isolation(node: &Node) {
         tracing::warn!("cut off from the other members; closing the clients that need them");
     }
     for client in node.clients.all() {
-        let can_move = client.is_cluster_client || node.steering.isolation.disconnects(&client);
+        let can_move = client.is_cluster_client || isolation.disconnects(&client);
         let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
         if can_move && (waits || Bus(node).is_publisher(client.id)) {
             client.kill();

@@ -2,6 +2,10 @@
 //!
 //! It exists only on a cluster with `client.when_cut_off = "close"`. Whatever starts or retries a client's request asks
 //! [`ClientLease::covers`] first.
+//!
+//! After a stall or a cut, the balancer may have moved its clients elsewhere, so what they left here must not run. Each
+//! connection belongs to one *generation* of the lease, and such a fault begins the next. A *quarantine* follows the
+//! fault: connections that are accepted in it may have been abandoned too, and get no generation.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -2,6 +2,11 @@
 //!
 //! One lock covers numbering, delivery and closing, so subscribers get messages in the order that the inbox decides.
 //! A node without peers delivers its messages directly.
+//!
+//! - The *backlog* keeps this node's recent messages, for peers that have missed them.
+//! - The *inbox* delivers the messages of all nodes in order. If it cannot fill a gap, it closes the subscribers.
+//! - The *registration* tells the peers that this node publishes, so that they can judge what its silence hides.
+//! - A *debt* is a write that may still become visible without its messages. Subscribers then close once more.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -30,6 +35,7 @@ struct State {
     registration: Registration,
 }
 
+/// The state behind [`Bus`]. Take `debt` before `state`, if both are needed.
 #[derive(Debug)]
 pub(crate) struct MessageBus {
     state: Mutex<State>,
@@ -138,6 +144,7 @@ impl Bus<'_> {
                 push: None,
             });
         }
+        // Peers of an older release cannot read the backlog.
         let older = peers.filter(|it| it.linked && !has_backlog(it));
         let older = older.map(|it| it.id).collect();
         let message = Message {
@@ -233,7 +240,7 @@ impl Bus<'_> {
         }
     }
 
-    /// The same before a transaction that may have messages. Returns false if this node must register first.
+    /// Renews the registration before a transaction that may publish. Returns false if the node must register first.
     pub(crate) fn begin_transaction(self, client: u64) -> bool {
         self.registration_quorum(&self.0.routing()) == 0
             || self.with(|State { registration, .. }, now_us, _| {
@@ -256,7 +263,7 @@ impl Bus<'_> {
         self.with(|state, _, _| state.registration.retain_clients(is_connected));
     }
 
-    /// Closes them again once such a write may have become visible. Call it periodically.
+    /// Closes the subscribers again once a write in doubt may have become visible. Call it periodically.
     pub(crate) fn settle_debt(self) {
         let (node, mut debt) = (self.0, self.0.messages.debt.lock());
         let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);

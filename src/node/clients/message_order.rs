@@ -2,6 +2,9 @@
 //!
 //! A transaction takes effect when it runs under its locks, but its connection publishes only after the commit. So the
 //! commit keeps a *place* in this queue, and later messages wait for it. While the queue is empty, a message needs none.
+//!
+//! Commits are ordered by the number of their [`ChannelPin`]. One commit may hold the requests of several connections,
+//! its *jobs*, and each of those gets a place of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +25,7 @@ pub(crate) fn has_total_order(node: &Node) -> bool {
         && !is_planted(Wrong::MessagesOvertakeCommit)
 }
 
+/// The sort key of a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     /// The number of a pin.
@@ -33,9 +37,11 @@ struct Position {
 /// The places, each with the task that waits for the earlier ones.
 type Queue = Arc<Mutex<BTreeMap<Position, Option<Waker>>>>;
 
+/// The queue of one node.
 #[derive(Debug, Default)]
 pub(crate) struct MessageOrder {
     queue: Queue,
+    /// The next value of `Position::job`.
     jobs: AtomicU64,
     publishing: Mutex<()>,
 }
@@ -47,6 +53,7 @@ impl MessageOrder {
 
     /// Makes the messages of later pins wait, until the jobs of this commit have their turns.
     pub(crate) fn reserve(&self, pin: &ChannelPin) -> Place {
+        // It sorts after the commit's own jobs, so it does not hold them up.
         self.insert(pin, u64::MAX)
     }
 
@@ -95,6 +102,7 @@ pub(crate) struct PublishTurn {
 }
 
 impl PublishTurn {
+    /// Waits until this place is the first.
     pub(crate) async fn wait(&self) {
         let Place { queue, position } = &*self.place;
         std::future::poll_fn(|context| {

@@ -41,6 +41,7 @@ fn is_reachable(routing: &RoutingTable, id: NodeId) -> bool {
 enum Seat {
     Here,
     Elsewhere,
+    /// The last seat is gone, and no successor has taken over yet.
     Vacant,
     /// This node cannot know, or clients spread.
     Unknown,
@@ -87,6 +88,7 @@ pub(crate) fn is_candidate(node: &Node) -> bool {
 #[derive(Debug)]
 struct State {
     seat: Seat,
+    /// When `seat` last changed.
     since_ms: u64,
     /// The generation of the client lease in which a load balancer has last sent its clients here.
     chosen_in: Option<u64>,

@@ -17,7 +17,7 @@ const EVAL_SCRIPTS_MAX: usize = 500;
 /// The cached scripts of a node.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    known: RwLock<CachedScripts>,
+    cache: RwLock<CachedScripts>,
     flushes: AtomicU64,
     running: AtomicUsize,
     pub(crate) traits: TraitCache,
@@ -26,25 +26,25 @@ pub struct Scripts {
 #[derive(Debug, Default)]
 struct CachedScripts {
     texts: BTreeMap<Name, Arc<[u8]>>,
-    /// The scripts cached by EVAL, oldest first.
-    passing: VecDeque<Name>,
+    /// The names in `texts` that only EVAL has cached, oldest first.
+    evictable: VecDeque<Name>,
 }
 
 impl Scripts {
     /// The text of a script.
     pub fn get(&self, name: &Name) -> Option<Arc<[u8]>> {
-        self.known.read().texts.get(name).cloned()
+        self.cache.read().texts.get(name).cloned()
     }
 
     pub(crate) fn contains(&self, name: &Name) -> bool {
-        self.known.read().texts.contains_key(name)
+        self.cache.read().texts.contains_key(name)
     }
 
     /// Remembers a script until SCRIPT FLUSH.
     pub fn load(&self, name: Name, text: &[u8]) {
-        let known = &mut *self.known.write();
-        known.passing.retain(|passing| *passing != name);
-        known.texts.entry(name).or_insert_with(|| text.into());
+        let cache = &mut *self.cache.write();
+        cache.evictable.retain(|it| *it != name);
+        cache.texts.entry(name).or_insert_with(|| text.into());
     }
 
     /// Caches a script from EVAL, which may be evicted later.
@@ -52,20 +52,20 @@ impl Scripts {
         if self.contains(&name) {
             return;
         }
-        let known = &mut *self.known.write();
-        if known.texts.insert(name, text.into()).is_none() {
-            known.passing.push_back(name);
+        let cache = &mut *self.cache.write();
+        if cache.texts.insert(name, text.into()).is_none() {
+            cache.evictable.push_back(name);
         }
-        if known.passing.len() > EVAL_SCRIPTS_MAX
-            && let Some(oldest) = known.passing.pop_front()
+        if cache.evictable.len() > EVAL_SCRIPTS_MAX
+            && let Some(oldest) = cache.evictable.pop_front()
         {
-            known.texts.remove(&oldest);
+            cache.texts.remove(&oldest);
         }
     }
 
     /// SCRIPT FLUSH.
     pub fn flush(&self) {
-        *self.known.write() = CachedScripts::default();
+        *self.cache.write() = CachedScripts::default();
         self.flushes.fetch_add(1, Relaxed);
     }
 
@@ -91,9 +91,9 @@ impl Scripts {
 
     /// The number of cached scripts, and their size in bytes.
     pub fn size(&self) -> (usize, usize) {
-        let known = self.known.read();
-        let bytes = known.texts.values().map(|text| text.len() + 40);
-        (known.texts.len(), bytes.sum())
+        let cache = self.cache.read();
+        let bytes = cache.texts.values().map(|text| text.len() + 40);
+        (cache.texts.len(), bytes.sum())
     }
 }
 

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use crate::datatypes::stream::Id;
 use crate::record::stream::{Entry, EntryKey};
 
-/// They take under 1 MB.
+/// The most blocks remembered. They take under 1 MB.
 const BLOCKS_MAX: usize = 4_096;
 
 /// The first entries of one of Redis's listpacks, as far as they decide where it ends.

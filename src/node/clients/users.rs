@@ -181,6 +181,7 @@ impl Users {
             return self.default.set_user(user);
         }
         let mut accounts = self.accounts.lock();
+        // A user that was deleted and created again gets a new account, so that its old connections close.
         match (accounts.get(name), current.zip(history.incarnation())) {
             (Some(account), Some((user, incarnation))) if account.incarnation == incarnation => {
                 account.set_user(user);
@@ -267,6 +268,7 @@ impl UserEdit<'_> {
     ) -> Result<Option<u64>, String> {
         let (node, none) = (self.node, History::default());
         let mut facts: usize = self.histories.values().map(History::writers).sum();
+        // Check all changes before the first takes effect.
         let mut versions = Vec::new();
         for (name, user) in changes {
             let history = self.histories.get(&name).unwrap_or(&none);

@@ -3,6 +3,9 @@
 //! The *version* of a strong prefix is a hash of the facts of that prefix and of all longer ones, with their stamps.
 //! One more fact lists the active versions. So a policy that was removed or overridden in between, even on a node that
 //! was cut off, is pending again.
+//!
+//! A policy is *pending* until the ordinary writes from before it have reached the disks of all owners. One node, the
+//! *leader*, gets there by giving each member one task after another.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,6 +74,7 @@ struct Assignment {
 #[derive(Debug, Default)]
 pub(crate) struct Activation {
     by_prefix: Mutex<BTreeMap<Bytes, Status>>,
+    /// Whether `by_prefix` has an inactive entry, for readers that take no lock.
     is_pending: AtomicBool,
     assignment: Mutex<Assignment>,
 }
@@ -132,11 +136,13 @@ impl Activation {
         task.filter(|_| !is_done && self.is_pending())
     }
 
+    /// Marks a task as done, unless another has replaced it.
     pub(crate) fn finish(&self, task: Task) {
         let mut current = self.assignment.lock();
         current.is_done |= current.task == Some(task);
     }
 
+    /// Takes on a task. Repeating the current one, or `None`, keeps its progress.
     fn assign(&self, task: Option<Task>) -> Assignment {
         let mut current = self.assignment.lock();
         if task.is_some() && current.task != task {

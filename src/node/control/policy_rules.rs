@@ -9,7 +9,8 @@ use crate::node::{Node, Policies, Policy};
 use crate::ring::Layout;
 use crate::types::{PartitionId, Printable, Writes};
 
-fn problem(policy: &Policy, config: &Config) -> Option<String> {
+/// Why a policy does not fit the settings, by the rules for policies in the configuration file.
+fn contradiction(policy: &Policy, config: &Config) -> Option<String> {
     let Policy {
         r,
         w,
@@ -36,13 +37,14 @@ fn zones(routing: &RoutingTable) -> BTreeSet<&str> {
     members.map(|it| it.zone.as_str()).collect()
 }
 
-fn no_owner(zone: &str) -> String {
+fn no_owner_error(zone: &str) -> String {
     format!(
         "ERR WRITES LOCAL needs an owner of every key in each zone, but some keys have none in zone '{zone}'; \
          raise cluster.n"
     )
 }
 
+/// Checks that every partition has an owner in this zone.
 fn require_owner(routing: &RoutingTable, zone: &str) -> Result<(), String> {
     let has_owner = |route: &Route| {
         route
@@ -53,7 +55,7 @@ fn require_owner(routing: &RoutingTable, zone: &str) -> Result<(), String> {
     if routing.routes.iter().all(has_owner) {
         Ok(())
     } else {
-        Err(no_owner(zone))
+        Err(no_owner_error(zone))
     }
 }
 
@@ -77,7 +79,7 @@ pub(crate) struct PolicyRules {
 impl PolicyRules {
     /// Checks a new policy against the settings and the layout.
     pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), String> {
-        if let Some(problem) = problem(policy, &self.config) {
+        if let Some(problem) = contradiction(policy, &self.config) {
             return Err(format!("ERR {problem}"));
         }
         if policy.writes != Some(Writes::Local) {
@@ -149,7 +151,9 @@ impl PolicyRules {
     pub(crate) fn check_settings(&self, next: &Config) -> Result<(), String> {
         let (policies, before) = (&self.policies, &self.config);
         for (prefix, policy) in policies.iter() {
-            if let (None, Some(problem)) = (problem(policy, before), problem(policy, next)) {
+            if let (None, Some(problem)) =
+                (contradiction(policy, before), contradiction(policy, next))
+            {
                 let prefix = Printable::new(prefix);
                 return Err(format!(
                     "ERR CONFIG SET failed - policy '{prefix}': {problem}"
@@ -182,6 +186,6 @@ impl PolicyRules {
         zones
             .into_iter()
             .find(lacks_owner)
-            .map_or(Ok(()), |zone| Err(no_owner(zone)))
+            .map_or(Ok(()), |zone| Err(no_owner_error(zone)))
     }
 }

@@ -55,6 +55,7 @@ pub struct Transfers {
     report: Mutex<Option<(Report, u64)>>,
     held: Mutex<Option<Held>>,
     running: Mutex<BTreeMap<(PartitionId, NodeId), Running>>,
+    /// Whether `running` has an entry. While it has none, a received record takes no lock.
     is_running: AtomicBool,
     /// Bytes received by all transfers since the start.
     pub bytes: AtomicU64,
@@ -91,14 +92,13 @@ impl Transfers {
         }
     }
 
-    /// Records the end of a transfer, and queues its result `how` for the rebalance state machine.
-    pub fn ended(&self, transfer: (PartitionId, NodeId), how: Input) {
-        let (partition, with) = transfer;
+    /// Records the end of a transfer, and queues its result `result` for the rebalance state machine.
+    pub fn ended(&self, transfer: (PartitionId, NodeId), result: Input) {
         let mut running = self.running.lock();
-        running.remove(&(partition, with));
+        running.remove(&transfer);
         self.is_running.store(!running.is_empty(), Relaxed);
         drop(running);
-        self.ended.lock().push(how);
+        self.ended.lock().push(result);
     }
 
     /// The running transfers.

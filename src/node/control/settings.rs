@@ -10,6 +10,8 @@
 //!
 //! A setting's fact has the setting's name, and the text that CONFIG GET shows. A policy's fact is named `policy/`
 //! followed by the prefix.
+//!
+//! Each queued change gets a *ticket*, an increasing number. A command waits for its ticket before it replies.
 
 use std::collections::BTreeSet;
 use std::str::from_utf8;
@@ -114,7 +116,7 @@ impl Facts {
         self.enqueue_both(facts, Vec::new())
     }
 
-    /// Like [`Self::enqueue`].
+    /// Like [`Self::enqueue`], for changes that bring their own time.
     pub(crate) fn enqueue_stamped(&self, stamped: Vec<StampedUpdate>) -> Option<u64> {
         self.enqueue_both(Vec::new(), stamped)
     }

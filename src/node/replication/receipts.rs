@@ -39,6 +39,7 @@ pub(crate) struct Group {
     pub(crate) last: u64,
     /// The layout by which the peer routed it.
     pub(crate) layout: u64,
+    /// What this node's copy of the writes proves.
     pub(crate) holding: Holding,
     pub(crate) receipts: Vec<u8>,
     /// For each operation: the database (1 byte), the key's length (7) and the key.
@@ -72,14 +73,16 @@ impl Group {
 /// The latest groups of one incoming connection.
 #[derive(Debug)]
 pub(crate) struct Inbox {
+    /// The peer, and the actor that identifies its process.
     peer: (NodeId, Actor),
     opened_us: u64,
     closed_us: Option<u64>,
     /// The peer closed the connection, and this node has read all of it.
     pub(crate) is_read_to_end: bool,
     groups: VecDeque<Group>,
-    /// How many of the last groups are not acknowledged.
+    /// How many of the last groups are not acknowledged. It never exceeds `groups.len()`.
     unacknowledged: usize,
+    /// The sum of [`Group::bytes`] over `groups`.
     bytes: usize,
 }
 
@@ -127,6 +130,7 @@ impl Inbox {
         }
     }
 
+    /// Records the end of the connection. Groups that were never acknowledged cannot become clean.
     pub(crate) fn close(&mut self, now_us: u64) {
         self.closed_us = Some(now_us);
         self.acknowledge(0, true, |_| {});
@@ -147,12 +151,14 @@ impl Inbox {
 #[derive(Debug, Default)]
 struct Early {
     replies: BTreeMap<RequestId, Box<[u8]>>,
+    /// The order of arrival, for eviction. It may name replies that have been taken.
     order: VecDeque<RequestId>,
 }
 
 /// All inboxes of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
+    /// The newest first. Take this lock before that of an inbox.
     inboxes: Mutex<Vec<Arc<Mutex<Inbox>>>>,
     /// The numbers that identify this node's outgoing links in request IDs.
     origins: Mutex<BTreeSet<u64>>,
@@ -262,6 +268,7 @@ impl Receipts {
         let (mut keys, mut found, mut previous) = (BTreeSet::new(), BTreeSet::new(), None);
         self.search(&ids, |group, receipt| {
             found.insert(receipt.id);
+            // The receipts of a group are visited in a row, so this lists its keys only once.
             let this = Some(std::ptr::from_ref(group));
             if std::mem::replace(&mut previous, this) != this {
                 keys.extend(group.keys());

@@ -20,11 +20,12 @@ impl Locked<'_> {
         let partition = self.partition(place.partition);
         match partition.look(self.database, place.token, key) {
             Residency::Cold | Residency::Loading => None,
-            _ => self.mint_resident(place, key, sent).ok(),
+            _ => self.restamp_resident(place, key, sent).ok(),
         }
     }
 
-    fn mint_resident(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Result<bool, Refusal> {
+    /// Returns whether it has written a new version.
+    fn restamp_resident(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Result<bool, Refusal> {
         if self.keyspace.policies.load().of(key).conflict == Conflict::Siblings {
             return Ok(false);
         }
@@ -36,7 +37,7 @@ impl Locked<'_> {
         // An increment is added to its siblings, so it cannot be hidden.
         let value = mine.max_by_key(|version| version.dot.hlc);
         let value = value.filter(|version| version.counts.run.is_none());
-        let (Some(first), Some(bytes)) = (
+        let (Some(sent_dot), Some(bytes)) = (
             value.map(|version| version.dot),
             self.record_bytes_at(place, key),
         ) else {
@@ -49,14 +50,14 @@ impl Locked<'_> {
         let mut record = record::decode(bytes)?;
         let mut live = record.cells().iter().flat_map(|cell| &cell.versions);
         // EXPIRE keeps its value's original timestamp, so it is not restamped.
-        if !live.any(|version| version.dot == first && version.stamp == first.hlc) {
+        if !live.any(|version| version.dot == sent_dot && version.stamp == sent_dot.hlc) {
             return Ok(false);
         }
         let mint = self.mint_for(place, key, record.history());
-        if !record.remint_own(first, mint) {
+        if !record.remint_own(sent_dot, mint) {
             return Ok(false);
         }
-        Trimmer::at(self, place).trim(&mut record, &[first]);
+        Trimmer::at(self, place).trim(&mut record, &[sent_dot]);
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(true)
     }

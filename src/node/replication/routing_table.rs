@@ -1,4 +1,4 @@
-//! `RoutingTable`: the routing table.
+//! The routing table, which tells a worker where each read and write goes.
 //!
 //! It lists the known nodes and their reachability, and each partition's owners, seat and write targets. It is an
 //! immutable snapshot that is replaced on every change. A worker uses one table for a whole pipeline batch.

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a write that an owner lacks is on a link, in a hint or in a missed list. A restart loses the links, so
 //! every partition is then *unverified* until anti-entropy has compared it with that owner.
+//!
+//! A [`Pair`] is a partition together with one of its other owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -48,6 +50,7 @@ impl LinkGauge {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lag {
     pub(crate) zone: String,
+    /// The age of the oldest write that the zone has not confirmed.
     pub(crate) age_ms: u64,
     pub(crate) bytes: u64,
     /// This node has restarted, and has not compared all its data with the zone since.
@@ -59,6 +62,7 @@ pub(crate) struct Lag {
 pub(crate) struct ZoneLag {
     /// This process has seen a node of another zone. Until then, nothing is measured.
     is_measured: AtomicBool,
+    /// A routing table with a layout has been adopted.
     has_routing: AtomicBool,
     links: Mutex<Vec<(NodeIndex, Arc<LinkGauge>)>>,
     /// For each unverified pair, whether a sync of all its differences is running.
@@ -130,6 +134,7 @@ impl ZoneLag {
         }
     }
 
+    /// Creates the gauge of a worker's new link to a peer.
     pub(crate) fn register(&self, to: NodeIndex) -> Arc<LinkGauge> {
         let gauge = Arc::<LinkGauge>::default();
         self.links.lock().push((to, Arc::clone(&gauge)));

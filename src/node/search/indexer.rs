@@ -2,6 +2,11 @@
 //!
 //! It reads a key and then updates its rows, and does nothing else in between. Marks, resets, deadlines and walks all
 //! pass through it in that way, so an older state of a key never replaces a newer one.
+//!
+//! - A *row* is what an index holds for one key.
+//! - A *mark* says that a write has changed a key, and a *reset* that a partition was emptied ([`marks`]).
+//! - A *deadline* is the time at which a row changes without a write, because something in it expires.
+//! - A *walk* lists a partition's keys for an index that lacks them ([`walk`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -80,6 +85,7 @@ impl Indexer {
         }
     }
 
+    /// Does a bounded amount of each kind of work in turn, and sleeps when there is none.
     pub(super) async fn run(mut self) {
         loop {
             self.roster.follow_definitions();
@@ -102,6 +108,7 @@ impl Indexer {
         }
     }
 
+    /// Sleeps until a key is marked, a deadline passes or the next tick is due.
     async fn rest(&self) {
         let search = &self.node.search;
         if search.indexes.load().is_empty() {
@@ -187,6 +194,7 @@ impl Indexer {
         for partition in seats {
             self.apply_changes(partition).await;
         }
+        // Continue after the last partition served, so that none starves.
         let served = replicas.partition_point(|it| *it <= self.last_replica);
         replicas.rotate_left(served);
         let mut keys = 0;
@@ -201,7 +209,7 @@ impl Indexer {
         has_marks
     }
 
-    /// Returns the number of changed keys.
+    /// Indexes a partition's marked keys, and returns their number.
     async fn apply_changes(&mut self, partition: PartitionId) -> usize {
         let backlog = Arc::clone(&self.node.search.backlog);
         let changes = marks::take(&self.node.keyspace, &backlog, partition);
@@ -219,6 +227,7 @@ impl Indexer {
         count
     }
 
+    /// Removes a partition's rows. The walk is rewound first, so that no query takes the partition for complete.
     fn reset(&self, partition: PartitionId) {
         for index in &self.roster.active {
             index.rewind_walk(partition, Token(0));

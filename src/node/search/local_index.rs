@@ -2,6 +2,9 @@
 //!
 //! The indexer records that a partition is incomplete before it removes rows that should be there. So a query that finds
 //! its partitions complete while it holds the rows' lock sees all of them.
+//!
+//! A partition is *complete* once the indexer's [walk](super::walk) has listed all its keys. An index that does not fit
+//! into memory is *discarded*: it keeps its definition but has no rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use crate::node::keyspace::lazy_free::free;
 use crate::search::{Index, Partitions, Schema};
 use crate::types::{PartitionId, Token, WallMs};
 
+/// One index. The atomics copy figures of `rows`, for readers that must not wait for its lock.
 #[derive(Debug)]
 pub(super) struct LocalIndex {
     pub(super) schema: Arc<Schema>,
@@ -31,6 +35,7 @@ pub(super) struct LocalIndex {
 struct State {
     /// For each partition, the token at which its walk continues. `None` once it has ended.
     walks: Vec<Option<Token>>,
+    /// The number of `Some` entries in `walks`.
     unfinished: usize,
     /// The partitions whose walk has failed, and has not advanced since.
     unreadable: BTreeSet<PartitionId>,
@@ -71,6 +76,7 @@ impl LocalIndex {
         self.rows.read()
     }
 
+    /// Changes the rows under the write lock, and updates the copies of their figures.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Index) -> T) -> T {
         let rows = &mut *self.rows.write();
         let result = change(rows);

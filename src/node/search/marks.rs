@@ -23,6 +23,7 @@ pub(super) struct Prefixes(Vec<Box<[u8]>>);
 
 impl Prefixes {
     pub(super) fn covers(&self, key: &[u8]) -> bool {
+        // No prefix begins with another, so only the last one that sorts before the key can match.
         let end = self.0.partition_point(|prefix| **prefix <= *key);
         let last = self.0.get(end.wrapping_sub(1));
         last.is_some_and(|prefix| key.starts_with(prefix))
@@ -141,6 +142,7 @@ impl Marks {
         self.is_reset || self.keys.contains(key)
     }
 
+    /// Counts a mark that is about to be added. Only the first one needs to wake the indexer.
     fn count(&self) {
         self.backlog
             .counters(self.partition)
@@ -182,6 +184,7 @@ pub(super) fn with_marks<T>(
     partition.space_mut(DATABASE).marks.as_deref_mut().map(act)
 }
 
+/// Takes a partition's marks. The counter is read under the same lock, so it counts exactly those.
 pub(super) fn take(keyspace: &Keyspace, backlog: &Backlog, id: PartitionId) -> Changes {
     let mut partition = keyspace.lock(id);
     let marks = partition.space_mut(DATABASE).marks.as_deref_mut();

@@ -33,6 +33,7 @@ pub(super) struct KeyCopy {
     pub(super) content: Content,
 }
 
+/// What a key means to the indexes. A *document* is a hash or a JSON value.
 #[derive(Debug)]
 pub(super) enum Content {
     /// Only a write could make the key a document.
@@ -163,7 +164,7 @@ impl Reader {
         unreadable.into_iter().collect()
     }
 
-    /// The cold keys stay at the front of the queue.
+    /// Copies a batch of the keys that are in memory. The cold keys stay at the front of the queue.
     fn read_resident(
         &mut self,
         queue: &mut VecDeque<Box<[u8]>>,
@@ -206,36 +207,37 @@ impl Reader {
         {
             return None;
         }
-        Some(content(&mut keys, key, &fields, wants_json).unwrap_or(Content::Unreadable))
+        Some(read_content(&mut keys, key, &fields, wants_json).unwrap_or(Content::Unreadable))
     }
 }
 
-fn content(
+/// Copies these hash fields of a loaded key or, if `wants_json`, its JSON text.
+fn read_content(
     keys: &mut Locked<'_>,
     key: &[u8],
     fields: &BTreeSet<&[u8]>,
     wants_json: bool,
 ) -> Result<Content, Refusal> {
     let place = keys.place(key);
-    let mut outlook = Outlook::new(place.partition, keys.now);
+    let mut summary = RecordSummary::new(place.partition, keys.now);
     let mut body = None;
     if let Some(collection) = keys.collection_at(place, key) {
-        body = outlook.add_collection(keys, &collection, fields);
+        body = summary.add_collection(keys, &collection, fields);
     } else if let Some(bytes) = keys.record_bytes_at(place, key) {
         if let Peek::Simple(version) = record::peek(bytes)? {
-            outlook.add_only_version(version);
+            summary.add_only_version(version);
         } else if let Some(plain) = record::plain(bytes)? {
-            outlook.add_only_version(plain.version);
+            summary.add_only_version(plain.version);
         } else {
-            outlook.add_strings(record::decode(bytes)?.cells());
+            summary.add_strings(record::decode(bytes)?.cells());
         }
     }
-    let has_json = outlook.has_json && wants_json;
+    let has_json = summary.has_json && wants_json;
     if has_json && body.is_none() {
         body = shown_document(keys, key)?;
     }
-    Ok(if has_json || outlook.has_hash {
-        Content::Relevant(outlook.state, body)
+    Ok(if has_json || summary.has_hash {
+        Content::Relevant(summary.state, body)
     } else {
         Content::Irrelevant
     })
@@ -261,14 +263,14 @@ fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Ref
 }
 
 /// Collects which documents a key's record holds, visible or not, and when a read of it will next change.
-struct Outlook {
+struct RecordSummary {
     now: WallMs,
     state: KeyState,
     has_json: bool,
     has_hash: bool,
 }
 
-impl Outlook {
+impl RecordSummary {
     fn new(partition: PartitionId, now: WallMs) -> Self {
         let state = KeyState {
             partition,
@@ -284,6 +286,7 @@ impl Outlook {
         }
     }
 
+    /// Keeps the earliest future deadline. `ends_key`: the whole key expires then.
     fn add_deadline(&mut self, time: Option<WallMs>, ends_key: bool) {
         if let Some(time) = time.filter(|it| *it > self.now)
             && self.state.deadline.is_none_or(|it| time < it.time)

@@ -1,15 +1,17 @@
 //! Estimates what a discarded index would take now, so that it is built again only when it may fit.
 //!
-//! A few of its rows stand for all. The estimate falls as their keys shrink, expire or are deleted.
+//! A sample of its rows, the *witnesses*, stands for all. The estimate falls as their keys shrink, expire or are
+//! deleted.
 
 use super::local_index::LocalIndex;
 use super::reader::{Content, KeyCopy, Reader};
 use crate::search::{SampledRow, Schema, Shortage};
 use crate::types::Hlc;
 
-/// With so many, the estimate is within about a tenth.
+/// The size of the sample. With it, the estimate is within about a tenth.
 const WITNESSES: usize = 64;
 
+/// What is kept of a discarded index.
 pub(super) struct Remains {
     /// What the index took when it was discarded.
     bytes: u64,
@@ -20,7 +22,7 @@ pub(super) struct Remains {
 struct Witness {
     /// Its state is that of the last measurement.
     row: SampledRow,
-    /// How many of the witnesses it is.
+    /// How many times the sample has picked this row.
     weight: usize,
     size_now: usize,
 }
@@ -46,7 +48,7 @@ pub(super) enum Estimate {
     Bytes(u64),
     /// The obstacle has not changed, or cannot be read.
     Blocked,
-    /// Its row was built in vain.
+    /// The obstacle's row was built again, and still has no room.
     Failed,
 }
 

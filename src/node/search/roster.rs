@@ -1,4 +1,8 @@
 //! Which indexes this node holds. It follows the definitions, discards what [`capacity`] names, and brings that back.
+//!
+//! An index is first `Building`, and `Built` once it has all keys. Under memory pressure it is `Discarded` and loses
+//! its rows. When they may fit again it is `Returning`, and the next pass starts a new build. Only the indexer calls
+//! this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,6 +160,7 @@ impl Roster {
         self.node.indexes().publish_usage(self.usage());
     }
 
+    /// The index to discard next, if the memory limit calls for one.
     fn victim(&self) -> Option<SchemaHash> {
         let usage = Some(self.usage()).filter(|it| it.excess() > 0)?;
         let claims: Vec<_> = self.entries.values().map(|it| self.claim(it)).collect();
@@ -163,9 +168,11 @@ impl Roster {
         self.entries.keys().nth(position).copied()
     }
 
+    /// Describes an index for the choice of a victim.
     fn claim(&self, entry: &Entry) -> Claim {
         let (index, bytes) = (&entry.index, entry.index.memory_bytes());
         let stamp = index.latest_definition(&self.node);
+        // An index that is only rebuilt after a restart has clients, so it does not rank as new.
         let is_inherited = entry.failures == 0
             && self
                 .node

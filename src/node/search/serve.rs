@@ -2,6 +2,10 @@
 //!
 //! For each partition it first checks its authority, and only then reads the counter of marks. So the rows that it waits
 //! for include all that it had at a time when it was the seat.
+//!
+//! A *promise* is the latest seat epoch that this owner has accepted. With the promises, the query's coordinator can
+//! tell whether a seat that has searched was already replaced. A *mark* is a write that waits for the
+//! [indexer](super::marks).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -81,6 +85,7 @@ enum Grant {
     },
 }
 
+/// The search of this node's share of the partitions.
 struct PartialSearch {
     node: Arc<Node>,
     task: Task,
@@ -105,6 +110,7 @@ impl PartialSearch {
         self.node.clock.now().saturating_duration_since(self.began) >= Duration::from_millis(ms)
     }
 
+    /// Waits up to `task.wait_ms` for the authority and the rows of all partitions, and then searches.
     async fn run(mut self) -> Report {
         let node = Arc::clone(&self.node);
         let (high, low) = self.task.schema;
@@ -174,7 +180,7 @@ impl PartialSearch {
         ready
     }
 
-    /// `None`: a partition has been reset or has moved away meanwhile.
+    /// Runs the query on the `ready` partitions. `None`: one has been reset or has moved away meanwhile.
     fn search(&self, index: &LocalIndex, ready: &[(PartitionId, Epoch)]) -> Option<Findings> {
         let ids = || ready.iter().map(|(partition, _)| *partition);
         let partitions: Partitions = ids().collect();
@@ -242,6 +248,7 @@ impl PartialSearch {
     }
 }
 
+/// Whether this node has the role in a partition that the query requires.
 fn check_authority(
     node: &Node,
     routing: &RoutingTable,

@@ -31,6 +31,7 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
         .min(ROUND_KEYS);
     let (ranking, mut ranked) = (Ranking::new(node), BTreeMap::new());
     for (index, count) in indexes.values().zip(counts) {
+        // Sample each index in proportion to its rows.
         let share = (SAMPLES_MIN.max(SAMPLES * wanted) * count).div_ceil(rows) as usize;
         let sample: Vec<_> = {
             let index = index.read();

@@ -134,12 +134,11 @@ fn shared_prefix<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
         are_several |= key != first;
     }
     let colon = first
-        .get(..shared)?
+        .split_at(shared)
+        .0
         .iter()
         .rposition(|byte| *byte == b':')?;
-    first
-        .get(..colon)
-        .filter(|prefix| are_several && !prefix.is_empty())
+    Some(first.split_at(colon).0).filter(|prefix| are_several && !prefix.is_empty())
 }
 
 #[cfg(test)]

@@ -119,6 +119,7 @@ impl Headroom<'_> {
     }
 }
 
+/// Checks for room for `copies` of a value of `bytes`, and reserves its `missing` bytes in `buffer`.
 #[cold]
 fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Result<(), String> {
     let needed = bytes as u64 * copies;
@@ -231,6 +232,7 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
         });
         of_ulimit.or_else(|| check(needed, used_bytes(resident), machine_memory()))
     };
+    // A purge is slow, so it runs only before a refusal.
     check_all()?;
     purge();
     check_all()
@@ -290,6 +292,7 @@ pub(in crate::node) fn wait_for_room(bytes: usize) {
     }
 }
 
+/// Grows a reply's buffer to `capacity`. Returns false if the process has no room for that.
 fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     /// Workers take turns, so that each sees the memory that the others have taken.
     static TURN: Mutex<Option<Refused>> = Mutex::new(None);

@@ -149,6 +149,7 @@ pub fn cpu_seconds() -> (f64, f64) {
             .unwrap_or(0.0)
     };
     let hertz = rustix::param::clock_ticks_per_second() as f64;
+    // These are `stime` and `utime` in proc(5).
     (ticks(13) / hertz, ticks(12) / hertz)
 }
 

@@ -20,6 +20,7 @@ const STALL_MS: u64 = 5_000;
 /// The least time between two log lines on one obstacle. A node at a limit can cross it many times a second.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
+/// What clients notice of an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// The node stores no writes, and hands over its seats.
@@ -40,6 +41,7 @@ pub(crate) struct Obstacle {
     holds: fn(&Node) -> bool,
 }
 
+/// All obstacles, the worst first.
 pub(crate) const OBSTACLES: &[Obstacle] = &[
     Obstacle {
         name: "log_failed",
@@ -120,6 +122,7 @@ fn admits(node: &Node, admission: Admission) -> bool {
     engine.is_some_and(|it| it.disk_limit.is(admission))
 }
 
+/// What the node remembers between two checks of [`OBSTACLES`].
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
     /// The memory engine's last periodic eviction could not make room.

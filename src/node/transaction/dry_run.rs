@@ -243,7 +243,7 @@ fn actors_of(keys: &Locked<'_>, writes: &[Write]) -> Vec<(u64, Actor)> {
         return (0..).zip(table.entries().iter().copied()).collect();
     }
     let records = writes.iter().filter_map(record_of);
-    let used: BTreeSet<ActorIndex> = records.flat_map(|it| portable::named(&it)).collect();
+    let used: BTreeSet<ActorIndex> = records.flat_map(|it| portable::actors_in(&it)).collect();
     let table = keyspace.actors.read();
     used.into_iter()
         .filter_map(|index| Some((u64::from(index.0), table.actor(index)?)))

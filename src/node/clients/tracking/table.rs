@@ -1,4 +1,7 @@
 //! The tracking clients of this node, with their keys and prefixes. As in Redis, a key's database plays no part.
+//!
+//! In the default mode, a client gets one invalidation for a key that it has read, and the table then forgets the pair.
+//! In BCAST mode, it gets one for every change under its prefixes. With NOLOOP, it gets none for its own writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -93,9 +96,11 @@ pub(crate) struct Counts {
 #[derive(Debug, Default)]
 pub(super) struct Table {
     clients: BTreeMap<u64, Client>,
+    /// The keys that clients in the default mode have read. No list of readers is empty.
     keys: BTreeMap<Box<[u8]>, Readers>,
     /// The total length of the reader lists in `keys`.
     items: usize,
+    /// The BCAST clients of each prefix.
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// 0: no limit.
     max_keys: usize,
@@ -170,6 +175,7 @@ impl Table {
         self.has_read_groups || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
 
+    /// Records that the client `id` has read a key.
     pub(super) fn remember(&mut self, id: u64, key: &[u8]) {
         let Some(readers) = self.keys.get_mut(key) else {
             self.keys.insert(key.into(), Readers::from_slice(&[id]));

@@ -21,10 +21,10 @@ impl Partition {
         !self.complete || self.spaces().any(|(_, space)| !space.table.is_empty())
     }
 
-    /// Moves all data into `gone`, and drops the floor.
-    fn empty(&mut self, last: Hlc, has_tree: bool, gone: &mut Emptied) {
+    /// Moves all data into `emptied`, and drops the floor.
+    fn empty(&mut self, last: Hlc, has_tree: bool, emptied: &mut Emptied) {
         for (_, space) in self.spaces_mut() {
-            gone.add(space.empty());
+            emptied.add(space.empty());
         }
         // A later write's history must not cover the dropped dots, or it would supersede them. If this incarnation
         // wrote nothing here, none of them are its own.
@@ -40,16 +40,16 @@ impl Partition {
 }
 
 impl Keyspace {
-    /// Releases a partition if it has data and `may` returns true. `may` runs under the lock, because the node may just
-    /// have accepted a write that it must keep. After a log error, nothing is dropped.
+    /// Releases a partition if it has data and `is_allowed` returns true. That runs under the lock, because the node
+    /// may just have accepted a write that it must keep. After a log error, nothing is dropped.
     pub fn let_go(
         &self,
         id: PartitionId,
         durable: Option<&DiskEngine>,
-        may: impl FnOnce() -> bool,
+        is_allowed: impl FnOnce() -> bool,
     ) -> Result<bool, LogError> {
         let mut partition = self.lock(id);
-        if !partition.is_used() || !may() {
+        if !partition.is_used() || !is_allowed() {
             return Ok(false);
         }
         let logging = self.floors.logging.lock();
@@ -57,12 +57,16 @@ impl Keyspace {
             durable.log_given_up(id)?;
         }
         self.resets.fetch_add(1, Ordering::Release);
-        let mut gone = Emptied::of(self);
-        partition.empty(self.clock.last(), durable.is_some(), &mut gone);
+        let mut emptied = Emptied::of(self);
+        partition.empty(self.clock.last(), durable.is_some(), &mut emptied);
         self.floors.lose();
         drop((logging, partition));
-        tracing::debug!(partition = id.0, keys = gone.keys(), "released a partition");
-        gone.dispose();
+        tracing::debug!(
+            partition = id.0,
+            keys = emptied.keys(),
+            "released a partition"
+        );
+        emptied.dispose();
         Ok(true)
     }
 }
@@ -80,17 +84,17 @@ mod tests {
         }
         let keyspace = std::sync::Arc::clone(&fixture.keyspace);
         let last = keyspace.clock.last();
-        let mut gone = Emptied::of(&keyspace);
+        let mut emptied = Emptied::of(&keyspace);
         for id in keyspace.partition_ids() {
             let mut partition = keyspace.lock(id);
             assert!(partition.is_used());
-            partition.empty(last, true, &mut gone);
+            partition.empty(last, true, &mut emptied);
             assert!(!partition.is_used() && partition.given_up.is_some());
             assert_eq!(partition.last_dropped, Some(last));
         }
         // The entries are visited only now, without a lock.
-        assert!(gone.keys() == 100 && keyspace.sums.table_bytes.load(Ordering::Relaxed) > 0);
-        gone.dispose();
+        assert!(emptied.keys() == 100 && keyspace.sums.table_bytes.load(Ordering::Relaxed) > 0);
+        emptied.dispose();
         assert_eq!(keyspace.sums.table_bytes.load(Ordering::Relaxed), 0);
         assert_eq!(fixture.count(), 0);
     }

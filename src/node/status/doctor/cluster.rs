@@ -1,4 +1,7 @@
 //! The doctor's checks of other nodes and of the layout.
+//!
+//! Each check is a pure function that adds a finding for what it detects in the [`Facts`]. The [`catalog`] has the
+//! severity and the advice.
 
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
@@ -17,6 +20,7 @@ const LATE_MS: u64 = 60_000;
 /// Fewer tombstones, about ten megabytes, are not worth reporting.
 const MANY_DEAD: u64 = 100_000;
 
+/// Partitions with no reachable owner, or with fewer than a quorum.
 pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
     let silent = facts.others.iter().filter(|other| !other.reachable);
     let silent: Vec<String> = silent.map(|other| other.name.clone()).collect();
@@ -44,7 +48,7 @@ pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
 }
 
 /// Nodes that are unreachable, refuse connections, have clock skew or are drained.
-pub(super) fn others(facts: &Facts, found: &mut Findings) {
+pub(super) fn peers(facts: &Facts, found: &mut Findings) {
     skew(&facts.node, facts.ahead_ms, found);
     for other in &facts.others {
         let name = &other.name;
@@ -58,7 +62,7 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
                 "{name} has not answered for {}; {} holds {} for it.",
                 span(other.since_ms.max(1_000)),
                 facts.node,
-                owed(other)
+                describe_backlog(other)
             );
             found.add(catalog::SILENT, name, what);
         }
@@ -82,8 +86,8 @@ pub(super) fn others(facts: &Facts, found: &mut Findings) {
 fn skew(name: &str, ahead_ms: i64, found: &mut Findings) {
     if ahead_ms.unsigned_abs() > SKEW_MS {
         let by = ahead_ms.unsigned_abs() as f64 / 1_000.0;
-        let where_to = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        let what = format!("The clock of {name} is {by:.1} s {where_to} the cluster's time.");
+        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let what = format!("The clock of {name} is {by:.1} s {direction} the cluster's time.");
         found.add(catalog::SKEW, name, what);
     }
 }
@@ -96,7 +100,7 @@ pub(super) fn far_ahead(name: &str, found: &mut Findings) {
 }
 
 /// Describes the hints and missed keys that this node holds for a peer.
-fn owed(other: &Other) -> String {
+fn describe_backlog(other: &Other) -> String {
     let (hints, missed) = (counted(other.hints, "hint"), other.missed);
     let noun = if missed == 1 {
         "key or partition"
@@ -131,7 +135,7 @@ pub(super) fn degraded(facts: &Facts, found: &mut Findings) {
 }
 
 /// Hints near their size limit, and overdue handoff.
-pub(super) fn kept(facts: &Facts, found: &mut Findings) {
+pub(super) fn hints(facts: &Facts, found: &mut Findings) {
     let (kept, most) = facts.hint_bytes;
     if kept > most / 2 {
         let what = format!("Hints use {} of {} on this node.", size(kept), size(most));
@@ -147,7 +151,7 @@ pub(super) fn kept(facts: &Facts, found: &mut Findings) {
                 other.name,
                 span(other.since_ms),
                 facts.node,
-                owed(other)
+                describe_backlog(other)
             );
             found.add(catalog::HINTS_LATE, &other.name, what);
         }
@@ -155,7 +159,7 @@ pub(super) fn kept(facts: &Facts, found: &mut Findings) {
 }
 
 /// Tombstones that accumulate while a member is unreachable.
-pub(super) fn remembered(facts: &Facts, found: &mut Findings) {
+pub(super) fn tombstones(facts: &Facts, found: &mut Findings) {
     let away = |other: &&Other| !other.reachable && other.since_ms >= LATE_MS;
     let away: Vec<String> = facts
         .others
@@ -188,7 +192,7 @@ pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
 }
 
 /// A stalled layout change, and the nodes that it waits for.
-pub(super) fn change(facts: &Facts, found: &mut Findings) {
+pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
     if let Some((waiting, nodes)) = &facts.held {
         let (waiting, silent) = (all(waiting), all(nodes));
         let what = format!(
@@ -228,9 +232,9 @@ pub(super) fn layouts(facts: &Facts, found: &mut Findings) {
     for other in facts.others.iter().filter(|other| other.reachable) {
         let (theirs, ours) = (other.layout, facts.layout);
         if theirs != 0 && theirs != ours && other.differs_ms >= LATE_MS {
-            let (name, for_) = (&other.name, span(other.differs_ms));
+            let (name, duration) = (&other.name, span(other.differs_ms));
             let what = format!(
-                "{name} uses layout {theirs} and {} uses layout {ours}; they have differed for {for_}.",
+                "{name} uses layout {theirs} and {} uses layout {ours}; they have differed for {duration}.",
                 facts.node
             );
             found.add(catalog::LAYOUTS_DIFFER, name, what);
@@ -238,7 +242,7 @@ pub(super) fn layouts(facts: &Facts, found: &mut Findings) {
     }
 }
 
-pub(super) fn wholeness(facts: &Facts, found: &mut Findings) {
+pub(super) fn lost_data(facts: &Facts, found: &mut Findings) {
     let (lacking, owned) = (facts.ring.lacking, facts.ring.owned);
     if lacking > 0 {
         let what = format!(

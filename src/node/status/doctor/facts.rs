@@ -235,7 +235,7 @@ impl Facts {
                 .filter_map(|it| Some((name(it), it.condition.impairment?)))
                 .collect(),
             relayed: reachable()
-                .filter_map(|it| Some((name(it), named(&routing, &it.condition.via?))))
+                .filter_map(|it| Some((name(it), name_of_id(&routing, &it.condition.via?))))
                 .collect(),
             second_clusters: node.others.clusters.recent(node.mono_ms()),
             orphaned_intents: (
@@ -261,8 +261,9 @@ impl Facts {
             hint_bytes: (hints.bytes, HintLimits::default().max_bytes),
             change: change(node, &routing),
             held: node.transfers.held().map(|held| {
-                let named = |ids: &[NodeId]| ids.iter().map(|id| named(&routing, id)).collect();
-                (named(&held.waiting), named(&held.silent))
+                let names =
+                    |ids: &[NodeId]| ids.iter().map(|id| name_of_id(&routing, id)).collect();
+                (names(&held.waiting), names(&held.silent))
             }),
             joins: me.is_some_and(|me| me.linked) || node.config.load().cluster.auto_join,
             storage: storage(node, now),
@@ -285,7 +286,7 @@ fn name(known: &NodeInfo) -> String {
     }
 }
 
-fn named(routing: &RoutingTable, id: &NodeId) -> String {
+fn name_of_id(routing: &RoutingTable, id: &NodeId) -> String {
     let known = routing.nodes.iter().find(|known| known.id == *id);
     known.map_or_else(|| id.to_string(), name)
 }
@@ -296,7 +297,7 @@ fn failing_jobs(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<String>
         let (scope, streak) = job.failing?;
         let peer = scope
             .peer
-            .map(|it| format!(" with {}", named(routing, &it)));
+            .map(|it| format!(" with {}", name_of_id(routing, &it)));
         let partition = scope.partition.map(|it| format!(" on partition {}", it.0));
         let ago = |at: WallMs| format!("{} ago", span(now.0.saturating_sub(at.0)));
         Some(format!(
@@ -392,9 +393,9 @@ fn change(node: &Node, routing: &RoutingTable) -> Option<Change> {
         waits_for: report
             .waits_for
             .iter()
-            .map(|id| named(routing, id))
+            .map(|id| name_of_id(routing, id))
             .collect(),
-        silent: silent.map(|id| named(routing, id)).collect(),
+        silent: silent.map(|id| name_of_id(routing, id)).collect(),
         still_ms,
         moves: node.transfers.running(node.mono_ms()).len() as u64,
     })

@@ -1,4 +1,7 @@
 //! The doctor's checks of this machine: commit log, disk, memory, system limits and credentials.
+//!
+//! Each check is a pure function that adds a finding for what it detects in the [`Facts`]. The [`catalog`] has the
+//! severity and the advice.
 
 use super::words::{size, span};
 use super::{Facts, Findings, catalog};
@@ -41,7 +44,7 @@ pub(super) fn disk(facts: &Facts, found: &mut Findings) {
     }
 }
 
-pub(super) fn applier(facts: &Facts, found: &mut Findings) {
+pub(super) fn flush_lag(facts: &Facts, found: &mut Findings) {
     let Some(storage) = &facts.storage else {
         return;
     };
@@ -61,7 +64,7 @@ pub(super) fn applier(facts: &Facts, found: &mut Findings) {
     found.add(catalog::BEHIND, &facts.node, what);
 }
 
-pub(super) fn reads(facts: &Facts, found: &mut Findings) {
+pub(super) fn failed_reads(facts: &Facts, found: &mut Findings) {
     let failed = facts.storage.as_ref().map_or(0, |it| it.unreadable);
     if failed > 0 {
         let what = format!(

@@ -3,8 +3,8 @@
 //! `facts` gathers the inputs. The checks are pure functions of them, so a test can trigger each finding. A healthy
 //! cluster has no findings.
 //!
-//! A new check needs its inputs in [`Facts`], an entry in the catalog, a function in `CHECKS`, a test, and a section in
-//! `docs/troubleshooting.md`.
+//! A new check needs its inputs in [`Facts`], an entry in the catalog, a function in `OWN_CHECKS` or
+//! `CLUSTER_CHECKS`, a test, and a section in `docs/troubleshooting.md`.
 
 mod catalog;
 mod cluster;
@@ -105,8 +105,8 @@ const OWN_CHECKS: &[Check] = &[
     machine::log,
     machine::disk,
     machine::obstacles,
-    machine::applier,
-    machine::reads,
+    machine::flush_lag,
+    machine::failed_reads,
     machine::jobs,
     machine::redis_files,
     machine::memory,
@@ -119,14 +119,14 @@ const OWN_CHECKS: &[Check] = &[
 
 const CLUSTER_CHECKS: &[Check] = &[
     cluster::coverage,
-    cluster::others,
+    cluster::peers,
     cluster::degraded,
-    cluster::kept,
-    cluster::remembered,
+    cluster::hints,
+    cluster::tombstones,
     cluster::gc_paused,
-    cluster::change,
+    cluster::layout_change,
     cluster::layouts,
-    cluster::wholeness,
+    cluster::lost_data,
     cluster::replicas,
     cluster::partitions,
     sites::layout,

@@ -217,14 +217,14 @@ pub(in crate::node) fn open_with(
     );
     let cells = replay.cells;
     let needs_recount = std::mem::take(&mut replay.counts.needs_recount);
-    let begun = Start {
+    let start = Start {
         // A crash may have come between an ingestion and its metadata.
         stored_any: stored_any || cells,
         now,
         resumed: (at_start == ClockAtStart::Doubted)
             .then(|| ClockMark::at_end(replay.clock_mark, replay.ceiling, recovery.last_good_time)),
     };
-    let (keyspace, (counts, known), own_entries, ceiling) = begun.build_keyspace(&config, replay);
+    let (keyspace, (counts, known), own_entries, ceiling) = start.build_keyspace(&config, replay);
     // A FLUSHDB that is only in the log has left dead records in the tree.
     let sweep = sweep || keyspace.flushed.load().iter().any(|it| !it.is_empty());
     let sequence = log.position().sequence;
@@ -348,7 +348,7 @@ impl Start {
             actor.0 as usize + 1 == actors.len() || is_reused,
             "invariant 6: each run has a new actor"
         );
-        let minted = actors.actor(actor).unwrap_or(Actor(0));
+        let actor_id = actors.actor(actor).unwrap_or(Actor(0));
         let clock_from = self
             .resumed
             .map_or(ceiling.max(Hlc::from_wall(self.now)), |it| it.last);
@@ -368,7 +368,7 @@ impl Start {
         if let Some(ClockMark { passed, .. }) = self.resumed {
             keyspace.clock.begin_doubt((passed.0 > 0).then_some(passed));
         }
-        let mut entries = vec![(EntryKind::ACTOR, meta::encode_actor(actor, minted))];
+        let mut entries = vec![(EntryKind::ACTOR, meta::encode_actor(actor, actor_id))];
         entries.extend(ClockMark::now(&keyspace, next_ceiling, self.now).entries());
         entries.push((
             EntryKind::FLOORS,
