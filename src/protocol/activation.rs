@@ -172,10 +172,8 @@ impl Leader {
             self.round = None;
             return false;
         }
-        let (task, actors) = (
-            self.task(),
-            reports.values().map(|it| it.actor).collect::<Vec<_>>(),
-        );
+        let task = self.task();
+        let actors = reports.values().map(|it| it.actor).collect::<Vec<_>>();
         let current = self
             .round
             .as_ref()

@@ -37,10 +37,8 @@ impl Record {
         if !ours.iter().chain(theirs).any(has_expired) {
             return;
         }
-        let (here, there) = (
-            Side::new(history, floor),
-            Side::new(&self.history, Floor::NONE),
-        );
+        let here = Side::new(history, floor);
+        let there = Side::new(&self.history, Floor::NONE);
         let merge = StringMerge {
             ours,
             theirs,

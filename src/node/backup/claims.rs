@@ -105,7 +105,8 @@ impl Claims {
 
 /// A record whose history has exactly these dots. It must cover no others, which may still be live.
 fn record_covering(names: &BTreeSet<&GlobalDot>) -> Option<Vec<u8>> {
-    let (mut actors, mut past) = (ActorTable::default(), History::default());
+    let mut actors = ActorTable::default();
+    let mut past = History::default();
     for (actor, hlc) in names {
         past.insert_dot(Dot::new(actors.intern(*actor).0, *hlc));
     }

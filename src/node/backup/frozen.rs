@@ -116,7 +116,8 @@ impl Frozen {
             {
                 continue;
             }
-            let (space, budget) = (partition.space_mut(database), Arc::clone(&context.budget));
+            let space = partition.space_mut(database);
+            let budget = Arc::clone(&context.budget);
             let durable = node.durable.clone().filter(|_| !is_stale);
             let tree: Pairs = Box::new(std::iter::empty());
             spaces.push_back(FrozenSpace {

@@ -49,12 +49,15 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         actors: &[ActorIndex],
     ) -> Result<Restored, String> {
         debug_assert!(!self.keys.runs_on_copies(), "a merge into a copy is lost");
-        let (place, key, saved) = (self.place, self.key, self.localize(portable)?);
+        let place = self.place;
+        let key = self.key;
+        let saved = self.localize(portable)?;
         if self.would_expire_later_writes(&saved)? {
             return Ok(Restored::Known);
         }
         self.check_folds(&saved.record)?;
-        let (unchanged, before) = (self.why_unchanged(&saved), self.digest());
+        let unchanged = self.why_unchanged(&saved);
+        let before = self.digest();
         // Restored versions keep their dots, even if a sibling shadows them.
         self.keys.stage.set_exact(true);
         let absorbed = if self.is_addition(&saved.record) {
@@ -87,7 +90,8 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
             return Ok(Restored::Known);
         }
         self.check_folds(&saved.record)?;
-        let (unchanged, mut ours) = (self.why_unchanged(&saved), self.record()?);
+        let unchanged = self.why_unchanged(&saved);
+        let mut ours = self.record()?;
         let (keys, before) = (&*self.keys, ours.dots().collect::<Vec<_>>());
         let floor = keys.floor_at(self.place.partition);
         let left = keys
@@ -185,10 +189,8 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         if !theirs.is_counted() {
             return Ok(());
         }
-        let (floor, me) = (
-            self.keys.floor_at(self.place.partition),
-            self.keys.keyspace.actor(),
-        );
+        let floor = self.keys.floor_at(self.place.partition);
+        let me = self.keys.keyspace.actor();
         let is_native = |dot: Dot| dot.actor == me || floor.get(dot.actor).is_some();
         let check = |saved: &Cell, mut ours: Cell, history: &History| {
             if saved.has_run_hidden_by(&ours.versions, history, &*floor) {

@@ -82,7 +82,9 @@ impl<'n> Restorer<'n> {
         key: &[u8],
         saved: &[u8],
     ) -> Result<Restored, String> {
-        let (portable, mut actors, now) = (parse_portable(saved)?, ActorTable::default(), keys.now);
+        let portable = parse_portable(saved)?;
+        let mut actors = ActorTable::default();
+        let now = keys.now;
         self.check_capabilities(&portable)?;
         let record = portable
             .in_table(&mut actors)

@@ -47,8 +47,9 @@ impl SavedKey {
         if records.len() == 1 {
             return Ok(records.swap_remove(0).into_vec());
         }
-        let (mut actors, mut history, mut cells) =
-            (ActorTable::default(), History::default(), Vec::new());
+        let mut actors = ActorTable::default();
+        let mut history = History::default();
+        let mut cells = Vec::new();
         for piece in records {
             let (seen, more) = Portable::parse(&piece)?.in_table(&mut actors)?.into_parts();
             history.join(&seen);

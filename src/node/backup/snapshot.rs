@@ -123,7 +123,9 @@ impl ClusterSnapshots {
             Some(open) if open.is_cancelled => return Err(OVER_DISK_LIMIT.to_owned()),
             open => open.and_then(|open| open.partitions.remove(&partition)),
         };
-        let (mut frozen, mut pieces, mut bytes) = (frozen.ok_or(GONE)?, Vec::new(), 0);
+        let mut frozen = frozen.ok_or(GONE)?;
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some(piece) = frozen.next(keyspace, PAGE_BYTES)?
         {
@@ -234,7 +236,8 @@ impl<'n> SnapshotSteps<'n> {
 
     fn begin_pause(self, lease_ms: u64) -> Result<(), String> {
         // An undelivered hint for a reachable node may hold an acknowledged write that the seat lacks.
-        let (routing, kept) = (self.node.routing(), self.node.keyspace.handoff.kept());
+        let routing = self.node.routing();
+        let kept = self.node.keyspace.handoff.kept();
         let mut up = routing.nodes.iter().filter(|it| it.reachable && !it.gone);
         if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
             return Err(format!(

@@ -29,7 +29,8 @@ const YIELD_POLL: Duration = Duration::from_millis(1);
 
 /// Waits until no client wants to change its subscription to these channels. Returns whether it had to wait.
 pub(crate) async fn yield_to_subscribers(node: &Node, channels: &BTreeSet<Text>) -> bool {
-    let (limit_ms, mut has_waited) = (node.mono_ms() + YIELD_MAX_MS, false);
+    let limit_ms = node.mono_ms() + YIELD_MAX_MS;
+    let mut has_waited = false;
     while node
         .observers
         .channel_pins

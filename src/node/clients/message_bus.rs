@@ -188,7 +188,8 @@ impl Bus<'_> {
     /// keys are strong.
     pub(crate) fn report_unpublished<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
         // A strong write precedes every later read of its keys, so a subscriber that catches up finds it.
-        let (policies, mut keys) = (self.0.keyspace.policies.load(), keys.into_iter().peekable());
+        let policies = self.0.keyspace.policies.load();
+        let mut keys = keys.into_iter().peekable();
         let is_strong = keys.peek().is_some() && keys.all(|key| policies.is_strong(key));
         if is_strong
             && let Some(began_ms) = self.0.steering.isolation.outage_began_ms(self.0.mono_ms())

@@ -121,7 +121,8 @@ impl<'a> SlotMap<'a> {
     /// one slot of each primary comes first, and names no other node. The primary fills the places of its replicas,
     /// because redis-py expects the same number of them in all of a primary's ranges.
     pub(crate) fn ranges_by_role(self) -> Vec<SlotRange> {
-        let (mut leading, mut rest) = (Vec::<SlotRange>::new(), self.ranges());
+        let mut leading = Vec::<SlotRange>::new();
+        let mut rest = self.ranges();
         for range in &mut rest {
             let is_new = leading.iter().all(|seen| seen.primary != range.primary);
             if is_new {

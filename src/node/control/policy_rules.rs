@@ -116,14 +116,12 @@ impl PolicyRules {
             .iter()
             .find(is_absent)
             .map_or(Ok(()), |it| {
-                let (name, state) = (
-                    &it.name,
-                    if it.linked {
-                        "is unreachable"
-                    } else {
-                        "is not in the layout"
-                    },
-                );
+                let name = &it.name;
+                let state = if it.linked {
+                    "is unreachable"
+                } else {
+                    "is not in the layout"
+                };
                 Err(format!(
                     "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
                 ))
@@ -133,10 +131,8 @@ impl PolicyRules {
     /// A minority must not begin ordinary writes while the majority still reports the policy as active.
     fn require_majority(&self) -> Result<(), String> {
         let members = self.routing.nodes.iter().filter(|it| it.member && !it.gone);
-        let (all, up) = (
-            members.clone().count(),
-            members.filter(|it| it.reachable).count(),
-        );
+        let all = members.clone().count();
+        let up = members.filter(|it| it.reachable).count();
         if 2 * up > all {
             return Ok(());
         }

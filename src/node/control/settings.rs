@@ -285,7 +285,8 @@ impl Node {
         if !self.facts.is_compared.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let (config, policy_facts) = (self.config.load(), self.facts.policies.lock());
+        let config = self.config.load();
+        let policy_facts = self.facts.policies.lock();
         let strong = config.policies.iter().filter(|it| it.strong);
         strong
             .filter(|it| !policy_facts.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))

@@ -423,7 +423,9 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
         // whether its group has more entries, or has been destroyed.
         if group.is_some() || elements.is_some() || self.locked.request_header(key).is_pending() {
-            let (now, elements, mut next) = (self.locked.now, elements.unwrap_or(0), Vec::new());
+            let now = self.locked.now;
+            let elements = elements.unwrap_or(0);
+            let mut next = Vec::new();
             self.waiting()
                 .wake_first(key, kind, group.as_deref(), elements, now, &mut next);
             self.locked.stage.invited.append(&mut next);

@@ -260,10 +260,8 @@ impl<'k> Search<'k> {
 
 /// The [`idleness`] of a key. `None`: the policy does not evict it.
 fn rate(keyspace: &Keyspace, space: &Space, slot: &Slot, sampler: &mut Sampler) -> Option<u64> {
-    let (policy, now) = (
-        keyspace.eviction.policy(),
-        keyspace.use_clock.load(Ordering::Relaxed),
-    );
+    let policy = keyspace.eviction.policy();
+    let now = keyspace.use_clock.load(Ordering::Relaxed);
     let expiry = if policy.only_volatile() {
         Some(expiry_of(space, slot)?.0)
     } else {
@@ -366,7 +364,9 @@ fn drop_key(
     write_batch: &mut WriteBatch,
     key_ref: KeyRef<'_>,
 ) -> bool {
-    let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
+    let database = key_ref.database;
+    let token = key_ref.token;
+    let key = key_ref.key;
     let space = partition.space_mut(database);
     let found = space.table.get(token, key);
     if !found.is_some_and(|found| found.is(entry::COUNTED)) {

@@ -211,7 +211,9 @@ impl Locked<'_> {
         }
         let place = self.place(key);
         let (id, token) = (place.partition, place.token);
-        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let keyspace = self.keyspace;
+        let database = self.database;
+        let now = self.now;
         let prepared = LedgerView::of(keyspace, id, self.partition(id)).prepared_keys();
         if prepared.contains(&LockId { database, token }) {
             return false;
@@ -255,7 +257,8 @@ fn reap(
     }
     let mut encoded = Vec::new();
     record::encode(&decoded, &mut encoded);
-    let (before, was_dirty) = (found.bytes() as isize, found.is(entry::DIRTY));
+    let before = found.bytes() as isize;
+    let was_dirty = found.is(entry::DIRTY);
     found.set_record(encoded.len(), |bytes| bytes.copy_from_slice(&encoded));
     let is_gone = !decoded.has_value();
     let dirty = if write_batch.logged { entry::DIRTY } else { 0 };

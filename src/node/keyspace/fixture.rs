@@ -94,10 +94,8 @@ impl Fixture {
 
     /// Adds the batch's size changes to the keyspace's totals.
     pub(in crate::node) fn settle(&mut self) {
-        let (table, dirty) = (
-            &mut self.write_batch.table_bytes,
-            &mut self.write_batch.dirty_bytes,
-        );
+        let table = &mut self.write_batch.table_bytes;
+        let dirty = &mut self.write_batch.dirty_bytes;
         self.keyspace
             .add_sums(std::mem::take(table), std::mem::take(dirty));
     }

@@ -74,7 +74,8 @@ impl Ahead {
             .0
             .iter()
             .position(|copied| copied.original == original)?;
-        let (mut head, mut bytes) = (Vec::new(), self.0.swap_remove(found).bytes);
+        let mut head = Vec::new();
+        let mut bytes = self.0.swap_remove(found).bytes;
         plain.begin(&mut head);
         let from = HEADER_ROOM.checked_sub(head.len())?;
         bytes.get_mut(from..HEADER_ROOM)?.copy_from_slice(&head);

@@ -350,7 +350,9 @@ impl<'a> Locked<'a> {
         id: PartitionId,
     ) -> (&mut Partition, &mut WriteBatch, impl FnOnce() -> Hlc) {
         let index = self.guard_index(id);
-        let (keyspace, now, pinned) = (self.keyspace, self.now, self.pinned.as_mut());
+        let keyspace = self.keyspace;
+        let now = self.now;
+        let pinned = self.pinned.as_mut();
         let clock = move || tick(keyspace, now, pinned);
         #[allow(clippy::indexing_slicing, reason = "found just above")]
         (&mut self.guards[index].1, self.stage, clock)

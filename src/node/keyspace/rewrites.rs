@@ -62,7 +62,9 @@ impl Locked<'_> {
             set_alias(self, key, shown);
             return shown;
         }
-        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let keyspace = self.keyspace;
+        let database = self.database;
+        let now = self.now;
         let note = Note {
             seat_losses: keyspace.seat_losses.load(Relaxed),
             ticket: ticket(self, key, exact)
@@ -120,11 +122,9 @@ fn alias(locked: &mut Locked<'_>, key: &[u8]) -> Option<Alias> {
 }
 
 fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
-    let (exact, place, database) = (
-        locked.exact_fingerprint(key),
-        locked.place(key),
-        locked.database,
-    );
+    let exact = locked.exact_fingerprint(key);
+    let place = locked.place(key);
+    let database = locked.database;
     let space = locked.partition_mut(place.partition).space_mut(database);
     let (aliases, token) = (&mut space.watches.0, place.token);
     aliases.retain(|alias| alias.token != token);

@@ -226,11 +226,9 @@ impl Scanner<'_, '_> {
     /// is read, so a key that moves between them is not missed.
     fn read_page(&mut self, query: &RangeQuery<'_>) -> Stretch {
         let (select, id, from) = (query.select, query.id, query.from);
-        let (database, now, keyspace) = (
-            self.locked.database,
-            self.locked.now,
-            self.locked.keyspace(),
-        );
+        let database = self.locked.database;
+        let now = self.locked.now;
+        let keyspace = self.locked.keyspace();
         let durable = self.durable;
         let (mut resident, mut end, complete, mut looked) =
             self.locked.with_partition(id, |partition| {
@@ -281,11 +279,9 @@ impl Scanner<'_, '_> {
 
     fn sampled_key(&mut self, sampler: &mut Sampler) -> Option<Vec<u8>> {
         const TRIES: usize = 100;
-        let (database, now, keyspace) = (
-            self.locked.database,
-            self.locked.now,
-            self.locked.keyspace(),
-        );
+        let database = self.locked.database;
+        let now = self.locked.now;
+        let keyspace = self.locked.keyspace();
         let partitions = usize::from(self.locked.keyspace().partition_count());
         for _ in 0..TRIES {
             let id = PartitionId(sampler.below(partitions) as u16);

@@ -100,7 +100,8 @@ impl<'l> SyncView<'l, '_> {
     /// The part of [`Self::heard`] that a sync must send: the key's own history, and the part of the floor that covers
     /// its versions and the time before them. Peers learn the rest of the floor much later.
     pub(crate) fn news(&self, place: Place, key: &[u8]) -> History {
-        let (ours, floor) = (self.cells(place, key), self.0.floor_at(place.partition));
+        let ours = self.cells(place, key);
+        let floor = self.0.floor_at(place.partition);
         let mut news = ours.context(&floor);
         news.join_floor(&ours.before(&floor));
         news

@@ -265,7 +265,9 @@ impl Receipts {
     /// All keys written by the groups that contain these requests. Returns `None` if a receipt is no longer stored.
     pub(crate) fn keys_of(&self, ids: &[RequestId]) -> Option<BTreeSet<(Database, Box<[u8]>)>> {
         let ids: BTreeSet<RequestId> = ids.iter().copied().collect();
-        let (mut keys, mut found, mut previous) = (BTreeSet::new(), BTreeSet::new(), None);
+        let mut keys = BTreeSet::new();
+        let mut found = BTreeSet::new();
+        let mut previous = None;
         self.search(&ids, |group, receipt| {
             found.insert(receipt.id);
             // The receipts of a group are visited in a row, so this lists its keys only once.

@@ -65,7 +65,8 @@ impl SharedEntries {
 
     /// Each entry or its placeholder, and the length of the record that it lacks.
     pub(crate) fn placeholders(&self) -> impl Iterator<Item = (EntryRef<'_>, usize)> {
-        let (mut entries, mut large) = (Entries::new(&self.buffer), self.large.iter().peekable());
+        let mut entries = Entries::new(&self.buffer);
+        let mut large = self.large.iter().peekable();
         std::iter::from_fn(move || {
             let at = self.buffer.len() - entries.left();
             let omitted = large.next_if(|entry| entry.placeholder.start == at);

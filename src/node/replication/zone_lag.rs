@@ -223,7 +223,8 @@ impl<'n> LagMeter<'n> {
 
     /// The writes that each peer has not confirmed.
     pub(crate) fn backlogs(self, routing: &RoutingTable) -> Backlogs {
-        let (lag, mut all) = (&self.node.replication.zone_lag, Backlogs::new());
+        let lag = &self.node.replication.zone_lag;
+        let mut all = Backlogs::new();
         let mut add = |peer: NodeId, more: Backlog| {
             all.entry(peer)
                 .and_modify(|it| *it = it.plus(more))
@@ -264,10 +265,8 @@ impl<'n> LagMeter<'n> {
     pub(crate) fn zone_lags(self) -> Vec<Lag> {
         let routing = self.node.shared_routing();
         let zones: BTreeSet<&str> = routing.remote_nodes().map(|it| it.zone.as_str()).collect();
-        let (backlogs, unverified) = (
-            self.backlogs(&routing),
-            self.node.replication.zone_lag.unverified_peers(),
-        );
+        let backlogs = self.backlogs(&routing);
+        let unverified = self.node.replication.zone_lag.unverified_peers();
         let now = self.node.clock.wall();
         let lag = |zone: &str| {
             let owners = routing.routes.iter().map(|route| {

@@ -37,7 +37,8 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
         }
         let live = node.search.indexes.load().get(hash).cloned();
         let live = live.ok_or("a definition has no index")?;
-        let (found, expected) = (all_rows(&node, &live), all_rows(&node, &fresh));
+        let found = all_rows(&node, &live);
+        let expected = all_rows(&node, &fresh);
         if found != expected || found.is_err() {
             return Err(format!(
                 "the index has {found:?}, and the keys give {expected:?}"

@@ -14,10 +14,8 @@ impl Indexes<'_> {
         pages: Pages,
         reply: &mut Reply<'_>,
     ) -> Result<(), SearchError> {
-        let (id, now_ms) = (
-            CursorId::new(self.0.id, rng::random_u64()),
-            self.0.mono_ms(),
-        );
+        let id = CursorId::new(self.0.id, rng::random_u64());
+        let now_ms = self.0.mono_ms();
         let mut cursors = self.0.search.cursors.lock();
         cursors.open(id, owner.clone(), pages, gathered_bytes_max(), now_ms)?;
         let action = CursorAction::Read { count: 0 };

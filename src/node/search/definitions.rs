@@ -290,7 +290,8 @@ impl Slots {
     }
 
     fn catalog(&self) -> Catalog {
-        let (mut catalog, mut latest) = (Catalog::default(), BTreeMap::new());
+        let mut catalog = Catalog::default();
+        let mut latest = BTreeMap::new();
         let mut slots: Vec<_> = self.0.values().collect();
         slots.cold_sort_by_key(|it| it.stamp);
         for slot in slots {
@@ -343,7 +344,8 @@ impl Indexes<'_> {
 
     /// Has the indexer build an index before it is defined.
     pub(crate) fn prepare(self, altered: &Definition) -> Preparation {
-        let (definitions, hash) = (&self.0.search.definitions, altered.schema.hash());
+        let definitions = &self.0.search.definitions;
+        let hash = altered.schema.hash();
         let slots = definitions.slots.lock();
         let new = || Prepared {
             schema: Arc::clone(&altered.schema),

@@ -19,7 +19,8 @@ pub(crate) struct SearchHealth {
 impl Indexes<'_> {
     pub(crate) fn health(self) -> SearchHealth {
         let search = &self.0.search;
-        let (catalog, indexes) = (search.definitions.catalog(), search.indexes.load());
+        let catalog = search.definitions.catalog();
+        let indexes = search.indexes.load();
         let names = |has_problem: fn(&LocalIndex) -> bool| {
             let affected = catalog.iter().filter(|definition| {
                 let index = indexes.get(&definition.schema.hash());

@@ -219,7 +219,8 @@ impl Indexer {
         if changes.is_reset {
             self.reset(partition);
         }
-        let (count, indexes) = (changes.keys.len(), self.roster.active.clone());
+        let count = changes.keys.len();
+        let indexes = self.roster.active.clone();
         let keys = changes.keys.into_iter().collect();
         self.index_keys(partition, keys, &indexes, false).await;
         backlog.set_applied(partition, changes.marked);

@@ -67,7 +67,8 @@ impl Search {
 
     /// Whether the defined indexes leave no room for one of this schema. Those without a definition make way.
     pub(crate) fn is_full_for(&self, schema: SchemaHash) -> bool {
-        let (catalog, indexes) = (self.definitions.catalog(), self.indexes.load());
+        let catalog = self.definitions.catalog();
+        let indexes = self.indexes.load();
         let others = indexes
             .iter()
             .filter(|it| *it.0 != schema && catalog.schemas.contains_key(it.0));

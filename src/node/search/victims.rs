@@ -47,7 +47,8 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
                 .collect()
         };
         for (name, state) in sample {
-            let (key, expiry) = (Key::new(DATABASE, &name), state.deadline.map(|it| it.time));
+            let key = Key::new(DATABASE, &name);
+            let expiry = state.deadline.map(|it| it.time);
             let rank = ranking.rank_key(node, &key, state.written, expiry);
             ranked.extend(rank.map(|it| (Reverse(it), key)));
         }

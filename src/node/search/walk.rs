@@ -33,7 +33,8 @@ pub(super) fn page(
     from: Token,
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Result<Page, TreeError> {
-    let (mut page, partition) = (Page::default(), node.keyspace.lock(id));
+    let mut page = Page::default();
+    let partition = node.keyspace.lock(id);
     if let Some(space) = partition.space(DATABASE) {
         let slots = space.table.page(from);
         let present = slots.filter(|it| !it.entry.is(entry::ABSENT) && is_wanted(it.entry.key()));

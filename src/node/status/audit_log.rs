@@ -79,7 +79,8 @@ impl Lines {
         let ended: Vec<_> = self.windows.extract_if(.., is_over).collect();
         for (source, window) in ended {
             if let omitted @ 1.. = window.lines.saturating_sub(LINES_PER_WINDOW) {
-                let (user, message) = (without_audit_target(&source.user), kind.message());
+                let user = without_audit_target(&source.user);
+                let message = kind.message();
                 let command = source.command.clone();
                 log::audit(source, || {
                     let (user, command) = (&*user, &*command);

@@ -67,7 +67,8 @@ impl PeerLatencies {
 
     /// The reads and the writes that all workers have sent to a peer.
     pub(crate) fn of(&self, peer: NodeIndex) -> (Histogram, Histogram) {
-        let (mut reads, mut writes) = (Histogram::default(), Histogram::default());
+        let mut reads = Histogram::default();
+        let mut writes = Histogram::default();
         for (_, link) in self.0.lock().iter().filter(|(to, _)| *to == peer) {
             reads.add(&link.reads.snapshot());
             writes.add(&link.writes.snapshot());

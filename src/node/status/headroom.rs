@@ -302,7 +302,9 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
         capacity: usize,
         until: Instant,
     }
-    let (mut refused, length, now) = (TURN.lock(), buffer.len(), Clock::System.now());
+    let mut refused = TURN.lock();
+    let length = buffer.len();
+    let now = Clock::System.now();
     if refused
         .as_ref()
         .is_some_and(|it| capacity >= it.capacity && now < it.until)

@@ -140,7 +140,8 @@ impl Jobs {
         streak.count += 1;
         streak.gap_ms = now_ms.saturating_sub(streak.last_ms);
         (streak.last_ms, streak.last_error) = (now_ms, error.to_string());
-        let (job, peer) = (scope.job, scope.peer.map(tracing::field::display));
+        let job = scope.job;
+        let peer = scope.peer.map(tracing::field::display);
         if streak.keeps_failing(now_ms) && now_ms >= history.warn_at_ms {
             history.warn_at_ms = now_ms + FAILING_MS;
             tracing::warn!(?job, peer, %error, "a background job keeps failing");

@@ -120,10 +120,8 @@ impl<'n> PolicyAdvisor<'n> {
 
     /// Samples a command by its first key. `is_claim`: the command takes a lock or a job.
     pub(crate) fn sample_key(self, key: Option<&[u8]>, is_claim: bool) {
-        let (advice, policies) = (
-            &self.node.stats.policy_advice,
-            self.node.keyspace.policies.load(),
-        );
+        let advice = &self.node.stats.policy_advice;
+        let policies = self.node.keyspace.policies.load();
         if advice.samples_left.fetch_sub(1, Relaxed) <= 1 {
             self.node.monitors.set_sampling(false);
         }
@@ -144,7 +142,8 @@ impl<'n> PolicyAdvisor<'n> {
     /// Describes each policy that misses its keys, with the remedy.
     pub(super) fn mistakes(self) -> Vec<String> {
         const LITERAL: &str = "has a policy that takes its * literally";
-        let (policies, mut found) = (self.node.keyspace.policies.load(), Vec::new());
+        let policies = self.node.keyspace.policies.load();
+        let mut found = Vec::new();
         for (prefix, policy) in policies.iter().filter(|(it, _)| it.contains(&b'*')) {
             let meant = prefix.strip_suffix(b"*").unwrap_or(prefix);
             if meant.contains(&b'*') {
@@ -175,10 +174,8 @@ impl<'n> PolicyAdvisor<'n> {
 
     /// Describes each prefix whose locks or jobs a network partition could hand out twice, with the remedy.
     pub(super) fn unprotected_claims(self) -> Vec<String> {
-        let (advice, policies) = (
-            &self.node.stats.policy_advice,
-            self.node.keyspace.policies.load(),
-        );
+        let advice = &self.node.stats.policy_advice;
+        let policies = self.node.keyspace.policies.load();
         let mut found = advice.claimed.at_least(CLAIMS_MIN, self.node.mono_ms());
         found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
         let advise = |(_, common): &(u64, Box<[u8]>)| {

@@ -104,10 +104,8 @@ impl Node {
         }
         let now = MonoMs(self.mono_ms());
         let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
-        let (of, all) = (
-            unwritable(&routing, self.config.load().cluster.sloppy, answers),
-            routing.routes.len(),
-        );
+        let of = unwritable(&routing, self.config.load().cluster.sloppy, answers);
+        let all = routing.routes.len();
         if of * 2 > all {
             return Err(format!(
                 "cut off: write quorum is unreachable for {of} of {all} partitions"

@@ -92,7 +92,8 @@ impl Node {
     /// `slowlog.latency_threshold_ms`.
     pub fn note_slow(&self, session: &Session, argv: Argv<'_>, event: &'static str, micros: u64) {
         let config = self.config.load();
-        let (at_seconds, millis) = (self.clock.wall().0 / 1_000, micros / 1_000);
+        let at_seconds = self.clock.wall().0 / 1_000;
+        let millis = micros / 1_000;
         if (1..=millis).contains(&config.slowlog.latency_threshold_ms) {
             self.latency.note(event, Sample { at_seconds, millis });
         }

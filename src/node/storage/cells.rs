@@ -130,7 +130,8 @@ pub(super) fn read_cells(
     wanted: &Cells,
     name_key: &[u8; 16],
 ) -> Result<Vec<Read>, TreeError> {
-    let (mut cells, mut meter) = (Vec::with_capacity(wanted.len()), LoadMeter::new(1));
+    let mut cells = Vec::with_capacity(wanted.len());
+    let mut meter = LoadMeter::new(1);
     for (kind, element) in wanted {
         let mut cell = name.to_vec();
         let place = collection.prefix(*kind, element);

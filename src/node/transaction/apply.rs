@@ -66,10 +66,8 @@ pub(super) fn apply(
             keys.set_expiry(key, *expiry)?;
         }
         Operation::Patch { pieces, expiry } => {
-            let (deadline, captured) = (
-                Deadline::exactly(*expiry),
-                keys.stage.command.captured.as_ref(),
-            );
+            let deadline = Deadline::exactly(*expiry);
+            let captured = keys.stage.command.captured.as_ref();
             // A dry run's copy has no value. `patches` adds the pieces to the resulting record.
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;

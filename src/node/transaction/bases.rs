@@ -172,10 +172,8 @@ fn change_ledger(
     at: PartitionId,
     change: impl FnOnce(Ledger<'_, '_>) -> Result<(), Refusal>,
 ) {
-    let (was_replicating, was_deferring) = (
-        keys.stage.set_replicating(true),
-        keys.stage.set_deferring(true),
-    );
+    let was_replicating = keys.stage.set_replicating(true);
+    let was_deferring = keys.stage.set_deferring(true);
     if let Err(refusal) = change(Ledger::new(keys, at)) {
         tracing::error!(%refusal, "failed to update the saved strings of a transaction");
     }
@@ -236,7 +234,8 @@ impl BaseUpkeep {
             return;
         }
         self.due = MonoMs(now.0 + UPKEEP_MS);
-        let (keyspace, before) = (&node.keyspace, std::mem::take(&mut self.found));
+        let keyspace = &node.keyspace;
+        let before = std::mem::take(&mut self.found);
         for at in keyspace.partition_ids() {
             let mut keys = Locked::new(keyspace, Database(0), node.clock.wall(), write_batch);
             let name = keyspace.ledger_key(at);

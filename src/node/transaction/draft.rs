@@ -426,7 +426,8 @@ impl Copies<'_, '_> {
     /// The last write of a key has changed nothing visible. `before` is the fingerprint that it has found.
     #[cold]
     pub(in crate::node) fn silence(&mut self, name: &[u8], before: u64) {
-        let (key, after) = (Key::new(self.0.database, name), self.0.fingerprint(name));
+        let key = Key::new(self.0.database, name);
+        let after = self.0.fingerprint(name);
         let tracked = self.draft().keys.get_mut(&key);
         if let Some(tracked) = tracked.filter(|it| it.unchanged == before) {
             tracked.unchanged = after;

@@ -100,7 +100,8 @@ impl DryRun {
         effects: &[Effect],
         then: WallMs,
     ) -> Self {
-        let (now, mut spaces) = (keys.now, Vec::<(Database, Space)>::with_capacity(1));
+        let now = keys.now;
+        let mut spaces = Vec::<(Database, Space)>::with_capacity(1);
         let mut captured = Box::<Captured>::default();
         // Only a key with a replayed command has several effects. That command needs all of the key, so it goes first.
         let replays = effects.iter().filter(|it| it.replays());

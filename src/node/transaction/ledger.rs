@@ -289,7 +289,8 @@ impl<'l, 'a> Ledger<'l, 'a> {
     /// Writes the whole ledger again, with the floor. A replica that merges it learns of all earlier removals.
     pub(crate) fn rewrite(mut self) -> Result<(), Refusal> {
         let name = self.select();
-        let (mut record, place) = (self.keys.record(name)?, self.keys.place(name));
+        let mut record = self.keys.record(name)?;
+        let place = self.keys.place(name);
         let mint = self.keys.mint_for(place, name, record.history());
         record.know(&self.keys.floor_at(self.partition));
         record.cover(mint);

@@ -183,7 +183,8 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
         long.and_then(Outline::of).map(|it| it.dot())
     };
     if let Some(version) = long_string {
-        let (location, table) = (place.in_database(database), fanout.view.number);
+        let location = place.in_database(database);
+        let table = fanout.view.number;
         keys.stage.parts.note_sent(location, version, table);
     }
 }

@@ -50,8 +50,10 @@ impl Hollowed {
 
     /// Turns the hollow record that the dry run has written into a patch or a whole record.
     pub(super) fn complete(&self, keys: &mut Locked<'_>, write: &mut Write, is_seated: bool) {
-        let (name, pieces) = (select(keys, &write.key), borrowed(&self.pieces));
-        let (base, length) = (self.base.dot(), length_with(self.base.length, &pieces));
+        let name = select(keys, &write.key);
+        let pieces = borrowed(&self.pieces);
+        let base = self.base.dot();
+        let length = length_with(self.base.length, &pieces);
         let new = Outline::of(&write.bytes).filter(|new| {
             is_seated && new.hollow.history.covers(base) && replicas_have(keys, name, base)
         });
@@ -102,7 +104,8 @@ pub(super) fn resolve(
     branch: Branch,
     write: &mut Write,
 ) -> Result<(), NotAbsorbed> {
-    let (name, patch) = (select(keys, &write.key), Patch::decode(&write.bytes)?);
+    let name = select(keys, &write.key);
+    let patch = Patch::decode(&write.bytes)?;
     let (place, base) = (keys.place(name), patch.changed);
     let only = keys.record_bytes_at(place, name).and_then(Outline::of);
     if only.is_some_and(|it| it.dot() == base) && replicas_have(keys, name, base) {

@@ -143,8 +143,10 @@ impl Checksum {
     /// The checksum of these encoded keys as this node holds them now. `None`: the request is malformed, or this node
     /// cannot vouch for some key. `keys` holds no lock.
     pub(crate) fn of(node: &Node, keys: &mut Locked<'_>, encoded: &[u8]) -> Option<u64> {
-        let (mut reader, mut checksum) = (Reader::new(encoded), Self::default());
-        let (now, may_be_cold) = (MonoMs(node.mono_ms()), node.may_be_cold());
+        let mut reader = Reader::new(encoded);
+        let mut checksum = Self::default();
+        let now = MonoMs(node.mono_ms());
+        let may_be_cold = node.may_be_cold();
         let mut held: Option<(PartitionId, Epoch)> = None;
         while !reader.is_empty() {
             let key = ReadKey::decode(&mut reader, node.keyspace.partition_count())?;

@@ -69,7 +69,8 @@ impl Writers {
 impl Replica {
     /// `None`: a member is too old to answer with digests.
     pub(crate) fn of(node: &Node) -> Option<Self> {
-        let (keyspace, routing) = (Arc::clone(&node.keyspace), node.shared_routing());
+        let keyspace = Arc::clone(&node.keyspace);
+        let routing = node.shared_routing();
         let actors = keyspace.actors.read().clone();
         routing.supports(Capability::LocalCopies).then_some(Self {
             keyspace,

@@ -151,10 +151,8 @@ impl Sources {
             }
             LocalCopy::Encoded(content) => self.put(copies, key, &content, seen.fingerprint),
         }
-        let (digest, writer) = (
-            seen.content.digest(),
-            sent.unwrap_or(&seen.content).writer(),
-        );
+        let digest = seen.content.digest();
+        let writer = sent.unwrap_or(&seen.content).writer();
         if seen.content != Content::Missing {
             let lacked = None;
             self.local.insert(key.clone(), Local { digest, lacked });
@@ -234,12 +232,11 @@ fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), 
     let (named, record) = portable::split(bytes).map_err(|_| CodecError::Unknown)?;
     if Filling::is_long(record) {
         let local: Vec<ActorIndex> = named.iter().map(|it| actors.intern(*it)).collect();
-        let (rename, key) = (
-            |it: ActorIndex| local.get(it.0 as usize).copied(),
-            keyspace.element_key(),
-        );
+        let rename = |it: ActorIndex| local.get(it.0 as usize).copied();
+        let key = keyspace.element_key();
         if let Some(filling) = Filling::read_record(record, rename, key) {
-            let (last, generation) = (filling.history.last(), copies.stage.sampler.bits());
+            let last = filling.history.last();
+            let generation = copies.stage.sampler.bits();
             let collection = filling.into_collection(generation, *key, &actors.read());
             let place = copies.place(name);
             let write = CollectionWrite::new(copies, place, name, last, Author::Others);
@@ -248,7 +245,8 @@ fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), 
         }
     }
     let record = snapshot::decode(bytes, |actor| Some(actors.intern(actor)));
-    let (record, place) = (record.ok_or(CodecError::Unknown)?, copies.place(name));
+    let record = record.ok_or(CodecError::Unknown)?;
+    let place = copies.place(name);
     copies.put(place, name, &record, record.last(), Author::Others);
     Ok(())
 }

@@ -91,7 +91,9 @@ impl StringExcerpt {
             crate::record::write_pieces(whole, &[(at, bytes)]);
         }
         // Overwrite the existing pieces, and add new ones only for the gaps between them.
-        let (first, mut next, mut gaps) = (first_near(&self.written, at), at, Vec::new());
+        let first = first_near(&self.written, at);
+        let mut next = at;
+        let mut gaps = Vec::new();
         for (&start, piece) in self.written.range_mut(first..end) {
             copy_overlap(at, bytes, start, piece);
             gaps.push(next..start);

@@ -127,7 +127,9 @@ impl<'a> Term<'_, 'a> {
         record: &CommitRecord,
         has_ended: impl Fn(TransactionId) -> bool,
     ) -> Result<(), Refusal> {
-        let (field, own, now) = (self.field(id), self.epoch, MonoMs(self.node.mono_ms()));
+        let field = self.field(id);
+        let own = self.epoch;
+        let now = MonoMs(self.node.mono_ms());
         self.ledger().add(field, record, |ledger, field, value| {
             let is_finished = |id| ledger.is_spent(id) || CommitRecord::is_stub(value);
             matches!(field, Field::Record { id, epoch }
@@ -147,7 +149,8 @@ impl<'a> Term<'_, 'a> {
 
     /// Merges and replicates the deltas of a durable record, which then locks no key here.
     pub(crate) fn merge(&mut self, id: TransactionId, deltas: &mut Deltas) -> Result<(), Unmerged> {
-        let (branch, now) = (id.at(self.partition), MonoMs(self.node.mono_ms()));
+        let branch = id.at(self.partition);
+        let now = MonoMs(self.node.mono_ms());
         let locks = &self.node.transactions.locks;
         let is_isolated = locks.is_active(branch, now);
         merge_deltas(self.node, self.keys, branch, deltas, is_isolated)?;
@@ -158,7 +161,8 @@ impl<'a> Term<'_, 'a> {
 
     /// Replaces a record whose deltas are durable with its stub. An attempt of this node that has ended needs none.
     pub(crate) fn stub(&mut self, id: TransactionId, executor: NodeId) -> Result<(), Refusal> {
-        let (field, attempts) = (self.field(id), &self.node.transactions.attempts);
+        let field = self.field(id);
+        let attempts = &self.node.transactions.attempts;
         if executor == self.node.id && !attempts.0.lock().contains(&id) {
             self.ledger().remove(&[field])?;
         } else {
@@ -212,10 +216,8 @@ impl<'a> Term<'_, 'a> {
 
     /// Removes the stubs of attempts that have ended, and the term if it is idle and nothing else is left.
     pub(crate) fn tidy(&mut self, ended: &[TransactionId]) -> Result<(), Refusal> {
-        let (mut old, now) = (
-            self.stubs(|id| ended.contains(&id)),
-            MonoMs(self.node.mono_ms()),
-        );
+        let mut old = self.stubs(|id| ended.contains(&id));
+        let now = MonoMs(self.node.mono_ms());
         let own = Field::Term { epoch: self.epoch };
         let stays = |(field, _): (Field, _)| {
             field.term().is_some() && field != own && !old.contains(&field)

@@ -311,10 +311,8 @@ impl HintBook {
                 _ => self.hints.values().next()?,
             };
             let count = (lane.waiting.len() + lane.sent) as u64;
-            let (since, bytes) = (
-                oldest.hint.taken.wall(),
-                self.bytes / self.hints.len() as u64 * count,
-            );
+            let since = oldest.hint.taken.wall();
+            let bytes = self.bytes / self.hints.len() as u64 * count;
             Some((*to, Backlog { since, bytes }))
         })
     }

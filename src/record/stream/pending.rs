@@ -33,10 +33,8 @@ impl Stream<'_> {
             return self.require_all_pending();
         }
         let ranks = self.0.pending_around(&first, &last, more.max(1))?;
-        let (state, within) = (
-            self.group(group)?.unwrap_or_default(),
-            name::within(PENDING, group),
-        );
+        let state = self.group(group)?.unwrap_or_default();
+        let within = name::within(PENDING, group);
         // Commands skip the entries that were acknowledged on another node, and so read further.
         let has_stale = self.0.elements(Kind::Stream, ranks).any(|it| {
             it.element().starts_with(&within) && state.has_acknowledged(EntryKey::of(it.element()))

@@ -171,10 +171,8 @@ impl<'c> Producers<'c> {
 
     /// The ID of the entry that this message added, if that is still within the window.
     pub(crate) fn entry_of(self, message: Message, now_ms: u64) -> Option<Id> {
-        let (first, window) = (
-            name(BY_NAME, &[message.producer, message.name]),
-            self.window(),
-        );
+        let first = name(BY_NAME, &[message.producer, message.name]);
+        let window = self.window();
         let shared = first.len();
         let found = self
             .0
@@ -207,11 +205,9 @@ impl<'c> Producers<'c> {
 
     /// The messages to remove before this one is added: its producer's oldest, and a sample of expired ones.
     pub(crate) fn displaced_by(self, new: Message, now_ms: u64) -> Vec<(Message, Id)> {
-        let (window, own, all) = (
-            self.window(),
-            self.ranks(new.producer, new.producer),
-            self.ranks(0, u128::MAX),
-        );
+        let window = self.window();
+        let own = self.ranks(new.producer, new.producer);
+        let all = self.ranks(0, u128::MAX);
         let excess = (own.len() + 1).saturating_sub(window.messages as usize);
         let start = ((new.producer ^ new.name) as u64).wrapping_add(now_ms);
         let sample = (0..SWEPT).filter_map(|step| {

@@ -135,7 +135,8 @@ impl<'k> CollectionWrite<'k> {
         space.will_change(token, self.key);
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
-        let (waiting, invited) = (&mut space.waiting, &mut write_batch.invited);
+        let waiting = &mut space.waiting;
+        let invited = &mut write_batch.invited;
         waiting.wake_changed(self.key, &collection, self.now, invited);
         if pack(&mut collection, self.database) {
             return self.store_packed(space, write_batch, collection, shape);
@@ -183,7 +184,8 @@ impl<'k> CollectionWrite<'k> {
             } else if self.number.is_none() {
                 space.hashes.toggle(token, found.record());
             }
-            let (before, was_dirty) = (found.bytes() as isize, found.is(entry::DIRTY));
+            let before = found.bytes() as isize;
+            let was_dirty = found.is(entry::DIRTY);
             self.used.write(found);
             found.set_record(mark.len(), fill);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;

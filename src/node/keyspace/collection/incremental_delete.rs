@@ -81,7 +81,8 @@ impl Keyspace {
 impl Node {
     /// Runs a key's pending scan to its end.
     pub(in crate::node) async fn sift(&self, database: Database, key: &[u8]) {
-        let (keyspace, key_ref) = (&*self.keyspace, self.keyspace.locate(database, key));
+        let keyspace = &*self.keyspace;
+        let key_ref = self.keyspace.locate(database, key);
         let lock = || keyspace.lock(key_ref.partition);
         let sift = || sift(keyspace, &mut lock(), key_ref, self.clock.wall());
         if !collection(&mut lock(), key_ref).is_some_and(|ours| ours.has_sieve()) {

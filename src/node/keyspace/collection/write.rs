@@ -276,7 +276,8 @@ impl Change<'_, '_> {
     /// The rank of a random element. See [`Locked::draw`].
     #[inline]
     pub fn draw(&mut self, chance: u64) -> usize {
-        let (kind, mut rank) = (self.kind, chance as usize % self.len().max(1));
+        let kind = self.kind;
+        let mut rank = chance as usize % self.len().max(1);
         self.parts().0.draw(kind, std::slice::from_mut(&mut rank));
         rank
     }

@@ -83,7 +83,8 @@ impl Space {
 impl Node {
     /// Updates and returns the outage for which tombstones are pinned.
     pub(crate) fn observe_outage(&self) -> Option<OutageId> {
-        let (eviction, floors) = (&self.keyspace.eviction, &self.keyspace.floors);
+        let eviction = &self.keyspace.eviction;
+        let floors = &self.keyspace.floors;
         let horizon = floors.stable_until(self.clock.wall()).hlc;
         let mut outages = eviction.pressure.outages.lock();
         let absent = self.routing().absent_members().map(|it| it.id).collect();

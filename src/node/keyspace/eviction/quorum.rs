@@ -122,8 +122,10 @@ impl RemovalQuorum {
         if self.is_complete {
             return true;
         }
-        let (routing, policy) = (&self.routing, keyspace.policies.load().of(key));
-        let (mut r, mut w) = (policy.r.unwrap_or(routing.r), policy.w.unwrap_or(routing.w));
+        let routing = &self.routing;
+        let policy = keyspace.policies.load().of(key);
+        let mut r = policy.r.unwrap_or(routing.r);
+        let mut w = policy.w.unwrap_or(routing.w);
         if let Some(lent) = self.lent {
             (r, w) = (r.min(lent.r.unwrap_or(r)), w.min(lent.w));
         }

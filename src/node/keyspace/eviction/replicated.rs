@@ -128,17 +128,16 @@ pub(crate) struct Evictor<'a> {
 impl<'a> Evictor<'a> {
     /// Returns `None` if this node evicts nothing, or only its own copies.
     pub(crate) fn new(node: &'a Node, write_batch: &'a mut WriteBatch) -> Option<Self> {
-        let (eviction, routing) = (&node.keyspace.eviction, &write_batch.fanout.as_ref()?.view);
+        let eviction = &node.keyspace.eviction;
+        let routing = &write_batch.fanout.as_ref()?.view;
         let applies = eviction.is_on()
             && !node.is_logged()
             && !routing.alone
             && routing.supports(Capability::SeatEviction);
         inject!(Wrong::SeatEvictsAlone, applies = false);
         let routing = applies.then(|| Arc::clone(routing))?;
-        let (bound, pinned) = (
-            eviction.bound.load(Relaxed),
-            eviction.pressure.pinned_bytes.load(Relaxed),
-        );
+        let bound = eviction.bound.load(Relaxed);
+        let pinned = eviction.pressure.pinned_bytes.load(Relaxed);
         Some(Self {
             node,
             routing,
@@ -189,7 +188,8 @@ impl<'a> Evictor<'a> {
             };
             freed += victim.bytes;
             if self.surplus_tombstones() > 0 {
-                let (until, outage) = (self.time_of_age(0), self.node.observe_outage());
+                let until = self.time_of_age(0);
+                let outage = self.node.observe_outage();
                 forget_first(keyspace, self.write_batch, victim.id, until, outage);
             }
         }
@@ -410,10 +410,8 @@ impl<'a> Evictor<'a> {
         let (most, mut dropped) = (count.min(ROUND_TOMBSTONES), 0);
         let outage = self.node.observe_outage();
         for age_ms in TOMBSTONE_AGES_MS.into_iter().chain(of_any_age.then_some(0)) {
-            let (until, mut ids) = (
-                self.time_of_age(age_ms),
-                keyspace.partition_ids().collect::<Vec<_>>(),
-            );
+            let until = self.time_of_age(age_ms);
+            let mut ids = keyspace.partition_ids().collect::<Vec<_>>();
             let first = self.sampler.below(ids.len());
             ids.rotate_left(first);
             while dropped < most && !ids.is_empty() {
@@ -497,7 +495,8 @@ fn evict_everywhere(
         return false;
     }
     // The removal is no part of the command that caused it, and no reply waits for it.
-    let (was_on, writes) = (keys.stage.is_replicating(), keys.stage.writes);
+    let was_on = keys.stage.is_replicating();
+    let writes = keys.stage.writes;
     keys.stage.fan_out(true);
     let is_evicted = keys.evict(key);
     keys.stage.fan_out(was_on);

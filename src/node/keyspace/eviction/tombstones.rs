@@ -82,10 +82,8 @@ impl TombstoneRules<'_> {
 
     /// Whether the policy could have evicted the key while it lived. Only such a key is treated as cached data.
     fn was_evictable(&self, key: &[u8], dead: &Record) -> bool {
-        let (eviction, policy) = (
-            &self.keyspace.eviction,
-            self.keyspace.policies.load().of(key),
-        );
+        let eviction = &self.keyspace.eviction;
+        let policy = self.keyspace.policies.load().of(key);
         let had_ttl = policy.ttl_seconds.is_some() || dead.was_volatile();
         eviction.has_policy() && !policy.strong && (had_ttl || !eviction.policy().only_volatile())
     }
@@ -100,7 +98,9 @@ pub(crate) fn drop_tombstone(
     now: WallMs,
 ) -> bool {
     let place = keyspace.place(&key.name);
-    let (id, database, token) = (place.partition, key.database, place.token);
+    let id = place.partition;
+    let database = key.database;
+    let token = place.token;
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
         return false;
     };

@@ -155,7 +155,9 @@ impl Locked<'_> {
     /// which counts as one. Returns `None` if the key must be loaded first. The caller coordinates the partition and
     /// holds its lock.
     pub(crate) fn reclaim_fields(&mut self, key: &[u8], limit: usize) -> Option<usize> {
-        let (place, now, database) = (self.place(key), self.now, self.database);
+        let place = self.place(key);
+        let now = self.now;
+        let database = self.database;
         let deadlines = self
             .tree_at(place, key)
             // A write would delete an expired hash before its grace period is over.
@@ -168,11 +170,13 @@ impl Locked<'_> {
         if readiness.is_pending() {
             let space = self.partition_mut(place.partition).space_mut(database);
             let number = space.number_of(place.token, key)?;
-            let (hash, soon) = (space.collections.get_mut(number)?, WallMs(now.0 + 1));
+            let hash = space.collections.get_mut(number)?;
+            let soon = WallMs(now.0 + 1);
             space.field_checks.schedule(place.token, hash, soon);
             return None;
         }
-        let (hash, events) = (self.tree_at(place, key)?, &self.keyspace.events);
+        let hash = self.tree_at(place, key)?;
+        let events = &self.keyspace.events;
         if hash.has_only_expired_fields(now) {
             self.delete_expired_at(place, key);
             events.note(FIELD_EXPIRED, database, key);

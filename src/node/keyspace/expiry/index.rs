@@ -189,10 +189,8 @@ impl Deadlines {
     #[cold]
     fn grow(&mut self) {
         let number = self.buckets.len();
-        let (source, mask) = (
-            self.bucket_of(Token(number as u64)),
-            (number + 1).next_power_of_two() - 1,
-        );
+        let source = self.bucket_of(Token(number as u64));
+        let mask = (number + 1).next_power_of_two() - 1;
         let mut entries = Vec::new();
         if let Some(source) = self.buckets.get_mut(source) {
             let moves = |(_, token): &mut (WallMs, Token)| token.0 as usize & mask == number;

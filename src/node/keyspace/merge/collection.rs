@@ -112,7 +112,9 @@ impl Locked<'_> {
         let Some(number) = self.number_of(place, key) else {
             return Readiness::Ready;
         };
-        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let keyspace = self.keyspace;
+        let database = self.database;
+        let now = self.now;
         let floor = self.floor_at(place.partition);
         let ours = self.space_mut(place.partition).collections.get_mut(number);
         match (ours, incoming.decode().map(Arrival::from)) {
@@ -295,7 +297,9 @@ impl Locked<'_> {
         self.keep_base(place, key, |dot| arrival.history.covers(dot));
         let floor = self.floor_at(place.partition);
         let keyspace = self.keyspace;
-        let (element_key, database, now) = (*keyspace.element_key(), self.database, self.now);
+        let element_key = *keyspace.element_key();
+        let database = self.database;
+        let now = self.now;
         let generation = self.stage.sampler.bits();
         let actors = keyspace.actors.read();
         let space = self.partition_mut(place.partition).space_mut(database);

@@ -65,7 +65,8 @@ pub(in crate::node) fn step(keyspace: &Keyspace, durable: &DiskEngine, id: Parti
     };
     load_doubtful(durable, &mut partition, at);
     let page_end = partition.space_mut(at.database).table.page_end(at.token);
-    let (evictions, flushed) = (partition.evictions, keyspace.flushed.load_full());
+    let evictions = partition.evictions;
+    let flushed = keyspace.flushed.load_full();
     drop(partition);
     let query = RangeQuery {
         select: Select::Counted,

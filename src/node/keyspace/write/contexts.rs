@@ -143,7 +143,9 @@ impl Locked<'_> {
     /// DELCTX of a key that [is partly seen](Self::is_partly_seen_by). Returns the delete's dot, or `None` if the
     /// caller must [load](crate::node::Node::load) the key and retry.
     pub fn delete_seen(&mut self, key: &[u8], context: &History) -> Option<Dot> {
-        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
+        let keyspace = self.keyspace;
+        let database = self.database;
+        let now = self.now;
         let place = self.place(key);
         let number = self.number_of(place, key)?;
         let mut arrival = removal(context);
@@ -162,7 +164,8 @@ impl Locked<'_> {
         let mut encoded = Vec::new();
         let delete = Record::from_parts(arrival.history.clone(), Vec::new());
         record::encode(&delete, &mut encoded);
-        let (floor, generation) = (self.floor_at(place.partition), self.stage.sampler.bits());
+        let floor = self.floor_at(place.partition);
+        let generation = self.stage.sampler.bits();
         let space = self.partition_mut(place.partition).space_mut(database);
         space.will_change(place.token, key);
         let mut ours = space.collections.lend(number)?;

@@ -182,7 +182,8 @@ impl Locked<'_> {
                 .dots()
                 .filter(is_others)
                 .all(|dot| settled.covers(dot));
-        let (siblings, mut begins) = (record.sibling_count(), shown.is_none());
+        let siblings = record.sibling_count();
+        let mut begins = shown.is_none();
         let keyspace = self.keyspace;
         let is_merged = keyspace.merge_function(key, &record, self.now).is_some();
         if is_merged && let Some(draft) = &mut self.stage.command.draft {

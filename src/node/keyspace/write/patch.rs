@@ -170,7 +170,8 @@ impl<'l, 'a> LongString<'l, 'a> {
         let Some(old) = self.outline() else {
             return false;
         };
-        let (place, mut hollow) = (self.locked.place(self.key), old.hollow.clone());
+        let place = self.locked.place(self.key);
+        let mut hollow = old.hollow.clone();
         let mint = self.locked.mint_for(place, self.key, &hollow.history);
         hollow.history.insert(mint.dot.actor, mint.interval());
         hollow.version.dot = mint.dot;
@@ -261,7 +262,8 @@ impl<'l, 'a> LongString<'l, 'a> {
     /// Applies a translated patch in place. `None`: it needs the general merge.
     fn apply(&mut self, place: Place, patch: &Patch<'_>) -> Option<()> {
         let found = self.locked.entry_at(place, self.key)?;
-        let (old, author) = (Outline::of(found.record())?, Author::of(Some(found)));
+        let old = Outline::of(found.record())?;
+        let author = Author::of(Some(found));
         let new = old.after(patch)?;
         let stays_simple = old.hollow.is_simple() && new.hollow.is_simple();
         let is_settled = |dot| {

@@ -132,7 +132,8 @@ impl Locked<'_> {
     /// The retired actors whose increments a counter in this partition may fold together, each up to a time. `None` if
     /// folding is not safe now.
     pub(in crate::node) fn retired(&self, partition: PartitionId) -> Option<Arc<Floor>> {
-        let (floors, routing) = (&self.keyspace.floors, &self.stage.fanout.as_ref()?.view);
+        let floors = &self.keyspace.floors;
+        let routing = &self.stage.fanout.as_ref()?.view;
         let guard = floors.retirement.retired.load();
         let retired = guard.as_deref()?;
         // An owner that is down or stopping may return with an older release, whose merge would prefer the unfolded

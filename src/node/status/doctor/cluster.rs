@@ -182,7 +182,9 @@ pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
     /// Early, because a restart resets the measured time.
     const WARN_MS: u64 = 3_600_000;
     if facts.gc_held_ms >= WARN_MS {
-        let (node, held, bound) = (&facts.node, span(facts.gc_held_ms), span(RETENTION_MS));
+        let node = &facts.node;
+        let held = span(facts.gc_held_ms);
+        let bound = span(RETENTION_MS);
         let what = format!(
             "{node} has kept deleted and expired keys for at least {held}, because other members may hold concurrent \
              writes. It drops them after {bound}, and such a write can then undo a delete."
@@ -267,7 +269,9 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
         found.add(catalog::OWNS_NOTHING, &facts.node, what);
         return;
     }
-    let (n, members, zones) = (u64::from(replicas.n), replicas.members, replicas.zones);
+    let n = u64::from(replicas.n);
+    let members = replicas.members;
+    let zones = replicas.zones;
     if members == 1 && n > 1 {
         let what = format!("Every key has one copy: there is one member, and cluster.n is {n}.");
         found.add(catalog::ONE_MEMBER, "cluster", what);
@@ -288,13 +292,15 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
 
 /// So few partitions that some members have no replica.
 pub(super) fn partitions(facts: &Facts, found: &mut Findings) {
-    let (partitions, members) = (facts.ring.partitions, facts.replicas.members);
+    let partitions = facts.ring.partitions;
+    let members = facts.replicas.members;
     let replicas = partitions * u64::from(facts.replicas.n);
     if replicas == 0 || members <= replicas {
         return;
     }
     let result = format!("only {replicas} of its {members} members can hold data");
-    let (partitions, n) = (counted(partitions, "partition"), facts.replicas.n);
+    let partitions = counted(partitions, "partition");
+    let n = facts.replicas.n;
     let what = format!("The cluster has {partitions} and cluster.n is {n}, so {result}.");
     found.add(catalog::FEW_PARTITIONS, "cluster", what);
 }

@@ -101,7 +101,9 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
     let Some(storage) = facts.storage_use else {
         return;
     };
-    let (used, limit, is_on_disk) = (storage.used, storage.limit, facts.storage.is_some());
+    let used = storage.used;
+    let limit = storage.limit;
+    let is_on_disk = facts.storage.is_some();
     if let Some(spared) = storage.spared
         && is_near(used, limit)
     {

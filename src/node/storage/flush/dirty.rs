@@ -276,8 +276,8 @@ impl DiskEngine {
                     let mut indexed = collection.take_indexed();
                     indexed.extend(collection.take_deadline_entries());
                     taken.changes.push(head_change(collection, &name, key));
-                    let (generation, changed) =
-                        (collection.generation(), collection.take_changed());
+                    let generation = collection.generation();
+                    let changed = collection.take_changed();
                     taken.work += changed.len();
                     taken.cells.push(TakenCells {
                         name,

@@ -236,7 +236,9 @@ impl DiskEngine {
     /// Removes the "absent" markers of keys that the tree has now dropped.
     fn forget_absent(&self, absent: Vec<OwnedKey>) {
         for marker in absent {
-            let (database, token, key) = (marker.database, marker.token, marker.key);
+            let database = marker.database;
+            let token = marker.token;
+            let key = marker.key;
             let mut partition = self.keyspace.lock(marker.partition);
             // Invalidates reads of the tree that began before this flush.
             partition.evictions += 1;

@@ -259,10 +259,8 @@ impl DiskEngine {
         let mut walk = lock_walk()?;
         let from = walk.from.take();
         if from.is_none() {
-            let (agenda, stored) = (
-                walk.agenda(id),
-                findings.stored.get(&id).unwrap_or(Floor::NONE),
-            );
+            let agenda = walk.agenda(id);
+            let stored = findings.stored.get(&id).unwrap_or(Floor::NONE);
             if !agenda.is_due(&findings.present, &[&floor, stored], is_resident) {
                 agenda.request_progress(&self.keyspace, &floor);
                 walk.partition += 1;

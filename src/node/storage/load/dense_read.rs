@@ -41,7 +41,8 @@ pub(super) fn scan(
         return Scan { bytes: 0, left };
     };
     let (from, to) = (first.clone(), [last, &[0][..]].concat());
-    let (mut entries_left, mut bytes_left) = (wanted.len() * ENTRIES_PER_KEY_MAX, bytes_max);
+    let mut entries_left = wanted.len() * ENTRIES_PER_KEY_MAX;
+    let mut bytes_left = bytes_max;
     let mut found = Vec::with_capacity(wanted.len());
     // After an error, the point reads report which keys are unreadable.
     let _ = tree.visit(&from, Some(&to), &mut |name, value| {

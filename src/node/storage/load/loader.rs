@@ -184,7 +184,8 @@ impl Loader {
     ) {
         let (mut receivers, mut reads) = (Vec::new(), Vec::new());
         let batch_bytes = Arc::default();
-        let (is_dense, job_keys) = (batch.is_dense(), self.readers.job_keys());
+        let is_dense = batch.is_dense();
+        let job_keys = self.readers.job_keys();
         for (key, need) in batch.into_keys() {
             if let Some((receiver, read)) = self.join(keyspace, key.to_ref(), need) {
                 receivers.push(receiver);
@@ -235,7 +236,8 @@ impl Loader {
         if matches!(known, Residency::Here(_) | Residency::Absent) {
             return None;
         }
-        let (key, is_cold) = (OwnedKey::from(key_ref), matches!(known, Residency::Cold));
+        let key = OwnedKey::from(key_ref);
+        let is_cold = matches!(known, Residency::Cold);
         let mut all_waiting = self.loads.waiting.lock();
         // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
         let (waiting, read) = match extent.filter(|_| is_cold || !all_waiting.contains_key(&key)) {
@@ -296,7 +298,9 @@ impl Loader {
         partition: &mut Partition,
         key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
+        let database = key_ref.database;
+        let token = key_ref.token;
+        let key = key_ref.key;
         // A background read of this key waits for our lock. Without its placeholder, it discards its result.
         if take_placeholder(partition.space_mut(database), token, key) {
             return Ok(());

@@ -93,7 +93,8 @@ fn read_scores(
     let name_at =
         |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
     let (mut count, mut last, mut stop) = (0, None, None);
-    let (mut meter, mut memory_check) = (LoadMeter::new(NO_COPY), Ok(()));
+    let mut meter = LoadMeter::new(NO_COPY);
+    let mut memory_check = Ok(());
     let mut visit = |entry: &[u8], value: &[u8]| {
         let rest = entry.strip_prefix(name);
         let Some((score, member)) = rest.and_then(|it| parse_score_entry(it, value)) else {

@@ -136,7 +136,8 @@ impl Readers {
     }
 
     fn add_thread(self: &Arc<Self>, state: &mut State) -> std::io::Result<()> {
-        let (readers, name) = (Arc::clone(self), format!("reader-{}", state.threads));
+        let readers = Arc::clone(self);
+        let name = format!("reader-{}", state.threads);
         task::thread_with_stack(&name, STACK_BYTES, Box::new(move || readers.run()))?;
         state.threads += 1;
         Ok(())

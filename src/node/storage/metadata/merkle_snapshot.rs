@@ -125,7 +125,8 @@ fn decode(bytes: &[u8]) -> Option<(PartitionId, Trees)> {
             reader.byte().ok()?,
         ]))
     };
-    let (partition, mut trees) = (PartitionId(short(&mut reader)?), Vec::new());
+    let partition = PartitionId(short(&mut reader)?);
+    let mut trees = Vec::new();
     while !reader.is_empty() {
         let database = Database(reader.byte().ok()?);
         let mut tree = HashTree::new(has_subleaves);

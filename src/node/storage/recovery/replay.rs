@@ -292,7 +292,9 @@ impl Replay {
     }
 
     fn apply_delta(&mut self, entry: &DeltaRef<'_>, change: i8) {
-        let (partition, database, key) = (entry.partition, entry.database, entry.key);
+        let partition = entry.partition;
+        let database = entry.database;
+        let key = entry.key;
         let location = KeyLocation::new(partition, database, entry.token);
         let delta = entry.delta;
         if Patch::is(delta) {
@@ -353,7 +355,8 @@ impl Replay {
             return lent;
         }
         let record = found.and_then(|bytes| record::decode(bytes).ok());
-        let (record, generation) = (record.unwrap_or_default(), self.sampler.bits());
+        let record = record.unwrap_or_default();
+        let generation = self.sampler.bits();
         let made = Collection::from_record(record, generation, self.element_key, &self.actors);
         (None, Box::new(made))
     }

@@ -128,7 +128,8 @@ pub(super) fn element_operations(
 
 /// Puts all elements in the order of their tree, which spares the seat a sort. The summaries of a stream come last.
 fn put_of_all(collection: &Collection, kind: Kind) -> Operation {
-    let (mut elements, mut summaries) = (Vec::with_capacity(collection.count(kind)), Vec::new());
+    let mut elements = Vec::with_capacity(collection.count(kind));
+    let mut summaries = Vec::new();
     for element in collection.elements(kind, 0..usize::MAX) {
         let put = (Text::from(element.element()), encoded(element.value()));
         if kind == Kind::Stream && stream::name::is_summary(&put.0) {

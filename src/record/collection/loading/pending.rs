@@ -132,10 +132,8 @@ impl Collection {
 
     /// The bounds of the pending entries in a span, and of the one before them.
     fn pending_bounds(&self, span: &Span) -> (Mark, Mark) {
-        let (all, first) = (
-            self.pending_between(&FIRST, &END),
-            self.pending_between(&span.from, &END).start,
-        );
+        let all = self.pending_between(&FIRST, &END);
+        let first = self.pending_between(&span.from, &END).start;
         let before = |rank: Option<usize>| {
             let element = self.element_at(Kind::Stream, rank.filter(|it| all.contains(it))?)?;
             Some(Mark::before(PENDING_PLACE, element.element()))
@@ -190,10 +188,8 @@ impl Collection {
             .and_then(|rest| rest.scores.around(&first));
         let (from, to) = known.ok_or_else(|| lack(&first))?;
         let named = self.pending_between(&first, &Mark::behind(PENDING_PLACE, last));
-        let (loaded, end) = (
-            self.pending_between(from, to),
-            named.end.saturating_add(more),
-        );
+        let loaded = self.pending_between(from, to);
+        let end = named.end.saturating_add(more);
         if loaded.start == named.start && *from != FIRST {
             Err(lack(from))
         } else if loaded.end < end && *to != END {

@@ -51,7 +51,9 @@ impl<'a> Locked<'a> {
         let place = self.place(key);
         observer::changing(self, place, key);
         let is_behind = ReservedDots::of(self, place).are_ahead_of(key);
-        let (database, now, keyspace) = (self.database, self.now, self.keyspace);
+        let database = self.database;
+        let now = self.now;
+        let keyspace = self.keyspace;
         let space = self.partition_mut(place.partition).space_mut(database);
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);

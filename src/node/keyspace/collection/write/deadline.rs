@@ -72,7 +72,8 @@ impl Change<'_, '_> {
 
     /// Makes the deadline cover this write exactly if the key has shown a TTL, and survive whatever the write survives.
     fn renew_deadline(&mut self) {
-        let (keyspace, collection) = (self.locked.keyspace, self.collection());
+        let keyspace = self.locked.keyspace;
+        let collection = self.collection();
         let me = keyspace.actor();
         // A write that only removes elements has no dot yet.
         let adds = self.first.is_some();
@@ -114,7 +115,9 @@ impl Change<'_, '_> {
 
     /// Opens the elements that have survived the collection's expiry. Returns false if there are none.
     pub(super) fn open_survivors(&mut self) -> Result<bool, Refusal> {
-        let (token, key, keyspace) = (self.place.token, self.key, self.locked.keyspace);
+        let token = self.place.token;
+        let key = self.key;
+        let keyspace = self.locked.keyspace;
         let left = self.locked.collection_at(self.place, key);
         let actors = || keyspace.actors.read().clone();
         match left.and_then(|left| left.shown_kind(self.locked.now, actors)) {

@@ -23,7 +23,8 @@ impl Change<'_, '_> {
             }
             return;
         }
-        let (kind, mut fill) = (self.kind, Fill::new(self.kind, elements.len()));
+        let kind = self.kind;
+        let mut fill = Fill::new(self.kind, elements.len());
         // A dry run keeps only the delta.
         if self.locked.stage.command.captured.is_some() {
             fill.omit_scores();

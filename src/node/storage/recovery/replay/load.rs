@@ -63,7 +63,8 @@ impl Replay {
                 tree: &*self.tree,
                 name_key: &self.name_key,
             };
-            let (marker, decoding) = (self.marker(location.database), self.decoding());
+            let marker = self.marker(location.database);
+            let decoding = self.decoding();
             cells::read_some(reader, &name, key, &none, marker, serial(), decoding)
         });
         read.unwrap_or_else(|error| {

@@ -129,7 +129,8 @@ impl DiskEngine {
     /// Compares one partition, and returns the number of its keys.
     fn compare(&self, id: PartitionId, replay: &Replay) -> Result<usize, Box<dyn Error>> {
         let partition = self.keyspace.lock(id);
-        let (markers, actors) = (self.keyspace.flushed.load(), self.keyspace.actors.read());
+        let markers = self.keyspace.flushed.load();
+        let actors = self.keyspace.actors.read();
         let before = Holder {
             engine: self,
             id,
@@ -150,7 +151,8 @@ impl DiskEngine {
         let mut names = self.names_in_tree(id)?;
         names.extend(before.resident().chain(after.resident()));
         for name in &names {
-            let (mut held, recovered) = (before.cells(name)?, after.cells(name)?);
+            let mut held = before.cells(name)?;
+            let recovered = after.cells(name)?;
             // At the disk limit, a node drops tombstones early, and may then accept a value that they had superseded.
             // Replay may delete that value again.
             let is_kept = |dot| {
