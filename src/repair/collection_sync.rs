@@ -81,7 +81,7 @@ async fn with_loaded_key<T>(
             let now = worker.node.clock.wall();
             let mut locked = Locked::new(&worker.node.keyspace, key.database, now, write_batch);
             locked.lock_at(key.partition);
-            if !locked.request_whole(&*key.key).is_pending() {
+            if !locked.request_whole(&key.key).is_pending() {
                 let is_there = !locked.is_unreadable(place, &key.key);
                 return is_there
                     .then(|| look(&locked))

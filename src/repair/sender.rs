@@ -136,7 +136,7 @@ impl<'w> Sending<'w> {
                 let now = worker.node.clock.wall();
                 let mut locked = Locked::new(&worker.node.keyspace, key.database, now, write_batch);
                 locked.lock_at(key.partition);
-                let cold = locked.request_whole(&*key.key).is_pending();
+                let cold = locked.request_whole(&key.key).is_pending();
                 if locked.is_unreadable(place, &key.key) {
                     return Err(RepairError::Unreadable);
                 }

@@ -82,7 +82,7 @@ impl<'c> Groups<'c> {
     pub(super) fn are_done_with(&self, key: EntryKey) -> bool {
         self.all
             .iter()
-            .all(|(name, group)| group.is_done_with(self.stream, *name, key, self.is_gapless))
+            .all(|(name, group)| group.is_done_with(self.stream, name, key, self.is_gapless))
     }
 
     /// Whether a group still needs this ID. As in Redis, the entry need not exist.

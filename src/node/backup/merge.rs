@@ -193,7 +193,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         let me = self.keys.keyspace.actor();
         let is_native = |dot: Dot| dot.actor == me || floor.get(dot.actor).is_some();
         let check = |saved: &Cell, mut ours: Cell, history: &History| {
-            if saved.has_run_hidden_by(&ours.versions, history, &*floor) {
+            if saved.has_run_hidden_by(&ours.versions, history, &floor) {
                 return Err(FOLDED.to_owned());
             }
             // A cluster folds only the runs of its own actors, so another cluster's sum includes none of ours.

@@ -530,7 +530,7 @@ mod tests {
                     waiter,
                     Stay::WhileRenewed,
                     Wake::InCohort,
-                )
+                );
             });
         }
         push(&mut fixture, 2);

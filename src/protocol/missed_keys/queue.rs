@@ -289,8 +289,8 @@ impl Blocks {
 
     /// Appends a note, and returns its position and size.
     fn push(&mut self, place: Place, step: u64, key: &[u8]) -> (Position, u64) {
-        let (partition, database, token) = place;
         const LONGEST_HEAD: usize = 13 + 10;
+        let (partition, database, token) = place;
         let is_full = |block: &Arc<Vec<u8>>| block.len() + LONGEST_HEAD + key.len() > BLOCK_BYTES;
         if self.blocks.back().is_none_or(is_full) {
             self.blocks.push_back(Arc::default());

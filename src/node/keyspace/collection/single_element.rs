@@ -171,7 +171,7 @@ mod tests {
 
     /// Returns whether a fast path has made the write.
     fn write(locked: &mut Locked<'_>, kind: Kind, name: u8, value: u8, is_fast: bool) -> bool {
-        let (is_last, name) = (name % 2 == 0, &[b'm', name]);
+        let (is_last, name) = (name.is_multiple_of(2), &[b'm', name]);
         let bytes = vec![
             b'a' + value % 2;
             if value == 39 {

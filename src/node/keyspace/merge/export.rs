@@ -69,12 +69,12 @@ impl Locked<'_> {
         if self.request_header_at(place, key).is_pending() {
             return None;
         }
-        let indexes: BTreeSet<ActorIndex> = match self.collection_at(place, key) {
-            Some(collection) => collection.clock().iter().map(|(actor, _)| actor).collect(),
-            None => {
-                let dots = self.dots_at(place, key).ok()?;
-                dots.iter().map(|dot| dot.actor).collect()
-            }
+        let indexes: BTreeSet<ActorIndex> = if let Some(collection) = self.collection_at(place, key)
+        {
+            collection.clock().iter().map(|(actor, _)| actor).collect()
+        } else {
+            let dots = self.dots_at(place, key).ok()?;
+            dots.iter().map(|dot| dot.actor).collect()
         };
         let actors = self.keyspace.actors.read();
         indexes.into_iter().map(|it| actors.actor(it)).collect()

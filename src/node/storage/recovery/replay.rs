@@ -169,7 +169,7 @@ impl Replay {
             }
             Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => match DeltaRef::parse(bytes) {
                 Some(delta) if delta.partition.0 < self.partitions => {
-                    self.apply_delta(&delta, change)
+                    self.apply_delta(&delta, change);
                 }
                 Some(_) => {}
                 None => self.has_later_format = true,
@@ -181,7 +181,7 @@ impl Replay {
                 }
             }
             Body::Opaque(bytes) => {
-                self.has_later_format = self.apply_metadata(entry.kind, bytes).is_none()
+                self.has_later_format = self.apply_metadata(entry.kind, bytes).is_none();
             }
         }
         self.beside = entry.kind == EntryKind::BESIDE;
