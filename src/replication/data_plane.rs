@@ -257,7 +257,7 @@ impl DataPlane {
             .unwrap_or(0)
     }
 
-    /// The outcome of the operations `first..=last`. The range must not be empty.
+    /// The outcome of the operations from the first to the last of `numbers`, inclusive. There must be at least one.
     pub fn fate(&self, to: NodeIndex, numbers: (u64, u64)) -> DeliveryStatus {
         let (first, last) = numbers;
         self.link_of(to)

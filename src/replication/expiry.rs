@@ -99,7 +99,8 @@ impl DataPlane {
     /// Whether [`Self::end`] can remove one of these keys only after a round of pings.
     pub(crate) fn needs_contact_for(&self, overdue: &[Overdue]) -> bool {
         let (node, keyspace) = (&self.node, &self.node.keyspace);
-        let (alone, reachable) = (RemovalQuorum::alone(node), RemovalQuorum::reachable(node));
+        let alone = RemovalQuorum::alone(node);
+        let reachable = RemovalQuorum::reachable(node);
         overdue.iter().any(|due| {
             coordinates(&self.view, due.partition)
                 && !self.expires_by_transaction(&due.key)

@@ -28,6 +28,9 @@
 //! - `stalls`, `shedding`: silent and slow peers.
 //! - `expiry`, `flush_quorum`, `search`, `zone_lag`: the rules of those features that concern several nodes.
 //! - `codec`: the wire format.
+//!
+//! A few fields keep the names of earlier releases: `view` is the routing table, `stage` is the worker's write batch,
+//! and `asked` refers to a request as its client has sent it.
 
 mod codec;
 mod data_plane;

@@ -327,8 +327,7 @@ impl PendingReplies {
         }
     }
 
-    /// Processes the answers so far, and returns whether all replies are settled. `timed_out` means that the time is
-    /// up, so open requests end.
+    /// Processes the answers so far, and returns whether all replies are settled. With `timed_out`, open requests end.
     pub(super) fn advance(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
         // The batch comes first, because its fallback adds items.
         if let Some(mut reads) = self.reads.take() {
@@ -363,7 +362,7 @@ impl PendingReplies {
                     let settled = votes.advance(plane, timed_out, later);
                     settled.map(|it| self.order.adjust_read(std::iter::once(votes.partition), it))
                 }
-                Waits::Consult(asked) => asked.advance(plane, timed_out).then_some(Settled::Final),
+                Waits::Consult(read) => read.advance(plane, timed_out).then_some(Settled::Final),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, timed_out),
                 Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
                 Waits::Retry { .. } => Some(self.overtime.await_retry(plane, timed_out)),

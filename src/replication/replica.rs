@@ -9,6 +9,7 @@
 
 mod answers;
 mod atomic_batch;
+mod cold_queue;
 mod hints;
 mod merge;
 mod prefetch;
@@ -21,7 +22,8 @@ use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use self::merge::{Cold, Occupied, Operation};
+use self::cold_queue::{Cold, Occupied};
+use self::merge::Operation;
 use self::reads::DeferredRead;
 use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
@@ -207,12 +209,11 @@ impl Served {
             };
             let is_unit = numbers.start() != numbers.end();
             if self.receipts.is_open() && entry.flags & PASSED_ON == 0 {
-                self.receipts.group.add_key(named.database, named.key);
+                let group = &mut self.receipts.group;
+                group.add_key(named.database, named.key);
                 if is_unit {
                     for one in Operation::all(bytes, 0, None).skip(1) {
-                        self.receipts
-                            .group
-                            .add_key(one.named.database, one.named.key);
+                        group.add_key(one.named.database, one.named.key);
                     }
                 }
             }

@@ -104,6 +104,8 @@ impl Waiting {
 
 impl DataPlane {
     /// Waits until a batch is settled, or its deadline is over. Poll again after each wake.
+    ///
+    /// `times` holds the current time and the deadline.
     pub fn poll(
         &mut self,
         pending: &mut PendingReplies,

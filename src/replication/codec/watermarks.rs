@@ -70,15 +70,8 @@ impl SentFloors {
             .map(|(actor, end)| [u64::from(actor.0), end.0.saturating_add(1)])
             .chain(removed.map(|(actor, _)| [u64::from(actor.0), 0]))
             .collect();
-        put_numbers(
-            out,
-            &[
-                self.count,
-                number,
-                u64::from(partition.0),
-                changes.len() as u64,
-            ],
-        );
+        put_numbers(out, &[self.count, number, u64::from(partition.0)]);
+        put_numbers(out, &[changes.len() as u64]);
         put_numbers(out, changes.as_flattened());
         self.keep(partition, floor);
     }

@@ -175,12 +175,8 @@ impl<T> Requests<T> {
     /// Starts the holds of the pending writes at this time. Returns whether there is such a write.
     pub(crate) fn start_holds(&mut self, from_us: u64) -> bool {
         let mut has_write = false;
-        for slot in self
-            .slots
-            .iter_mut()
-            .rev()
-            .take(self.pending_count as usize)
-        {
+        let newest_first = self.slots.iter_mut().rev();
+        for slot in newest_first.take(self.pending_count as usize) {
             if let Slot::Waiting { hold, .. } = slot
                 && let Hold::For(length_us) = *hold
             {
@@ -403,10 +399,8 @@ impl<T> Requests<T> {
         }
         let (mut numbers, count) = (Vec::new(), std::mem::take(&mut self.pending_count));
         codec::put_numbers(&mut numbers, &[self.pending_first, count]);
-        Some(vec![
-            numbers.into(),
-            std::mem::take(&mut self.pending).into(),
-        ])
+        let requests = std::mem::take(&mut self.pending);
+        Some(vec![numbers.into(), requests.into()])
     }
 
     /// Encodes the pending requests as a frame, and records `timed_us` as its send time.

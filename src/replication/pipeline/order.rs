@@ -65,10 +65,8 @@ impl Order {
     pub(in crate::replication) fn note_read(&mut self, key: Place) {
         let Place { partition, token } = key;
         self.reads.push(token);
-        if let Some(word) = self
-            .read_partitions
-            .get_mut(usize::from(partition.0 / 64 % 4))
-        {
+        let index = usize::from(partition.0 / 64 % 4);
+        if let Some(word) = self.read_partitions.get_mut(index) {
             *word |= 1 << (partition.0 % 64);
         }
     }

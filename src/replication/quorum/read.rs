@@ -429,15 +429,14 @@ impl Read {
         let is_hopeless = self.take_answers(plane, timed_out);
         // Some request has ended without an answer that counts. A retry can choose another owner.
         if self.keys.iter().any(Key::is_short) {
-            return Some(
-                if is_hopeless || timed_out && self.keys.iter().any(|key| key.has_fallback) {
-                    self.retry_or_fail(plane, 1, is_late)
-                } else if timed_out {
-                    self.unmet(1)
-                } else {
-                    Settled::Retry
-                },
-            );
+            let has_fallback = self.keys.iter().any(|key| key.has_fallback);
+            return Some(if is_hopeless || timed_out && has_fallback {
+                self.retry_or_fail(plane, 1, is_late)
+            } else if timed_out {
+                self.unmet(1)
+            } else {
+                Settled::Retry
+            });
         }
         if self.open().next().is_some() {
             if !self.is_exhausted && self.hedges_from_us <= plane.node.mono_us() {

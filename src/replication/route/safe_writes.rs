@@ -1,7 +1,7 @@
 //! Chooses the writes that run as transactions instead of in place (`client.safe_writes`).
 //!
-//! A forwarded write has an unknown outcome if its seat fails before another owner has it. A transaction changes nothing
-//! until it is decided, so the client's node can finish or restart it at the next seat.
+//! A forwarded write has an unknown outcome if its seat fails before another owner has it. A transaction changes
+//! nothing until it is decided, so the client's node can finish or restart it at the next seat.
 
 use super::{Chooser, Request, quorum_of};
 use crate::commands::blocking::is_blocking_pop;

@@ -128,11 +128,8 @@ impl Router<'_> {
         let partitions = &self.command.places.partitions;
         let mut must_wait = self.pending.order.has_postponed(partitions);
         // After a stall that the seat state machine has not handled yet, the routing table may be stale.
-        let has_stalled = self
-            .plane
-            .node
-            .heartbeats()
-            .has_stalled(self.plane.batch_us);
+        let plane = &*self.plane;
+        let has_stalled = plane.node.heartbeats().has_stalled(plane.batch_us);
         // The usual case: this node is seated wherever it coordinates, so the loop below would skip every key.
         if !must_wait && !has_stalled && !self.plane.view.unseated {
             return Before::Run;

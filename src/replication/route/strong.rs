@@ -69,7 +69,8 @@ impl Chooser<'_> {
         else {
             return self.choose_transaction(places, command.keys(argv));
         };
-        let (routing, partition) = (&self.plane.view, self.plane.node.keyspace.partition_of(key));
+        let routing = &self.plane.view;
+        let partition = self.plane.node.keyspace.partition_of(key);
         if !self.hop.is_from_peer() && !routing.reaches_majority(partition) {
             return Path::NoMajority;
         }

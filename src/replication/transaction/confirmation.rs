@@ -78,7 +78,8 @@ impl Confirmer {
     fn of(plane: &DataPlane, partition: PartitionId) -> Option<Self> {
         // This promise is the reader's vote, so it must be read after the run.
         let routing = plane.node.routing();
-        let (promise, route) = (routing.seats.promised(partition), routing.route(partition));
+        let promise = routing.seats.promised(partition);
+        let route = routing.route(partition);
         let peer = match routing.index_of(promise.node)? {
             NodeIndex::ME => best_owner(plane, route, &[])?,
             seat => seat,

@@ -69,7 +69,8 @@ impl StepContext<'_> {
         urgency: Urgency,
         write: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
     ) -> Result<T, Halt> {
-        let (node, routing) = (Arc::clone(&self.plane.node), Arc::clone(&self.plane.view));
+        let node = Arc::clone(&self.plane.node);
+        let routing = Arc::clone(&self.plane.view);
         let now = node.clock.wall();
         let mut keys = Locked::new(&node.keyspace, Database(0), now, self.write_batch);
         keys.lock_unless_stuck(partition)

@@ -8,15 +8,19 @@ use crate::node::Node;
 use crate::replication::ForwardedRequest;
 
 /// Whether this is a write that may no longer begin. A late read does no harm.
-pub(super) fn is_too_late(ask: &ForwardedRequest, now_us: u64, default_timeout_ms: u64) -> bool {
-    if ask.inner || now_us <= ask.deadline_us(default_timeout_ms) {
+pub(super) fn is_too_late(
+    request: &ForwardedRequest,
+    now_us: u64,
+    default_timeout_ms: u64,
+) -> bool {
+    if request.inner || now_us <= request.deadline_us(default_timeout_ms) {
         return false;
     }
-    let (registry, argv) = (Registry::get(), ask.words.argv());
+    let (registry, argv) = (Registry::get(), request.words.argv());
     let command = argv.get(0).and_then(|name| registry.find(name));
     let subcommand = command.zip(argv.get(1));
     let subcommand = subcommand.and_then(|(command, name)| registry.find_subcommand(command, name));
-    ask.unit
+    request.unit
         || command
             .into_iter()
             .chain(subcommand)
@@ -28,7 +32,7 @@ pub(super) async fn wait_out(node: &Node, requests: &[ForwardedRequest]) {
     let default_timeout_ms = node.routing().request_timeout_ms;
     let deadlines = requests
         .iter()
-        .map(|ask| ask.deadline_us(default_timeout_ms));
+        .map(|request| request.deadline_us(default_timeout_ms));
     let left_us = deadlines.max().unwrap_or(0).saturating_sub(node.mono_us());
     sleep(Duration::from_micros(left_us) + Duration::from_millis(default_timeout_ms / 16)).await;
 }

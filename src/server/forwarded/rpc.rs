@@ -26,20 +26,20 @@ use crate::server::{
     copies, disk_limit, eviction, index_eviction, lost_writes, transaction, watch,
 };
 
-fn words(ask: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
-    ask.words.argv().iter().collect()
+fn words(forwarded: &ForwardedRequest) -> SmallVec<[&[u8]; 4]> {
+    forwarded.words.argv().iter().collect()
 }
 
 /// Each published message is a request, so it skips the search of the catalog and the copy of its words.
-fn is_push(ask: &ForwardedRequest) -> bool {
-    ask.words.argv().get(0) == rpc::PushMessage::NAME.first().copied()
+fn is_push(forwarded: &ForwardedRequest) -> bool {
+    forwarded.words.argv().get(0) == rpc::PushMessage::NAME.first().copied()
 }
 
 /// Whether a transaction can send this request while it holds locks, for which the other commands may be waiting. It
 /// does so to list keys, to count subscribers and to publish.
-pub(super) fn is_sent_under_locks(ask: &ForwardedRequest) -> bool {
-    let name = || ask.words.argv().get(0);
-    if ask.inner {
+pub(super) fn is_sent_under_locks(forwarded: &ForwardedRequest) -> bool {
+    let name = || forwarded.words.argv().get(0);
+    if forwarded.inner {
         let names = [
             rpc::PushMessage::NAME,
             rpc::Audience::NAME,
@@ -47,17 +47,17 @@ pub(super) fn is_sent_under_locks(ask: &ForwardedRequest) -> bool {
         ];
         names.iter().any(|it| name() == it.first().copied())
     } else {
-        ask.local && name().is_some_and(is_listing)
+        forwarded.local && name().is_some_and(is_listing)
     }
 }
 
 impl Forwarded {
     /// The declared lane of an RPC, unless it would have to wait in its batch.
-    pub(super) fn lane(&self, ask: &ForwardedRequest) -> Lane {
-        if is_push(ask) {
+    pub(super) fn lane(&self, forwarded: &ForwardedRequest) -> Lane {
+        if is_push(forwarded) {
             return Lane::Batch;
         }
-        let (node, words) = (&self.worker.node, words(ask));
+        let (node, words) = (&self.worker.node, words(forwarded));
         match Lane::of(&words) {
             Lane::BatchOrTask => match Request::decode(&words) {
                 Ok(Request::Count(_)) if node.keyspace.is_any_stuck() => Lane::Task,
@@ -75,14 +75,14 @@ impl Forwarded {
     /// Serves an internal request. Its writes are committed before it is answered.
     pub(super) fn run_rpc(
         &self,
-        ask: &ForwardedRequest,
+        forwarded: &ForwardedRequest,
         write_batch: &mut WriteBatch,
         output: &mut Vec<u8>,
     ) -> Ran {
         let entries = write_batch.entries;
-        let mut reply = Reply::new(output, protocol_of(ask));
-        let argv = ask.words.argv();
-        let cold = if is_push(ask)
+        let mut reply = Reply::new(output, protocol_of(forwarded));
+        let argv = forwarded.words.argv();
+        let cold = if is_push(forwarded)
             && let Some(Ok(push)) = argv.get(1).map(decode)
         {
             rpc::PushMessage::reply(&(Bus(&self.worker.node).pushed(&push) as i64), &mut reply);
@@ -90,7 +90,7 @@ impl Forwarded {
         } else {
             let words: Vec<Box<[u8]>> = argv.iter().map(Box::from).collect();
             let node = &self.worker.node;
-            rpc::answer(node, write_batch, ask.database, &words, &mut reply)
+            rpc::answer(node, write_batch, forwarded.database, &words, &mut reply)
         };
         let ended = match cold {
             Some((database, key)) => Ended::Load(database, key),
@@ -107,13 +107,13 @@ impl Forwarded {
     /// Delivers the message if the request is PUBLISH or SPUBLISH, which older releases send to every node.
     pub(super) fn deliver_plain_message(
         &self,
-        ask: &ForwardedRequest,
+        forwarded: &ForwardedRequest,
         output: &mut Vec<u8>,
     ) -> Option<Ran> {
-        let (argv, pubsub) = (ask.words.argv(), &self.worker.node.pubsub);
+        let (argv, pubsub) = (forwarded.words.argv(), &self.worker.node.pubsub);
         let command = resolve(argv).filter(|command| command.publishes)?;
         let receivers = pubsub.deliver(argv.get(1)?, argv.get(2)?, command.is(Trait::Sharded));
-        Reply::new(output, protocol_of(ask)).integer(receivers as i64);
+        Reply::new(output, protocol_of(forwarded)).integer(receivers as i64);
         Some(Ran {
             digest: None,
             ended: Ended::Replied,
@@ -123,32 +123,37 @@ impl Forwarded {
     }
 
     /// Serves an RPC in a task of its own.
-    pub(super) fn spawn_rpc(self: &Rc<Self>, ask: ForwardedRequest) {
+    pub(super) fn spawn_rpc(self: &Rc<Self>, forwarded: ForwardedRequest) {
         // Counted before its task starts, so that no farewell declines a step that will run.
-        let is_step = words(&ask).starts_with(rpc::Transaction::NAME);
+        let is_step = words(&forwarded).starts_with(rpc::Transaction::NAME);
         let serving = is_step.then(|| Serving::begin(&self.worker.node));
         let this = Rc::clone(self);
         task::local("rpc", async move {
             let mut output = Vec::new();
-            let mut reply = Reply::new(&mut output, protocol_of(&ask));
-            if let Err(error) = this.serve(&ask, &mut reply).await {
+            let mut reply = Reply::new(&mut output, protocol_of(&forwarded));
+            if let Err(error) = this.serve(&forwarded, &mut reply).await {
                 reply.error(&format!("ERR {error}"));
             }
             drop(reply);
-            this.send(ask.number, &output);
+            this.send(forwarded.number, &output);
             drop(serving);
         });
     }
 
     /// The large handlers are boxed, so that the task of a transaction step stays small.
-    async fn serve(&self, ask: &ForwardedRequest, out: &mut Reply<'_>) -> Result<(), RepairError> {
+    async fn serve(
+        &self,
+        forwarded: &ForwardedRequest,
+        out: &mut Reply<'_>,
+    ) -> Result<(), RepairError> {
         let (worker, node) = (&self.worker, &self.worker.node);
         let timeout_ms = node.routing().request_timeout_ms;
-        let request = Request::decode(&words(ask))?;
+        let request = Request::decode(&words(forwarded))?;
         match request {
             Request::Transaction((terms, steps)) => {
-                let deadline_us = ask.deadline_us(timeout_ms);
-                let answers = transaction::serve(worker, terms, steps, deadline_us, ask.id).await;
+                let deadline_us = forwarded.deadline_us(timeout_ms);
+                let answers =
+                    transaction::serve(worker, terms, steps, deadline_us, forwarded.id).await;
                 rpc::Transaction::reply(&answers, out);
             }
             Request::Snapshot((id, step)) => {
@@ -200,29 +205,31 @@ impl Forwarded {
             }
             Request::Deliveries(()) => rpc::Deliveries::reply(&copies::report(node), out),
             Request::Reached(level) => {
-                let within = Duration::from_millis(ask.quorum.timeout_ms.unwrap_or(timeout_ms));
+                let within =
+                    Duration::from_millis(forwarded.quorum.timeout_ms.unwrap_or(timeout_ms));
                 let has_reached = Barrier(worker).has_reached(level, within).await;
                 rpc::Reached::reply(&has_reached.into(), out);
             }
             Request::Fingerprint(it) => {
-                watch::catch_up(worker, ask.database, &it.key).await;
-                out.raw(&self.load_and_answer(ask).await);
+                watch::catch_up(worker, forwarded.database, &it.key).await;
+                out.raw(&self.load_and_answer(forwarded).await);
             }
             request => {
                 debug_assert!(matches!(request, Request::Count(_)), "no handler");
                 node.keyspace.wait_while_any_stuck().await;
-                out.raw(&self.load_and_answer(ask).await);
+                out.raw(&self.load_and_answer(forwarded).await);
             }
         }
         Ok(())
     }
 
     /// Runs the handler that a batch would run.
-    async fn load_and_answer(&self, ask: &ForwardedRequest) -> Vec<u8> {
+    async fn load_and_answer(&self, forwarded: &ForwardedRequest) -> Vec<u8> {
         let mut output = Vec::new();
-        while let Ended::Load(database, key) =
-            self.with_context(|tools| self.run_rpc(ask, tools.write_batch, &mut output).ended)
-        {
+        while let Ended::Load(database, key) = self.with_context(|tools| {
+            self.run_rpc(forwarded, tools.write_batch, &mut output)
+                .ended
+        }) {
             self.worker.node.load(database, &key).await;
         }
         output

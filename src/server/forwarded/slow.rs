@@ -34,12 +34,19 @@ impl Forwarded {
     }
 
     /// Serves a scan that reads the LSM tree.
-    pub(super) async fn walk(self: Rc<Self>, ask: ForwardedRequest, walk: Walk) {
+    pub(super) async fn walk(self: Rc<Self>, request: ForwardedRequest, walk: Walk) {
         let mut out = Vec::new();
-        let mut reply = Reply::new(&mut out, protocol_of(&ask));
+        let mut reply = Reply::new(&mut out, protocol_of(&request));
         let node = &self.worker.node;
-        walk_off_thread(node, walk, ask.database, || self.is_over.get(), &mut reply).await;
+        walk_off_thread(
+            node,
+            walk,
+            request.database,
+            || self.is_over.get(),
+            &mut reply,
+        )
+        .await;
         drop(reply);
-        self.send(ask.number, &out);
+        self.send(request.number, &out);
     }
 }

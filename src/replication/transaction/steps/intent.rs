@@ -167,8 +167,10 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        let (partition, tenure) = (state.partition, Tenure::of(self.routing, state.partition));
-        let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
+        let partition = state.partition;
+        let tenure = Tenure::of(self.routing, state.partition);
+        let locks = &self.node.transactions.locks;
+        let branch = self.terms.branch(partition);
         if let Some(answer) = state.merged.take() {
             debug_assert!(
                 answer.is_success() && state.awaited.is_none(),
@@ -248,7 +250,8 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
     ) -> Answer {
         let (partition, routing) = (state.partition, self.routing);
-        let (branch, tenure) = (self.terms.branch(partition), Tenure::of(routing, partition));
+        let branch = self.terms.branch(partition);
+        let tenure = Tenure::of(routing, partition);
         state.releases = true;
         if !self.terms.is_recovery() {
             Reservations::cancel(keys, branch);

@@ -109,10 +109,8 @@ impl<'a> Seat<'a> {
             .map(|it| is_late(&mut keys, it))
             .collect();
         let effects = || intent.effects.iter().zip(late.iter().copied());
-        load_with_late(
-            &mut keys,
-            effects().map(|(prepared, is_late)| (&prepared.effect, is_late)),
-        )?;
+        let needed = effects().map(|(prepared, is_late)| (&prepared.effect, is_late));
+        load_with_late(&mut keys, needed)?;
         let tag = self.create_tag(state, intent);
         // A pause after this check must not give a prompt apply late timestamps.
         keys.pin_timestamps();

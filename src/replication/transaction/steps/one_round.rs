@@ -233,12 +233,8 @@ impl<'a> Seat<'a> {
         // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for
         // them.
         let policies = self.node.keyspace.policies.load();
-        let unsynced = if self.terms.is_strong
-            && deltas
-                .writes
-                .iter()
-                .all(|it| policies.is_strong(&it.key.name))
-        {
+        let mut names = deltas.writes.iter().map(|it| &it.key.name);
+        let unsynced = if self.terms.is_strong && names.all(|it| policies.is_strong(it)) {
             router.take_majority(keys, epoch, WITH_FSYNC)
         } else {
             router.await_majority(keys, epoch, self.terms.is_strong);

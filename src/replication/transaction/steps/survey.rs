@@ -31,7 +31,8 @@ pub(super) fn survey(
     }
     seat.await_fence(keys, partition)?;
     // A running transaction has not replied yet. An orphan may have, although this copy lacks its writes.
-    let (ledger, now) = (Ledger::new(keys, partition).view(), MonoMs(node.mono_ms()));
+    let ledger = Ledger::new(keys, partition).view();
+    let now = MonoMs(node.mono_ms());
     let mut unapplied = ledger
         .entries()
         .filter_map(|(field, value)| ledger.unapplied(field, value));
