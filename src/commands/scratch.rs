@@ -201,7 +201,7 @@ impl Scratch {
                 now,
                 &mut write_batch,
                 held,
-                &*before,
+                &before,
                 again.random_seed,
                 command.is(Trait::Unites),
             )?,

@@ -187,7 +187,7 @@ pub(super) fn mgetversions(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
             reply.array(keys.len());
             let parts = keys.iter().filter_map(|key| written.get(key));
             parts.for_each(|part| {
-                reply.raw(distinct.get(part.clone()).expect("it was written above"))
+                reply.raw(distinct.get(part.clone()).expect("it was written above"));
             });
         });
     }

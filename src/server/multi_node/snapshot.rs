@@ -169,7 +169,7 @@ async fn write_frozen(
         for (at, key) in exported? {
             let added = snapshot
                 .file
-                .key(at.database, &*at.key, &key.payload, key.deadline);
+                .key(at.database, &at.key, &key.payload, key.deadline);
             added.ok_or(UNEXPECTED)?;
             snapshot.keys_with_siblings += u64::from(key.has_siblings);
         }
