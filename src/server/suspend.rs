@@ -12,15 +12,19 @@ use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
 use crate::node::Node;
 use crate::node::control::settings::UNSAVED;
+use crate::node::transaction::UndecidedExpiry;
 use crate::resp::Reply;
 use crate::session::Session;
-use crate::types::Database;
+use crate::types::{Database, WallMs};
 
 /// A half-closed client looks disconnected but may still read, so its scan continues for this long.
 const HALF_CLOSED_GRACE: Duration = Duration::from_secs(10);
 
 /// The error for such a client, in case it still reads.
 pub(super) const CLIENT_GONE: &str = "ERR the client has disconnected or closed its sending side";
+
+/// How long a scan waits for a commit that has no lease on this node. Its decision may be out of reach.
+const UNLEASED_WAIT: Duration = Duration::from_millis(300);
 
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {
@@ -118,8 +122,10 @@ pub(super) async fn walk_off_thread(
     reply: &mut Reply<'_>,
 ) {
     let (protocol, now) = (reply.protocol(), node.clock.wall());
+    await_undecided_expiries(node, database, now).await;
     let Some(durable) = &node.durable else {
-        return reply.error("ERR cannot wait for the disk without a commit log");
+        while !step_blocking(node, &mut walk, database, now, reply) {}
+        return;
     };
     loop {
         let shared = Arc::clone(node);
@@ -136,6 +142,18 @@ pub(super) async fn walk_off_thread(
             Some((rest, None)) => rest,
             None => return reply.error("ERR the node is stopping"),
         };
+    }
+}
+
+/// Waits for the commits that may extend a TTL beyond `now`. A transaction that prepares later sees the key as expired.
+async fn await_undecided_expiries(node: &Node, database: Database, now: WallMs) {
+    let began = node.clock.now();
+    let mut awaited = UndecidedExpiry::find(node, database, now);
+    while !awaited.is_empty() {
+        sleep(Duration::from_millis(1)).await;
+        let current = UndecidedExpiry::find(node, database, now);
+        let is_early = node.clock.now() < began + UNLEASED_WAIT;
+        awaited.retain(|it| current.contains(it) && (it.is_leased || is_early));
     }
 }
 

@@ -350,6 +350,32 @@ fn a_scan_waits_for_no_commit_but_needs_a_majority() {
 }
 
 #[test]
+fn a_scan_lists_a_key_whose_ttl_a_running_commit_extends() {
+    under_recipe(|cluster, seat| async move {
+        for offset in [1, 2] {
+            cluster.slow(seat, (seat + offset) % 3, 20);
+        }
+        let mut extended = 0;
+        for lead_ms in 1..30 {
+            assert_eq!(cluster.ask(seat, "SET k v PX 300").await, "OK");
+            let asked_ms = simulated_ms();
+            let deadline_ms = asked_ms + cluster.ask(seat, "PTTL k").await.parse::<u64>().unwrap();
+            cluster
+                .wait_ms(deadline_ms - lead_ms - 10 - simulated_ms())
+                .await;
+            // The scan has the seat confirmed first, so it reads the keys during the commit.
+            let scan = begin(&cluster, seat, "SCAN 0");
+            cluster.wait_ms(10).await;
+            if cluster.ask(seat, "PERSIST k").await == "1" {
+                assert_eq!(scan.await.unwrap(), "[0, [k]]", "{lead_ms} ms");
+                extended += 1;
+            }
+        }
+        assert!(extended > 20);
+    });
+}
+
+#[test]
 fn a_script_does_not_revive_a_field_that_has_expired_before_its_lock() {
     under_recipe(|cluster, seat| async move {
         let far = (seat + 1) % 3;

@@ -11,6 +11,7 @@ mod division;
 mod exceptions;
 mod features;
 mod history;
+mod latest_ids;
 mod message;
 mod model;
 mod observers;
@@ -703,6 +704,7 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
             .log
             .extend(timeline(&history, &subscriptions, u64::MAX, |_| true));
     }
+    latest_ids::resolve(&mut history);
     outcome.requests = history.len() as u64;
     outcome.acknowledged = history
         .iter()

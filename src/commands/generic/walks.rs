@@ -8,6 +8,7 @@ use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
 use crate::json;
+use crate::node::transaction::UndecidedExpiry;
 use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, Reply, gathered_bytes_max};
@@ -116,15 +117,15 @@ fn count_in(args: &mut Args<'_>) -> Result<usize, CommandError> {
 }
 
 pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Outcome {
-    if context.node.may_be_cold() && context.keys.is_unlocked() {
-        return Ok(Flow::Wait(Wait::Walk {
-            walk,
-            database: context.keys.database,
-        }));
-    }
     let Context {
         keys, node, reply, ..
     } = context;
+    let database = keys.database;
+    if keys.is_unlocked()
+        && (node.may_be_cold() || !UndecidedExpiry::find(node, database, keys.now).is_empty())
+    {
+        return Ok(Flow::Wait(Wait::Walk { walk, database }));
+    }
     while !step(&mut walk, keys, node, reply) {}
     Ok(Flow::Done)
 }

@@ -158,6 +158,12 @@ impl Locks {
         self.with(partition, |state| state.table.is_active(id, now))
     }
 
+    /// Does any transaction hold this key here under a lease that still runs?
+    pub(super) fn is_leased(&self, partition: PartitionId, key: LockId, now: MonoMs) -> bool {
+        let scope = Scope::Keys([key].into());
+        self.with(partition, |state| state.table.is_locked(&scope, now))
+    }
+
     /// See [`LockTable::retain`].
     pub(crate) fn retain(&self, partition: PartitionId, owner: Owner, until: MonoMs) {
         self.with(partition, |state| state.table.retain(owner, until));

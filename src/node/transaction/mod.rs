@@ -18,6 +18,7 @@
 //! | `patches` | the deltas of long strings, which need their base version |
 //! | `bases` | keeps those versions while an intent names them |
 //! | `term` | writes the terms and records of the commit in one round |
+//! | `undecided_expiry` | finds the expired keys whose TTL a prepared transaction may extend |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 
 mod apply;
@@ -36,6 +37,7 @@ mod snapshot;
 mod sources;
 mod string_excerpt;
 mod term;
+mod undecided_expiry;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -60,6 +62,7 @@ pub(crate) use self::snapshot::{CopyError, snapshot};
 pub(crate) use self::sources::Sources;
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 pub(crate) use self::term::{Attempts, Term, is_fenced};
+pub(crate) use self::undecided_expiry::UndecidedExpiry;
 use super::{Keyspace, Locked, Node};
 use crate::membership::Capability;
 // The data that this module's functions take and return.

@@ -120,7 +120,13 @@ pub(super) async fn run(
 fn sources(sub: &Subrequests<'_>, listing: Listing, partition: PartitionId) -> Vec<NodeIndex> {
     match listing {
         Listing::KeysAt(seat) => vec![seat],
-        Listing::Keys | Listing::Conflicts => owners_up(sub, partition),
+        Listing::Keys | Listing::Conflicts => {
+            // The seat follows this node, because only the seat knows of a TTL that has just been extended.
+            let seat = sub.worker.plane.borrow().seat(partition);
+            let mut owners = owners_up(sub, partition);
+            owners.sort_by_key(|it| (*it != NodeIndex::ME, Some(*it) != seat));
+            owners
+        }
     }
 }
 

@@ -161,7 +161,7 @@ impl Division<'_> {
                     }
                 }
             }
-            // One server runs a blocked command again if its stream has expired and is created anew.
+            // One server runs a blocked command again if its stream has expired and is recreated.
             if exchange.blocked_ms.is_some() && self.rules.features.has_short_ttls {
                 let blocked =
                     Part::alone(exchange.database, exchange.request.calls[0].clone(), None);

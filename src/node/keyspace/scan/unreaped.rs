@@ -45,6 +45,18 @@ impl Space {
         }
     }
 
+    /// Whether a key with this token has expired, but still has its value. `None`: no such key is in memory.
+    pub(in crate::node) fn looks_expired(
+        &self,
+        keyspace: &Keyspace,
+        token: Token,
+        now: WallMs,
+    ) -> Option<bool> {
+        let keys = self.table.keys_of(token).into_iter();
+        keys.map(|key| self.is_unreaped(keyspace, token, &key, now))
+            .max()
+    }
+
     /// Whether a key counts although clients cannot see it.
     fn is_unreaped(&self, keyspace: &Keyspace, token: Token, key: &[u8], now: WallMs) -> bool {
         self.table.get(token, key).is_some_and(|found| {
