@@ -1,6 +1,7 @@
 //! Runs named test scenarios on a simulated cluster, from a script instead of a random plan.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::time::Duration;
 
 use super::direct::formed;
@@ -45,6 +46,23 @@ pub fn seeded_script<T: 'static, F>(
 where
     F: Future<Output = T> + 'static,
 {
+    // With one type for all scripts, the event loop and Tokio's runtime are not compiled again for each test.
+    run_script(
+        seed,
+        nodes,
+        durability,
+        Box::new(|cluster| Box::pin(body(cluster))),
+    )
+}
+
+type Script<T> = Box<dyn FnOnce(Cluster) -> Pin<Box<dyn Future<Output = T>>>>;
+
+fn run_script<T: 'static>(
+    seed: u64,
+    nodes: u8,
+    durability: Durability,
+    body: Script<T>,
+) -> (T, Option<Violation>) {
     let shape = Shape {
         machines: nodes,
         spares: 2,
