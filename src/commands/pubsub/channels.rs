@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use crate::commands::{CommandError, Context, Flow, Outcome, Trait, resolve};
+use crate::glob;
 use crate::node::Node;
 use crate::node::clients::channel_pins::SubscriptionChange;
 use crate::node::clients::message_bus::Bus;
@@ -74,7 +75,8 @@ fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
     }
 }
 
-/// Lets a command change its client's subscriptions. `None`: a commit with a message for one of them must end first.
+/// Lets a command change its client's subscriptions. `None`: a message that has counted the client as a receiver, or
+/// a commit that has counted without it, must come first.
 #[cold]
 pub(in crate::commands) fn begin_change<'n>(
     node: &'n Node,
@@ -94,9 +96,14 @@ pub(in crate::commands) fn begin_change<'n>(
             .map(|it| Box::from(&**it))
             .collect()
     };
-    node.observers
-        .channel_pins
-        .begin_change(session.handle.id, names, node.mono_ms())
+    let pins = &node.observers.channel_pins;
+    let change = pins.begin_change(session.handle.id, names, node.mono_ms())?;
+    let is_heard = |channel: &[u8]| {
+        session.channels.contains(channel)
+            || session.shard_channels.contains(channel)
+            || session.patterns.iter().any(|it| glob::matches(it, channel))
+    };
+    (!Bus(node).owes_message(is_heard)).then_some(change)
 }
 
 fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {

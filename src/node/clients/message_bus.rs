@@ -293,6 +293,11 @@ impl Bus<'_> {
             .receivers(&message.channel, message.is_sharded)
     }
 
+    /// Whether a message of this node has counted the receivers of such a channel, but has yet to reach them.
+    pub(crate) fn owes_message(self, is_heard: impl Fn(&[u8]) -> bool) -> bool {
+        self.with(|state, _, _| state.inbox.own_held().any(|it| is_heard(&it.channel)))
+    }
+
     /// Call this after adding a subscription, and before the client gets its confirmation.
     pub(crate) fn subscribed(self) {
         self.with(|state, now_us, _| {

@@ -29,6 +29,7 @@ use super::Place;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Residency;
+use super::rewrites::keep_ticket;
 use crate::node::keyspace::write::{Author, Trimmer, merge_plain};
 use crate::record::{self, CodecError, Collection, Peek, Record};
 use crate::store::table::entry;
@@ -227,7 +228,12 @@ impl Locked<'_> {
         }
         Trimmer::at(self, place).trim(&mut ours, &old_dots);
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
-        self.put(place, key, &ours, ours.last(), author);
+        let put = |keys: &mut Locked<'_>| keys.put(place, key, &ours, ours.last(), author);
+        if arrived.is_empty() && !old_dots.is_empty() {
+            keep_ticket(self, key, put);
+        } else {
+            put(self);
+        }
         Ok(Absorbed::Changed { hidden })
     }
 }

@@ -62,20 +62,33 @@ impl Locked<'_> {
             set_alias(self, key, shown);
             return shown;
         }
-        let keyspace = self.keyspace;
-        let database = self.database;
-        let now = self.now;
-        let note = Note {
-            seat_losses: keyspace.seat_losses.load(Relaxed),
-            ticket: ticket(self, key, exact)
-                .unwrap_or_else(|| new_ticket(self.stage.sampler.bits())),
-            exact,
-        };
-        let space = self.partition_mut(place.partition).space_mut(database);
-        let watches = space.missing_watches.get_or_insert_default();
-        watches.note(place.token, note, now, keyspace.partition_count());
-        note.ticket
+        let ticket = ticket(self, key, exact).unwrap_or_else(|| new_ticket(self.stage.sampler.bits()));
+        note_ticket(self, key, ticket, exact);
+        ticket
     }
+}
+
+/// Runs a `merge` that brings no version. It may remove a tombstone that another owner has collected, which is no
+/// write to the clients that watch the missing key.
+#[cold]
+pub(super) fn keep_ticket(locked: &mut Locked<'_>, key: &[u8], merge: impl FnOnce(&mut Locked<'_>)) {
+    let before = locked.exact_fingerprint(key);
+    let ticket = ticket(locked, key, before);
+    merge(locked);
+    if let Some(ticket) = ticket {
+        let after = locked.exact_fingerprint(key);
+        note_ticket(locked, key, ticket, after);
+    }
+}
+
+fn note_ticket(locked: &mut Locked<'_>, key: &[u8], ticket: u64, exact: u64) {
+    let place = locked.place(key);
+    let Locked { keyspace, database, now, .. } = *locked;
+    let seat_losses = keyspace.seat_losses.load(Relaxed);
+    let note = Note { ticket, exact, seat_losses };
+    let space = locked.partition_mut(place.partition).space_mut(database);
+    let watches = space.missing_watches.get_or_insert_default();
+    watches.note(place.token, note, now, keyspace.partition_count());
 }
 
 fn ticket(locked: &mut Locked<'_>, key: &[u8], exact: u64) -> Option<u64> {
@@ -136,4 +149,28 @@ fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
         exact,
         shown,
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::node::keyspace::fixture::Fixture;
+    use crate::node::keyspace::merge::{Absorbed, Incoming};
+    use crate::version::Floor;
+
+    #[test]
+    fn a_repair_that_removes_a_collected_tombstone_fails_no_watch() {
+        let mut fixture = Fixture::new(1, false);
+        fixture.set("k", "v", None);
+        fixture.delete("k");
+        let mut floor = Floor::default();
+        floor.raise(fixture.keyspace.actor(), fixture.keyspace.clock.last());
+        let ticket = fixture.run(|keys| keys.watch(b"k"));
+        let nothing = Incoming { place: fixture.keyspace.place(b"k"), key: b"k", record: &[], actors: &[] };
+        let merged = fixture.run(|keys| keys.absorb_under(&nothing, &floor));
+        assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
+        assert_eq!(fixture.run(|keys| keys.fingerprint(b"k")), ticket);
+        fixture.set("k", "v", None);
+        fixture.delete("k");
+        assert_ne!(fixture.run(|keys| keys.fingerprint(b"k")), ticket);
+    }
 }

@@ -181,6 +181,12 @@ impl Inbox {
         others.filter_map(Stream::take_news).collect()
     }
 
+    /// This node's own messages that still wait for a peer's.
+    pub(crate) fn own_held(&self) -> impl Iterator<Item = &Message> {
+        let own = self.streams.get(&self.me).into_iter();
+        own.flat_map(Stream::held).map(|it| &it.message)
+    }
+
     /// Handles a new message of this node or a peer. Returns its receivers if it was delivered at once.
     pub(crate) fn pushed(
         &mut self,

@@ -74,6 +74,10 @@ impl Stream {
             .filter(|it| it.number < self.received)
     }
 
+    pub(super) fn held(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.held.values()
+    }
+
     pub(super) fn hold(&mut self, entry: Arc<Entry>) {
         debug_assert!(!self.has(entry.number));
         self.held_bytes += entry.bytes();

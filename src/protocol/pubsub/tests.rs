@@ -166,7 +166,10 @@ fn a_message_waits_for_those_that_its_node_knew_of() {
     assert_eq!(rig.push(&second), "");
     let after = rig.inbox.take_dependencies();
     let own = rig.append(0, "c", 0, after);
-    assert_eq!([rig.push(&own), rig.push(&first)], ["", "a b c"]);
+    assert_eq!(rig.push(&own), "");
+    assert_eq!(rig.inbox.own_held().count(), 1);
+    assert_eq!(rig.push(&first), "a b c");
+    assert_eq!(rig.inbox.own_held().count(), 0);
 }
 
 /// Regression: a node that stalled right after its first subscription ignored the order across nodes.

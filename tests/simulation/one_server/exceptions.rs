@@ -179,7 +179,11 @@ impl Rules<'_> {
         self.features.has_faults && self.history.iter().any(is_elsewhere)
     }
 
+    /// Under the recipe, the clients follow the seat, so a failover excuses nothing.
     fn meets_failover(&self, exchange: &Exchange) -> bool {
+        if self.features.closes && self.features.entry == Entry::Seat {
+            return false;
+        }
         let meets =
             |it: &Range<u64>| it.start <= exchange.to_ms && exchange.from_ms < it.end + FAILOVER_MS;
         self.features.has_restless_seats
