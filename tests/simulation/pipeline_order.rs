@@ -52,6 +52,20 @@ fn a_push_waits_for_its_payload_and_everything_for_a_condition() {
 }
 
 #[test]
+fn a_request_without_keys_shows_no_earlier_time_than_its_pipeline() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let clock = "EVAL local\tt=redis.call('TIME');return(t[1]*1e6+t[2])";
+        for node in 0..3 {
+            let pipeline = [&*format!("{clock} 1 k"), &*format!("{clock} 0")];
+            let times = cluster.ask_all(node, &pipeline).await;
+            let times: Vec<u64> = times.iter().map(|it| it.parse().unwrap()).collect();
+            assert!(times.is_sorted(), "{times:?}");
+        }
+    });
+}
+
+#[test]
 fn other_commands_wait_only_in_strict_order() {
     script(3, |cluster| async move {
         for (order, is_concurrent) in [("relaxed", true), ("strict", false)] {

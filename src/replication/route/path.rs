@@ -10,6 +10,7 @@ use super::locate::{Consistency, Places};
 use super::state::{Attempt, Batch, Hop, Origin};
 use crate::commands::blocking::may_block;
 use crate::commands::dispatch::has_only_strong_keys;
+use crate::commands::is_script;
 use crate::commands::sort::names_others;
 use crate::commands::{
     Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability, queued,
@@ -191,7 +192,9 @@ impl Chooser<'_> {
     #[inline]
     pub(super) fn path_to(&self, places: &Places) -> Path {
         let Some(to) = places.to else {
-            return Path::ThisNode;
+            // No key orders such a script within its pipeline, but it can call TIME or PUBLISH.
+            let has_script = self.request.any(self.session, |it, _| is_script(it));
+            return if has_script && !self.pending.is_empty() { Path::AwaitEarlier } else { Path::ThisNode };
         };
         let (order, partitions) = (&self.pending.order, &places.partitions);
         let is_from_peer = self.hop.is_from_peer();
