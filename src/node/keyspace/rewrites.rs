@@ -62,7 +62,8 @@ impl Locked<'_> {
             set_alias(self, key, shown);
             return shown;
         }
-        let ticket = ticket(self, key, exact).unwrap_or_else(|| new_ticket(self.stage.sampler.bits()));
+        let ticket =
+            ticket(self, key, exact).unwrap_or_else(|| new_ticket(self.stage.sampler.bits()));
         note_ticket(self, key, ticket, exact);
         ticket
     }
@@ -71,7 +72,11 @@ impl Locked<'_> {
 /// Runs a `merge` that brings no version. It may remove a tombstone that another owner has collected, which is no
 /// write to the clients that watch the missing key.
 #[cold]
-pub(super) fn keep_ticket(locked: &mut Locked<'_>, key: &[u8], merge: impl FnOnce(&mut Locked<'_>)) {
+pub(super) fn keep_ticket(
+    locked: &mut Locked<'_>,
+    key: &[u8],
+    merge: impl FnOnce(&mut Locked<'_>),
+) {
     let before = locked.exact_fingerprint(key);
     let ticket = ticket(locked, key, before);
     merge(locked);
@@ -83,9 +88,18 @@ pub(super) fn keep_ticket(locked: &mut Locked<'_>, key: &[u8], merge: impl FnOnc
 
 fn note_ticket(locked: &mut Locked<'_>, key: &[u8], ticket: u64, exact: u64) {
     let place = locked.place(key);
-    let Locked { keyspace, database, now, .. } = *locked;
+    let Locked {
+        keyspace,
+        database,
+        now,
+        ..
+    } = *locked;
     let seat_losses = keyspace.seat_losses.load(Relaxed);
-    let note = Note { ticket, exact, seat_losses };
+    let note = Note {
+        ticket,
+        exact,
+        seat_losses,
+    };
     let space = locked.partition_mut(place.partition).space_mut(database);
     let watches = space.missing_watches.get_or_insert_default();
     watches.note(place.token, note, now, keyspace.partition_count());
@@ -165,7 +179,12 @@ mod tests {
         let mut floor = Floor::default();
         floor.raise(fixture.keyspace.actor(), fixture.keyspace.clock.last());
         let ticket = fixture.run(|keys| keys.watch(b"k"));
-        let nothing = Incoming { place: fixture.keyspace.place(b"k"), key: b"k", record: &[], actors: &[] };
+        let nothing = Incoming {
+            place: fixture.keyspace.place(b"k"),
+            key: b"k",
+            record: &[],
+            actors: &[],
+        };
         let merged = fixture.run(|keys| keys.absorb_under(&nothing, &floor));
         assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
         assert_eq!(fixture.run(|keys| keys.fingerprint(b"k")), ticket);

@@ -10,10 +10,10 @@ use super::locate::{Consistency, Places};
 use super::state::{Attempt, Batch, Hop, Origin};
 use crate::commands::blocking::may_block;
 use crate::commands::dispatch::has_only_strong_keys;
-use crate::commands::is_script;
 use crate::commands::sort::names_others;
 use crate::commands::{
-    Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability, queued,
+    Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability,
+    is_script, queued,
 };
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::transaction::message::CONTENDED;
@@ -194,7 +194,11 @@ impl Chooser<'_> {
         let Some(to) = places.to else {
             // No key orders such a script within its pipeline, but it can call TIME or PUBLISH.
             let has_script = self.request.any(self.session, |it, _| is_script(it));
-            return if has_script && !self.pending.is_empty() { Path::AwaitEarlier } else { Path::ThisNode };
+            return if has_script && !self.pending.is_empty() {
+                Path::AwaitEarlier
+            } else {
+                Path::ThisNode
+            };
         };
         let (order, partitions) = (&self.pending.order, &places.partitions);
         let is_from_peer = self.hop.is_from_peer();

@@ -161,19 +161,39 @@ impl Division<'_> {
                     }
                 }
             }
-            // One server runs a blocked command again if its stream has expired and is recreated.
-            if exchange.blocked_ms.is_some() && self.rules.features.has_short_ttls {
-                let blocked =
-                    Part::alone(exchange.database, exchange.request.calls[0].clone(), None);
-                let parts = blocked
-                    .new_consumers()
-                    .into_iter()
-                    .flat_map(|it| it.0)
-                    .flatten();
-                steps.extend(parts.map(|part| self.step(number, part)));
-            }
+            steps.extend(
+                self.returning_consumers(exchange)
+                    .map(|it| self.step(number, it)),
+            );
         }
         steps
+    }
+
+    /// One server runs a blocked XREADGROUP again once its group is replaced, which creates its consumer again.
+    fn returning_consumers(&self, exchange: &Exchange) -> impl Iterator<Item = Part> {
+        let read = Part {
+            role: Role::Runs,
+            database: exchange.database,
+            request: exchange.request.clone(),
+            reply: None,
+        };
+        let replaces = |(call, reply): &(&Call, Option<&Value>)| {
+            let names = ["XGROUP", "RESTORE", "RENAME", "RENAMENX", "COPY", "MOVE"];
+            names.iter().any(|it| call.words[0] == it.as_bytes())
+                && call.keys().overlaps(exchange.request.keys())
+                && reply.is_none_or(|it| !it.is_error(""))
+        };
+        read.new_consumers()
+            .into_iter()
+            .flat_map(move |Stage(parts)| {
+                let beside = self
+                    .rules
+                    .history
+                    .iter()
+                    .filter(|it| it.client != exchange.client && it.overlaps(exchange));
+                let replacements = beside.filter(|it| it.calls().iter().any(replaces)).count();
+                std::iter::repeat_n(parts.concat(), replacements).flatten()
+            })
     }
 
     /// A step that has no ties to others yet.

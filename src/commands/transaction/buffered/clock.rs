@@ -64,9 +64,11 @@ impl ClockReading {
         !(self.has_late_keys && could_show)
     }
 
-    /// Whether the last run has called TIME.
-    pub(crate) fn is_shown(&self) -> bool {
+    /// Whether the last run could have another result with the reading `now`.
+    pub(crate) fn differs_from(&self, now: WallMs) -> bool {
         self.is_shown
+            || !self.expiring.is_empty()
+            || self.first_deadline.is_some_and(|it| it <= now)
     }
 
     /// Whether a run that is repeated for another reason should get a new reading.

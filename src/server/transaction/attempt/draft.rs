@@ -200,7 +200,7 @@ impl Attempt {
         let Some(locks) = queued.lister.as_ref().map(|it| it.locks) else {
             return Ok(());
         };
-        Arc::make_mut(&mut queued.job.answers).retain(|query, _| !is_listing_query(query));
+        forget_listings(queued);
         if locks {
             self.locked.insert(PartitionId(0));
             workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
@@ -249,6 +249,16 @@ impl Attempt {
             }
         }
     }
+}
+
+/// Makes the next run of a job list its keys at the seat again. Returns whether it had listed any there.
+pub(super) fn forget_listings(queued: &mut Queued) -> bool {
+    let answers = &mut queued.job.answers;
+    let has_listed = queued.lister.is_some() && answers.keys().any(is_listing_query);
+    if has_listed {
+        Arc::make_mut(answers).retain(|query, _| !is_listing_query(query));
+    }
+    has_listed
 }
 
 fn is_listing_query(query: &Query) -> bool {

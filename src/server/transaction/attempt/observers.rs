@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::draft::forget_listings;
 use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
 use crate::node::clients::channel_pins::{ChannelPin, yield_to_subscribers};
@@ -70,12 +71,17 @@ impl Observers {
         complete: &mut Complete,
     ) -> bool {
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
-        if self.place.is_some()
-            && workspace.clock.is_shown()
-            && !std::mem::replace(&mut self.has_renewed_clock, true)
-        {
-            workspace.read_clock(node);
-            return false;
+        if self.place.is_some() && !self.has_renewed_clock {
+            // The run takes effect at its place, so it must not show a key or a time from before then.
+            let mut shows_time = workspace.clock.differs_from(node.clock.wall());
+            for queued in jobs.iter_mut() {
+                shows_time |= forget_listings(queued);
+            }
+            if shows_time {
+                self.has_renewed_clock = true;
+                workspace.read_clock(node);
+                return false;
+            }
         }
         if !(are_unchanged && self.hold_blocked(node, jobs, complete).await) {
             return false;
