@@ -1,4 +1,10 @@
 //! Starts a node from its configuration.
+//!
+//! Every `open` function ends in `Node::open_with`. That opens the storage engine, builds the shared state, applies the
+//! settings, and stores the policies of a new cluster. The node starts with the routing table of a single node.
+//!
+//! If other nodes have copies, damaged data does not stop the start. The node keeps the intact part, and writes a *loss
+//! marker*: a file which says that its data is incomplete until it has been rebuilt.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -167,6 +173,7 @@ impl Node {
             viewed: tokio::sync::Notify::new(),
             keyspace,
             durable,
+            // `apply` installs the real configuration below.
             config: ArcSwap::from_pointee(Config::default()),
             changing: parking_lot::Mutex::default(),
             clock,
@@ -202,6 +209,7 @@ impl Node {
             paused_all: AtomicBool::new(false),
             departures: super::clients::departures::Departures::default(),
         });
+        // A floor claims that the node has every write below it. After a loss, missing keys would count as deleted.
         if node.rebuild_state().is_partial() {
             node.keyspace.drop_floors();
         }
@@ -255,6 +263,7 @@ fn open_or_salvage(
     at_start: ClockAtStart,
     storage: Storage,
 ) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
+    // Verify the LSM tree first, if the last run had read errors.
     let mut storage = storage::read_through(&config.directory, storage)?;
     let config = as_marked(config);
     let open = || storage::open_with(config.clone(), clock.clone(), at_start, storage.clone());
@@ -262,6 +271,7 @@ fn open_or_salvage(
         Err(error) if error.is_damage() => {
             tracing::error!(%error, "this node's data is damaged; keeping the intact part");
             let directory = &config.directory;
+            // Replace the LSM tree by its readable part. Then set the damaged part of the commit log aside.
             if matches!(error, OpenError::Tree(..)) && storage::salvage(directory, &storage)? {
                 storage = storage::adopt(directory, storage)?;
             }
@@ -310,6 +320,8 @@ pub(super) fn policies_of(config: &Config) -> Policies {
     policies
 }
 
+/// An empty keyspace for the memory engine. If the machine's clock is in doubt, the hybrid clock does not start from
+/// it.
 fn in_memory(identity: &Identity, clock: &Clock, at_start: ClockAtStart) -> Arc<Keyspace> {
     let mut actors = ActorTable::default();
     let (actor, _) = actors.intern(Actor(rng::random_u64()));

@@ -7,6 +7,11 @@
 //!
 //! Invariant: a copy claims nothing until it has been read completely. Whatever superseded a claimed version is then in
 //! the backup too.
+//!
+//! For example, a hint holds `k` with the dot (A, 5). A replica's floor is (A, 8), and it has no `k`. So it has seen
+//! that write and its deletion. Without the extra record, a restore would bring `k` back.
+//!
+//! The caller uses `begin`, `see` for each record, and `know` for each copy in turn. It finally calls `dead`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,14 +34,15 @@ struct CopyState {
     /// The copy's floor. While it is empty, the copy claims nothing.
     floor: BTreeMap<Actor, Hlc>,
     /// Some records have a later format, so the copy may hold versions that it seems to lack.
-    is_unclear: bool,
+    has_unreadable: bool,
 }
 
 impl CopyState {
-    fn claims(&self, key: &Key, name: &GlobalDot) -> bool {
-        let (actor, hlc) = name;
+    /// Whether this copy has seen the version `dot` of a key, and no longer holds it.
+    fn claims(&self, key: &Key, dot: &GlobalDot) -> bool {
+        let (actor, hlc) = dot;
         let is_known = self.floor.get(actor).is_some_and(|known| hlc <= known);
-        let is_dead = |live: &BTreeSet<GlobalDot>| !live.contains(name);
+        let is_dead = |live: &BTreeSet<GlobalDot>| !live.contains(dot);
         is_known && self.versions.get(key).is_none_or(is_dead)
     }
 }
@@ -63,17 +69,17 @@ impl Claims {
             return;
         }
         let Ok(read) = Portable::parse(saved.record) else {
-            self.current.is_unclear = true;
+            self.current.has_unreadable = true;
             return;
         };
-        let names = read.decoded.dots().filter_map(|dot| read.name(dot));
-        self.current.versions.entry(key).or_default().extend(names);
+        let dots = read.decoded.dots().filter_map(|dot| read.name(dot));
+        self.current.versions.entry(key).or_default().extend(dots);
     }
 
     /// Completes the current copy with its floor ([`Page::floor`](super::Page::floor)).
     pub fn know(&mut self, floor: &[u8]) {
         if let Ok(floor) = Portable::parse(floor)
-            && !self.current.is_unclear
+            && !self.current.has_unreadable
         {
             let known = floor.decoded.history().iter();
             let known = known.map(|(actor, known)| Dot::new(actor, known.to));
@@ -86,15 +92,15 @@ impl Claims {
     pub fn dead(&self) -> (Vec<u8>, u32) {
         let all = || self.earlier.iter().chain([&self.current]);
         let mut dead: BTreeMap<&Key, BTreeSet<&GlobalDot>> = BTreeMap::new();
-        for (key, names) in all().flat_map(|copy| &copy.versions) {
-            let is_dead = |name: &&GlobalDot| all().any(|copy| copy.claims(key, name));
-            for name in names.iter().filter(is_dead) {
-                dead.entry(key).or_default().insert(name);
+        for (key, dots) in all().flat_map(|copy| &copy.versions) {
+            let is_dead = |dot: &&GlobalDot| all().any(|copy| copy.claims(key, dot));
+            for dot in dots.iter().filter(is_dead) {
+                dead.entry(key).or_default().insert(dot);
             }
         }
         let (mut entries, mut count) = (Vec::new(), 0);
-        for ((database, key), names) in dead {
-            if let Some(record) = record_covering(&names) {
+        for ((database, key), dots) in dead {
+            if let Some(record) = record_covering(&dots) {
                 append_saved(&mut entries, *database, key, &record);
                 count += 1;
             }
@@ -104,10 +110,10 @@ impl Claims {
 }
 
 /// A record whose history has exactly these dots. It must cover no others, which may still be live.
-fn record_covering(names: &BTreeSet<&GlobalDot>) -> Option<Vec<u8>> {
+fn record_covering(dots: &BTreeSet<&GlobalDot>) -> Option<Vec<u8>> {
     let mut actors = ActorTable::default();
     let mut past = History::default();
-    for (actor, hlc) in names {
+    for (actor, hlc) in dots {
         past.insert_dot(Dot::new(actors.intern(*actor).0, *hlc));
     }
     portable::encode_bare_history(past, &actors)

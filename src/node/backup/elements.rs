@@ -3,6 +3,10 @@
 //!
 //! A *piece* is a record with some of the cells. Only the last piece has the history, so a reader must join all of them
 //! ([`saved_key`](super::saved_key)) before it merges the key.
+//!
+//! A *cell* is one element with its versions. *Singleton* cells, such as the TTL, exist at most once in a key. In the
+//! LSM tree, a collection's header (`Head`) is followed by its cells. A partition's *floor* covers the writes that this
+//! replica has seen, and a FLUSHDB *marker* covers those that were flushed.
 
 use std::iter::Peekable;
 
@@ -98,6 +102,7 @@ impl Elements {
             }
         }
         let history = if is_last {
+            // A long history may omit actors that the floor covers, so add them again.
             self.history.untrim(floor);
             std::mem::take(&mut self.history)
         } else {
@@ -106,6 +111,7 @@ impl Elements {
         Ok((Record::from_parts(history, cells), is_last))
     }
 
+    /// The next loaded element. Concurrent writes can leave elements of several types in one key.
     fn next_in_memory(&mut self) -> Option<Cell> {
         loop {
             let kind = *self.kinds.last()?;

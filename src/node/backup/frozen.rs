@@ -1,6 +1,10 @@
 //! Reads a *frozen* partition, which is its state at the instant of a backup, in key order.
 //!
 //! The reader merges the [preimages](super::preimages) (copies of memtable entries) with a snapshot of the LSM tree.
+//!
+//! It reads one *space* (a database of the partition) after another. Both sources are sorted by `Position`. If both
+//! have a key, the image wins, because the memtable is newer than the tree. Each key yields one `Piece` in the portable
+//! format, except that a large collection yields several (`elements.rs`).
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -109,16 +113,15 @@ impl Frozen {
         let mut spaces = VecDeque::new();
         let count = node.config.load().client.databases;
         for database in Database::selectable(count.max(Database::CLASSIC_COUNT)) {
-            if partition.complete
-                && partition
-                    .space(database)
-                    .is_none_or(|it| it.table.is_empty())
-            {
+            // A complete partition has no keys that are only on disk, so an empty memtable means an empty database.
+            let in_memory = partition.space(database);
+            if partition.complete && in_memory.is_none_or(|it| it.table.is_empty()) {
                 continue;
             }
             let space = partition.space_mut(database);
             let budget = Arc::clone(&context.budget);
             let durable = node.durable.clone().filter(|_| !is_stale);
+            // This is a placeholder until `refill` gets the snapshot of the tree.
             let tree: Pairs = Box::new(std::iter::empty());
             spaces.push_back(FrozenSpace {
                 database,
@@ -157,6 +160,7 @@ impl Frozen {
         };
         while let Some(space) = self.spaces.front_mut() {
             let marker = self.context.marker(space.database);
+            // Finish the current collection before the next key, because both advance `space.tree`.
             if let Some((position, mut elements)) = self.collection.take() {
                 let (part, is_last) =
                     elements.read(&mut space.tree, &self.floor, marker, piece_bytes)?;
@@ -168,11 +172,13 @@ impl Frozen {
                 return Ok(piece(position, self.context.encode(&bytes)?, is_last));
             }
             space.refill(keyspace, self.id);
+            // Writers stop saving images once the budget is exceeded, so the rest would not show one instant.
             if self.context.budget.is_exceeded() {
                 return Err(OVER_BUDGET.to_owned());
             }
             match space.next(&self.context.budget)? {
                 None => drop(self.spaces.pop_front()),
+                // The key did not exist. `Stored` gets here only if the tree has no record either.
                 Some((_, Image::Stored | Image::Missing)) => {}
                 Some((position, Image::Collection(collection))) => {
                     self.collection = Some((position, Elements::in_memory(*collection)));
@@ -221,6 +227,7 @@ impl FrozenSpace {
             let (name, value) = pair.map_err(|error| error.to_string())?;
             self.stored = parse_record(&name, &Bytes::from(value));
         }
+        // The tree's key is next if it precedes the first image. Otherwise that image is.
         let first = self.images.keys().next();
         if let Some((position, bytes)) = self
             .stored
@@ -242,7 +249,8 @@ impl FrozenSpace {
     }
 }
 
-/// Parses a tree entry that holds a record or a header. Returns `None` for a cell or an index entry.
+/// Parses a tree entry that holds a record or a collection's header. Returns `None` for a cell (one element of a
+/// collection) or an index entry.
 fn parse_record(name: &[u8], value: &Bytes) -> Option<(Position, Bytes)> {
     let parsed = parse_record_key(name).filter(|parsed| parsed.rest.is_empty())?;
     let (key, record) = parse_record_value(parsed.name, value)?;

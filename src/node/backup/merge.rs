@@ -1,10 +1,21 @@
 //! Merges a record of a backup into a key.
 //!
-//! The merge needs the key's real versions, its floor and the FLUSHDB markers. So it runs only at the seat, and never on
+//! The merge needs the key's real versions, its floor and the FLUSHDB markers. So it runs only at the seat, never on
 //! a transaction's copy.
 //!
 //! A counter keeps a *run* of increments for each actor, and later *folds* old runs into one sum. A sum does not say
 //! which runs it includes, so a merge that could lose some is refused.
+//!
+//! The *floor* covers the writes that the partition has seen, even if their tombstones are gone. A *marker* covers the
+//! writes that a FLUSHDB has deleted. A merge never brings either back. The first row that applies gives the outcome:
+//!
+//! | The backup's record | Outcome |
+//! |---|---|
+//! | Has expired, and its TTL would delete later writes | `Known`, without a merge |
+//! | Would lose increments | `FOLDED` or `FOLDED_IN_BACKUP` |
+//! | Changes the key's versions, or is a delete or expiry that is news to the key | `Taken` |
+//! | Is deleted or expired, or the key has it or a later write | `Known` |
+//! | Is rejected by the floor or a marker | `Forgotten` |
 
 use super::portable::Portable;
 use super::restore::{Restored, parse_portable};
@@ -51,11 +62,9 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         debug_assert!(!self.keys.runs_on_copies(), "a merge into a copy is lost");
         let place = self.place;
         let key = self.key;
-        let saved = self.localize(portable)?;
-        if self.would_expire_later_writes(&saved)? {
+        let Some(saved) = self.admit(portable)? else {
             return Ok(Restored::Known);
-        }
-        self.check_folds(&saved.record)?;
+        };
         let unchanged = self.why_unchanged(&saved);
         let before = self.digest();
         // Restored versions keep their dots, even if a sibling shadows them.
@@ -85,11 +94,9 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
 
     /// The result that a merge would have. Nothing is written. Future timestamps and capabilities are not checked.
     pub(crate) fn preview(&mut self, saved: &[u8]) -> Result<Restored, String> {
-        let saved = self.localize(&parse_portable(saved)?)?;
-        if self.would_expire_later_writes(&saved)? {
+        let Some(saved) = self.admit(&parse_portable(saved)?)? else {
             return Ok(Restored::Known);
-        }
-        self.check_folds(&saved.record)?;
+        };
         let unchanged = self.why_unchanged(&saved);
         let mut ours = self.record()?;
         let (keys, before) = (&*self.keys, ours.dots().collect::<Vec<_>>());
@@ -97,9 +104,20 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         let left = keys
             .keyspace
             .flushed_by(keys.database, |marker| saved.record.unflushed(marker));
+        // This is the rule of `merge`, applied to a copy: a live record must change the key's versions.
         let is_taken = left.is_some_and(|left| ours.absorb(&floor, left, Floor::NONE, keys.now))
             && (!saved.is_live || ours.dots().ne(before));
         Ok(if is_taken { Restored::Taken } else { unchanged })
+    }
+
+    /// Runs the checks that precede a merge or its preview. `None` means that the record must be skipped.
+    fn admit(&mut self, portable: &Portable<'_>) -> Result<Option<Saved>, String> {
+        let saved = self.localize(portable)?;
+        if self.would_expire_later_writes(&saved)? {
+            return Ok(None);
+        }
+        self.check_folds(&saved.record)?;
+        Ok(Some(saved))
     }
 
     /// Requests as much of the key as it takes to merge a record into it or, if `appends`, to add its elements.
@@ -108,6 +126,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         if self.keys.request_header(key).is_pending() {
             return Readiness::Pending;
         }
+        // A partly loaded collection needs only the record's own elements, if the record can remove no others.
         if self.keys.partly(key).is_some()
             && let Ok(portable) = Portable::parse(saved)
             && (appends
@@ -139,6 +158,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
             .map_err(|refusal| refusal.to_string())
     }
 
+    /// A hash of the key's current versions. It does not depend on the history.
     fn digest(&self) -> Option<u64> {
         let actors = self.keys.keyspace.actors.lock();
         self.keys.digest_at(self.place, self.key, actors.entries())
@@ -183,38 +203,43 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         }
     }
 
-    /// Refuses a merge that would lose increments. That happens if one side has folded its runs of increments into one
-    /// sum, without the other side's earlier runs.
+    /// Refuses a merge that would lose increments. A fold *hides* all runs up to its time, on the assumption that its
+    /// sum includes them. That is wrong for a run that the folding side has never seen.
+    ///
+    /// For example, one side has folded up to the time 20, and only the other has a run of +3 at the time 10. The
+    /// merged counter would lack those 3. The error is `FOLDED` if the fold is ours, and `FOLDED_IN_BACKUP` otherwise.
     fn check_folds(&mut self, theirs: &Record) -> Result<(), String> {
         if !theirs.is_counted() {
             return Ok(());
         }
         let floor = self.keys.floor_at(self.place.partition);
         let me = self.keys.keyspace.actor();
+        // A native dot is one that an actor of this cluster has assigned.
         let is_native = |dot: Dot| dot.actor == me || floor.get(dot.actor).is_some();
         let check = |saved: &Cell, mut ours: Cell, history: &History| {
-            if saved.has_run_hidden_by(&ours.versions, history, &floor) {
+            let hides_saved_run = saved.has_run_hidden_by(&ours.versions, history, &floor);
+            if hides_saved_run {
                 return Err(FOLDED.to_owned());
             }
             // A cluster folds only the runs of its own actors, so another cluster's sum includes none of ours.
             ours.versions.retain(|it| is_native(it.dot));
-            if !saved.versions.iter().any(|it| is_native(it.dot))
-                && ours.has_run_hidden_by(&saved.versions, theirs.history(), Floor::NONE)
-            {
+            let is_foreign = !saved.versions.iter().any(|it| is_native(it.dot));
+            let hides_our_run = is_foreign
+                && ours.has_run_hidden_by(&saved.versions, theirs.history(), Floor::NONE);
+            if hides_our_run {
                 return Err(FOLDED_IN_BACKUP.to_owned());
             }
             Ok(())
         };
+        // A counter is either an element of a collection, or the key's string.
         let mut cells = theirs.cells().iter().filter(|cell| cell.is_counted());
         if let Some(ours) = self.keys.collection_at(self.place, self.key) {
             return cells
                 .try_for_each(|it| check(it, ours.cell(it.kind, &it.element), ours.clock()));
         }
         let ours = self.record()?;
-        match (
-            cells.find(|it| it.kind == Kind::String),
-            ours.cell(Kind::String, b""),
-        ) {
+        let saved = cells.find(|it| it.kind == Kind::String);
+        match (saved, ours.cell(Kind::String, b"")) {
             (Some(saved), Some(cell)) => check(saved, cell.clone(), ours.history()),
             _ => Ok(()),
         }

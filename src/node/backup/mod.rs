@@ -9,6 +9,10 @@
 //! - `claims`: finds the deleted versions among several copies of a partition.
 //!
 //! One connection reads a snapshot page by page. The snapshot is released when the connection closes or goes idle.
+//!
+//! There are two kinds. A snapshot of the cluster shows all partitions at one instant (`Node::snapshots`). A `Reading`
+//! shows only this node's copy of one partition, or its hints (`Node::backups`). This file serves the pages of the
+//! second kind, and applies the disk limit to both.
 
 mod claims;
 mod elements;
@@ -94,6 +98,7 @@ pub struct Page {
 #[derive(Debug, Default)]
 pub struct Backups(Mutex<BTreeMap<u64, Open>>);
 
+/// One client's `Reading`. `vouches` and `lacks` are fixed when it begins, and are copied to each `Page`.
 #[derive(Debug)]
 struct Open {
     /// `None` once the disk limit has cancelled the snapshot.
@@ -129,20 +134,13 @@ impl Node {
     /// Cancels this node's snapshots if their files leave no room for `needed` more bytes under the disk limit. An open
     /// snapshot keeps every file that the LSM tree has replaced since. Returns whether a snapshot stays open.
     pub(crate) fn fit_snapshots_to_disk(&self, needed: u64) -> bool {
-        let is_reading = self
-            .backups
-            .0
-            .lock()
-            .values()
-            .any(|it| it.reading.is_some());
+        let is_active = |open: &Open| open.reading.is_some();
+        let is_reading = self.backups.0.lock().values().any(is_active);
         if !is_reading && self.snapshots.count() == 0 {
             return false;
         }
-        if self
-            .durable
-            .as_ref()
-            .is_none_or(|it| it.can_keep_old_files(needed))
-        {
+        let durable = self.durable.as_ref();
+        if durable.is_none_or(|it| it.can_keep_old_files(needed)) {
             return true;
         }
         tracing::warn!("cancelled a backup or an export: {OVER_DISK_LIMIT}");
@@ -157,6 +155,7 @@ impl Node {
     pub fn backup_now(&self, client: u64, ask: Ask) -> Result<Page, String> {
         let mut open = match ask {
             Ask::Next => {
+                // The entry leaves the map while it is read, so that no disk read holds the lock.
                 let open = self.backups.0.lock().remove(&client);
                 open.ok_or("ERR this connection has no open backup, or it has timed out")?
             }

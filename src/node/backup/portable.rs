@@ -46,7 +46,8 @@ pub(in crate::node) fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<
     }
     let named = actors_in(&record::decode(record).ok()?);
     put_varint(out, named.len() as u64);
-    // Renumber in index order, so that lists sorted by actor stay sorted.
+    // `places` maps each local index to the new one. Renumber in index order, so that lists sorted by actor stay
+    // sorted.
     let mut places = vec![ActorIndex(0); named.last().map_or(0, |last| last.0 as usize + 1)];
     for (place, index) in named.iter().enumerate() {
         out.extend_from_slice(&actors.actor(*index)?.0.to_le_bytes());
@@ -93,6 +94,7 @@ pub(in crate::node) fn encode_bare_history(past: History, actors: &ActorTable) -
 /// Every actor that a record names, once, in order.
 pub(in crate::node) fn actors_in(record: &Record) -> Vec<ActorIndex> {
     let versions = || record.cells().iter().flat_map(|cell| &cell.versions);
+    // A counter's version can also name the increments of other actors that it has seen.
     let seen = versions().flat_map(|version| version.counts.seen.iter());
     let mut all: Vec<ActorIndex> = record.history().iter().map(|(actor, _)| actor).collect();
     all.extend(record.dots().map(|dot| dot.actor));

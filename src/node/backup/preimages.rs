@@ -1,9 +1,13 @@
 //! Copy-on-write for backups: keeps an *image* of the content that each key of a [`Space`] had when it was frozen.
 //!
-//! Every change of a key calls [`Space::will_change`] first. On the memory engine, that saves an image unless the backup's
+//! Every change of a key calls [`Space::will_change`] first. On the memory engine, that saves an image unless the
 //! reader has passed the key. On the disk engine, it saves images until the reader or the next flush *seals* the space.
 //! Sealing copies the unflushed records, a few pages under each hold of the lock. It then opens a snapshot of the LSM
 //! tree for the rest. No flush collects from the space before that, so the tree has no write from after the freeze.
+//!
+//! A space is one database of a partition, and its memtable is divided into *pages* by token (the key's hash).
+//! `Preimages::next` moves through the tokens. Invariant: a key at or above it either has an image, or has not changed
+//! since the freeze. So copying the keys that have no image gives the frozen state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -81,6 +85,7 @@ impl Budget {
 pub(super) struct Preimages {
     partition: PartitionId,
     database: Database,
+    /// `None` if the snapshot reads only the memtable.
     durable: Option<Arc<DiskEngine>>,
     budget: Arc<Budget>,
     /// Keys with a smaller token have been copied. `None` once all keys have been copied, or the budget is exceeded.
@@ -173,7 +178,9 @@ impl Preimages {
         }
     }
 
+    /// Saves the image of a key that is about to change, unless the key has been copied or preserved before.
     fn preserve(&mut self, space: &mut Space, token: Token, key: &[u8]) {
+        // The snapshot has failed, so release its memory. The reader reports the error.
         if self.budget.is_exceeded() {
             self.next = None;
             free(std::mem::take(&mut self.images));
@@ -185,6 +192,7 @@ impl Preimages {
         if self.images.contains_key(&position) {
             return;
         }
+        // A flushed or missing entry needs no copy. Its image only keeps the new value from being copied later.
         let is_stored = self.durable.as_ref().map(|durable| durable.flushed_test());
         let found = space.table.get(token, key);
         let found = found.filter(|found| !is_stored.as_ref().is_some_and(|is| is(found)));
@@ -196,7 +204,7 @@ impl Preimages {
         self.images.insert(position, (image, bytes));
     }
 
-    /// Copies an entry, unless a writer has preserved its key.
+    /// Copies an entry, unless a writer has preserved its key. Such a copy takes nothing from the budget.
     fn copy(&mut self, token: Token, found: &Entry, collections: &mut Collections) {
         let position = self.position(token, found.key());
         self.images
@@ -231,12 +239,14 @@ impl Preimages {
 
     /// Gives the reader the next images and the LSM tree, and says whether more images follow.
     pub(super) fn take(&mut self, space: &mut Space) -> (Images, Option<Pairs>, bool) {
+        // With a disk, the reader gets nothing until sealing has ended, because it merges the images with the tree.
         if self.durable.is_some() {
             self.seal(space, SEAL_PAGES);
             if self.next.is_some() {
                 return (Images::new(), None, true);
             }
         }
+        // Without a disk, copy the next page, or about `STEP_BYTES` of it.
         if let Some(from) = self.next {
             let (slots, next) = space.table.page_sorted(from);
             self.next = next;
@@ -259,6 +269,7 @@ impl Preimages {
     }
 }
 
+/// The image of a memtable entry. A large collection shares its elements with the image until they change.
 fn image_of(found: &Entry, collections: &mut Collections) -> Image {
     if found.is(entry::LOADING) {
         return Image::Stored;

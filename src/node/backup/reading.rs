@@ -19,6 +19,7 @@ const PAGE_BYTES: usize = 1 << 20;
 pub(super) enum Reading {
     /// A frozen partition and its encoded floor ([`Page::floor`]).
     Partition(Box<Frozen>, Vec<u8>),
+    /// The database, key and record of each hint, and the actors and FLUSHDB markers with which to encode them.
     Hints(std::vec::IntoIter<(Database, Bytes, Bytes)>, Context),
 }
 
@@ -66,6 +67,7 @@ impl Reading {
     fn append_next(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> Result<bool, String> {
         match self {
             Self::Partition(frozen, _) => {
+                // Without a size limit, a collection comes in one piece.
                 if let Some(whole) = frozen.next(keyspace, usize::MAX)? {
                     append_saved(
                         out,

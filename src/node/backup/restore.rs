@@ -2,6 +2,16 @@
 //!
 //! A restore runs at the key's seat, like any write. By default the record is merged, so later writes and deletes
 //! prevail. With ANEW or REPLACE it is written as a new version, which brings back a deleted key.
+//!
+//! | Function | Effect |
+//! |---|---|
+//! | `Node::restore` | Merges the record, which keeps its dots (`merge.rs`) |
+//! | `Restorer::replace` | Writes the record's visible value with new dots |
+//! | `Node::write_anew` | Does the same, but only if the key does not exist |
+//! | `Restorer::append` | Adds one slice of a large collection with new dots |
+//!
+//! Records arrive in the `Portable` format, which names its own actors. To find the visible value, they are merged into
+//! a *scratch* keyspace: a temporary one in memory, on which the ordinary read code resolves siblings and TTLs.
 
 use super::portable::Portable;
 use super::{Position, RestoreTarget};
@@ -89,6 +99,7 @@ impl<'n> Restorer<'n> {
         let record = portable
             .in_table(&mut actors)
             .map_err(|error| format!("ERR {error}"))?;
+        // This collection is never stored, so it needs no generation, and gets 0.
         let slice = Collection::from_record(record, 0, *self.node.keyspace.element_key(), &actors);
         let kind = slice
             .kinds()
@@ -129,6 +140,7 @@ impl<'n> Restorer<'n> {
             .into_iter()
             .map(|copy| (Database(0), key, copy))
             .collect();
+        // The scratch keyspace gets the real policies only if the key has a merge function.
         let merges = keys.keyspace().policies.load().function_for(key).is_some();
         let (policies, now) = (merges.then_some(keys.keyspace()), keys.now);
         in_scratch(policies, now, &copies, |scratch| {
@@ -145,6 +157,7 @@ impl<'n> Restorer<'n> {
         if versions.any(|it| it.expires(Kind::Hash).is_some() || it.stamp != it.dot.hlc) {
             self.node.routing().require(Capability::FieldExpiry)?;
         }
+        // Cells are sorted by kind, and streams come last.
         match cells.last() {
             Some(cell) if cell.kind == Kind::Stream => {
                 self.node.routing().require(Capability::Streams)
@@ -156,6 +169,7 @@ impl<'n> Restorer<'n> {
     /// Parses a record for a merge, and advances the clock to its latest timestamp.
     fn parse_for_merge(self, saved: &[u8]) -> Result<Portable<'_>, String> {
         let portable = parse_portable(saved)?;
+        // Retirement must learn that old dots arrive, because it assumes that no more writes of their actors follow.
         self.node.keyspace.floors.retirement.note_restored();
         // Future writes of the key must have later timestamps.
         let reached = self.node.time().advance_to(portable.latest());
@@ -196,6 +210,7 @@ fn in_scratch<T>(
         actors.map(|actor| table.intern(*actor).0).collect()
     };
     let indexes: Vec<Vec<ActorIndex>> = copies.iter().map(|(.., copy)| indexes(copy)).collect();
+    // Nothing of this keyspace is stored or sent, so its own actor and its hash keys are arbitrary.
     let own = table.intern(crate::types::Actor(crate::env::rng::random_u64()));
     let keyspace = Keyspace::new(Founding {
         partitions: 1,
@@ -248,6 +263,7 @@ fn copy_visible(
         Some(_) => record.unexpired_siblings(keys.now).collect(),
         None => record.live_siblings(keys.now).collect(),
     };
+    // The key shows siblings, a collection or a single string. A counter's versions are read as their sum.
     if siblings.len() > 1 && !record.is_counted() {
         put_siblings(keys, key, siblings, &scratch.keyspace().actors.lock())?;
     } else if let Some(whole) = scratch.whole(key)? {

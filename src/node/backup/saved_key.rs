@@ -2,6 +2,10 @@
 //!
 //! A backup stores a large collection in several *pieces*. This file joins them, and lets the key supersede that of an
 //! earlier backup. For a restore, it splits the key into *slices* that each fit one request.
+//!
+//! Pieces and slices are portable records, which name their own actors. A record has *cells*, each an element with its
+//! versions, and a history. *Singleton* cells (`is_single`) hold a string or the TTL. A merge deletes every version
+//! that a record's history covers and that the record lacks, so a slice must not cover the dots of another.
 
 use super::elements::cell_bytes;
 use super::portable::{self, NotPortable, Portable};
@@ -16,8 +20,9 @@ use crate::version::{ActorTable, Floor, History, Interval};
 #[derive(Debug)]
 pub(crate) struct SavedKey {
     pub(crate) position: Position,
+    /// The portable record of each piece.
     pub(crate) records: Vec<Box<[u8]>>,
-    /// The key was read from an increment, so it has changed since the full backup.
+    /// The key was read from an incremental backup, so it has changed since the full backup.
     pub(crate) is_changed: bool,
 }
 
@@ -185,6 +190,7 @@ impl SavedValue {
 
     /// When a collection expires.
     pub(crate) fn deadline(&self, now: WallMs) -> Option<WallMs> {
+        // After concurrent writes, a TTL may cover only some elements. The `Collection` then decides what clients see.
         if let Some(collection) = self.record.ruled_in_part(&self.actors) {
             return collection.shown_deadline(now, || self.actors.clone());
         }
@@ -201,6 +207,7 @@ impl SavedValue {
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, NotPortable> {
         let kind = self.record.shown_kind(now, &self.actors);
+        // If a TTL covers only some elements, leave out those that have expired.
         let visible = match self.record.ruled_in_part(&self.actors) {
             Some(collection) => collection.visible(now, || self.actors.clone()).record(),
             None => self.record,
@@ -241,6 +248,7 @@ impl SavedValue {
         }
         cells.append(&mut siblings);
         cells.sort_unstable_by_key(time_of);
+        // Each period ends where the next begins, so together they have the whole history.
         let (mut slices, mut from) = (Vec::new(), Hlc(0));
         let mut periods = chunks(&cells, limit).peekable();
         while let Some(cells) = periods.next() {
@@ -248,20 +256,7 @@ impl SavedValue {
                 .peek()
                 .and_then(|next| next.first())
                 .map_or(Hlc(u64::MAX), time_of);
-            // The part of the history in `from..next`.
-            let mut period = History::default();
-            for (actor, all) in history
-                .iter()
-                .filter(|(_, it)| it.from < next && it.to >= from)
-            {
-                period.insert(
-                    actor,
-                    Interval {
-                        from: all.from.max(from),
-                        to: all.to.min(Hlc(next.0 - 1)),
-                    },
-                );
-            }
+            let period = history_between(&history, from, next);
             slices.push(encode(&record_of(period, cells.to_vec()), &self.actors)?);
             from = next;
         }
@@ -270,6 +265,18 @@ impl SavedValue {
         }
         Ok(slices)
     }
+}
+
+/// The part of a history in `start..end`.
+fn history_between(history: &History, start: Hlc, end: Hlc) -> History {
+    let mut period = History::default();
+    for (actor, all) in history.iter() {
+        if all.from < end && all.to >= start {
+            let (from, to) = (all.from.max(start), all.to.min(Hlc(end.0 - 1)));
+            period.insert(actor, Interval { from, to });
+        }
+    }
+    period
 }
 
 /// The hybrid time of a cell's first version.

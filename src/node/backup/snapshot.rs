@@ -6,6 +6,16 @@
 //!
 //! The pause makes the frozen partitions of all nodes show one instant. No transaction is decided during it, and each
 //! node applies those that were decided before. So the snapshot has each transaction in all its partitions or in none.
+//!
+//! A partition's *ledger* is the hidden hash with its open transactions. Its fields include *intents* (prepared
+//! writes), *decisions* (whether to apply those) and *commit records* (the writes of a transaction in one partition).
+//!
+//! | Step | This node |
+//! |---|---|
+//! | `Pause` | Holds back writes and decisions. Reports its seats, and the decisions in their ledgers |
+//! | `Freeze` | Gets the decisions of all nodes, waits until it has applied them, and freezes its partitions |
+//! | `Resume` | Ends the pause. Fails if the pause has lapsed or a seat has moved, since a write may then have run |
+//! | `Read`, `Renew`, `Release` | Returns a page, extends the lease, or drops the frozen partitions |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,6 +61,7 @@ pub(crate) struct Cursor {
     pub(crate) seats: Vec<NodeIndex>,
     /// The partition that the next page comes from.
     pub(crate) next: PartitionId,
+    /// When the client last used the snapshot.
     pub(crate) used_ms: u64,
 }
 
@@ -69,6 +80,7 @@ pub(crate) struct ClusterSnapshots {
     paused_until: AtomicU64,
     /// The snapshot that has paused this node last, and the seats at that time.
     paused_by: Mutex<Option<(u64, Seats)>>,
+    /// The frozen partitions, by snapshot ID.
     open: Mutex<BTreeMap<u64, Open>>,
     /// The snapshots that this node coordinates, by client ID.
     pub(crate) cursors: Mutex<BTreeMap<u64, Cursor>>,
@@ -86,6 +98,7 @@ impl ClusterSnapshots {
         self.open
             .lock()
             .retain(|_, open| now_ms < open.renewed_ms + LEASE_MS);
+        // A pause begins under this lock, so none can begin between the test and the store.
         let _guard = self.paused_by.lock();
         if self.paused_until.load(Ordering::SeqCst) <= now_ms {
             self.paused_until.store(0, Ordering::SeqCst);
@@ -105,7 +118,8 @@ impl ClusterSnapshots {
     pub(super) fn cancel_all(&self) {
         for open in self.open.lock().values_mut() {
             open.is_cancelled = true;
-            // The background thread has a low priority, and writes may be waiting for the space.
+            // Drop them here instead of calling `free`. Its thread has a low priority, and writes may be waiting for
+            // the disk space.
             open.partitions.clear();
         }
     }
@@ -220,7 +234,8 @@ impl<'n> SnapshotSteps<'n> {
         answer.unwrap_or_else(|reason| Answer::Refused { reason })
     }
 
-    /// Checks that the pause still lasts and that no seat has moved. A single node freezes atomically without a pause.
+    /// Returns this node's seats, if the pause still lasts and none has moved. A single node freezes atomically, so its
+    /// pause may lapse.
     fn paused_seats(self) -> Result<Vec<PartitionId>, String> {
         let paused_by = self.node.snapshots.paused_by.lock();
         let lasts = has_pause_lease(self.node) || self.node.routing().alone;
@@ -252,10 +267,8 @@ impl<'n> SnapshotSteps<'n> {
         }
         *paused_by = Some((self.id, authoritative_seats(self.node)));
         let until = self.node.mono_ms().saturating_add(lease_ms);
-        self.node
-            .snapshots
-            .paused_until
-            .store(until, Ordering::SeqCst);
+        let paused_until = &self.node.snapshots.paused_until;
+        paused_until.store(until, Ordering::SeqCst);
         Ok(())
     }
 
@@ -285,12 +298,14 @@ impl<'n> SnapshotSteps<'n> {
                     return Err("the transaction records of a partition cannot be read".to_owned());
                 }
                 if !matches!(ledger, LedgerView::Cold) {
+                    // Intents and decisions belong to no term, so they always pass.
                     let open = ledger.entries().filter(|(field, value)| {
                         field.term().is_none() || ledger.unapplied(*field, value).is_some()
                     });
                     return Ok(open.map(|(field, _)| field).collect());
                 }
             }
+            // The ledger is only on disk. Load it without the lock, unless the pause has ended.
             self.paused_seats()?;
             self.node
                 .load(Database::INTERNAL, keyspace.ledger_key(at))
@@ -329,22 +344,18 @@ impl<'n> SnapshotSteps<'n> {
         let context = Arc::new(Context::of(&self.node.keyspace));
         let mut partitions = BTreeMap::new();
         for (at, partition) in seats.iter().zip(&mut locks) {
-            partitions.insert(
-                *at,
-                Frozen::new(self.node, *at, partition, Arc::clone(&context)),
-            );
+            let frozen = Frozen::new(self.node, *at, partition, Arc::clone(&context));
+            partitions.insert(*at, frozen);
         }
         let markers = self.node.markers().into_iter();
         drop(locks);
-        let renewed_ms = self.node.mono_ms();
-        self.node.snapshots.open.lock().insert(
-            self.id,
-            Open {
-                partitions,
-                renewed_ms,
-                is_cancelled: false,
-            },
-        );
+        let open = Open {
+            partitions,
+            renewed_ms: self.node.mono_ms(),
+            is_cancelled: false,
+        };
+        self.node.snapshots.open.lock().insert(self.id, open);
+        // Report the time of each database's last FLUSHDB. The coordinator checks that all nodes agree.
         let flushes = markers
             .filter_map(|(database, marker)| Some((database, marker.iter().map(|it| it.1).max()?)));
         Ok(Answer::Frozen {

@@ -9,6 +9,15 @@
 //!
 //! In XREAD, the ID `$` means the stream's last entry at the time of the call. It must be *resolved* to an ID once, or
 //! each later run would skip what has arrived in between.
+//!
+//! A *call* is one blocked command, and a *run* is one execution of a transaction's commands before its commit. A call
+//! is *offered* if other clients' transactions may serve it. One that takes elements is not offered while a client of
+//! another node is ahead of it. Its `Stage` changes as follows:
+//!
+//! ```text
+//!   Withdrawn ◄── withdraw ── Waiting ── claim ──► Claimed ── commit, doubt ──► Served
+//!       └──────── resume ──────► ▲ ◄── no reply ──────┘
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,6 +57,7 @@ impl BlockedClient {
 #[derive(Debug)]
 pub(crate) struct Served {
     pub(crate) reply: Vec<u8>,
+    /// The commands that have run for it, for MONITOR and the statistics.
     pub(crate) calls: Vec<Call>,
 }
 
@@ -84,6 +94,7 @@ struct State {
 /// Whether another client's transaction can serve a call.
 #[derive(Debug)]
 pub(crate) enum Offer {
+    /// It can, by running this command.
     Open(OwnedArgv),
     /// Only its connection can run it, and later clients must not overtake it.
     Closed,
@@ -191,20 +202,21 @@ impl Claim {
         &self.call.client.handle
     }
 
-    /// Gives the client its reply.
+    /// Records that the commit has succeeded. The client gets its reply, or keeps its resolved IDs and goes on waiting.
     pub(crate) fn commit(mut self) {
         if let Some(Service::Reply(served)) = self.service.take() {
             self.serve(Ok(served));
         }
     }
 
-    /// Fails a command that may have taken an element.
+    /// Records that the commit's outcome is unknown. That fails a command that may have taken an element.
     pub(crate) fn doubt(self, error: &str) {
         if !self.call.client.only_reads() {
             self.serve(Err(error.to_owned()));
         }
     }
 
+    /// Stores the result, and wakes the connection.
     fn serve(&self, result: Result<Served, String>) {
         self.call.state.lock().stage = Stage::Served(result);
         self.handle().invite(&Turn::unawaited());
@@ -294,6 +306,7 @@ impl BlockedCalls {
         self.queues.lock().is_empty()
     }
 
+    /// Whether any call waits for this key. Call numbers begin at 1.
     pub(crate) fn is_awaited(&self, database: Database, name: &[u8]) -> bool {
         self.next(database, name, 0).is_some()
     }

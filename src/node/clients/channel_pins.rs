@@ -3,6 +3,10 @@
 //! A script counts the subscribers when it runs, but its message leaves after the commit. So the commit *pins* its
 //! channels, and a client of this node that subscribes or unsubscribes waits for the pins. New commits give way to such
 //! a client, or a busy channel would starve it.
+//!
+//! A commit calls `yield_to_subscribers` and then `ChannelPins::pin`. A subscriber polls `ChannelPins::begin_change`,
+//! and counts as a *waiter* until that succeeds. Pins and waiters both expire, so a stalled client blocks none for
+//! long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,12 +35,8 @@ const YIELD_POLL: Duration = Duration::from_millis(1);
 pub(crate) async fn yield_to_subscribers(node: &Node, channels: &BTreeSet<Text>) -> bool {
     let limit_ms = node.mono_ms() + YIELD_MAX_MS;
     let mut has_waited = false;
-    while node
-        .observers
-        .channel_pins
-        .has_waiter(channels, node.mono_ms())
-        && node.mono_ms() < limit_ms
-    {
+    let pins = &node.observers.channel_pins;
+    while pins.has_waiter(channels, node.mono_ms()) && node.mono_ms() < limit_ms {
         has_waited = true;
         sleep(YIELD_POLL).await;
     }
@@ -77,7 +77,7 @@ pub(crate) struct ChannelPins(Arc<Mutex<State>>);
 pub(crate) struct ChannelPin {
     state: Arc<Mutex<State>>,
     number: u64,
-    /// It sends nothing, and closes with the pin.
+    /// Set by `await_end`. Dropping the pin drops this sender, which wakes that caller.
     end: Mutex<Option<oneshot::Sender<()>>>,
 }
 
@@ -145,11 +145,8 @@ impl ChannelPins {
         now_ms: u64,
     ) -> Option<SubscriptionChange<'_>> {
         let mut state = self.0.lock();
-        if state
-            .pins
-            .values()
-            .any(|it| now_ms < it.until_ms && matches_any(&names, &it.names))
-        {
+        let blocks = |pin: &LeasedNames| now_ms < pin.until_ms && matches_any(&names, &pin.names);
+        if state.pins.values().any(blocks) {
             let until_ms = now_ms + WAITER_LEASE_MS;
             state
                 .waiters

@@ -2,6 +2,9 @@
 //!
 //! A client that times out while writes are held may write again on a new connection. Its old write must not overwrite
 //! the new one. Nor can the node drop it, because the client may only have closed its sending side.
+//!
+//! Writes are *held* during CLIENT PAUSE, the pause of a snapshot, or while the flusher is behind. When that ends, the
+//! departed clients run first, in the order in which they left.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +13,8 @@ use parking_lot::Mutex;
 
 use crate::node::Node;
 
-/// A client gives way for at most this many holds, about a second. A half-closed client may never read its replies.
+/// A client gives way for at most this many sleeps of `Node::hold`, about a second. The limit is needed because a
+/// half-closed client may never read its replies.
 const HOLDS_MAX: usize = 200;
 
 /// The IDs of the clients that left while their writes were held, in that order.
@@ -38,11 +42,14 @@ impl Drop for Departure {
     }
 }
 
-/// After a hold, waits for the clients that left before `own`. Returns at once while writes are still held.
+/// Waits for the clients that left before `own`, or for all of them if the caller's client is still connected. Returns
+/// at once while writes are still held.
 pub(crate) async fn give_way_to_departed(node: &Node, own: Option<&Departure>) {
     for _ in 0..HOLDS_MAX {
         let first = node.departures.0.lock().front().copied();
-        if first.is_none() || first == own.map(|it| it.client) || node.holds(true, false) {
+        let is_next = first.is_none() || first == own.map(|it| it.client);
+        let (is_write, publishes) = (true, false);
+        if is_next || node.holds(is_write, publishes) {
             return;
         }
         node.hold().await;

@@ -132,7 +132,7 @@ impl Functions {
             .cloned()
     }
 
-    /// Every change of a library replaces this.
+    /// All functions. Every change of a library replaces the map with a new one.
     pub(crate) fn callable(&self) -> Arc<CallableByName> {
         self.callable.load_full()
     }
@@ -155,16 +155,13 @@ impl Functions {
         let state = &mut *self.state.lock();
         let (mut next, mut updates) = (state.libraries.clone(), Vec::new());
         edit(&mut next)?;
-        for name in state
-            .libraries
-            .keys()
-            .chain(next.keys())
-            .collect::<BTreeSet<_>>()
-        {
+        let names: BTreeSet<_> = state.libraries.keys().chain(next.keys()).collect();
+        for name in names {
             let library = next.get(name);
             if library == state.libraries.get(name) {
                 continue;
             }
+            // Only a load needs every member to support functions. A delete is always allowed.
             if library.is_some() {
                 node.require_namespace(Namespace::Functions)?;
             }
@@ -192,6 +189,7 @@ impl Functions {
             let Some(name) = name.filter(|name| state.applied.get(*name) != Some(fact)) else {
                 continue;
             };
+            // An incomplete library is not marked as applied, so the next call tries it again.
             if fact.value.is_empty() {
                 state.libraries.remove(name);
             } else if let Some(library) = assemble(name, &fact.value, facts) {

@@ -3,6 +3,18 @@
 //! A node cannot tell a network partition from the failure of all others. So it sends a client away only with a command
 //! that would fail here anyway. By default it does so to cluster and Sentinel clients, which know other nodes. With
 //! `client.when_cut_off = "close"` it expects a load balancer, and sends away all clients but the operator's tools.
+//!
+//! A node is *cut off* if it reaches too few members (`is_cut_off`). It has *stalled* if its process did not run for a
+//! while. `watch_isolation` *observes* both periodically, and requests read the result. A cut has these phases:
+//!
+//! | Phase | Effect |
+//! |---|---|
+//! | Grace period | With `close`, requests that lack a quorum wait, since the cut may be brief |
+//! | *Lasting* | Such requests close their connections. Subscribers and blocked clients are closed once |
+//! | Aftermath | The cut is over. With `close`, a failed request still closes its connection for `AFTERMATH_MS` |
+//!
+//! An *outage* is a lasting cut, or a stall that ends the client lease (`lease.rs`). A *site* is a zone with local
+//! writes. It is not cut off while it can serve those alone.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -215,11 +227,13 @@ impl Isolation {
         self.own_fault_ms.store(now_ms, Relaxed);
     }
 
-    /// After a stall, requests can run before the next observation does.
+    /// Whether the next observation is overdue. Requests test this themselves, because after a stall they can run
+    /// before that observation does.
     fn has_stalled(&self, now_ms: u64) -> bool {
         now_ms >= self.observed_ms.load(Relaxed) + STALL_MS
     }
 
+    /// The fault whose aftermath includes `now_ms`. `rerouted_ms` is when a seat last moved, or a peer went up or down.
     fn fault(&self, rerouted_ms: u64, now_ms: u64) -> Option<Fault> {
         if self.has_stalled(now_ms) || now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
             return Some(Fault::Own);
@@ -237,6 +251,7 @@ impl Isolation {
 
     /// Records one periodic observation. Returns true once for each cut, when its grace period ends.
     fn observe(&self, is_cut_off: bool, now_ms: u64) -> bool {
+        // Look for a stall before `observed_ms` is overwritten. An earlier outage is forgotten after its aftermath.
         if let Some(began_ms) = self.long_stall_began_ms(now_ms) {
             self.outage_began_ms.store(began_ms, Relaxed);
         } else if now_ms >= self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
@@ -247,6 +262,7 @@ impl Isolation {
         }
         self.observed_ms.store(now_ms, Relaxed);
         self.is_cut_off.store(is_cut_off, Relaxed);
+        // A cut keeps the time of its first observation, and is lasting once the grace period has passed.
         let grace_ms = if self.closes.load(Relaxed) {
             CLOSING_GRACE_MS
         } else {

@@ -6,6 +6,9 @@
 //! After a stall or a cut, the balancer may have moved its clients elsewhere, so what they left here must not run. Each
 //! connection belongs to one *generation* of the lease, and such a fault begins the next. A *quarantine* follows the
 //! fault: connections that are accepted in it may have been abandoned too, and get no generation.
+//!
+//! The state machine `Lease` detects the faults. This file feeds it with observations and peers' clocks, and publishes
+//! its results in atomics. Peers' clocks reveal a pause of the whole machine, in which this node's clock stood still.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -28,6 +31,7 @@ pub(crate) struct LeaseState {
     lease: Mutex<Option<Lease>>,
     is_on: AtomicBool,
     generation: AtomicU64,
+    /// `generation` can be trusted until this monotonic time. After it, the reader must observe first.
     valid_until_us: AtomicU64,
     is_in_quarantine: AtomicBool,
     /// The connections of all earlier generations have been told to close.
@@ -80,7 +84,8 @@ impl ClientLease<'_> {
         client.lease_generation.store(generation, Relaxed);
     }
 
-    /// Runs periodically. It follows the setting, and closes idle connections without a lease once new ones get one.
+    /// Runs periodically. It turns the lease on or off to match `closes`, which is the setting. After each quarantine,
+    /// it closes the connections that the lease no longer covers.
     pub(super) fn watch(self, closes: bool) {
         let (node, state) = (self.0, &self.0.steering.client_lease);
         let is_wanted = closes && !node.routing().alone;
@@ -121,7 +126,8 @@ impl ClientLease<'_> {
         }
     }
 
-    /// Handles a peer's frame, before anything acts on it. Not every frame shows the peer's clock.
+    /// Handles a peer's frame, before anything acts on it. `shown_us` is the peer's monotonic clock, if the frame has
+    /// it.
     pub(crate) fn heard(self, peer: NodeId, shown_us: Option<u64>, answers_probe: bool) {
         self.update(|lease, now_us| {
             lease.heard(now_us);
@@ -134,12 +140,13 @@ impl ClientLease<'_> {
         });
     }
 
-    /// See [`Lease::calibrate`]. The probe left at most `age_us` ago.
+    /// Bounds how far the peer's clock is ahead of this node's, from an answered probe that left at most `age_us` ago.
     pub(crate) fn calibrate(self, peer: NodeId, age_us: u64) {
         self.update(|lease, now_us| lease.calibrate(peer, now_us.saturating_sub(age_us)));
     }
 
-    /// Reads the clock under the lock, so that the state machine never sees it go back.
+    /// Runs `act` on the state machine and publishes the result. The clock is read under the lock, so that the state
+    /// machine never sees it go back.
     fn update(self, act: impl FnOnce(&mut Lease, u64)) {
         if !self.is_on() {
             return;
@@ -150,7 +157,8 @@ impl ClientLease<'_> {
             return;
         };
         act(lease, node.mono_us());
-        // Readers load these in the opposite order.
+        // Readers load these three in the opposite order. So one that sees the new deadline sees the new generation,
+        // and one that sees that generation sees its quarantine.
         let is_in_quarantine = lease.is_in_quarantine();
         let was_in_quarantine = state.is_in_quarantine.swap(is_in_quarantine, Release);
         if state.generation.load(Relaxed) != lease.generation() {

@@ -7,6 +7,15 @@
 //! - The *inbox* delivers the messages of all nodes in order. If it cannot fill a gap, it closes the subscribers.
 //! - The *registration* tells the peers that this node publishes, so that they can judge what its silence hides.
 //! - A *debt* is a write that may still become visible without its messages. Subscribers then close once more.
+//!
+//! The guarantee is that a subscriber hears every acknowledged message, or its connection closes. So the answer to any
+//! possible loss is to close subscribers (`docs/internals/pubsub.md`). This file does no I/O. A message travels so:
+//!
+//! 1. `publish` numbers it in the backlog, and returns a `Push` that the caller sends to the peers.
+//! 2. `pushed` gives it to a peer's inbox. A push may be lost.
+//! 3. So the *driver* (`server/pubsub.rs`) of a node with subscribers polls its peers. `polling` builds the request,
+//!    which names the `Wanted` messages. `answer` returns a `Page` of the backlog, and `reported` or `polled` takes it.
+//! 4. A node that stops offers its last messages to its peers (`hand_over`, `offered`).
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -51,6 +60,7 @@ pub(crate) struct MessageBus {
 
 impl MessageBus {
     pub(crate) fn new(node: NodeId) -> Self {
+        // `start` replaces this placeholder.
         let unstarted = Incarnation {
             node,
             actor: Actor(0),
@@ -125,7 +135,8 @@ impl Subscribers for Bus<'_> {
 }
 
 impl Bus<'_> {
-    /// Reads the clock under the lock, so that the state machines never see it go back.
+    /// Calls `act` with the state, the time in microseconds, and the subscribers to deliver to. The clock is read under
+    /// the lock, so that the state machines never see it go back.
     fn with<T>(mut self, act: impl FnOnce(&mut State, u64, &mut Self) -> T) -> T {
         let node = self.0;
         let mut state = node.messages.state.lock();
@@ -136,6 +147,7 @@ impl Bus<'_> {
     pub(crate) fn publish(self, command: Argv<'_>, is_sharded: bool) -> Option<Published> {
         let [channel, payload] = [1, 2].map(|at| command.get(at).unwrap_or_default());
         let routing = self.0.routing();
+        // The first node of a routing table is this one.
         let peers = routing.nodes.iter().skip(1);
         if routing.alone && peers.clone().all(|it| it.gone) {
             let receivers = self.0.pubsub.deliver(channel, payload, is_sharded);
@@ -158,6 +170,7 @@ impl Bus<'_> {
             state.registration.renew(None, now_us);
             Some((state.inbox.pushed(&push, now_us, to), push))
         })?;
+        // If the inbox holds the message back for earlier ones, count the subscribers that will get it.
         let receivers = delivered.unwrap_or_else(|| self.receivers(&push));
         Some(Published {
             receivers,
@@ -168,6 +181,7 @@ impl Bus<'_> {
     /// Closes the subscribers of all nodes, because this node has dropped a message without publishing it.
     pub(crate) fn report_loss(self) {
         self.with(|State { backlog, inbox, .. }, now_us, to| {
+            // A skipped number is a gap that no peer can fill.
             backlog.skip(now_us);
             inbox.lost(&backlog.read(None, now_us), to);
         });
@@ -179,13 +193,14 @@ impl Bus<'_> {
         if is_planted(Wrong::MessageInDoubtIsDropped) {
             return;
         }
+        // A write of ordinary keys can become visible after the subscribers have reconnected, so it leaves a debt.
         if !self.report_unpublished(keys) {
             *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
         }
     }
 
-    /// Closes the subscribers that may miss a write of `keys`, whose messages this node has dropped. Returns whether the
-    /// keys are strong.
+    /// Closes the subscribers that may miss a write of `keys`, whose messages this node has dropped. Returns true if
+    /// the keys are strong.
     pub(crate) fn report_unpublished<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
         // A strong write precedes every later read of its keys, so a subscriber that catches up finds it.
         let policies = self.0.keyspace.policies.load();
@@ -202,9 +217,10 @@ impl Bus<'_> {
         is_strong
     }
 
-    /// A node learns late that its own outage has left a strong write in doubt. This spares the subscribers that have
-    /// moved to another node, and caught up there, since the write could last begin.
+    /// Reports a strong write that this node's own stall or cut has left in doubt, with the last time at which it could
+    /// begin. Only older subscriptions close. A client that has subscribed and caught up since has missed nothing.
     fn report_earlier_doubt(self, outage_began_ms: u64) {
+        // A seat begins a write only within three quarters of its timeout (`replication/link/request_age.rs`).
         let begin_within_us = self.0.routing().request_timeout_ms * 1_000 * 3 / 4;
         self.with(|state, now_us, to| {
             let registration = &mut state.registration;
@@ -250,6 +266,7 @@ impl Bus<'_> {
             })
     }
 
+    /// Records that a quorum of peers has answered a push, and so knows that this node publishes.
     pub(crate) fn confirm_registration(self) {
         self.with(|state, _, _| state.registration.confirm());
     }
@@ -274,6 +291,7 @@ impl Bus<'_> {
         {
             self.report_loss();
             let routing = node.routing();
+            // The debt stays while an unreachable node may hold the write.
             if routing.nodes.iter().all(|it| it.reachable || it.gone) {
                 *debt = None;
             }
@@ -320,16 +338,12 @@ impl Bus<'_> {
             if self.0.config.load().client.closes_when_cut_off {
                 inbox.close_for_moves(&peers, to);
             }
-            Some(
-                peers
-                    .iter()
-                    .filter(|it| it.is_polled)
-                    .map(|it| it.id)
-                    .collect(),
-            )
+            let polled = peers.iter().filter(|it| it.is_polled);
+            Some(polled.map(|it| it.id).collect())
         })
     }
 
+    /// What the inbox needs to know about each other node.
     pub(crate) fn peers(self) -> Vec<Peer> {
         let routing = self.0.routing();
         let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
@@ -351,7 +365,7 @@ impl Bus<'_> {
         others.map(peer).collect()
     }
 
-    /// See [`Inbox::polling`]. Returns the request.
+    /// Builds the next poll of a peer. It also asks what that peer has last heard from the other, silent ones.
     pub(crate) fn polling(self, peer: NodeId, wanted: Option<Wanted>) -> Poll {
         let mut poll = self.with(|state, _, _| Poll {
             wanted: state.inbox.polling(peer, wanted),
@@ -374,17 +388,17 @@ impl Bus<'_> {
         })
     }
 
-    /// See [`Inbox::reported`].
+    /// Like `polled`, for a reply that also reports on the peer's registration.
     pub(crate) fn reported(self, page: &Page, report: &Report) -> Option<Wanted> {
         self.with(|state, now_us, to| state.inbox.reported(page, report, now_us, to))
     }
 
-    /// See [`Inbox::polled`].
+    /// Handles the reply to a poll. Returns the messages to request at once, if any.
     pub(crate) fn polled(self, page: &Page) -> Option<Wanted> {
         self.with(|state, now_us, to| state.inbox.polled(page, now_us, to))
     }
 
-    /// See [`Inbox::read`].
+    /// Handles a page that a peer has sent unasked. Returns the messages that this node still lacks.
     pub(crate) fn offered(self, page: &Page) -> Option<Wanted> {
         self.with(|state, now_us, to| state.inbox.read(page, now_us, to))
     }
@@ -405,7 +419,7 @@ impl Bus<'_> {
 
     /// Ends publishing, and waits until the driver has offered the last messages to the peers.
     pub(crate) async fn hand_over(self) {
-        // Without the handover, the peers close their subscribers.
+        // A node with a debt skips the handover on purpose. The peers then close their subscribers, as after a crash.
         if self.0.messages.debt.lock().is_some() {
             return;
         }

@@ -1,10 +1,14 @@
 //! The order in which this node's connections publish.
 //!
 //! A transaction takes effect when it runs under its locks, but its connection publishes only after the commit. So the
-//! commit keeps a *place* in this queue, and later messages wait for it. While the queue is empty, a message needs none.
+//! commit keeps a *place* in this queue, and later messages wait for it. If the queue is empty, a message needs none.
 //!
 //! Commits are ordered by the number of their [`ChannelPin`]. One commit may hold the requests of several connections,
 //! its *jobs*, and each of those gets a place of its own.
+//!
+//! A pin is a commit's hold on its channels, and later pins have higher numbers. For example, commit 7 calls `reserve`,
+//! and a PUBLISH with pin 8 waits behind it. After the commit, each of its jobs gets a `turn`, and the reservation is
+//! dropped. The jobs publish in that order, and the PUBLISH follows them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +21,9 @@ use super::channel_pins::ChannelPin;
 use crate::node::Node;
 use crate::types::planted::{Wrong, is_planted};
 
-/// Whether messages wait for the commits that have run before them. In any other cluster, one unreachable partition
-/// would then delay all messages, so a job gets its place only when it has committed.
+/// Whether messages wait for the commits that have run before them. That needs one partition and a strong policy. With
+/// more partitions, an unreachable one would delay all messages. Without this order, a job gets its place only when it
+/// has committed.
 pub(crate) fn has_total_order(node: &Node) -> bool {
     node.keyspace.partition_count() == 1
         && node.keyspace.policies.load().has_strong()

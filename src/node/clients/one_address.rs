@@ -2,6 +2,9 @@
 //! connections that it has sent here once another node is the seat.
 //!
 //! `deploy/haproxy.cfg` is the other half. No guarantee depends on either.
+//!
+//! The balancer chooses this node while it is the seat, and may choose it after `HOLD_MS` without any seat. It does not
+//! move open connections, so `follow_seat` closes them, and their clients reconnect to the new seat.
 
 use parking_lot::Mutex;
 
@@ -54,6 +57,7 @@ fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
     {
         return Seat::Unknown;
     }
+    // The *promise* is the latest claim to the seat that this node has seen. A seat counts only if it made that claim.
     let promised = routing.seats.promised(ONLY_PARTITION).node;
     match routing.seats.standing(ONLY_PARTITION) {
         Standing::Seated { .. } | Standing::Unseated { .. } if promised == node.id => Seat::Here,
@@ -90,12 +94,14 @@ struct State {
     seat: Seat,
     /// When `seat` last changed.
     since_ms: u64,
-    /// The generation of the client lease in which a load balancer has last sent its clients here.
+    /// Set once a load balancer may have sent its clients here. The value is the generation of the client lease
+    /// (`lease.rs`), which changes when a stall or a cut closes all their connections.
     chosen_in: Option<u64>,
 }
 
 impl State {
-    /// Returns true once after each time that a load balancer has chosen this node and then the seat.
+    /// Records where the seat is. Returns true, once, if the balancer's clients are here and the seat has been
+    /// elsewhere for `MOVED_MS`.
     fn observe(&mut self, seat: Seat, generation: u64, now_ms: u64) -> bool {
         if std::mem::replace(&mut self.seat, seat) != seat {
             self.since_ms = now_ms;
@@ -124,19 +130,16 @@ impl Default for Following {
     }
 }
 
-/// Runs periodically. Each connection first gets the replies to the requests that have begun.
+/// Runs periodically, and closes the balancer's connections after the seat has moved away. Each first gets the replies
+/// to the requests that have begun.
 pub(crate) fn follow_seat(node: &Node) {
     if !node.steering.isolation.closes() {
         return;
     }
     let seat = find_seat(node, &node.routing());
     let generation = ClientLease(node).generation(node.mono_us());
-    let has_moved = node
-        .steering
-        .following
-        .0
-        .lock()
-        .observe(seat, generation, node.mono_ms());
+    let state = &node.steering.following.0;
+    let has_moved = state.lock().observe(seat, generation, node.mono_ms());
     if has_moved {
         let mut clients = node.clients.all();
         clients.retain(|it| node.steering.isolation.closes_silently(it));

@@ -3,6 +3,9 @@
 //! Any node would do, but clients expect all sentinels to agree. Rendezvous hashing gives that without a message, and
 //! spreads different master names over the nodes. With one partition, the master is the seat.
 //! With a local policy, each site has its own master, for as long as it can serve alone.
+//!
+//! Every node acts as a sentinel, and presents the other serving members as the master's replicas. A *site* is a zone
+//! with local writes.
 
 use siphasher::sip::SipHasher13;
 
@@ -34,6 +37,7 @@ impl<'a> Sentinels<'a> {
     /// The address of a member as a replica: its replica port, if that suits these clients.
     pub(crate) fn replica_address(self, known: &'a NodeInfo) -> (&'a str, u16) {
         let (host, port) = self.address(known);
+        // A node with a TLS port also uses TLS on its replica port.
         let is_suitable = self.has_tls || known.tls_address.is_empty();
         (
             host,
@@ -41,6 +45,7 @@ impl<'a> Sentinels<'a> {
         )
     }
 
+    /// A member's address for these clients. It is empty if the member has no port of their kind.
     fn address_text(self, known: &'a NodeInfo) -> &'a str {
         match self.has_tls {
             true => &known.tls_address,
@@ -64,10 +69,12 @@ impl<'a> Sentinels<'a> {
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
         let is_cut_off = is_cut_off(self.routing);
         let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
+        // With one partition, these are the seat and its successors. Otherwise there are none, and the hash decides.
         let owners = succession(self.routing).unwrap_or_default();
         ranked.cold_sort_by_key(|known| {
             let rank = owners.iter().position(|it| *it == known.id);
-            let is_unfit = known.read_rank().0 || known.condition.is_read_only;
+            let (is_slow, _) = known.read_rank();
+            let is_unfit = is_slow || known.condition.is_read_only;
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
             (
                 is_unfit,
@@ -94,7 +101,7 @@ impl<'a> Sentinels<'a> {
         ranked
     }
 
-    /// The channels and messages that describe a change of the master and its replicas.
+    /// The channels and messages that describe a change. `before` and `next` each list a master and then its replicas.
     fn events(
         self,
         name: &str,
@@ -114,6 +121,7 @@ impl<'a> Sentinels<'a> {
                 format!("{name} {old_host} {old_port} {new_host} {new_port}"),
             ));
         }
+        // An old replica is down if it is no longer listed at all. A replica is up if it was no replica before.
         for (channel, these, except) in [
             (REPLICA_DOWN, old_replicas, next),
             (REPLICA_UP, replicas, old_replicas),

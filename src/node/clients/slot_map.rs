@@ -2,6 +2,9 @@
 //!
 //! Every node can run every command, so the map only saves a hop. It never names a node that is down.
 //! With a local policy, each site shows only its own nodes, for as long as it can serve alone.
+//!
+//! Each partition is an equal range of slots. Its primary is normally its seat, and its replicas are the other owners.
+//! A *site* is a zone with local writes, and `serves_zone` says that this node's site can serve alone.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +37,7 @@ impl<'a> SlotMap<'a> {
         all.filter(move |(_, known)| self.lists(known))
     }
 
+    /// Whether cluster clients are told of this node.
     fn lists(self, known: &NodeInfo) -> bool {
         let is_remote = self.0.serves_zone && known.condition.is_in_other_zone;
         !known.gone && !known.cluster_address.is_empty() && !is_remote
@@ -47,6 +51,7 @@ impl<'a> SlotMap<'a> {
         }
     }
 
+    /// Whether a node may be named as a primary or a replica.
     fn serves(self, index: NodeIndex) -> bool {
         let known = self.0.node(index);
         known.is_some_and(|it| it.reachable && self.lists(it))
@@ -56,9 +61,10 @@ impl<'a> SlotMap<'a> {
     /// it is an owner or any other node, which then forwards their commands.
     pub(crate) fn primary(self, partition: PartitionId) -> NodeIndex {
         let route = self.route(partition);
-        // Only owners hear of claims. Any other node predicts the seat as the owners choose it.
+        // Only an owner (`kept`) learns which node has claimed the seat. Any other node predicts it with `rank`, as the
+        // owners choose it.
         let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
-        // Gathered seats leave the map as it was. Some tools refuse a cluster with one primary.
+        // Ignore the seats while they are all gathered on one node. Some tools refuse a cluster with one primary.
         let seat = seat.filter(|_| self.0.gathered_on.is_none() || self.0.serves_zone);
         let rank = |owner: &NodeIndex| {
             let known = self.0.node(*owner);
@@ -134,6 +140,7 @@ impl<'a> SlotMap<'a> {
                 range.first += 1;
             }
         }
+        // Without replicas, no node has two roles.
         if rest.iter().all(|range| range.replicas.is_empty()) {
             return self.ranges();
         }

@@ -2,6 +2,10 @@
 //!
 //! This is a cache. XTRIM must store nothing in the stream, because that would survive a concurrent DEL. After a miss,
 //! the block begins at the first entry, which `~` allows too.
+//!
+//! Redis stores a stream in *blocks* (listpacks), and a trim with `~` removes only whole ones. This store has no
+//! blocks, so it computes where they would end. If an exact trim has removed 30 entries of a block of 100, that block
+//! ends after 70 more. Only this cache still knows of the 30.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +27,13 @@ pub(crate) struct Block {
     pub(crate) bytes: usize,
 }
 
-/// The removed part of each block, by its last entry. The random number of the entry's run identifies the stream.
+/// The removed part of each block, by its last entry. An `EntryKey` has the entry's ID and the random number of its
+/// *run* (one writer's consecutive entries). That number tells streams apart, so no key name is needed.
 #[derive(Debug, Default)]
 pub(crate) struct TrimmedBlocks(RwLock<BTreeMap<EntryKey, Block>>);
 
 impl TrimmedBlocks {
-    /// Evicts the entry with the smallest ID if necessary, which is usually the oldest.
+    /// Remembers a removed part. A full cache evicts the one with the smallest ID, which is usually the oldest.
     pub(crate) fn insert(&self, last: EntryKey, block: Block) {
         let mut blocks = self.0.write();
         if blocks.len() >= BLOCKS_MAX {

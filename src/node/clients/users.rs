@@ -95,6 +95,7 @@ impl Users {
         if are_needed {
             self.needs_checks.fetch_or(SEARCH_LIMITS, Release);
         } else {
+            // This clears `SEARCH_LIMITS`, the only other bit.
             self.needs_checks.fetch_and(RULES, Release);
         }
     }
@@ -139,7 +140,8 @@ impl Users {
         self.default.user().passwords == Passwords::Configured
     }
 
-    /// Whether ACL rules have taken the effect from this value of `client.password`: they refuse it, or need none.
+    /// Whether this value of `client.password` has no effect, because the default user's ACL rules refuse it or accept
+    /// any password.
     pub(crate) fn overrides_password(&self, configured: &str) -> bool {
         let user = self.default.user();
         let applies = user.passwords != Passwords::Any
@@ -198,6 +200,7 @@ impl Users {
     }
 }
 
+/// The name of the fact that holds `writer`'s version of a user.
 fn fact_name(writer: NodeId, name: &str) -> Bytes {
     format!("{PREFIX}{:032x}/{name}", writer.0).into()
 }
@@ -282,6 +285,7 @@ impl UserEdit<'_> {
             } else {
                 Namespace::Users.spec().limit
             };
+            // This node's first change of a user adds a fact. Its later changes overwrite that fact.
             if history.of(node.id).is_none() {
                 facts += 1;
                 if facts > most {

@@ -6,6 +6,10 @@
 //!
 //! A policy is *pending* until the ordinary writes from before it have reached the disks of all owners. One node, the
 //! *leader*, gets there by giving each member one task after another.
+//!
+//! A *fact* is a gossiped last-writer-wins register, and its *stamp* is the time and node of its last write. The
+//! control task passes the facts to `learn`. The leader's polls arrive at `activation_report`. The *driver*
+//! (`repair/activation.rs`) takes each task from `open_task`, runs it and calls `finish`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +30,7 @@ const ACTIVE: &[u8] = b"strong/active";
 
 /// The facts of the strong policies.
 pub(crate) fn strong_facts(facts: &Facts) -> impl Iterator<Item = (&Bytes, &Fact)> {
+    // `Lww` is only the fallback for an unknown conflict mode, which does not matter here.
     let is_strong =
         |fact: &Fact| Policy::parse(&String::from_utf8_lossy(&fact.value), Conflict::Lww).strong;
     facts
@@ -41,6 +46,7 @@ pub(crate) fn active_fact(versions: &[u64]) -> FactUpdate {
     )
 }
 
+/// The version of the policy whose fact has this name. Longer prefixes count because they override it for some keys.
 fn version_of(facts: &Facts, name: &[u8]) -> u64 {
     let covered = facts.iter().filter(|(other, _)| other.starts_with(name));
     covered.fold(0, |hash, (name, fact)| {
@@ -155,11 +161,13 @@ impl Activation {
     }
 }
 
-/// Answers a poll, which may bring a new task.
+/// Answers the leader's poll, which may bring a new task. The report has the `Basis` on which all members must agree,
+/// and the first obstacle that keeps this node from taking part.
 pub(crate) fn activation_report(node: &Node, task: Option<Task>) -> Report {
     let (activation, routing) = (&node.facts.activation, node.routing());
     let Assignment { task, is_done } = activation.assign(task);
-    // Read before `is_unsaved`, which the control task sets before it applies a fact.
+    // Read the versions before `is_unsaved`, which the control task sets before it applies a fact. So an unsaved
+    // version is never reported without that obstacle.
     let versions = activation.versions();
     let mut members: Vec<_> = routing
         .nodes

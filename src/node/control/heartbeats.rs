@@ -19,15 +19,16 @@ pub use crate::released_paths::heartbeats::*;
 /// The number of slots, which exceeds the size of any cluster.
 const NODES: usize = 4_096;
 
-/// The contact times and incarnations of one peer.
+/// The contact times and incarnations of one peer. In each atomic, 0 means "none yet".
 #[derive(Debug, Default)]
 struct PeerContact {
+    /// The time of the oldest unanswered request, if it is later than `heard_us`, the time of the last reply.
     asked_us: AtomicU64,
     heard_us: AtomicU64,
     /// The actor of the peer's current incarnation, and the last hybrid time received from it.
     actor: AtomicU64,
     hlc: AtomicU64,
-    /// The actor and last hybrid time of the previous incarnation.
+    /// The actor and last hybrid time of the previous incarnation. This lock also serializes changes of `actor`.
     former: Mutex<Option<(Actor, Hlc)>>,
     /// The actor that its member entry named last.
     entry: AtomicU64,
@@ -98,6 +99,7 @@ impl Heartbeats {
         if let Some(contact) = self.all.get(usize::from(peer.0)) {
             let mut former = contact.former.lock();
             let before = contact.entry.swap(actor.0, Ordering::AcqRel);
+            // Follow the entry only if its previous actor is the current one. Otherwise a handshake may be ahead of it.
             let is_present = before != 0 && contact.actor.load(Ordering::Acquire) == before;
             if is_present && before != actor.0 {
                 contact.begin(actor, &mut former);

@@ -1,4 +1,7 @@
 //! Refuses policies, settings and layouts that contradict each other. Each rule applies to whichever comes second.
+//!
+//! For example, WRITES LOCAL needs an owner of every key in each zone. `check_policy` refuses that policy if the layout
+//! lacks one, and `check_layout` refuses such a layout once the policy exists.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,6 +35,7 @@ fn contradiction(policy: &Policy, config: &Config) -> Option<String> {
     .problem(config)
 }
 
+/// The zones of the nodes that receive writes.
 fn zones(routing: &RoutingTable) -> BTreeSet<&str> {
     let members = routing.nodes.iter().filter(|it| it.linked && !it.gone);
     members.map(|it| it.zone.as_str()).collect()
@@ -109,23 +113,22 @@ impl PolicyRules {
         }
     }
 
+    /// Checks that every node is reachable and in the layout, or has been removed. Activating a strong policy needs
+    /// all.
     pub(crate) fn require_all_members(&self) -> Result<(), String> {
         let is_absent = |it: &&NodeInfo| !(it.gone || it.reachable && it.linked);
-        self.routing
-            .nodes
-            .iter()
-            .find(is_absent)
-            .map_or(Ok(()), |it| {
-                let name = &it.name;
-                let state = if it.linked {
-                    "is unreachable"
-                } else {
-                    "is not in the layout"
-                };
-                Err(format!(
-                    "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
-                ))
-            })
+        let Some(it) = self.routing.nodes.iter().find(is_absent) else {
+            return Ok(());
+        };
+        let name = &it.name;
+        let state = if it.linked {
+            "is unreachable"
+        } else {
+            "is not in the layout"
+        };
+        Err(format!(
+            "TRYAGAIN STRONG needs every member, but {name} {state}; nothing was changed"
+        ))
     }
 
     /// A minority must not begin ordinary writes while the majority still reports the policy as active.

@@ -3,6 +3,10 @@
 //! The events are promises in acknowledgements, writes coordinated by non-seats, and finished partition syncs. They are
 //! merged, so the queue's size is bounded by the numbers of partitions and nodes. Each event gets a ticket, with which
 //! a worker can check that its effect has been published.
+//!
+//! A node *claims* a seat under a new *epoch*, a number that orders a partition's seats. It then syncs the partition
+//! with other owners. A node's *promise* is the greatest epoch that it has seen, so a promise in an acknowledgement can
+//! tell a seat that it has been replaced. Tickets increase, and publishing one covers all earlier ones.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -12,6 +12,9 @@
 //! followed by the prefix.
 //!
 //! Each queued change gets a *ticket*, an increasing number. A command waits for its ticket before it replies.
+//!
+//! Two types have the name `Facts`. The one in this file is the queue, with what the node has learned so far.
+//! `membership::Facts` holds the gossiped registers themselves.
 
 use std::collections::BTreeSet;
 use std::str::from_utf8;
@@ -44,7 +47,7 @@ pub(crate) const UNSAVED: &str = "ERR this node cannot save the cluster's state,
 /// A fact's name and new value. An empty value clears it.
 pub type FactUpdate = (Bytes, Bytes);
 
-/// A change whose caller has chosen its time. It is void if the fact is as late already.
+/// A change whose caller has chosen its timestamp. It has no effect unless that is later than the fact's.
 #[derive(Debug)]
 pub(crate) struct StampedUpdate {
     pub(crate) name: Bytes,
@@ -326,25 +329,11 @@ impl Node {
         let staged = membership::staged(facts).len() as u64;
         self.facts.staged.store(staged, Ordering::Relaxed);
         self.facts.last_backup.learn(facts);
+        // Tombstone GC needs the lowest W that the clients of each member have chosen.
         *self.keyspace.floors.announced_ws.lock() = membership::staged::least_ws(facts);
         let one_at_a_time = self.changing.lock();
         let before = self.config.load_full();
-        let mut config = (*before).clone();
-        config.cluster.documents &= facts.register(DOCUMENTS.as_bytes()).is_some();
-        for setting in shared_settings() {
-            // An empty value counts too: it turns notifications off.
-            let fact = facts.register(setting.name.as_bytes());
-            if let Some(text) = fact.and_then(|it| from_utf8(&it.value).ok())
-                && let Err(reason) = setting.set(&mut config, text)
-            {
-                tracing::warn!(
-                    setting = setting.name,
-                    text,
-                    reason,
-                    "ignoring an invalid cluster setting, possibly from a later version"
-                );
-            }
-        }
+        let config = settings_in(facts, &before);
         let current = self.keyspace.policies.load_full();
         let names = facts.iter().map(|(name, _)| name);
         let policy_facts: BTreeSet<Bytes> = names
@@ -369,6 +358,7 @@ impl Node {
             }
         }
         if policies != *current {
+            // Remember the lowest W of the old policies, under which writes may still be in flight.
             self.replication.write_quorums.note(self);
             self.keyspace.policies.store(Arc::new(policies));
             if let Err(error) = self.keep_policies() {
@@ -381,10 +371,33 @@ impl Node {
         if config != *before {
             self.apply(config);
         }
+        // This comes last, because a node may report a strong policy only once it is in effect.
         self.facts.activation.learn(facts);
         drop(one_at_a_time);
         self.facts.set_summary(summary);
     }
+}
+
+/// The configuration `before`, with the cluster's value of each shared setting.
+fn settings_in(facts: &membership::Facts, before: &Config) -> Config {
+    let mut config = before.clone();
+    // A cluster without this fact has documents off, whatever this node's file says.
+    config.cluster.documents &= facts.register(DOCUMENTS.as_bytes()).is_some();
+    for setting in shared_settings() {
+        // An empty value counts too: it turns notifications off.
+        let fact = facts.register(setting.name.as_bytes());
+        if let Some(text) = fact.and_then(|it| from_utf8(&it.value).ok())
+            && let Err(reason) = setting.set(&mut config, text)
+        {
+            tracing::warn!(
+                setting = setting.name,
+                text,
+                reason,
+                "ignoring an invalid cluster setting, possibly from a later version"
+            );
+        }
+    }
+    config
 }
 
 /// The cluster's policies. An unknown conflict mode from a later release falls back to the one in `held`.

@@ -11,6 +11,9 @@
 //!
 //! A client *joins* a queue, is *woken*, tries its command, and then *leaves* or joins again. Waking only adds it to a
 //! list, `WriteBatch::invited`. The worker notifies those clients after the command.
+//!
+//! `Queue` holds the clients of one key, and `Waiting` the queues of one database in a partition. Writes call the
+//! `wake_*` functions. Blocking commands use `WaitQueue`, which can also read the key.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +32,7 @@ const WAKE_TIMEOUT_MS: u64 = 1_000;
 /// Clients of other nodes renew their position every few seconds. They are removed after this long without a renewal.
 const SILENT_MS: u64 = 30_000;
 
-/// Most clients that are woken together. An executor's batch has no more transactions.
+/// The most clients that are woken together. It is also the most transactions that their node commits in one batch.
 const COHORT_MAX: usize = 256;
 
 /// The types whose elements go to one client each.
@@ -94,6 +97,7 @@ struct Cohort {
 }
 
 impl Cohort {
+    /// Begins a cohort with `first`. `elements` counts what the key has to hand out, which limits the cohort's size.
     fn led_by(first: &QueueEntry, elements: impl FnOnce() -> usize) -> Self {
         let size = match first.wake {
             Wake::Alone => 1,
@@ -120,7 +124,7 @@ struct Queue {
     entries: BTreeMap<u64, QueueEntry>,
     /// The position of each client. It has exactly the clients of `entries`.
     positions: BTreeMap<(Waiter, Kind), u64>,
-    /// The [signal](Stream::signal) of the key's stream when its readers were last woken.
+    /// The stream's *signal* when its readers were last woken. That number changes whenever a reader may get a reply.
     signal: Option<u64>,
     /// A stream reader has joined this queue. While this is false, a write skips the search for readers.
     has_readers: bool,
@@ -377,6 +381,7 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             .take_while(|entry| entry.waiter != waiter);
         // Only a recent wake-up shows that the queue advances. Its first client may be on a node that has died.
         let is_awake = |it: &QueueEntry| it.woken_at.is_some() && !it.is_unresponsive(now);
+        // The 1 counts that first client, and `take` bounds the walk through a long queue.
         ahead.next().is_some_and(is_awake) && 1 + ahead.take(count).count() >= count
     }
 
@@ -391,7 +396,7 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         let Some(queue) = self.queue() else {
             return false;
         };
-        // The index is ordered by node, so this spares a long queue of one node the search.
+        // The index is ordered by node. If both its ends are of the waiter's node, all are, and no search is needed.
         let mut nodes = queue.positions.keys().map(|(it, _)| it.node);
         let ends = [nodes.next(), nodes.next_back()];
         let has_others = ends.into_iter().flatten().any(|it| it != waiter.node);
@@ -411,6 +416,7 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
     pub(crate) fn leave(&mut self, waiter: Waiter) {
         let key = self.key;
         let left = self.waiting().leave(key, waiter);
+        // A plain XREAD takes nothing, so no other client was waiting for it to leave.
         let takes_turns = |it: &QueueEntry| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
         let Some(QueueEntry { kind, group, .. }) = left.filter(takes_turns) else {
             return;

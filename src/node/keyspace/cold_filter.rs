@@ -4,6 +4,9 @@
 //! memtable nor the filter does not exist. Two things keep that true: an eviction adds its key under the partition's
 //! lock, and a filter of a partition that already has cold keys is ready only after a scan of the tree
 //! (`node/storage/load/filter_scan.rs`).
+//!
+//! A key is *cold* if it is only on disk. The filter is a list of Bloom filters, so it cannot remove keys, and its
+//! false positives grow. `note_miss` counts the wasted lookups, and asks for a new scan once that is worth its cost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,6 +22,9 @@ const KEYS_PER_MISS: u64 = 32;
 
 /// A scan of a small partition costs about as much as this many lookups.
 const MISSES_MIN: u64 = 4;
+
+/// The value of `ColdFilter::misses` once a scan has been requested, so that it is requested only once.
+const SCAN_REQUESTED: u64 = u64::MAX;
 
 /// The memory that the filters of all partitions share.
 #[derive(Clone, Copy)]
@@ -76,7 +82,7 @@ pub(in crate::node) struct ColdFilter {
     /// The number of keys added, and the total capacity of the layers.
     len: u64,
     capacity: u64,
-    /// Lookups in the LSM tree that found nothing since the last scan. `u64::MAX` once another scan has been requested.
+    /// Lookups in the LSM tree that found nothing since the last scan, or `SCAN_REQUESTED`.
     misses: u64,
 }
 
@@ -127,11 +133,13 @@ impl ColdFilter {
             return;
         }
         if self.len >= self.capacity {
-            // Without room for another layer, the last one is overfilled.
+            // Double the capacity, or make room for all the partition's keys if that is more. If the budget has no
+            // room, the last layer is overfilled, which only adds false positives.
             self.grow(self.len.max(keys.saturating_sub(self.len)), budget);
         }
         match self.layers.last_mut() {
             Some(layer) => layer.bloom.insert(hash),
+            // The key cannot be recorded, so the filter must stop ruling keys out.
             None => self.state = State::Missing,
         }
         self.len += 1;
@@ -139,13 +147,13 @@ impl ColdFilter {
 
     /// Counts a lookup that found nothing. Returns true once, when such lookups have cost as much as a scan would.
     pub(in crate::node) fn note_miss(&mut self, keys: u64) -> bool {
-        if self.misses == u64::MAX || self.is_scanning() {
+        if self.misses == SCAN_REQUESTED || self.is_scanning() {
             return false;
         }
         self.misses += 1;
         let is_due = self.misses >= MISSES_MIN + keys / KEYS_PER_MISS;
         if is_due {
-            self.misses = u64::MAX;
+            self.misses = SCAN_REQUESTED;
         }
         is_due
     }

@@ -5,6 +5,13 @@
 //!
 //! - `notices`: the keys that a worker has changed.
 //! - `table`: this node's tracking clients, and the keys that they have read.
+//!
+//! The guarantee is that no client keeps a stale value for good. An extra invalidation is always allowed, so a node
+//! that may have missed a notice invalidates all keys. The *driver* (`server/tracking.rs`) does the reading of feeds.
+//!
+//! Normally only the seat reports a write or an expiry. But a lagging replica can show the old value after that report,
+//! and the client would cache it again. So a replica that may have done so reports the change too, for `SKEW_MS`. An
+//! *echo* is the seat's write as a replica merges it.
 
 mod notices;
 mod table;
@@ -60,9 +67,11 @@ pub(crate) struct Tracking {
     /// Normally only the seat reports a write. This replica also reports writes with timestamps up to this one: see
     /// `Node::note_unconfirmed_read`.
     echoes_until: AtomicU64,
-    /// The same for expiry times, by token: see `Node::note_replica_read`.
+    /// This replica also reports a key's expiry, if its time is at most the hybrid time in the slot of the key's token.
+    /// `Node::note_replica_read` raises the slots.
     shown_until: OnceLock<Box<[AtomicU64]>>,
     table: Mutex<Table>,
+    /// `None` while no peer reads it. `has_feed` says whether it exists.
     feed: Mutex<Option<Feed>>,
     /// Keys that were read with siblings, by the first expiry time among those.
     expiring: Mutex<BTreeSet<(WallMs, Vec<u8>)>>,
@@ -169,6 +178,7 @@ impl Tracking {
     /// Reports that any key of this node may have changed.
     pub(crate) fn publish_all(&self) {
         self.invalidate(None);
+        // This leaves a gap in the feed, after which each reader invalidates all keys.
         self.change_feed(Feed::skip);
     }
 
@@ -303,6 +313,7 @@ pub(crate) fn stop_tracking(node: &Node, session: &mut Session) {
     let mut table = tracking.table.lock();
     let has_clients = table.remove(handle.id);
     tracking.has_clients.store(has_clients, Relaxed);
+    // Release the invalidations that were waiting for the client's reply.
     if let Some(mut tracker) = handle.tracker.lock().take() {
         tracker.replied(handle);
     }

@@ -1,4 +1,7 @@
 //! Collects the keys that one worker changes, and publishes them at the end of its batch.
+//!
+//! Each key becomes a `Notice`, which invalidates it in the caches of tracking clients (CLIENT TRACKING). A client with
+//! NOLOOP wants none for its own writes, so its notices name it as their `Writer`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,6 +52,8 @@ impl Notices {
             return;
         };
         match self.cause {
+            // The seat's report is enough, unless this replica may have shown the old value after it. That is possible
+            // only for writes up to `echoes_until`.
             Cause::Echo if at.0 > tracking.echoes_until.load(Relaxed) => {}
             Cause::Echo | Cause::Other => self.add(database, key, None),
             Cause::Client(writer) => self.add(database, key, Some(writer)),
@@ -81,6 +86,7 @@ impl Notices {
         self.encoded.truncate(mark);
     }
 
+    /// Sends the collected notices to this node's clients, and makes them available to its peers.
     #[inline]
     pub(crate) fn publish(&mut self) {
         if !self.encoded.is_empty()

@@ -55,6 +55,7 @@ impl Client {
         writer.is_some() && writer == self.writer
     }
 
+    /// Sends the client an invalidation of these keys. `None` means all keys.
     fn invalidate(&self, keys: Option<&[&[u8]]>) {
         let handle = &self.handle;
         handle.with_tracker(|tracker| tracker.invalidate(handle, keys));
@@ -62,15 +63,11 @@ impl Client {
 
     /// Sends a BCAST client the invalidations for those changed keys that its user may see.
     fn broadcast(&mut self, changed: &[(&[u8], Option<Writer>)]) {
-        let user = self
-            .handle
-            .account()
-            .as_ref()
-            .unwrap_or(&self.default)
-            .user();
+        let account = self.handle.account();
+        let user = account.as_ref().unwrap_or(&self.default).user();
         let former = std::mem::replace(&mut self.user, Arc::clone(&user));
         if !Arc::ptr_eq(&former, &user) && !user.sees_all() {
-            // The client may have cached keys that it no longer hears about.
+            // Its ACL rules have changed, so the client may have cached keys that it no longer hears about.
             return self.invalidate(None);
         }
         let shown = changed
@@ -227,6 +224,7 @@ impl Table {
         }
     }
 
+    /// Reports changed keys, first to their readers in the default mode, and then to the BCAST clients of each prefix.
     pub(super) fn invalidate(&mut self, notices: &[Notice<'_>]) {
         for notice in notices {
             self.invalidate_readers(notice.key, notice.writer);

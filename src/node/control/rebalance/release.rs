@@ -5,6 +5,9 @@
 //!
 //! Invariant: a node releases a partition only if it owns it in no live layout, and has synced all its data to the
 //! owners (`protocol::rebalance`).
+//!
+//! Its *floor* goes too. A floor claims that this replica has seen all writes up to some time, so with it the dropped
+//! keys would count as deleted.
 
 use std::sync::atomic::Ordering;
 
@@ -16,12 +19,13 @@ use crate::store::log::LogError;
 use crate::types::{Hlc, PartitionId};
 
 impl Partition {
-    /// Whether the partition may hold any data.
+    /// Whether the partition may hold any data. One that is not `complete` may have keys that are only on disk.
     pub fn is_used(&self) -> bool {
         !self.complete || self.spaces().any(|(_, space)| !space.table.is_empty())
     }
 
-    /// Moves all data into `emptied`, and drops the floor.
+    /// Moves all data into `emptied`, which frees it later without the lock, and drops the floor. `last` is the latest
+    /// time that this node has assigned.
     fn empty(&mut self, last: Hlc, has_tree: bool, emptied: &mut Emptied) {
         for (_, space) in self.spaces_mut() {
             emptied.add(space.empty());
@@ -35,6 +39,7 @@ impl Partition {
         self.drop_filter();
         // The empty memtable is now the whole partition, although the LSM tree has records until the next flush.
         self.complete = true;
+        // Mark those records as stale. The value tells this release from another one during the same flush.
         self.given_up = has_tree.then_some(self.evictions);
     }
 }
@@ -52,6 +57,7 @@ impl Keyspace {
         if !partition.is_used() || !is_allowed() {
             return Ok(false);
         }
+        // Floors are logged under this lock, so the old floor cannot follow the release in the log.
         let logging = self.floors.logging.lock();
         if let Some(durable) = durable {
             durable.log_given_up(id)?;

@@ -5,6 +5,18 @@
 //!
 //! A small collection is *packed* into its memtable entry. A large one is in *tree form*: it lives in the slab
 //! (`slab.rs`), and its entry holds only its index there. One without elements becomes a plain record.
+//!
+//! `CollectionWrite::store` chooses one of three paths: `store_packed`, `store_in_place` for a tree that stays in its
+//! slot, or `store_with_new_record`. Each must take the old state out of the following, and put the new state in. A
+//! `Space` is one database of a partition.
+//!
+//! | Where | What it tracks |
+//! |---|---|
+//! | `space.hashes` | The Merkle tree. Trees `enter` and `leave` it, and `toggle` adds or removes any other record |
+//! | `space.expiring` | The keys by expiry time. A collection remembers its own time there (`indexed`) |
+//! | `space.count_write` | The number of keys. The flag `COUNTED` marks the entries that it includes |
+//! | `table_bytes` | The memtable's size. A collection remembers its share (`settled_bytes`) |
+//! | `dirty_bytes` | The bytes that await a flush, if the node has a commit log (`logged`) |
 
 use smallvec::SmallVec;
 
@@ -31,8 +43,10 @@ pub(in crate::node) struct CollectionWrite<'k> {
     pub(in crate::node) number: Option<u32>,
     /// The greatest hybrid time in the change.
     pub(in crate::node) last: Hlc,
+    /// The access to record for LRU or LFU eviction.
     pub(in crate::node) used: Use,
     pub(in crate::node) now: WallMs,
+    /// Whether this node made the write. If so, the entry gets the flag `MINE`.
     pub(in crate::node) author: Author,
     /// The collection's expiry time.
     pub(in crate::node) deadline: Option<WallMs>,
@@ -133,6 +147,7 @@ impl<'k> CollectionWrite<'k> {
         let token = self.place.token;
         let space = partition.space_mut(self.database);
         space.will_change(token, self.key);
+        // The cached view of the unexpired elements is now out of date.
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
         let waiting = &mut space.waiting;
@@ -143,15 +158,26 @@ impl<'k> CollectionWrite<'k> {
         }
         space.field_checks.changed(token, &mut collection, self.now);
         if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
-            let change = self.store_in_place(space, write_batch, number, collection, shape);
-            space.count_write(token, change);
-            return write_batch.add(self.key_ref(), shape, change, self.last);
+            let count_change = self.store_in_place(space, write_batch, number, collection, shape);
+            space.count_write(token, count_change);
+            return write_batch.add(self.key_ref(), shape, count_change, self.last);
         }
-        // The collection enters the slab or has lost its last element, so its entry gets a new record.
+        self.store_with_new_record(space, write_batch, collection, shape);
+    }
+
+    /// Stores a collection that enters the slab or has lost its last element. Its entry needs a new record either way.
+    fn store_with_new_record(
+        &self,
+        space: &mut Space,
+        write_batch: &mut WriteBatch,
+        mut collection: Box<Collection>,
+        shape: Shape<'_>,
+    ) {
+        let token = self.place.token;
         let live = collection.has_value();
         let logged = write_batch.logged;
         let found = space.table.get(token, self.key);
-        let change = i8::from(live) - i8::from(found.is_some_and(|f| f.is(entry::COUNTED)));
+        let count_change = i8::from(live) - i8::from(found.is_some_and(|f| f.is(entry::COUNTED)));
         let before = collection.settled_bytes();
         if self.number.is_some() {
             space.hashes.leave(token, &collection);
@@ -165,8 +191,31 @@ impl<'k> CollectionWrite<'k> {
             collection.add_dirty(bytes.len());
             write_batch.dirty_bytes += bytes.len() as isize;
         }
-        let (mark, deadline) = self.move_into_space(space, write_batch, collection, before);
-        let kind = if mark.first() == record::collection_mark(0).first() {
+        let (encoded, deadline) = self.move_into_space(space, write_batch, collection, before);
+        self.write_entry(space, write_batch, &encoded, live);
+        // Insert after the old record's removal from the index, since both may have the same expiry time.
+        if let Some(at) = deadline {
+            space.expiring.insert((at, token));
+        }
+        write_batch.add(self.key_ref(), shape, count_change, self.last);
+        space.count_write(token, count_change);
+        if !live {
+            // Queue the tombstone for garbage collection.
+            space.dead.push(self.last, token);
+        }
+    }
+
+    /// Puts the result of `move_into_space` into the key's entry. `live` means that the key has a value.
+    fn write_entry(
+        &self,
+        space: &mut Space,
+        write_batch: &mut WriteBatch,
+        encoded: &[u8],
+        live: bool,
+    ) {
+        let (token, logged) = (self.place.token, write_batch.logged);
+        // The first byte tells a reference to the slab from a plain record.
+        let kind = if encoded.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
             0
@@ -174,9 +223,11 @@ impl<'k> CollectionWrite<'k> {
         let counted = if live { entry::COUNTED } else { 0 };
         let dirty = if logged { entry::DIRTY } else { 0 };
         let set = self.author.flag() | dirty | counted | kind;
-        let fill = |bytes: &mut [u8]| bytes.copy_from_slice(&mark);
+        let fill = |bytes: &mut [u8]| bytes.copy_from_slice(encoded);
         if let Some(mut found) = space.table.get_mut(token, self.key, logged) {
             unindex(&mut space.expiring, found, token);
+            // Without a slab index, the write replaces another value, which must leave the Merkle tree. With one, the
+            // caller has done that.
             if self.number.is_none() && is_tree(found) {
                 drop_collection(space, token, self.key, write_batch);
                 let again = space.table.get_mut(token, self.key, logged);
@@ -187,7 +238,7 @@ impl<'k> CollectionWrite<'k> {
             let before = found.bytes() as isize;
             let was_dirty = found.is(entry::DIRTY);
             self.used.write(found);
-            found.set_record(mark.len(), fill);
+            found.set_record(encoded.len(), fill);
             let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
             found.change_state(set, entry::ABSENT | clear & !set);
             write_batch.table_bytes += found.bytes() as isize - before;
@@ -196,22 +247,13 @@ impl<'k> CollectionWrite<'k> {
                     found.bytes() as isize - if was_dirty { before } else { 0 };
             }
         } else {
-            let mut entry = Entry::new(self.key, set, mark.len(), fill);
+            let mut entry = Entry::new(self.key, set, encoded.len(), fill);
             entry.set_used(self.used.first());
             write_batch.table_bytes += entry.bytes() as isize;
             if logged {
                 write_batch.dirty_bytes += entry.bytes() as isize;
             }
             space.table.insert(token, entry);
-        }
-        // Insert after the old record's removal from the index, since both may have the same expiry time.
-        if let Some(at) = deadline {
-            space.expiring.insert((at, token));
-        }
-        write_batch.add(self.key_ref(), shape, change, self.last);
-        space.count_write(token, change);
-        if !live {
-            space.dead.push(self.last, token);
         }
     }
 
@@ -258,8 +300,8 @@ impl<'k> CollectionWrite<'k> {
             author: self.author,
         };
         let content = Content::Written(record.len(), |to: &mut [u8]| to.copy_from_slice(record));
-        let add = |batch: &mut WriteBatch, _: &Entry, change| {
-            batch.add(self.key_ref(), shape, change, self.last);
+        let add = |batch: &mut WriteBatch, _: &Entry, count_change| {
+            batch.add(self.key_ref(), shape, count_change, self.last);
         };
         write.install(space, write_batch, content, entry::COLLECTION, digests, add);
     }
@@ -276,6 +318,7 @@ impl<'k> CollectionWrite<'k> {
         let token = self.place.token;
         if collection.is_plain() {
             write_batch.dirty_bytes -= collection.dirty_bytes() as isize;
+            // If the LSM tree has elements of this collection, the GC scan must remove them.
             space.stale |= collection.is_kept();
             if let Some(number) = self.number {
                 space.collections.remove(number);
@@ -330,13 +373,13 @@ impl<'k> CollectionWrite<'k> {
         let Some(found) = space.table.get_mut(token, self.key, logged) else {
             return 0;
         };
-        let change = i8::from(!found.is(entry::COUNTED));
+        let count_change = i8::from(!found.is(entry::COUNTED));
         if logged && !found.is(entry::DIRTY) {
             write_batch.dirty_bytes += found.bytes() as isize;
         }
         let set = changed_state(self.author, logged);
         self.used.write(found);
         found.change_state(set, (entry::ABSENT | entry::MINE) & !set);
-        change
+        count_change
     }
 }

@@ -2,6 +2,12 @@
 //!
 //! A delete that has not seen every element needs a scan, called a *sieve*
 //! (`record/collection/write/incremental_delete.rs`). The caller advances the scan and then retries the delete.
+//!
+//! 1. The merge calls `request_scan` with the delete (the *arrival*), and reports the key as not loaded.
+//! 2. Its caller loads the key, which runs `Node::sift`. That scans in chunks, and changes no element.
+//! 3. The retried merge finds the finished scan, and applies it atomically.
+//!
+//! A collection has at most one scan. Another delete waits for it, or replaces it once it is idle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,6 +68,7 @@ impl IncrementalDeletes {
 impl Keyspace {
     /// Drops scans that were abandoned, for example after a timeout or a broken link.
     pub fn drop_idle_sieves(&self, now: WallMs) {
+        // Iterate over a copy, because the partition's lock must be taken first.
         let all = self.incremental_deletes.0.lock().clone();
         for name @ (database, key) in &all {
             let key_ref = self.locate(*database, key);
@@ -84,15 +91,17 @@ impl Node {
         let keyspace = &*self.keyspace;
         let key_ref = self.keyspace.locate(database, key);
         let lock = || keyspace.lock(key_ref.partition);
-        let sift = || sift(keyspace, &mut lock(), key_ref, self.clock.wall());
+        let scan_chunk = || sift(keyspace, &mut lock(), key_ref, self.clock.wall());
         if !collection(&mut lock(), key_ref).is_some_and(|ours| ours.has_sieve()) {
             return;
         }
-        if !sift() {
+        // A scan that has finished already is waiting for its own delete. Pause, or this caller would retry in a busy
+        // loop.
+        if !scan_chunk() {
             return sleep(PAUSE).await;
         }
         let mut ends = self.clock.now() + TURN;
-        while sift() {
+        while scan_chunk() {
             if self.clock.now() >= ends {
                 tokio::task::yield_now().await;
                 ends = self.clock.now() + TURN;
@@ -121,6 +130,7 @@ impl Locked<'_> {
         let (keyspace, now) = (self.keyspace, self.now);
         let key_ref = place.in_database(self.database).with_key(key);
         let ours = collection(self.partition_mut(place.partition), key_ref);
+        // This caller cannot wait for another delete's scan. That delete starts a new one when it retries.
         if let Some(another) = ours.and_then(Collection::take_sieve) {
             free(another);
         }

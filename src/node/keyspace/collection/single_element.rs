@@ -5,6 +5,10 @@
 //! key without a TTL that this node has written before. Otherwise it changes nothing, and the command opens a `Change`.
 //!
 //! The test `the_fast_paths_store_and_log_what_a_change_does` compares the two.
+//!
+//! A *packed* collection is one record in its memtable entry. One in *tree form* lives in the slab (`slab.rs`). Its
+//! *clock* is its causal history, with intervals of time for each actor. Both paths only *extend* this node's interval
+//! to the new dot. That is safe if the node has held the key since its last write, which the flag `MINE` says.
 
 use super::finish::{CollectionWrite, is_noted};
 use crate::datatypes::position;
@@ -26,14 +30,14 @@ impl Locked<'_> {
         if is_planted(Wrong::ClockBeforeCells) || is_planted(Wrong::PlacesGoByTime) {
             return None;
         }
-        if self.runs_on_copies()
-            || self.stage.command.captured.is_some()
-            || self.backdated.is_some()
-        {
+        // A transaction's run on copies, its dry run, and a write with an earlier timestamp all need a `Change`.
+        let is_tentative = self.runs_on_copies() || self.stage.command.captured.is_some();
+        if is_tentative || self.backdated.is_some() {
             return None;
         }
         let place = self.place(key);
         observer::changing(self, place, key);
+        // The caller replaces the time 0 once it has a dot, and checks the flag `MINE`.
         let write = CollectionWrite::new(self, place, key, Hlc(0), Author::ThisNode);
         self.may_extend(place, key, write.author).then_some(write)
     }
@@ -58,12 +62,15 @@ impl Locked<'_> {
         let (partition, write_batch, tick) = self.partition_batch_and_clock(place.partition);
         let space = partition.space_mut(write.database);
         space.will_change(token, key);
+        // `false` does not queue the entry for a flush. It is queued already, or `install_packed` does that.
         let found = space.table.get_mut(token, key, false)?;
+        // This path wakes no blocked client.
         if !found.is(entry::MINE) || space.waiting.has_waiters(key) {
             return None;
         }
         write_batch.scratch.packed.clear();
         let applied = put.apply(found.record(), tick, &mut write_batch.scratch.packed)?;
+        // The buffer holds the new record. The delta follows it, if the log or a replica needs one.
         let mut buffer = std::mem::take(&mut write_batch.scratch.packed);
         let length = buffer.len();
         if write_batch.has_consumer() {
@@ -72,11 +79,11 @@ impl Locked<'_> {
         }
         let (record, delta) = buffer.split_at(length);
         write.last = applied.interval.to;
-        // In a burst, no flag and no size changes.
-        if is_noted(found, write.used, write_batch.logged)
+        // In a burst, no flag and no size changes. It is then enough to swap the record, here and in the Merkle tree.
+        let fits_in_place = is_noted(found, write.used, write_batch.logged)
             && found.shared().is_none()
-            && found.record().len() == length
-        {
+            && found.record().len() == length;
+        if fits_in_place {
             space.hashes.toggle(token, found.record());
             space.hashes.toggle(token, record);
             found.set_record(length, |to| to.copy_from_slice(record));
@@ -111,6 +118,7 @@ impl Locked<'_> {
             return None;
         };
         let list = space.collections.get(number)?;
+        // The general path handles a TTL or a concurrent string (`single`), a clock to trim, and another type.
         if !found.is(entry::MINE)
             || !list.single().is_empty()
             || list.has_long_clock()
@@ -119,10 +127,12 @@ impl Locked<'_> {
             return None;
         }
         let (end, _) = list.end_position(is_last)?;
-        let mint = mint(list.clock(), actor, tick(), true);
+        let may_extend = true;
+        let mint = mint(list.clock(), actor, tick(), may_extend);
         let next = position::next_to(end, is_last, (mint.dot.hlc.0, origin))?;
         write.is_noted = is_noted(found, write.used, write_batch.logged);
         (write.number, write.last) = (Some(number), mint.dot.hlc);
+        // Nothing may return early once the list has left the slab. `store` puts it back.
         let mut list = space.collections.lend(number)?;
         let mut delta = write_batch.scratch.take_delta();
         if write_batch.has_consumer() {

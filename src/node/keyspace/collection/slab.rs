@@ -3,6 +3,10 @@
 //! Each database of each partition has a slab for its tree-form collections. The key's memtable entry holds the slab
 //! index, so SCAN, eviction and key counts need only the memtable. A packed collection is stored in its entry, and is
 //! opened as a copy for each use.
+//!
+//! A small collection is *packed* into one record. A large one is in *tree form*, with its elements in B+ trees. A
+//! write *lends* it: it takes the collection out of its slot, and gives it back under the same hold of the partition's
+//! lock.
 
 use std::borrow::Cow;
 
@@ -24,7 +28,7 @@ pub(in crate::node) fn pack(collection: &mut Collection, database: Database) -> 
     is_packed
 }
 
-/// A random number that identifies one partial load of a collection.
+/// A random number that identifies one partial load of a collection, or one generation (lifetime) of it.
 pub(in crate::node) fn serial() -> u64 {
     crate::env::rng::sample_u64()
 }
@@ -32,6 +36,7 @@ pub(in crate::node) fn serial() -> u64 {
 /// A slab of collections.
 #[derive(Debug, Default)]
 pub struct Collections {
+    /// An empty slot is unused if `free` lists it. Otherwise its collection is lent.
     slots: Vec<Option<Box<Collection>>>,
     free: Vec<u32>,
 }

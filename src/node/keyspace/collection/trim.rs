@@ -3,6 +3,10 @@
 //! The *clock* is the causal history of the whole collection. It gains an actor with every restart of a writer.
 //! *Trimming* drops the actors that are retired and that the partition's floor covers: the floor says the same for
 //! them.
+//!
+//! An actor is *retired* if it writes no more and all owners have its writes. The *floor* is the time, for each actor,
+//! up to which this replica has seen every write. A dot that the clock or the floor covers, and that no element has,
+//! counts as removed. So trimming changes nothing here, but a record that leaves without the floor says less.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
@@ -25,14 +29,16 @@ impl Locked<'_> {
 
     #[cold]
     fn trim_long_clock(&self, partition: PartitionId, collection: &mut Collection) {
-        // Ledgers and streams read more from a clock than which versions are dead.
+        // Transaction ledgers and streams are never trimmed. They read more from a clock than which versions are dead:
+        // a stream finds its gaps there, for example.
         if self.database == Database::INTERNAL || collection.count(Kind::Stream) > 0 {
             return;
         }
         let floors = &self.keyspace.floors;
         let floor: &Floor = &self.partition(partition).floor;
         if let Some(retired) = self.retired(partition) {
-            // Replay has only the flushed floor to reject a logged copy of a removed element.
+            // After a restart, replay begins with the floor of the last flush. That must cover the actor too, or a
+            // logged copy of a removed element would come back. Without a disk there is no replay.
             let flushed = floors.flushed();
             let replayed = flushed
                 .as_ref()
@@ -40,12 +46,13 @@ impl Locked<'_> {
             collection.trim_clock(&[floor, replayed, &*retired]);
         }
         if collection.has_long_clock() {
+            // Ask GC to raise the floor over the remaining actors, so that a later write can trim them.
             floors.retirement.want_covered(collection.clock(), floor);
         }
     }
 
-    /// `record` with the floor added, if it replaces a collection whose clock may be trimmed. It must also supersede
-    /// the elements whose removal another owner has missed.
+    /// Returns `record` with the floor added to its history, if it replaces a collection whose clock may be trimmed.
+    /// Otherwise an owner that has missed an old removal would keep that element. `None`: use `record` as it is.
     #[inline]
     pub(in crate::node::keyspace) fn untrimmed(
         &self,

@@ -5,6 +5,10 @@
 //!
 //! Ranks start at 0. Hashes and sets are ranked by the element's hash, which is the same on every node, so an HSCAN or
 //! SSCAN cursor works on any of them. A small hash lists its fields in insertion order.
+//!
+//! A small collection is *packed* into one record, and a large one is in *tree form*. A large one may be only partly
+//! loaded from disk, so a command first loads its `Reach`: the elements that it reads. An element's *place* or *prefix*
+//! is the 64-bit number by which it is ordered, here its hash.
 
 mod bounds;
 mod change;
@@ -70,7 +74,7 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
     }
     let cursor = match top_bits_at(to) {
         Some(next) if to < total => next + 1,
-        // Continue just after the loaded range.
+        // Continue just after the loaded range: add 1 for the next hash, and 1 as every cursor does.
         _ if known < u64::MAX => (known >> CURSOR_SHIFT) + 2,
         _ => 0,
     };
@@ -113,6 +117,7 @@ impl Locked<'_> {
         let locked: &Self = self;
         let mut packed = locked.opened.iter();
         let set = |(key, place): (&[u8], Option<Place>)| {
+            // A set that exists and is no tree is packed, and `packed` has those in the order of their keys.
             let tree = locked.tree_at(place?, key);
             tree.or_else(|| packed.next())
                 .map(|it| SetView(locked.visible(it)))

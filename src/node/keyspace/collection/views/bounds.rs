@@ -1,4 +1,7 @@
 //! The bounds of ranges of a sorted set.
+//!
+//! The score index orders members by score and then by name. It stores a score as a *prefix*: an integer with the same
+//! order. A `Mark` is a position between two members of that index, and a `Span` is the range between two marks.
 
 use crate::record::collection::{Mark, Span, score_prefix};
 
@@ -14,6 +17,7 @@ pub enum ScoreBound {
 impl ScoreBound {
     /// The span of the score index from this lower bound to the upper bound `greatest`.
     pub fn up_to(self, greatest: Self) -> Span {
+        // The mark lies before all members with this score or, if `is_behind`, after them.
         let mark = |score, is_behind| Mark::of_score(score_prefix(score) + u64::from(is_behind));
         let from = match self {
             Self::Included(score) => mark(score, false),
@@ -79,6 +83,7 @@ impl LexBound<'_> {
         }
     }
 
+    /// For a lower bound: whether the member is below the range.
     pub(super) fn is_above(self, member: &[u8]) -> bool {
         match self {
             Self::Least => false,
@@ -88,6 +93,7 @@ impl LexBound<'_> {
         }
     }
 
+    /// For an upper bound: whether the member is above the range.
     pub(super) fn is_below(self, member: &[u8]) -> bool {
         match self {
             Self::Least => true,

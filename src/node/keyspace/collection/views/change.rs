@@ -1,4 +1,10 @@
 //! Writes to a collection by type, and views of a write in progress.
+//!
+//! A `Change` is one command's open write of a collection. Dropping it stores and logs all its edits as one delta.
+//!
+//! A list element is named by its *position*, a byte string that sorts between those of its neighbours and ends in its
+//! dot. Clients use indexes instead. In a partly loaded list or sorted set, `loaded_rank` converts such an index to the
+//! rank among the elements in memory. The flag of `remove_rank` selects score order. `Brief` is a small byte string.
 
 use std::ops::Range;
 
@@ -134,6 +140,7 @@ impl Change<'_, '_> {
     /// Removes the list elements at these indexes, or the hash fields or set members at these ranks.
     pub fn remove_range(&mut self, indexes: Range<usize>) {
         if self.kind() == Kind::List && self.collection().is_packed() {
+            // Remove from the back, so that the remaining indexes stay valid.
             for index in (indexes.start..indexes.end.min(self.len())).rev() {
                 self.remove_rank(index, false);
             }

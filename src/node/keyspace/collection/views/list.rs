@@ -1,4 +1,7 @@
 //! A list as commands see it.
+//!
+//! A long list may be only partly loaded from disk. Lengths and indexes still refer to the entire list, and
+//! `loaded_rank` converts an index to the rank among the loaded elements. A command must first load what it reads.
 
 use std::ops::Range;
 

@@ -3,6 +3,9 @@
 //! The set may be only partly loaded. Lengths and ranks still refer to the entire set, but a command must first load
 //! the members that it reads (its [`Reach`]). A [`Mark`] is a position between two members in score order, and a
 //! [`Span`] is the range between two marks.
+//!
+//! `score_prefix` maps a score to an integer with the same order. A *landmark* is a mark whose rank is stored in the
+//! header, so a rank can be computed by loading only the members up to a landmark.
 
 use std::ops::Range;
 
@@ -44,6 +47,7 @@ impl<'v> SortedSetView<'v> {
 
     /// The span of the score index between two lexicographic bounds. The error says what must be loaded first.
     pub fn span_by_lex(&self, bounds: [LexBound<'_>; 2]) -> Result<Span, Reach> {
+        // The first and the last member show whether all scores are equal.
         let ends = Reach::Ends(Kind::SortedSet, 1, 1);
         if self.0.lacking(ends.clone()).is_some() {
             return Err(ends);

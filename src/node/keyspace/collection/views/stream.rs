@@ -2,6 +2,10 @@
 //!
 //! A *run* is a sequence of entries that one process, its *owner*, has appended (`docs/internals/streams.md`). This
 //! file decides whether a write may continue this process's latest run.
+//!
+//! It may only if this replica has the run's last entry. Otherwise the write begins a new run, which is always safe. A
+//! stream's *clock* is its causal history, with intervals of time for each actor. An *intent* is a transaction's
+//! prepared write, whose dots are *reserved* until it is merged.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -48,10 +52,13 @@ impl Locked<'_> {
     /// Whether this replica certainly has the last entry that this process appended to a run. Continuing from an
     /// earlier one would fork the run. A node that has detected a rollback is never certain.
     fn has_latest_state(&self, place: Place, stream: &Collection, run: u64, extend: bool) -> bool {
+        // The partition has dropped none of this process's writes, and none waits in an intent. `Author::Others` asks
+        // that without relying on the key's own flag.
         let has_all_own_writes = || {
             self.has_kept_own_writes(place.partition, Author::Others)
                 && ReservedDots::of(self, place).last().is_none()
         };
+        // Or one interval of the clock reaches from the run's last write to this process's latest write of the key.
         let has_own_writes_since_run = || {
             let (clock, me) = (stream.clock(), self.keyspace.actor());
             let both = stream
@@ -79,6 +86,7 @@ impl Locked<'_> {
             .filter(|(_, run)| run.owner == owner)
             .max_by_key(|(_, run)| run.last);
         let floor = &self.partition(place.partition).floor;
+        // The floor covers each actor's writes up to some time. An interval that begins later leaves a gap before it.
         let is_gapless = clock.iter().all(|(actor, interval)| {
             interval.from.0 <= floor.get(actor).map_or(0, |end| end.0.saturating_add(1))
         });
