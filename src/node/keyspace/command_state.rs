@@ -2,6 +2,9 @@
 //!
 //! A worker runs one command at a time. The state travels with the worker's write batch, which every write can reach,
 //! but a group commit neither reads nor clears it.
+//!
+//! A transaction uses two modes. Its commands first run on copies of their keys, and a *draft* records the changes. The
+//! seat then turns those into deltas in a *dry run*, whose writes are captured instead of committed.
 
 use super::events::Event;
 use crate::node::transaction::{Captured, Draft};

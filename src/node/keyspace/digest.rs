@@ -39,7 +39,8 @@ pub(in crate::node) fn digest_in(
     }
 }
 
-/// The digest of an encoded record.
+/// The digest of an encoded record. The most common one, a string without a TTL, needs no decoding.
+/// `injected_bugs::leaf` is 0 unless a simulation has injected a bug.
 #[inline]
 pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     let Some(dot) = record::bare_dot(bytes) else {
@@ -49,6 +50,7 @@ pub fn digest_of(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     Some(live ^ crate::node::sim_hooks::injected_bugs::leaf(bytes))
 }
 
+/// The slow path of `digest_of`. It decodes the whole record only if its dots cannot be read in place.
 #[inline(never)]
 fn digest_of_any(bytes: &[u8], actors: &[Actor]) -> Option<u64> {
     let live = match record::peek(bytes) {
@@ -70,7 +72,8 @@ pub(super) fn digest_of_dots(mut dots: impl Iterator<Item = Dot>, actors: &[Acto
     })
 }
 
-/// Hashes a dot. Clients choose neither the actor nor the time, so an unkeyed mixing function is enough.
+/// Hashes a dot. Clients choose neither the actor nor the time, so an unkeyed mixing function is enough. The lowest bit
+/// is set, so that a single version never has the digest of a missing key.
 #[inline]
 fn dot_hash(actor: Actor, hlc: Hlc) -> u64 {
     let mut x = actor.0 ^ hlc.0.wrapping_mul(0x9E37_79B9_7F4A_7C15);

@@ -68,11 +68,13 @@ impl Events {
         self.classes.load(Relaxed) != 0
     }
 
+    /// Whether this letter of `notify-keyspace-events` is enabled.
     #[inline]
     pub(crate) fn wants(&self, letter: char) -> bool {
         self.is_on() && EventClasses(self.classes.load(Relaxed)).has(letter)
     }
 
+    /// Queues an event if its class is enabled.
     #[inline]
     pub(crate) fn note(&self, kind: EventKind, database: Database, key: &[u8]) {
         if self.wants(kind.0) && database != Database::INTERNAL {
@@ -121,7 +123,8 @@ impl Events {
 }
 
 impl Locked<'_> {
-    /// Queues an event of a write. That of a dry run waits for the merge, because its transaction may abort.
+    /// Queues an event of a write. While a seat only prepares a transaction (a *dry run*), the event is kept with the
+    /// captured writes instead, because the transaction may abort.
     pub(in crate::node) fn note_event(&mut self, kind: EventKind, key: &[u8]) {
         let events = &self.keyspace.events;
         match &mut self.stage.command.captured {

@@ -3,6 +3,9 @@
 //! The memory engine evicts whole keys, by Redis's policies. This file chooses them, and drops a node's own copy. That
 //! leaves no tombstone and breaks the record's history, so the next write of the key supersedes nothing else
 //! (counterexample F1c). A cluster evicts on all owners instead: see `replicated`.
+//!
+//! `evict_until` repeats two steps: a `Search` samples keys and keeps the idlest, and `drop_key` removes it. No lock is
+//! held in between. A `Space` is one database's keys in one partition, and a *dead* record is a tombstone.
 
 mod marks;
 pub(super) mod pins;
@@ -102,8 +105,10 @@ pub enum Room {
     Full,
 }
 
-/// Evicts up to `most` keys, until the memtable is within `bound`. The cap keeps a sharply lowered limit from stalling
-/// the next write.
+/// Evicts until the memtable is within its limit. `limits` is that limit in bytes, and the most keys to evict. The cap
+/// keeps a sharply lowered limit from stalling the next write.
+///
+/// After `TRIES` failed samples in a row, one search looks everywhere. If that fails too, memory is full.
 pub fn evict_until(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
@@ -180,6 +185,7 @@ fn forget_oldest(
         Breadth::Everywhere => usize::from(partitions),
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
+    // The tombstone may have any age, and none is kept for an unreachable member.
     ids.take(asked)
         .any(|id| forget_first(keyspace, write_batch, id, Hlc(u64::MAX), None))
 }
@@ -364,9 +370,7 @@ fn drop_key(
     write_batch: &mut WriteBatch,
     key_ref: KeyRef<'_>,
 ) -> bool {
-    let database = key_ref.database;
-    let token = key_ref.token;
-    let key = key_ref.key;
+    let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
     let space = partition.space_mut(database);
     let found = space.table.get(token, key);
     if !found.is_some_and(|found| found.is(entry::COUNTED)) {
@@ -379,6 +383,7 @@ fn drop_key(
     unindex(&mut space.expiring, &gone, token);
     space.change_count(token, -1);
     write_batch.table_bytes -= gone.bytes() as isize;
+    // Take the key out of the Merkle tree (`hashes`), free its collection, and find the time of its latest write.
     let last = if let Ok(Peek::Collection(number)) = record::peek(gone.record()) {
         let collection = space.collections.remove(number);
         collection.map_or(Hlc(0), |collection| {

@@ -7,6 +7,10 @@
 //! Each database of a partition has an index of expiry times (`Space::expiring`) and a queue of tombstones
 //! (`Space::dead`). Both hold tokens, so one entry can stand for several keys, or for a key that has been written
 //! since. Housekeeping works through both with a budget.
+//!
+//! A string's life ends in two steps: `reap_due` turns it into a tombstone, and `forget` later drops that. An entry has
+//! the flag `COUNTED` until the first step. A *token* is a key's hash, and a key is *prepared* while an undecided
+//! transaction may write it.
 
 pub(in crate::node) mod cold;
 mod collections;
@@ -136,7 +140,10 @@ impl ExpiryPass<'_> {
                 skipped.push((due, token));
                 continue;
             }
+            // `hidden` keeps expired collections out of DBSIZE. The check below adds this one again if it is still
+            // expired.
             space.hidden.remove(&token);
+            // Notices are invalidations for tracking clients. Those after this mark can be withdrawn.
             let mark = self.write_batch.notices.mark();
             for key in space.table.keys_of(token) {
                 if let Some(since) = space.recheck_if_overdue(token, &key, self.now) {
@@ -164,6 +171,7 @@ impl ExpiryPass<'_> {
                 self.write_batch.notices.withdraw(mark);
             }
         }
+        // They return only now, because the loop would have popped them again.
         for entry in skipped {
             space.expiring.insert(entry);
         }
@@ -211,9 +219,7 @@ impl Locked<'_> {
         }
         let place = self.place(key);
         let (id, token) = (place.partition, place.token);
-        let keyspace = self.keyspace;
-        let database = self.database;
-        let now = self.now;
+        let (keyspace, database, now) = (self.keyspace, self.database, self.now);
         let prepared = LedgerView::of(keyspace, id, self.partition(id)).prepared_keys();
         if prepared.contains(&LockId { database, token }) {
             return false;
@@ -255,20 +261,22 @@ fn reap(
     if is_planted(Wrong::ExpiryForgets) {
         decoded = Record::default();
     }
+    // Store the record without the values. Its dots are the same, so the Merkle tree needs no update.
     let mut encoded = Vec::new();
     record::encode(&decoded, &mut encoded);
     let before = found.bytes() as isize;
     let was_dirty = found.is(entry::DIRTY);
     found.set_record(encoded.len(), |bytes| bytes.copy_from_slice(&encoded));
     let is_gone = !decoded.has_value();
-    let dirty = if write_batch.logged { entry::DIRTY } else { 0 };
-    let counted = if is_gone { entry::COUNTED } else { 0 };
-    found.change_state(dirty, counted);
+    let set_flags = if write_batch.logged { entry::DIRTY } else { 0 };
+    let cleared_flags = if is_gone { entry::COUNTED } else { 0 };
+    found.change_state(set_flags, cleared_flags);
     let after = found.bytes() as isize;
     write_batch.table_bytes += after - before;
     if write_batch.logged {
         write_batch.dirty_bytes += after - if was_dirty { before } else { 0 };
     }
+    // The third argument is the change of the key count.
     write_batch.add_record(at, &encoded, -i8::from(is_gone), keyspace.clock.last());
     if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);

@@ -6,6 +6,16 @@
 //! (`docs/internals/flushes.md`).
 //!
 //! Invariants: a marker only grows. It never changes whether a dot above it is live or removed.
+//!
+//! | Step | Where | Function |
+//! |---|---|---|
+//! | Report (*fix*) the latest timestamps | Each member | `Node::fix`, `Node::flush_bounds` |
+//! | Join the reports into a marker | The client's node | `joined`, `marker_of` |
+//! | Store the marker, and delete what it covers | Each member | `Node::take_markers`, `flush_below` |
+//!
+//! For example, the marker `{a: 10, b: 6}` deletes the write `(b, 5)`, and `(b, 7)` survives it. A single node needs
+//! only `Locked::flush`. A stored marker has the type `Floor`, but is not the GC floor. An *incarnation* is one run of
+//! a node process, with its own actor.
 
 pub(in crate::node) mod reclaim;
 
@@ -77,11 +87,13 @@ pub(crate) fn marker_of(all: &[Bounds], policies: &Policies) -> Marker {
     });
     let mut marker = joined(&fixed.collect::<Vec<_>>());
     if policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong) {
-        // No node can write without a majority, which gives it a later time.
+        // All keys are strong, so one time serves for all actors. A later write needs a majority, which gives it a
+        // later time.
         let last = marker.iter().map(|(_, at)| *at).max().unwrap_or_default();
         marker.iter_mut().for_each(|(_, at)| *at = last);
     } else if policies.has_strong() {
-        // A member that has restarted may be the only one with a write, and no longer knows its time.
+        // A member that has restarted may be the only one with a write, and no longer knows its time. So for each actor
+        // that a member has not heard from since its start (`began`), cover all times up to that start.
         for (actor, at) in &mut marker {
             let unheard = all
                 .iter()
@@ -163,6 +175,7 @@ impl Node {
             // Another worker may still be applying them. It holds all locks until they are in the log.
             locked.lock_at(PartitionId(0));
         }
+        // Check again under the lock, because another worker may have applied them meanwhile.
         wanted.retain(is_new);
         if wanted.is_empty() {
             return Ok(());
@@ -273,8 +286,8 @@ pub(in crate::node) fn flush_below(
             if keys > 0 || is_late {
                 let has_cold_keys = !partition.complete;
                 let space = partition.space_mut(*database);
-                if is_late && has_cold_keys || space.collections.iter().any(Collection::is_doubtful)
-                {
+                let has_doubtful = || space.collections.iter().any(Collection::is_doubtful);
+                if is_late && has_cold_keys || has_doubtful() {
                     space.begin_recount();
                 }
                 left.push((id, *database, keys));
@@ -306,7 +319,11 @@ fn reported_for(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
     (at >= keyspace.began && marker.get(keyspace.actor()) >= Some(at)).then_some(at)
 }
 
-/// Applies the marker to one database of one partition, and returns the number of surviving keys.
+/// Applies the marker to one database of one partition, and returns the number of surviving keys. The old memtable is
+/// added to `gone`, for the caller to free.
+///
+/// It has three phases: sort the old entries by what survives, move the partly loaded collections back, and write the
+/// other survivors again.
 fn flush_partition(
     locked: &mut Locked<'_>,
     id: PartitionId,
@@ -323,7 +340,8 @@ fn flush_partition(
             survivors.push((slot.token, slot.entry.key().into(), left));
         }
     };
-    let (key, mut stale) = (*locked.keyspace().element_key(), false);
+    // `stale`: the LSM tree has elements of a removed collection, which the GC scan must delete.
+    let (element_key, mut stale) = (*locked.keyspace().element_key(), false);
     let mut partial: Vec<(Token, Box<[u8]>, Box<Collection>)> = Vec::new();
     for slot in emptied.table.iter() {
         let size = slot.entry.bytes() as isize;
@@ -332,7 +350,10 @@ fn flush_partition(
         if slot.entry.is(entry::ABSENT | entry::LOADING) {
             continue;
         }
-        if let Some(mut collection) = emptied.collections.remove_of(slot.entry.record(), &key) {
+        if let Some(mut collection) = emptied
+            .collections
+            .remove_of(slot.entry.record(), &element_key)
+        {
             bytes += collection.settled_bytes() as isize;
             dirty += collection.dirty_bytes() as isize;
             stale |= collection.is_kept();

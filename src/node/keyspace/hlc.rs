@@ -6,6 +6,9 @@
 //! No time may be used twice, even if the wall clock steps back across a restart. So the node stores a *ceiling* on
 //! disk ahead of use, which is called a *lease*, and the clock never passes it. A restart begins above all stored
 //! writes, regardless of the wall clock.
+//!
+//! The bounds are ordered: `wall_limit <= limit < ceiling`. `doubt` lowers the first until the peers have confirmed
+//! this node's wall clock. `epochs` is a second clock, for the epochs of seats, under the same lease.
 
 pub(in crate::node) mod doubt;
 mod epochs;
@@ -200,13 +203,14 @@ impl<'n> NodeTime<'n> {
         reached.is_ok()
     }
 
-    /// Advances the clock to `time`. Later promises must exceed it even after a restart, so this first extends
-    /// the lease if necessary, and blocks on the disk.
+    /// Advances the clock to `time`. The clock must stay above it even after a restart, so this first extends the lease
+    /// if necessary, and blocks on the disk.
     pub(in crate::node) fn advance_to(self, time: Hlc) -> Result<(), SkewTooLarge> {
         let clock = self.hybrid();
         if clock.observe(time) {
             return Ok(());
         }
+        // This only checks the skew.
         observed(clock.last(), time, self.0.clock.wall(), SKEW_MAX_MS)?;
         match &self.0.durable {
             Some(durable) => durable.lease_for(lease_above(time), time),

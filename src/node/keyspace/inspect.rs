@@ -1,4 +1,12 @@
 //! Reads the metadata of a key: existence, type, size and idle time.
+//!
+//! Most methods first read the key as a string, with `peek` or `show`. `Refusal::WrongType` then means that it is a
+//! live collection.
+//!
+//! The file also computes *fingerprints*. WATCH takes a key's fingerprint, and EXEC compares it. It is a hash of the
+//! key's dots, with the flags `LIVE` and `HAS_RECORD` in its lowest bits. Expiry changes no dot, so it only clears
+//! `LIVE`. An *exact* fingerprint also changes with writes that change nothing visible, which `rewrites.rs` hides from
+//! WATCH.
 
 use super::collection::views::SetView;
 use super::locked::{Access, Locked, Refusal};
@@ -12,6 +20,9 @@ pub(super) const MISSING: u64 = 0;
 
 /// Set in the fingerprint of a key that has a value.
 const LIVE: u64 = 1;
+
+/// Set in every hashed fingerprint, so that a tombstone's is distinct from `MISSING`.
+const HAS_RECORD: u64 = 2;
 
 /// Whether two fingerprints show that the key was neither written nor expired in between. Collecting its tombstone is
 /// no change.
@@ -127,6 +138,7 @@ impl Locked<'_> {
         let general = bytes.filter(|it| matches!(record::peek(it), Ok(Peek::General)));
         match general.map(record::decode) {
             Some(Ok(dead)) if dead.cell(Kind::String, b"").is_none() => {
+                // The shift leaves the two flags alone.
                 versions ^ (dead.last().0 << 2)
             }
             _ => versions,
@@ -151,6 +163,7 @@ impl Locked<'_> {
             hasher.write_u64(actor);
             hasher.write_u64(version.hlc.0);
         };
+        // A record with a single version needs no full decoding.
         let only = match record::peek(bytes) {
             Ok(Peek::Simple(simple)) => Some(simple),
             _ => record::plain(bytes)
@@ -174,8 +187,7 @@ impl Locked<'_> {
                 });
             !decoded.is_dead(now)
         };
-        // Setting bit 1 keeps a tombstone's fingerprint distinct from `MISSING`.
-        (hasher.finish() | 2) & !LIVE | if live { LIVE } else { 0 }
+        (hasher.finish() | HAS_RECORD) & !LIVE | if live { LIVE } else { 0 }
     }
 
     /// The fingerprint of a collection. Every write adds a dot, so hashing the clock is enough.
@@ -197,7 +209,7 @@ impl Locked<'_> {
             hasher.write_u8(1);
         }
         let live = if shown.is_some() { LIVE } else { 0 };
-        (hasher.finish() | 2) & !LIVE | live
+        (hasher.finish() | HAS_RECORD) & !LIVE | live
     }
 
     /// Returns the key's idle seconds and its access frequency, for OBJECT IDLETIME and FREQ. Both decode the same
@@ -217,13 +229,12 @@ impl Locked<'_> {
     pub fn set_usage(&mut self, key: &[u8], idle: Option<u32>, frequency: Option<u8>) {
         let place = self.place(key);
         let (now, counts_frequency) = (self.used.now, self.used.frequency);
-        let database = self.database;
         let used = if counts_frequency {
             frequency.map(|count| super::eviction::victims::used_often(now, count))
         } else {
             idle.map(|seconds| now.wrapping_sub(seconds))
         };
-        let space = self.partition_mut(place.partition).space_mut(database);
+        let space = self.space_mut(place.partition);
         if let Some(used) = used
             && let Some(found) = space.table.get_mut(place.token, key, false)
         {

@@ -2,6 +2,9 @@
 //!
 //! The memtable, the log and the peer links share one copy of a large record, which is made before the partition is
 //! locked. Encoded entries omit the record and remember its offset. It is inserted when the entries are written out.
+//!
+//! `Ahead` makes the copy, with free space before the value. Under the lock, the write then only fills in the header,
+//! which contains its dot. `OmittedRecords` keeps the offsets. A `Simple` or `Plain` is a record with one version.
 
 use std::borrow::Cow;
 
@@ -77,6 +80,7 @@ impl Ahead {
         let mut head = Vec::new();
         let mut bytes = self.0.swap_remove(found).bytes;
         plain.begin(&mut head);
+        // The header must end where the value begins. If it does not fit, the caller encodes the record as usual.
         let from = HEADER_ROOM.checked_sub(head.len())?;
         bytes.get_mut(from..HEADER_ROOM)?.copy_from_slice(&head);
         Some(Bytes::from(bytes).slice(from..))

@@ -7,6 +7,10 @@
 //!    load.
 //! 2. `read` and `string_parts` read them. The values borrow directly from the memtable.
 //! 3. [`super::write`] and [`super::collection`] change them, and add the changes to the write batch.
+//!
+//! This file has the locking, and a cache of *places*. A place is a key's partition and its hash (*token*). Each
+//! `lock_*` method here first releases the locks that the guard holds. A `Space` is one database's keys in one
+//! partition.
 
 mod excerpts;
 mod read;
@@ -215,6 +219,7 @@ impl<'a> Locked<'a> {
         let Ok(()) = self.lock_partitions(self.keyspace.partition_ids(), wait_for);
     }
 
+    /// Replaces the held locks by those of `ids`, which must ascend.
     fn lock_partitions<E>(
         &mut self,
         ids: impl Iterator<Item = PartitionId>,
@@ -228,7 +233,7 @@ impl<'a> Locked<'a> {
         Ok(())
     }
 
-    /// The cluster-wide ID of an actor.
+    /// The cluster-wide ID of an actor. The last answer is cached, which saves locking the actor table.
     pub(in crate::node) fn actor_id(&mut self, actor: ActorIndex) -> u64 {
         match self.stage.scratch.minted_by {
             Some((known, name)) if known == actor => name,
@@ -300,6 +305,7 @@ impl<'a> Locked<'a> {
         self.last_place = Some((key.as_ptr(), key.len(), place));
     }
 
+    /// The index of a partition in `guards`. The caller must have locked it, and a single guard is not checked.
     #[inline]
     fn guard_index(&self, id: PartitionId) -> usize {
         if self.guards.len() == 1 {
@@ -389,7 +395,7 @@ impl<'a> Locked<'a> {
         self.partition_mut(id).space_mut(database)
     }
 
-    /// A key's memtable entry, which may be only a marker.
+    /// A key's memtable entry. It may be only a marker, which says that the key is absent or is being loaded.
     #[inline]
     pub(in crate::node) fn entry_at(&self, place: Place, key: &[u8]) -> Option<&Entry> {
         self.partition(place.partition)

@@ -58,6 +58,7 @@ pub(crate) struct LongScript {
     held: Held,
     /// It is locking all other partitions too.
     is_extended: AtomicBool,
+    /// It moves once, from `KILLABLE` to `WRITTEN` or `KILLED`. So a script that has written is never killed.
     state: AtomicU8,
 }
 

@@ -12,6 +12,9 @@
 //! | Are any other strings | `merge_general`, by the reference merge of `record/merge.rs` |
 //!
 //! `actor_map` translates the sender's actors, and `export` is the sending side. `laws` tests that replicas converge.
+//!
+//! The *floor* is the version vector up to which a node has seen every write of the partition. It counts as part of
+//! each of that node's histories. `Author` says whether this node has written the key, which a merge must preserve.
 
 mod actor_map;
 mod collection;
@@ -151,7 +154,8 @@ impl Locked<'_> {
             [] => Record::default(),
             _ => incoming.decode()?,
         };
-        // For a large collection, the digest bounds the dots without visiting them.
+        // Add the floor to their history wherever it covers one of our dots, so that the ordinary merge removes that
+        // version. For a large collection, `reached_by` bounds those dots without visiting them.
         let large = self.tree_at(place, key).filter(|ours| is_large(ours));
         if let Some(ours) = large {
             theirs.spell_out(floor, &[]);
@@ -201,6 +205,7 @@ impl Locked<'_> {
         if Collection::is_needed_for(&theirs) {
             return self.merge_full_record(incoming, theirs);
         }
+        // Ignore the versions that a FLUSHDB has deleted.
         let unflushed = |marker: &Floor| theirs.unflushed(marker);
         let Some(theirs) = self.keyspace.flushed_by(self.database, unflushed) else {
             return Ok(Absorbed::Known);
@@ -213,10 +218,13 @@ impl Locked<'_> {
             None => Record::default(),
         };
         let me = self.keyspace.actor();
+        // If the peer has a later write of this node's actor than we do, this node may have lost data.
         self.detect_rollback(place, ours.history().top(me), theirs.history().top(me));
         let floor = &self.partition(place.partition).floor;
         let siblings = ours.live_siblings(self.now).count().max(1);
         let old_dots = super::write::dots(&ours);
+        // The sender may already have collected such a tombstone. It takes no part in the merge, so both get the same
+        // result.
         let is_collectable = |dead: &Record| {
             !dead.has_annotations() && self.keyspace.floors.is_stable(dead, self.now)
         };
@@ -227,9 +235,11 @@ impl Locked<'_> {
             self.note_received_sibling(key);
         }
         Trimmer::at(self, place).trim(&mut ours, &old_dots);
+        // Increments add up, so no sibling can shadow one.
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
         let put = |keys: &mut Locked<'_>| keys.put(place, key, &ours, ours.last(), author);
         if arrived.is_empty() && !old_dots.is_empty() {
+            // A merge that only removes a tombstone must not fail a WATCH of the missing key.
             keep_ticket(self, key, put);
         } else {
             put(self);

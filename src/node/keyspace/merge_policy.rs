@@ -86,6 +86,8 @@ impl Keyspace {
         } else {
             self.run_merge(function, key, &versions)?
         };
+        // The result takes the newest version's dot and timestamp. Increments (`counts`) are already part of the
+        // values.
         let merged = Version {
             value,
             expiry: read.last_expiry_of_siblings(now),
@@ -165,6 +167,7 @@ impl Locked<'_> {
             self.note_siblings(key, record.sibling_count(), 1);
             let expiry = record.clone().into_read().last_expiry_of_siblings(self.now);
             let mint = self.mint_for(place, key, record.history());
+            // One base value replaces the siblings, chosen so that it adds up to `total` with the increments.
             record.rebase(mint, total, expiry);
             Trimmer::at(self, place).trim(&mut record, &seen);
             self.put_record(place, key, &record, mint.dot.hlc);
@@ -179,6 +182,7 @@ impl Locked<'_> {
             return false;
         }
         self.record_bytes(key).is_some_and(|bytes| {
+            // The first two tests rule out a record with one version, without decoding it.
             matches!(record::peek(bytes), Ok(Peek::General))
                 && record::plain_dot(bytes).is_none()
                 && record::decode(bytes)

@@ -5,6 +5,9 @@
 //! of the key removes the note.
 //!
 //! Invariant: only a note shows its ticket. So a lost note can abort a transaction, but never lets one pass.
+//!
+//! A *fingerprint* is the hash of a key's versions that WATCH takes and EXEC compares. A *token* is the hash of its
+//! name.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +27,12 @@ pub(super) struct Note {
     pub(super) ticket: u64,
     /// The fingerprint of the key's dead record, if it had one.
     pub(super) exact: u64,
-    /// `Keyspace::seat_losses` at that time. This node may miss the writes of another seat.
+    /// How often this node had lost a seat by then. After another loss it may have missed a write, so the note is void.
     pub(super) seat_losses: u64,
 }
 
-/// The missing keys of one space that were watched last. No UNWATCH reaches the seat, so the oldest are dropped.
+/// The missing keys of one space that were watched last. No UNWATCH reaches the seat, so the oldest are dropped. When
+/// `recent` is full, it replaces `older`.
 #[derive(Debug, Default)]
 pub(in crate::node) struct MissingWatches {
     recent: BTreeMap<Token, Note>,
@@ -59,6 +63,7 @@ impl MissingWatches {
     /// The valid ticket of a missing key whose record has the fingerprint `exact`.
     pub(super) fn ticket(&self, token: Token, exact: u64, seat_losses: u64) -> Option<u64> {
         let note = self.recent.get(&token).or_else(|| self.older.get(&token))?;
+        // The tombstone must be the same one, or have been collected since.
         let is_valid = note.seat_losses == seat_losses && [note.exact, MISSING].contains(&exact);
         is_valid.then_some(note.ticket)
     }

@@ -174,6 +174,7 @@ pub struct Keyspace {
     pub(crate) long_scripts: LongScripts,
     /// Keyspace notifications.
     pub(crate) events: Events,
+    /// The soonest expiry times of keys that are only on disk.
     pub(crate) cold_deadlines: expiry::cold::ColdDeadlines,
     /// Client-side caching.
     pub(crate) tracking: Arc<Tracking>,
@@ -289,6 +290,7 @@ impl Keyspace {
         &self.partitions[usize::from(partition.0)]
     }
 
+    /// Counts that a thread has found a partition locked.
     fn count_collision(&self) {
         self.sums.collisions.fetch_add(1, Relaxed);
     }

@@ -2,6 +2,10 @@
 //!
 //! It has a memtable and a key count for each database. Its floor and `last_dropped` decide how much history a new dot
 //! may claim.
+//!
+//! A `Partition` has one `Space` for each database. A space orders its keys by their hash (*token*). A key is *hot* if
+//! the memtable has it, and *cold* if only the LSM tree does. A small collection is packed into its entry. A large one
+//! has the *tree form*: it is stored in a slab (`Space::collections`), and its entry holds the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,7 +112,7 @@ impl Space {
         }
     }
 
-    /// Disposes of a collection's previous generation.
+    /// Frees the elements of a deleted collection. Those on disk are left to the GC scan.
     pub(super) fn drop_generation(&mut self, key: &[u8], gone: Collection) {
         self.stale |= gone.is_kept();
         self.wanted.remove(key);
@@ -181,18 +185,20 @@ pub struct Partition {
     pub hashed: bool,
     /// The version vector up to which this node has seen every write of the partition (`protocol::gc`).
     pub floor: Arc<Floor>,
-    /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A later write of an absent key
-    /// must not extend its interval below it.
+    /// The latest timestamp of a record that was dropped other than by GC or FLUSHDB. A write normally claims to
+    /// supersede all earlier writes of its key by this actor. It must not claim dropped ones, which other owners may
+    /// still hold.
     pub last_dropped: Option<Hlc>,
     /// The dots that this node has assigned in intents, and has not merged.
     pub(in crate::node) reservations: Reservations,
     /// Database 0, which holds most keys, is stored inline.
     spaces: SmallVec<[Space; 1]>,
+    /// The seat's state for transactions that commit in one round (`docs/internals/one-round.md`).
     pub(crate) term: TermState,
     /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
     pub(in crate::node) cold: ColdFilter,
-    /// Set while the tree holds stale records from before a release, until the next ingestion. The value is `evictions`
-    /// at the release, which distinguishes a second release during that ingestion.
+    /// Set after this node has released the partition, until the next flush removes its records from the LSM tree. The
+    /// value is `evictions` at the release, which distinguishes a second release during that flush.
     pub given_up: Option<u64>,
     /// Incremented when records leave the memtable or the tree. A reader of the tree compares it before and after, to
     /// detect stale data.
@@ -270,6 +276,7 @@ impl Partition {
 
     /// Prepares for evicting keys. The caller adds each to [`Self::cold`] before it unlocks the partition.
     pub(in crate::node) fn begin_eviction(&mut self) {
+        // No key was cold so far, so an empty filter is exact.
         if std::mem::take(&mut self.complete) {
             self.cold = ColdFilter::empty();
         }

@@ -253,7 +253,8 @@ impl Policies {
 /// The entry with the longest prefix of `key`, by binary search.
 ///
 /// Every prefix of the key sorts at or before the last entry that does not follow the key. So if that entry is no
-/// prefix, the answer is a prefix of what it has in common with the key.
+/// prefix, the answer is a prefix of what it has in common with the key. For example, with the entries `a` and `abc`,
+/// the key `abd` first finds `abc`. The search repeats with `ab`, and finds `a`.
 #[inline]
 fn longest_prefix<'e, T>(
     mut sorted: &'e [T],
@@ -262,6 +263,7 @@ fn longest_prefix<'e, T>(
 ) -> Option<&'e T> {
     loop {
         let end = match sorted {
+            // A single entry needs no search, because the comparison below decides.
             [_] => 1,
             _ => sorted.partition_point(|entry| prefix_of(entry) <= key),
         };

@@ -60,12 +60,11 @@ impl Keyspace {
             held.push(self.try_lock(place.partition));
         }
         let all = free.iter().zip(&held);
-        // About one key in ten shares its partition with an earlier one.
+        // About one key in ten shares its partition with an earlier one. Its own `try_lock` has failed, so it uses that
+        // key's guard.
         let shared = |id| {
-            all.clone()
-                .find(|((_, place), _)| place.partition == id)?
-                .1
-                .as_deref()
+            let (_, guard) = all.clone().find(|((_, place), _)| place.partition == id)?;
+            guard.as_deref()
         };
         let keys = all.clone().filter_map(|((database, place), guard)| {
             let partition = guard.as_deref().or_else(|| shared(place.partition))?;
@@ -74,6 +73,7 @@ impl Keyspace {
         match target {
             Target::Entries => prefetch(keys),
             Target::EntriesAndDeadlines => {
+                // A bucket points to its entries, so those are fetched in a second pass, when the buckets have arrived.
                 let mut indexes = Few::new();
                 prefetch(keys.inspect(|&(partition, database, token)| {
                     let index = partition.space(database).map(|space| &space.expiring);

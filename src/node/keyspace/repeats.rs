@@ -2,6 +2,9 @@
 //!
 //! The write must not be applied twice. Its *receipt*, which tells replicas that it has run, is not enough to check:
 //! the first run can arrive without it, inside a later write of another worker or by repair.
+//!
+//! So this looks for a *trace*: any write of the key that could be the first run. That run was sent to the actor
+//! `repeat.seat`, and all its dots are later than `repeat.sent`. In doubt, the write is not repeated.
 
 use std::sync::atomic::Ordering::Relaxed;
 

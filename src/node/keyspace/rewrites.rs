@@ -6,6 +6,9 @@
 //!
 //! A *fingerprint* is a hash of a key's versions. WATCH takes it, and EXEC compares it. A missing key has a *ticket*
 //! instead (`missing_watches.rs`).
+//!
+//! For example, WATCH sees the fingerprint 5, and SADD of an existing member makes it 9. The *alias* `exact: 9, shown:
+//! 5` lets EXEC see 5. After a real write the fingerprint is no longer 9, so the alias does not apply, and EXEC fails.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,7 +39,9 @@ pub(in crate::node) struct Watches(VecDeque<Alias>);
 /// The state of a key before a write that may change nothing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BeforeWrite {
+    /// `None` if the key has no alias and is no transaction's copy, so that there is nothing to keep stable.
     fingerprint: Option<u64>,
+    /// The position in the batch's invalidations for tracking clients. The later ones belong to this write.
     notices: usize,
 }
 
@@ -86,25 +91,22 @@ pub(super) fn keep_ticket(
     }
 }
 
+/// Stores the ticket of a missing key whose actual fingerprint is `exact`.
 fn note_ticket(locked: &mut Locked<'_>, key: &[u8], ticket: u64, exact: u64) {
     let place = locked.place(key);
-    let Locked {
-        keyspace,
-        database,
-        now,
-        ..
-    } = *locked;
+    let (keyspace, now) = (locked.keyspace, locked.now);
     let seat_losses = keyspace.seat_losses.load(Relaxed);
     let note = Note {
         ticket,
         exact,
         seat_losses,
     };
-    let space = locked.partition_mut(place.partition).space_mut(database);
+    let space = locked.space_mut(place.partition);
     let watches = space.missing_watches.get_or_insert_default();
     watches.note(place.token, note, now, keyspace.partition_count());
 }
 
+/// The ticket of a missing key, if it has one that is still valid.
 fn ticket(locked: &mut Locked<'_>, key: &[u8], exact: u64) -> Option<u64> {
     let place = locked.place(key);
     let space = locked.partition(place.partition).space(locked.database)?;
@@ -148,11 +150,11 @@ fn alias(locked: &mut Locked<'_>, key: &[u8]) -> Option<Alias> {
     aliases.find(|alias| alias.token == place.token).copied()
 }
 
+/// Makes the key show this fingerprint until its next write.
 fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
     let exact = locked.exact_fingerprint(key);
     let place = locked.place(key);
-    let database = locked.database;
-    let space = locked.partition_mut(place.partition).space_mut(database);
+    let space = locked.space_mut(place.partition);
     let (aliases, token) = (&mut space.watches.0, place.token);
     aliases.retain(|alias| alias.token != token);
     if aliases.len() == WATCHED_MAX {

@@ -75,8 +75,9 @@ impl Locked<'_> {
         }
         let partition = self.partition(place.partition);
         let dot = Dot::new(self.keyspace.actor(), theirs);
-        // Dropped, collected and flushed writes may legitimately return. A history within a floor that we have reported
-        // only echoes that floor.
+        // An unknown dot of this actor has harmless causes. In the order of the tests: the peer only echoes a floor
+        // that this node has reported; this node has dropped a record, or a tombstone at the disk limit; GC or a
+        // FLUSHDB has removed the write; or the dot belongs to a prepared transaction, which the peer has merged first.
         let is_expected = self.keyspace.floors.may_have_reported(theirs)
             || partition.last_dropped.is_some()
             || theirs <= partition.tombstones_dropped_until

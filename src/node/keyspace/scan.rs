@@ -5,6 +5,10 @@
 //! SCAN's cursor is 1 + (partition, 12 bits | the token's top 40 bits). It is below 2^53, stateless, and valid on any
 //! node and after a restart. Keys that share these bits are returned in one reply. A key that exists throughout a scan
 //! is returned at least once.
+//!
+//! A *token* is the hash that orders the keys of a partition. The memtable is divided into *pages*, each with one range
+//! of tokens. A step reads a page, adds the *cold* keys that only the LSM tree has in that range, and repeats until it
+//! has enough keys or has used its budget. A partition is `complete` if it has no cold keys.
 
 mod cold;
 mod digests;
@@ -131,6 +135,7 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
+        // The scanner borrows all of `self`, so a placeholder stands in for the sampler meanwhile.
         let mut sampler = std::mem::replace(&mut self.stage.sampler, Sampler::seeded(0));
         let mut scanner = Scanner {
             locked: self,
@@ -230,6 +235,8 @@ impl Scanner<'_, '_> {
         let now = self.locked.now;
         let keyspace = self.locked.keyspace();
         let durable = self.durable;
+        // 1. Under the lock, list the page's entries as (token, key, type). The type is `None` if the key is not
+        //    selected.
         let (mut resident, mut end, complete, mut looked) =
             self.locked.with_partition(id, |partition| {
                 let Some(space) = partition.space(database) else {
@@ -242,11 +249,11 @@ impl Scanner<'_, '_> {
                 // A key that is being loaded is still in the tree, and only there.
                 for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
                     looked += 1;
-                    // Whether a partly loaded collection exists can depend on the cells that only the tree has.
+                    // Whether a partly loaded collection exists can depend on the cells that only the tree has. So if
+                    // the tree has its current state, it is left to the scan of the tree.
+                    let collection = || space.standing_for(&slot.entry);
                     if !complete
-                        && space
-                            .standing_for(&slot.entry)
-                            .is_some_and(Collection::is_partial)
+                        && collection().is_some_and(Collection::is_partial)
                         && durable.is_some_and(|it| it.flushed_test()(&slot.entry))
                     {
                         continue;
@@ -260,9 +267,10 @@ impl Scanner<'_, '_> {
                 (resident, space.table.page_end(from), complete, looked)
             });
         let mut keys = Vec::new();
+        // 2. Add the cold keys. If that scan stops early, the range ends there for the memtable's keys too.
         if let Some(durable) = self.durable.filter(|_| !complete) {
             let hot: BTreeSet<&[u8]> = resident.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let (cold, _) =
+            let (cold, _is_readable) =
                 cold::ColdScan::new(keyspace, database, now, query).run(durable, end, &hot);
             if let Some(stopped) = cold.end {
                 end = Some(stopped);
@@ -277,6 +285,8 @@ impl Scanner<'_, '_> {
         Stretch { keys, end, looked }
     }
 
+    /// Tries random memtable pages. If they have no live key, scans from a random partition on, and then from the
+    /// start.
     fn sampled_key(&mut self, sampler: &mut Sampler) -> Option<Vec<u8>> {
         const TRIES: usize = 100;
         let database = self.locked.database;
@@ -294,6 +304,7 @@ impl Scanner<'_, '_> {
                 let kind = |slot: &Slot| Select::Live.in_table(keyspace, space, &slot.entry, now);
                 let page = space.table.sample_page(choice);
                 let live: Vec<_> = page.filter(|slot| kind(slot).is_some()).collect();
+                // Scales `choice` to `0..live.len()`.
                 let index = ((u128::from(choice) * live.len() as u128) >> 64) as usize;
                 live.get(index).map(|slot| slot.entry.key().to_vec())
             });

@@ -11,6 +11,10 @@
 //!
 //! The test `the_fast_overwrites_agree_with_the_general_one` compares them. PUTCTX is in `contexts`, INCR in `counter`,
 //! EXPIRE in `ttl`, and partial writes are in `patch`.
+//!
+//! A history is a set of time intervals for each actor. To *mint* is to assign a dot with its interval. That normally
+//! *extends* back to the actor's previous dot, which keeps the history one interval long. To *trim* a history is to
+//! drop what the partition's floor (GC watermark) implies. `self.stage` is the worker's write batch.
 
 mod contexts;
 mod counter;
@@ -138,7 +142,8 @@ impl Locked<'_> {
         Ok(true)
     }
 
-    /// Whether a deleted local key still has the value of a concurrent write, which keeps it from being collected.
+    /// With `WRITES LOCAL`: whether a deleted key still has the value of a concurrent write, which keeps it from being
+    /// collected.
     fn hides_local_value(&mut self, key: &[u8]) -> bool {
         let now = self.now;
         self.stage.has_local_keys()
@@ -197,6 +202,7 @@ impl Locked<'_> {
         if author == Author::ThisNode || last_dropped.is_none() {
             return true;
         }
+        // The key may be among the dropped records. That is harmless once the floor has passed them.
         let own_floor = self.partition(partition).floor.get(self.keyspace.actor());
         may_extend(author == Author::ThisNode, last_dropped, own_floor)
     }
@@ -242,6 +248,7 @@ impl Locked<'_> {
         Ok(())
     }
 
+    /// Puts the record into the memtable and the write batch. The `observer` is the simulator's.
     #[inline]
     fn install(&mut self, write: &Write<'_>, content: impl install::NewRecord) {
         observer::changing(self, write.place, write.key);
@@ -334,7 +341,7 @@ impl Locked<'_> {
         let mut record = header.map_or_else(|| self.record(key), Ok)?;
         let before = record.sibling_count();
         let mint = self.mint_for(place, key, record.history());
-        let seen = dots(&record);
+        let old_dots = dots(&record);
         match new.value {
             // A collection needs no tombstone: its history alone supersedes the elements.
             None if was_collection && before == 0 => record.cover(mint),
@@ -352,16 +359,14 @@ impl Locked<'_> {
             }
         }
         self.note_siblings(key, before, record.sibling_count());
-        // Keep a collection's whole clock, because it is what supersedes the elements.
-        if !was_collection
-            && before == 0
-            && !self.keyspace.floors.is_alone()
-            && record.history().may_be_trimmed()
-        {
+        let had_no_version = !was_collection && before == 0;
+        let has_peers = || !self.keyspace.floors.is_alone();
+        if had_no_version && has_peers() && record.history().may_be_trimmed() {
             // The collection has been emptied, and another owner may have missed a removal that only the floor covers.
             record.know(&self.partition(place.partition).floor);
         } else if !was_collection {
-            Trimmer::at(self, place).trim(&mut record, &seen);
+            // Only a string's history is shortened. A collection's whole clock is what supersedes its elements.
+            Trimmer::at(self, place).trim(&mut record, &old_dots);
         }
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(())
@@ -383,8 +388,10 @@ impl Locked<'_> {
         record: &Record,
         hlc: Hlc,
     ) {
+        // A record that replaces a collection must also cover what was trimmed from that collection's history.
         let untrimmed = self.untrimmed(place, key, record);
         let mut record = untrimmed.map_or(Cow::Borrowed(record), Cow::Owned);
+        // In a cache, the removal of a key with a TTL gets a mark, which has a later dot (`eviction/marks.rs`).
         let marked = self.update_mark(place, key, &mut record);
         self.put(place, key, &record, marked.unwrap_or(hlc), Author::ThisNode);
     }

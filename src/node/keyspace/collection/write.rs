@@ -8,6 +8,15 @@
 //! - A removal is always followed by a new dot, if necessary one without a version (counterexample G1).
 //! - Changes are batched even if the command fails halfway, so the memtable, the log and the replicas agree.
 //! - A collection without elements ceases to exist.
+//!
+//! Terms:
+//!
+//! - The *clock* is the collection's causal history. A dot that it covers, and that no element has, is removed.
+//! - A *delta* has the changed elements, and a history with their new dots and the dots that those supersede.
+//! - To *mint* is to assign a dot. A `Mint` also has the interval of this actor's times that the write adds to the
+//!   clock.
+//! - A *singleton* is a cell that is no element: the key's expiry time (*deadline*), or a string under the same key.
+//! - A *draft* records what a transaction does to its copies of keys. It then takes the place of the delta.
 
 mod begin;
 mod deadline;
@@ -47,15 +56,15 @@ pub struct Change<'c, 'a> {
     kind: Kind,
     /// The collection, taken out of the memtable. It is `Some` from the opening until the drop.
     collection: Option<Box<Collection>>,
-    /// The collection's slab index, if it has one.
+    /// The collection's index in the slab, which stores the large ones. `None` for a small (packed) or a new one.
     number: Option<u32>,
-    /// The memtable entry needs no update.
+    /// The memtable entry already has the flags and the access time that this write would set.
     is_noted: bool,
     /// The next dot's interval may extend back to this actor's previous dot.
     extend: bool,
     /// What the delta adds to the key's clock.
     history: History,
-    /// The delta has a consumer. Otherwise it is not built.
+    /// The log, a replica or a transaction needs the changes. Otherwise they are not tracked, and no delta is built.
     has_consumer: bool,
     /// Elements that changed, some perhaps twice.
     changed: SmallVec<[Brief; 5]>,
@@ -91,6 +100,7 @@ impl Change<'_, '_> {
         self.collection.as_deref().expect(OPENED_FOR_WRITE)
     }
 
+    /// Borrows the collection and the delta's history together.
     fn parts(&mut self) -> (&mut Collection, &mut History) {
         let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         (collection, &mut self.history)
@@ -127,6 +137,7 @@ impl Change<'_, '_> {
         };
         let clock = self.collection().clock();
         let mint = mint(clock, keyspace.actor(), hlc, self.extend);
+        // The next dot of this write directly follows this one, so its interval can claim no unknown write.
         self.extend = true;
         self.needs_dot = false;
         self.touched = true;
@@ -152,23 +163,28 @@ impl Change<'_, '_> {
         self.put_minted(element, value, mint)
     }
 
+    /// Like `put`, with a dot that is already assigned.
     fn put_minted(&mut self, element: &[u8], value: Value, mint: Mint) -> bool {
         let (kind, partition) = (self.kind, self.place.partition);
         let locked = &*self.locked;
+        // On a single node, this is the floor below which no write can be concurrent. In a cluster it is empty.
         let settled = || {
             let floor = locked.settled(partition);
             floor.as_deref().cloned().unwrap_or_default()
         };
         let note_superseded = note_superseded(self.has_consumer, &mut self.history);
         let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
+        // `written` must line up with `changed`, so the caching stops at the first change that it lacks.
         let count = self.changed.len();
-        let is_kept = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
-        let kept = is_kept.then(|| value.clone());
-        let (stood, created) =
+        let is_cached = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
+        let cached = is_cached.then(|| value.clone());
+        let (replaced, created) =
             collection.put_dated(kind, element, value, mint, settled, note_superseded);
+        // `Written` has no room for an earlier timestamp or for the state of a replaced counter, so those are not
+        // cached.
         if let Some(stamp) = locked.backdated {
             collection.backdate(kind, element, stamp);
-        } else if let Some(value) = kept.filter(|_| stood != Stood::Counter) {
+        } else if let Some(value) = cached.filter(|_| replaced != Stood::Counter) {
             let dot = mint.dot;
             self.written.push(Written {
                 dot,
@@ -176,13 +192,14 @@ impl Change<'_, '_> {
                 value,
             });
         }
-        let new = stood == Stood::Nothing;
+        let new = replaced == Stood::Nothing;
         self.adds_only &= new;
         self.note(element);
         new
     }
 
-    /// Increments an element to `to`. Concurrent increments are added together.
+    /// Increments an element to `to`. Concurrent increments are added together. `tag` names the transaction behind the
+    /// increment, so that it counts once even if two seats apply it.
     pub(in crate::node) fn increment(
         &mut self,
         element: &[u8],
@@ -203,7 +220,7 @@ impl Change<'_, '_> {
         let fanout = self.locked.stage.fanout.as_ref();
         let has_exact_scores = fanout.is_none_or(|it| it.view.supports(Capability::ExactReplies));
         let (collection, history) = self.parts();
-        let known = |dot: Dot| history.insert_dot(dot);
+        let add_to_history = |dot: Dot| history.insert_dot(dot);
         let actors = keyspace.actors.read();
         let rules = RunRules {
             settled,
@@ -215,14 +232,16 @@ impl Change<'_, '_> {
             },
             has_exact_scores,
         };
-        collection.increment_with((kind, element), to, mint, rules, &actors, known);
+        collection.increment_with((kind, element), to, mint, rules, &actors, add_to_history);
         drop(actors);
+        // A draft has the element as incremented. Listing it would also mark it as overwritten.
         if !self.locked.runs_on_copies() {
             self.note(element);
         }
     }
 
-    /// Inserts a list element at the position that `place` computes from the list and the new dot.
+    /// Inserts a list element at the position that `place` computes from the list and the new dot. The dot is given as
+    /// its time and its actor's ID.
     pub(super) fn put_at(
         &mut self,
         value: &[u8],
@@ -241,6 +260,7 @@ impl Change<'_, '_> {
         let dot = (mint.dot.hlc.0, self.locked.actor_id(mint.dot.actor));
         let end = self.collection().end_position(is_last);
         inject!(Wrong::PlacesGoByTime, end = None);
+        // The next position usually follows from the first 8 bytes of the end's. Otherwise it takes an ordinary put.
         let prefix = end.as_ref().map(|(prefix, _)| *prefix);
         let Some(next) = prefix.and_then(|prefix| position::next_to(prefix, is_last, dot)) else {
             let position = position::beside(end.as_ref().map(|(_, end)| &**end), is_last, dot);
@@ -262,13 +282,12 @@ impl Change<'_, '_> {
         if kind == Kind::Hash {
             self.displace(element);
         }
-        self.adds_only = false;
-        self.needs_dot = true;
-        self.touched = true;
+        self.touch();
         Some(removed.into_parts().1)
     }
 
-    /// Gives the collection a new dot, and changes no element.
+    /// Makes sure that the write assigns another dot before it ends, as every removal must. It changes no element.
+    #[inline]
     pub(in crate::node) fn touch(&mut self) {
         (self.adds_only, self.needs_dot, self.touched) = (false, true, true);
     }
@@ -293,14 +312,13 @@ impl Change<'_, '_> {
             collection.take_at(kind, rank, note_superseded)?
         };
         self.note(removed.element());
-        self.adds_only = false;
-        self.needs_dot = true;
-        self.touched = true;
+        self.touch();
         Some(removed.into_parts())
     }
 
     /// Stores the collection and adds the delta to the write batch.
     fn finish(&mut self) {
+        // Read this first, because the next steps can assign dots too.
         let has_put = self.first.is_some();
         if self.touched {
             self.settle_deadline();
@@ -312,6 +330,7 @@ impl Change<'_, '_> {
             let mint = self.mint();
             self.parts().0.cover(mint);
         }
+        // There is none if the opening has failed.
         let Some(mut collection) = self.collection.take() else {
             return;
         };

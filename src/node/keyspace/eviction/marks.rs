@@ -13,8 +13,8 @@ use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
 
 impl Locked<'_> {
-    /// Whether only a mark could make the key's tombstone evictable. A single node waits for no other, and the memory
-    /// engine may drop any tombstone.
+    /// Whether removals of this key are marked if it has a TTL. Only the disk engine of a cluster needs that: a single
+    /// node's tombstones wait for no peer, and the memory engine may drop any.
     #[inline]
     pub(in crate::node::keyspace) fn marks_removals_of(&self, key: &[u8]) -> bool {
         let keyspace = self.keyspace;
@@ -26,7 +26,8 @@ impl Locked<'_> {
         }
         let policy = keyspace.policies.load().of(key);
         let fanout = self.stage.fanout.as_ref();
-        // The tombstone of a strong key always stays, and a policy with a TTL says as much as the mark.
+        // The tombstone of a strong key always stays, and a policy with a TTL says as much as the mark. An older member
+        // could refuse a mark. A transaction's copy is never stored.
         self.stage.logged
             && fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks))
             && !self.runs_on_copies()
@@ -41,6 +42,7 @@ impl Locked<'_> {
         self.marks_removals_of(key) && self.is_volatile(place, key)
     }
 
+    /// Whether the stored key has a TTL.
     fn is_volatile(&self, place: Place, key: &[u8]) -> bool {
         if let Some(collection) = self.collection_at(place, key) {
             return self.has_own_deadline(&collection);
@@ -53,6 +55,7 @@ impl Locked<'_> {
             })
     }
 
+    /// Whether the collection has a TTL, other than one that a deleted collection has left under its key.
     pub(in crate::node::keyspace) fn has_own_deadline(&self, collection: &Collection) -> bool {
         let deadline = collection.deadline(|| self.keyspace.actors.read().clone());
         deadline.is_some() && !collection.has_leftover_deadline()

@@ -2,6 +2,11 @@
 //!
 //! That member can hold only the keys that existed when its outage began. Their tombstones stay until it has received
 //! them, and take about as much memory as those keys did at most. All other tombstones may still be dropped.
+//!
+//! A full node takes tombstones from the GC queue (`Space::dead`) to drop them. In an outage it first calls `pin`, and
+//! a pinned one stays in the memtable, outside the queue. The outage ends when the members are back and the GC
+//! *horizon*, up to which all writes have arrived, has passed it. A *space* is one database of one partition, and a
+//! *token* is a key's hash.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,7 +23,7 @@ const PINNED_FACTOR_MAX: u64 = 2;
 #[derive(Debug)]
 pub(in crate::node) struct Pins {
     outage: OutageId,
-    /// Sorted. Each has the size of its tombstone when it was pinned, or 0.
+    /// The keys in ascending order, each with the size of its pinned tombstone. A size of 0 means that it has none.
     tokens: Box<[(Token, u64)]>,
     /// The number and the sum of the sizes in `tokens` that are not 0.
     pub(in crate::node) count: u64,
@@ -70,7 +75,7 @@ impl Space {
         self.pins.as_mut().is_some_and(|it| it.set(token, bytes)) && bytes > 0
     }
 
-    /// Returns the pinned tombstones to the queue.
+    /// Returns the pinned tombstones to the queue. With time 0, each is due as soon as it reaches the front.
     pub(in crate::node::keyspace) fn unpin(&mut self) {
         if let Some(pins) = self.pins.take() {
             for (token, _) in pins.pinned() {
@@ -89,6 +94,7 @@ impl Node {
         let mut outages = eviction.pressure.outages.lock();
         let absent = self.routing().absent_members().map(|it| it.id).collect();
         outages.observe(absent, self.keyspace.clock.last(), horizon);
+        // GC moves the horizon only on demand, so ask for that if the outage waits for nothing else.
         if eviction.is_on() {
             floors
                 .awaits_horizon

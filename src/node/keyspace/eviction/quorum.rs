@@ -3,6 +3,10 @@
 //! Such a removal merges after a network partition, and would undo what the other side has done to keep the key. So
 //! eviction and expiry need the key's own R and W (`docs/internals/without-a-quorum.md`). A majority of the members
 //! needs only one owner in place of R, because it accepts writes for such keys and must make room for them.
+//!
+//! `Evidence` stores which peers have answered lately. A `RemovalQuorum` is a snapshot of the peers that count, and
+//! `allows` checks one key against it. A client with lower quorums can *lend* them, so that eviction can make room for
+//! a write that those quorums accept.
 
 use std::sync::Arc;
 
@@ -45,7 +49,8 @@ impl Evidence {
         *Self::of(node).contact.lock() = Some((peers, node.mono_ms()));
     }
 
-    /// Whether the last round of pings is too old for another round of removals.
+    /// Whether the last round of pings is too old for another round of removals. That is so after half of its validity,
+    /// which leaves the other half for the removals.
     pub(crate) fn needs_contact(node: &Node) -> bool {
         let contact = Self::of(node).contact.lock();
         contact
@@ -71,6 +76,7 @@ pub(crate) struct RemovalQuorum {
     lent: Option<Lent>,
     /// All members count, so no key needs a check.
     is_complete: bool,
+    /// This node and `peers` are a majority of the members.
     is_majority: bool,
 }
 
@@ -97,6 +103,7 @@ impl RemovalQuorum {
     fn new(node: &Node, counts: impl Fn(NodeIndex) -> bool) -> Self {
         let lent = *Evidence::of(node).lent.lock();
         let routing = node.shared_routing();
+        // Index 0 is this node.
         let all = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let members = all.filter(|(_, known)| known.linked).map(|(peer, _)| peer);
         let (peers, absent): (Vec<_>, Vec<_>) =
@@ -136,6 +143,7 @@ impl RemovalQuorum {
         let needed = |quorum: u8| usize::from(quorum).min(route.owners.len()).max(1);
         let counts = |node: &NodeIndex| *node == NodeIndex::ME || self.peers.contains(node);
         let owners = route.owners.iter().filter(|it| counts(it)).count();
+        // A write reaches this node and its targets, which are the other owners or their fallbacks.
         let copies = 1 + route.targets.iter().filter(|it| counts(&it.to)).count();
         owners >= needed(r) && copies >= needed(w)
     }

@@ -7,6 +7,15 @@
 //! A *round* has three steps: [`Evictor::nominate`] on the full node, [`Evictor::serve`] on each seat, and
 //! [`Evictor::conclude`] on the full node again. Writers go on meanwhile, and evict by themselves only if the rounds
 //! fall behind ([`Evictor::admit`]). The disk engine chooses its victims elsewhere, and uses only [`evict_stored`].
+//!
+//! | Memory in use | What happens |
+//! |---|---|
+//! | Above the limit (*excess*) | Rounds drop surplus tombstones, and nominate keys |
+//! | An eighth above it (*overflow*) | Writers evict too, and the node drops its copy of each declined nominee |
+//! | Above it, and no key is evictable (*exhausted*) | Writes are refused |
+//!
+//! Every eviction leaves a tombstone. Those beyond their share of the limit are *surplus*, except the ones that are
+//! *pinned* for an unreachable member (`pins.rs`).
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,7 +168,7 @@ impl<'a> Evictor<'a> {
     }
 
     /// Admits a write of this length at a node that is above its limit. If the rounds have fallen behind, the writer
-    /// frees as much as it adds.
+    /// frees as much as it adds. `Room::Growing` lets the write proceed, and `Room::Full` refuses it.
     pub(crate) fn admit(&mut self, length: usize) -> Room {
         let keyspace = &self.node.keyspace;
         let pressure = &keyspace.eviction.pressure;
@@ -169,6 +178,7 @@ impl<'a> Evictor<'a> {
         pressure.is_over.notify_one();
         // The keys or the policy may have changed since the last round.
         if pressure.is_exhausted.load(Relaxed) && self.choose(1).is_empty() {
+            // Pinned tombstones must not cause a refusal, so they do not count.
             let allowed =
                 keyspace.eviction.bound.load(Relaxed) + pressure.pinned_bytes.load(Relaxed);
             return if used_bytes(keyspace, self.write_batch) > allowed {
@@ -187,6 +197,7 @@ impl<'a> Evictor<'a> {
                 break;
             };
             freed += victim.bytes;
+            // The eviction has left a tombstone, so drop the partition's oldest one.
             if self.surplus_tombstones() > 0 {
                 let until = self.time_of_age(0);
                 let outage = self.node.observe_outage();
@@ -205,9 +216,9 @@ impl<'a> Evictor<'a> {
         let pressure = &keyspace.eviction.pressure;
         count_dead(keyspace);
         // Surplus tombstones that remain will be dropped soon, so no keys are evicted for their bytes.
-        let waiting = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
+        let undropped = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
         let excess = self.excess();
-        let wanted = match excess.saturating_sub(waiting * self.tombstone_bytes()) {
+        let wanted = match excess.saturating_sub(undropped * self.tombstone_bytes()) {
             0 => 0,
             // The other owners are usually just as full, and nominate their shares.
             excess => {
@@ -218,7 +229,8 @@ impl<'a> Evictor<'a> {
         let nominees = self.choose(wanted);
         let mut is_exhausted = wanted > 0 && nominees.is_empty();
         if is_exhausted {
-            // Tombstones never cause a write to be refused, and a script may hold all candidates.
+            // Before refusing writes, try tombstones of any age. The node is exhausted only if none of them could go,
+            // and no long script hides candidates behind its locks.
             let count = wanted.div_ceil(DEAD_BYTES);
             is_exhausted = self.drop_tombstones(count, true) == count
                 && keyspace.long_scripts.any_holder().is_none();
@@ -301,6 +313,7 @@ impl<'a> Evictor<'a> {
                 true
             }
             Verdict::Declined if !self.overflows() => false,
+            // A seat must never lack a key that a replica has, so check the latest routing table under the lock.
             Verdict::Declined | Verdict::Unknown => {
                 keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
                     !is_seat(&self.node.routing(), id)
@@ -319,6 +332,7 @@ impl<'a> Evictor<'a> {
         .collect()
     }
 
+    /// An empty search, which skips the withheld keys.
     fn begin_search(&self, breadth: Breadth) -> Search<'a> {
         let withheld = self.withheld.get_or_init(|| {
             let quorum = RemovalQuorum::reachable(self.node);
@@ -414,6 +428,7 @@ impl<'a> Evictor<'a> {
             let mut ids = keyspace.partition_ids().collect::<Vec<_>>();
             let first = self.sampler.below(ids.len());
             ids.rotate_left(first);
+            // Take one from each partition in turn. A partition leaves the list when it has no more of this age.
             while dropped < most && !ids.is_empty() {
                 ids.retain(|id| {
                     let is_dropped = dropped < most
@@ -509,6 +524,7 @@ fn evict_everywhere(
     is_evicted
 }
 
+/// Whether this node is routed to as the partition's seat, and has been granted it.
 fn is_seat(routing: &RoutingTable, id: PartitionId) -> bool {
     routing.route(id).seat == Some(NodeIndex::ME)
         && matches!(routing.seats.standing(id), Standing::Seated { .. })
@@ -531,6 +547,7 @@ impl Search<'_> {
             .find(|slot| slot.entry.key() == &*key.name);
         let slot = slot.ok_or(Verdict::Unknown)?;
         if !super::is_candidate(slot) {
+            // The seat already has a tombstone.
             return Err(Verdict::Evicted);
         }
         if let Some(idle) = super::rate(keyspace, space, slot, sampler)
@@ -569,6 +586,7 @@ impl Locked<'_> {
         let Some(seen) = header.or_else(|| self.record(key).ok()) else {
             return false;
         };
+        // A history without versions removes all that it covers.
         let mut removal =
             Record::from_parts(seen.context(&self.floor_at(place.partition)), Vec::new());
         if self.partly(key).is_some() {

@@ -3,6 +3,10 @@
 //!
 //! The floor stays valid, because the node drops no live version. It only considers fewer writes dead, so it may accept
 //! an old value again (`docs/internals/tombstone-gc.md`).
+//!
+//! Normal GC drops a tombstone under two conditions. The *floor* covers it: the node has seen all writes up to it, and
+//! so rejects the old value without it. And the *horizon* has passed it: all concurrent writes have arrived. `Risk`
+//! says which of them is given up.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,7 +32,10 @@ pub(in crate::node) enum Risk {
 }
 
 impl Risk {
-    /// Higher ranks go first. The floor of an absent writer falls behind, so the tombstones that it needs go last.
+    /// Higher ranks are dropped first. Wall times are far below `u64::MAX / 4`, so the variants rank in their order.
+    ///
+    /// Among `ConcurrentWrite`, the oldest goes first. Among `OldValue`, the lowest floor goes last, because a floor
+    /// that has fallen behind belongs to an absent writer.
     pub(in crate::node) fn rank(self) -> u64 {
         match self {
             Self::Nothing => u64::MAX,
@@ -63,6 +70,7 @@ impl TombstoneRules<'_> {
         if !was_evictable {
             return None;
         }
+        // The floor's entries for the actors whose writes in this record it does not cover.
         let too_low = dead.history().iter().filter_map(|(actor, interval)| {
             Some(self.floor.get(actor).unwrap_or_default()).filter(|floor| *floor < interval.to)
         });
@@ -70,6 +78,7 @@ impl TombstoneRules<'_> {
         Some(old_value.unwrap_or(Risk::ConcurrentWrite { deleted }))
     }
 
+    /// Whether normal GC would drop it. The replay bound, if any, ensures that a restart cannot bring the value back.
     fn is_collectable(&self, dead: &Record) -> bool {
         let floors = &self.keyspace.floors;
         let covers = |floor: &Floor| dead.is_forgettable(floor, floors.have_all_heard(), self.now);
@@ -104,6 +113,7 @@ pub(crate) fn drop_tombstone(
     let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
         return false;
     };
+    // A prepared transaction may still write the key.
     let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
     if prepared.contains(&LockId { database, token }) {
         return false;
@@ -122,6 +132,7 @@ pub(crate) fn drop_tombstone(
     let fate = forget_one(space, write_batch, key_ref, may_drop);
     let is_dropped = matches!(fate, Fate::Forgotten);
     if is_dropped {
+        // If a peer sends one of this node's old writes back, that must not look like a loss of data.
         partition.tombstones_dropped_until = partition.tombstones_dropped_until.max(until);
         keyspace.sums.forgotten.fetch_add(1, Relaxed);
     }

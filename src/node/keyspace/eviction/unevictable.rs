@@ -24,6 +24,7 @@ pub(crate) fn unevictable_bytes(keyspace: &Keyspace) -> Option<u64> {
     Some(used.saturating_sub(evictable))
 }
 
+/// The bytes of the keys with a TTL, extrapolated from a sample.
 fn expiring_bytes(space: &Space) -> u64 {
     let samples = space.expiring.tokens().take(SAMPLES);
     let count = space.expiring.len().clamp(1, SAMPLES) as u64;

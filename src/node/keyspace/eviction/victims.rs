@@ -81,6 +81,7 @@ impl EvictionPolicy {
 /// Eviction settings as the hot path reads them.
 #[derive(Debug, Default)]
 pub struct Eviction {
+    /// The policy's index in `NAMES`.
     policy: AtomicU8,
     /// The limit on the memtable's logical size, or 0 for no limit.
     pub bound: AtomicU64,
@@ -171,6 +172,7 @@ impl Use {
         !self.frequency && entry.used() == self.now
     }
 
+    /// Decays the frequency, and then increments it with a probability that falls as it grows. `chance` is random.
     fn count(self, entry: &mut Entry, chance: u32) {
         let count = decayed(entry.used(), self.now);
         let base = count.saturating_sub(LFU_START);

@@ -29,11 +29,13 @@ struct State {
 #[derive(Debug, Default)]
 pub(crate) struct ColdDeadlines(Mutex<State>);
 
+/// An estimate of an entry's memory, with the set's overhead.
 fn bytes_of(key: &Key) -> usize {
     2 * size_of::<(WallMs, Key)>() + key.name.len()
 }
 
 impl ColdDeadlines {
+    /// Lists a key that leaves the cache. A full list drops its latest deadlines.
     pub(in crate::node) fn add(&self, key: Key, deadline: WallMs, now: WallMs) {
         let (state, bytes) = (&mut *self.0.lock(), bytes_of(&key));
         if now.0 < deadline.0.saturating_add(OVERDUE_MS) && state.keys.insert((deadline, key)) {

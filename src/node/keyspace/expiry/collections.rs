@@ -5,6 +5,10 @@
 //! Replicas must not drop the cells on their own, as they do with a string's value. A clock without cells means that
 //! every covered element was removed. A replica that missed a TTL extension would then delete the elements on all
 //! nodes.
+//!
+//! So a replica only hides the collection and reports it as `Overdue`. The *clock* is its causal history, and the
+//! *deadline* its expiry time. A deadline does not cover the elements of a concurrent write that has not seen it, and
+//! those *survive*. A cluster is *unsettled* while a write may be missing here.
 
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
@@ -98,11 +102,14 @@ impl Locked<'_> {
         };
         let actors = || self.keyspace.actors.read().clone();
         let visible = collection.visible(self.now, actors);
+        // What is left is the clock, which removes the elements on all replicas, and any survivors. Survivors whose own
+        // field TTLs have all ended go too.
         let mut left = if visible.has_only_expired_fields(self.now) {
             collection.without_parts()
         } else {
             collection.past_deadline(&self.keyspace.actors.read())
         };
+        // Every removal takes a dot. Otherwise GC could collect it before it has reached the other owners.
         let mint = self.mint_for(place, key, left.history());
         left.cover(mint);
         self.put_record(place, key, &left, mint.dot.hlc);

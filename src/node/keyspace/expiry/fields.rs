@@ -4,6 +4,9 @@
 //! extended the TTL has a dot of its own, which the removal does not cover.
 //!
 //! Only an unpacked hash has field TTLs, so this file looks hashes up with `tree_at`, which skips packed collections.
+//!
+//! There are three steps. `FieldChecks` schedules each hash, and `check_fields` lists those that are due. Then
+//! `reclaim_fields` removes their fields, or `expired_part` describes the removal for a transaction.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +54,7 @@ impl FieldChecks {
 
     /// Schedules a check for `at`, unless an earlier one is scheduled.
     fn schedule(&mut self, token: Token, hash: &mut Collection, at: WallMs) {
+        // This is `None` for a hash without an index of field TTLs.
         let check = hash.field_check();
         if let Some(check) = check.filter(|check| check.is_none_or(|planned| at < planned)) {
             *check = Some(at);
@@ -88,6 +92,7 @@ impl Space {
                 if check.and_then(|it| it.take_if(|it| *it == at)).is_none() {
                     continue;
                 }
+                // Nothing may be due, because the earliest field can have been removed or extended since.
                 if hash.field_deadlines().is_none_or(|it| it.first > now) {
                     self.field_checks.changed(token, hash, now);
                 } else if is_held(token) {
@@ -168,6 +173,7 @@ impl Locked<'_> {
         }
         let readiness = self.request_reach(key, |hash| reach_of_reclaim(hash, now));
         if readiness.is_pending() {
+            // Check again at once, instead of after `RECHECK_MS`.
             let space = self.partition_mut(place.partition).space_mut(database);
             let number = space.number_of(place.token, key)?;
             let hash = space.collections.get_mut(number)?;

@@ -1,6 +1,12 @@
 //! Decides which tombstones GC may drop from the memtable (invariant 12).
 //!
 //! A tombstone may go once the partition's floor covers it, and it has met every concurrent write.
+//!
+//! The *floor* is the version vector up to which this node has seen every write. It rejects the deleted value once the
+//! tombstone is gone. The *horizon* is the time up to which all concurrent writes have arrived.
+//!
+//! `GcPass::due_until` only selects the part of the queue to look at. `GcRule::may_drop` checks both conditions.
+//! `injected_bugs::forgets` is false outside simulations.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,7 +97,8 @@ impl<'k> GcPass<'k> {
 }
 
 impl GcRule<'_> {
-    /// Whether this tombstone may go. If the floor is too low for it, this asks retirement to raise the floor.
+    /// Whether this tombstone may go. If the floor is too low for it, its writer may have ended, so this asks the
+    /// retirement of dead actors to raise the floor.
     pub(super) fn may_drop(&self, tombstone: &Record) -> bool {
         let GcPass {
             keyspace,

@@ -37,7 +37,7 @@ impl Emptied {
         self.spaces.iter().map(|space| space.keys).sum()
     }
 
-    /// Drops the tables, in the background if they are large.
+    /// Drops the tables, in the background if they are large. Otherwise they are dropped on return.
     pub(in crate::node) fn dispose(self) {
         let entries: usize = self.spaces.iter().map(|space| space.table.len()).sum();
         if entries > FEW {
@@ -63,6 +63,7 @@ impl Drop for Emptied {
         if let Some(keyspace) = self.keyspace.upgrade() {
             keyspace.add_sums(-bytes, -dirty);
         }
+        // A table with few entries is dropped on the caller's thread, but can still hold a large collection.
         let has_large = |space: &Space| space.collections.iter().any(is_large);
         if self.spaces.iter().any(has_large) {
             free(std::mem::take(&mut self.spaces));

@@ -3,6 +3,15 @@
 //!
 //! Commands use that clock, so a lone node can serve. But the node removes expired data only up to a time that has
 //! certainly passed, and its hybrid time goes beyond that only for a client's write.
+//!
+//! The reason is that neither can be undone if the clock turns out to be ahead. The control task moves through the
+//! states:
+//!
+//! 1. `begin_doubt`: the node has started, and knows only the time that its data shows to have passed.
+//! 2. `narrow_doubt`: more time has certainly passed, or the peers have shown their clocks, so data may be exchanged.
+//! 3. `end_doubt`: the time is confirmed, and the limits end.
+//!
+//! The *lease* is the ceiling of hybrid time, which must be on disk before the clock gets there.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -30,7 +39,9 @@ pub(crate) enum ClockAtStart {
 pub(crate) struct Doubt {
     /// A time that has certainly passed. `None`: the node has started without data.
     pub(crate) passed: Option<WallMs>,
+    /// The peers have shown their clocks, although that has not confirmed the time.
     has_heard_peers: bool,
+    /// A client has written since the start.
     has_written: bool,
 }
 
@@ -74,7 +85,8 @@ impl HybridClock {
         }
     }
 
-    /// Also updates the copies that the request path reads without the lock.
+    /// Changes the doubt, and recomputes `wall_limit` and `awaits_write`, which the request path reads without the
+    /// lock.
     pub(super) fn change_doubt(&self, change: impl FnOnce(Option<Doubt>) -> Option<Doubt>) {
         let mut doubt = self.doubt.lock();
         *doubt = change(*doubt);
@@ -144,6 +156,7 @@ impl NodeTime<'_> {
         self.reach(self.hybrid().followed(self.0.clock.wall()));
     }
 
+    /// Advances hybrid time to `time`, and extends the lease if necessary.
     fn reach(self, time: WallMs) {
         // This fails only for a time that is far ahead of the wall clock.
         let _ = self.advance_to(Hlc::from_wall(time));
@@ -156,6 +169,7 @@ impl NodeTime<'_> {
 
     /// Waits for [`Self::is_heard`].
     pub(crate) async fn until_heard(self) {
+        // Register before the check, so that a notification in between is not lost.
         let heard = self.hybrid().heard.notified();
         if !self.is_heard() {
             let _ = tokio::time::timeout(HEARING_MAX, heard).await;

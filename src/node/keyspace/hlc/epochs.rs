@@ -2,6 +2,10 @@
 //!
 //! Promises are not stored, so after a start this clock must be above all of them, whatever any wall clock says. It
 //! resumes from the leased ceiling. Only epochs use it, so that its lead decides no conflict between writes.
+//!
+//! An *epoch* orders the successive seats of a partition, and contains a time. A *promise* is the greatest epoch that a
+//! node has accepted. The *ceiling* is a time on disk that no timestamp or epoch of this node has passed, and to
+//! *lease* is to raise it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,6 +22,8 @@ impl Keyspace {
         self.leased > Hlc(0)
     }
 
+    /// A bound on the epochs that hybrid time may not cover: those of earlier runs, and those that were ahead in this
+    /// one.
     fn epoch_time(&self) -> Hlc {
         self.leased.max(Hlc(self.clock.epoch.load(Relaxed)))
     }
@@ -45,6 +51,7 @@ impl NodeTime<'_> {
         }
     }
 
+    /// Advances the epoch clock. The lease comes first, so that a restart resumes above `time`.
     fn raise_epoch_time(self, time: Hlc) {
         let clock = self.hybrid();
         if let Some(durable) = &self.0.durable

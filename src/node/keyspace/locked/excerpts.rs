@@ -1,6 +1,10 @@
 //! Stores and reads *excerpts* ([`crate::record::collection::excerpt`]): copies of some elements of a large collection.
 //!
 //! A command uses them when it runs on copies of its keys, as in a transaction.
+//!
+//! The copy is a partly loaded collection in a scratch keyspace. `put_excerpt` creates it, `extend_excerpt` and
+//! `complete_excerpt` add what a command turns out to need, and `take_changes` returns what the command has done. A
+//! small collection is *packed* into its record. An excerpt never is: it has the *tree* form.
 
 use std::borrow::Cow;
 
@@ -16,7 +20,8 @@ use crate::version::Dot;
 const COPIED_AT: Hlc = Hlc(1);
 
 impl Locked<'_> {
-    /// Stores an excerpt under an empty key, with an optional expiry time.
+    /// Stores an excerpt under an empty key, with an optional expiry time. `numbered` is the encoded excerpt and its
+    /// *serial*, a random number by which `take_changes` recognizes this copy.
     pub fn put_excerpt(
         &mut self,
         key: &[u8],
@@ -31,6 +36,7 @@ impl Locked<'_> {
             Collection::from_excerpt(excerpt, (dot, &actors), serial, *keyspace.element_key())?;
         let kind = made.kinds().next();
         let write = CollectionWrite::new(self, place, key, dot.hlc, Author::ThisNode);
+        // It has no slab index yet. Its delta is empty, because a copy is neither logged nor replicated.
         self.store_collection(write, (None, Box::new(made)), Shape::Delta(&[]));
         if let Some(kind) = kind.filter(|_| expiry.is_some()) {
             self.change(key, kind)?.set_deadline(expiry);
@@ -79,6 +85,7 @@ impl Locked<'_> {
     /// The key's visible collection, which may be only partly loaded.
     pub fn shown_collection(&mut self, key: &[u8]) -> Result<Option<&Collection>, Refusal> {
         let (place, kind) = (self.place(key), self.kind(key)?);
+        // A packed collection is decoded for each read. The guard keeps it, so that the result can borrow from it.
         if let Some(Cow::Owned(opened)) = kind.and_then(|_| self.collection_at(place, key)) {
             self.opened = vec![opened];
             return Ok(self.opened.last().map(|it| self.visible(it)));

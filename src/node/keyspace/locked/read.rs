@@ -4,6 +4,9 @@
 //! several versions (*siblings*) is decoded. The key's policy then decides: the latest version wins, a merge function
 //! combines them, or the read fails with CONFLICT. An expired value reads as missing, although its record is still
 //! there.
+//!
+//! `record::peek` tells the stored forms apart: `Simple` is one version by one actor, `General` any other string,
+//! `Packed` a small collection inside its record, and `Collection` the index of a large one in the *slab*.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -86,6 +89,7 @@ impl Locked<'_> {
                 Record::from_parts(History::default(), string)
             }
         };
+        // `into_read` sums a counter's increments. The guard keeps the record, so that the result can borrow from it.
         let decoded = self.general.insert(versions.into_read());
         show_general(keyspace, decoded, key, access, now)
     }

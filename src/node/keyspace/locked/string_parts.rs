@@ -1,4 +1,7 @@
 //! Reads parts of a string. Unlike [`Locked::get`], these reads do not make a transaction fetch the whole value.
+//!
+//! A transaction runs on copies of its keys. For a long string, the copy holds only a placeholder value. The length and
+//! the fetched ranges are in a `StringExcerpt`, which the transaction's write set (*draft*) keeps.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -48,6 +51,7 @@ impl StringView<'_> {
 impl Locked<'_> {
     /// Like [`Self::get`], for a command that needs only the length or some bytes.
     pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<StringView<'_>>, Refusal> {
+        // The borrow checker needs both lookups.
         if self.string_excerpt(key).is_some() {
             let found = self.string_excerpt(key);
             return Ok(found.map(|(it, _)| StringView::Excerpt(it)));
@@ -73,7 +77,8 @@ impl Locked<'_> {
         Ok(shown.is_some_and(|it| it.value.starts_with(MARKER)))
     }
 
-    /// The excerpt that a transaction's copy of this key stands for, and the key's expiry time.
+    /// The excerpt that a transaction's copy of this key stands for, and the key's expiry time. `None` outside a
+    /// transaction, for a string that was copied whole, and once the transaction has overwritten the key.
     #[inline]
     pub(in crate::node) fn string_excerpt(
         &mut self,

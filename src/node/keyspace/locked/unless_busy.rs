@@ -22,7 +22,8 @@ impl Locked<'_> {
         Ok(())
     }
 
-    /// Like [`Self::lock_at`], but fails if the partition is stuck.
+    /// Like [`Self::lock_at`], but fails if the partition is *stuck*. That waits longer for a script than the `try_*`
+    /// methods do.
     #[inline]
     pub(crate) fn lock_unless_stuck(&mut self, id: PartitionId) -> Result<(), Busy> {
         self.last_place = None;
@@ -49,6 +50,7 @@ impl Locked<'_> {
     pub(crate) fn lock_rest(&mut self, may_wait: impl Fn() -> bool) -> bool {
         let keyspace = self.keyspace;
         for (index, id) in keyspace.partition_ids().enumerate() {
+            // The guards are sorted, and all earlier partitions are held. So this one is at `index`, or belongs there.
             while self.guards.get(index).is_none_or(|(held, _)| *held != id) {
                 match keyspace.mutex(id).try_lock_for(RECHECK) {
                     Some(guard) => self.guards.insert(index, (id, guard)),

@@ -53,6 +53,8 @@ impl ActorMap<'_> {
         self.record(&record::decode(record)?)
     }
 
+    /// Translates a patch, which is a partial write of a string. It has actors in the dot of the version that it
+    /// changes, and in the new record's header (`hollow`).
     pub(in crate::node) fn encoded_patch(self, bytes: &[u8]) -> Result<Vec<u8>, NotAbsorbed> {
         let patch = Patch::decode(bytes)?;
         let mut new = patch.hollow()?;

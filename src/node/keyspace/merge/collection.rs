@@ -9,6 +9,15 @@
 //! | Many elements for an empty key | `try_merge_filling` | `collection/tests.rs` |
 //! | A few new values | `try_merge_puts` | `record/collection/tests/packed.rs` |
 //! | New values for fields of a packed hash | `try_merge_overwrites` | `record/collection/tests/overwrites.rs` |
+//!
+//! Terms:
+//!
+//! - An `Arrival` is a decoded delta or full record, and a *clock* is a collection's causal history.
+//! - A small collection is *packed* into its record. A large one is stored in a slab, under a `number`.
+//! - A merge *lends* the collection from the memtable, and must then store or restore it.
+//! - A *sieve* is an incremental delete: a scan in chunks for the elements that survive a record with few cells.
+//! - A dot that the GC *floor* covers has been seen here, and one that the FLUSHDB *marker* covers is deleted. Neither
+//!   may be added again, so the fast paths leave both to the general merge.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -46,6 +55,8 @@ impl Locked<'_> {
             return Ok(Absorbed::Changed { hidden: false });
         }
         let mut delta = translated_delta(incoming.record, incoming.actors)?;
+        // A deleted collection may have left its TTL here, which the sender has collected. It must not end the new
+        // elements.
         if let Some(stored) = self.record_bytes_at(incoming.place, incoming.key)
             && record::peek(stored) == Ok(Peek::General)
         {
@@ -97,6 +108,7 @@ impl Locked<'_> {
             history: filling.history,
             cells: filling.others,
         };
+        // A fill only adds. So the key must have no elements, and no old TTL that the delta would have to remove.
         (are_new && !Collection::is_needed_for(&ours) && !arrival.omits_ttl_of(&ours)).then(|| {
             let shape = Shape::Delta(&encoded);
             self.merge_arrival(place, key, arrival.into(), Some(elements), shape)
@@ -151,6 +163,7 @@ impl Locked<'_> {
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let author = Author::of(found);
+        // Without an entry, the key is known to be missing only if the partition has no cold keys.
         let is_new = found.map_or(is_complete, |found| found.is(ABSENT));
         let lent = if is_new {
             let mut new = Box::new(Collection::new(History::default(), 0, *element_key));
@@ -162,10 +175,11 @@ impl Locked<'_> {
         let Some((number, mut collection)) = lent else {
             return false;
         };
+        // A packed collection was just decoded from its record. It must know its old digest in the Merkle tree.
         if number.is_none() && !is_new {
             space.hashes.met(place.token, &mut collection);
         }
-        let ours = collection.clock().top(me);
+        let our_latest = collection.clock().top(me);
         if !collection.take_puts(puts) {
             space.collections.restore((number, collection));
             return false;
@@ -177,7 +191,7 @@ impl Locked<'_> {
         self.trim_clock(place.partition, &mut collection);
         let write = CollectionWrite::new(self, place, key, puts.history.last(), author);
         self.store_collection(write, (number, collection), Shape::Delta(&encoded));
-        self.detect_rollback(place, ours, puts.history.top(me));
+        self.detect_rollback(place, our_latest, puts.history.top(me));
         true
     }
 
@@ -200,7 +214,7 @@ impl Locked<'_> {
         };
         write.author = Author::of(Some(found));
         let [old_clock, clock] = &merged.clocks;
-        let (ours, mut delta) = (old_clock.top(me), Vec::new());
+        let (our_latest, mut delta) = (old_clock.top(me), Vec::new());
         if write_batch.has_consumer() {
             puts.encode(clock, &mut delta);
         }
@@ -214,7 +228,7 @@ impl Locked<'_> {
         drop(merged);
         write_batch.scratch.packed = buffer;
         observer::changed(self, place, key);
-        self.detect_rollback(place, ours, puts.history.top(me));
+        self.detect_rollback(place, our_latest, puts.history.top(me));
         true
     }
 
@@ -267,7 +281,8 @@ impl Locked<'_> {
             let stored = self.record_bytes_at(place, key);
             stored.map(record::decode).transpose()?.unwrap_or_default()
         };
-        // The commit log gets the result, so a replay needs no clock.
+        // A write that recreates the key supersedes the versions that have expired here. The commit log gets that
+        // extended history, so a replay does not depend on the time.
         let floor = &self.partition(place.partition).floor;
         theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
@@ -285,6 +300,7 @@ impl Locked<'_> {
         fill: Option<Fill>,
         shape: Shape<'_>,
     ) -> Result<Absorbed, NotAbsorbed> {
+        // 1. Ignore what a FLUSHDB has deleted.
         let flushed = self.keyspace.flushed.load();
         if let Some(marker) = flushed.get(usize::from(self.database.0))
             && !marker.is_empty()
@@ -294,6 +310,8 @@ impl Locked<'_> {
             }
             arrival.strip(marker);
         }
+        // 2. Take out our collection, or make one from the key's record. A prepared patch may still need the old
+        //    string.
         self.keep_base(place, key, |dot| arrival.history.covers(dot));
         let floor = self.floor_at(place.partition);
         let keyspace = self.keyspace;
@@ -307,8 +325,9 @@ impl Locked<'_> {
         let found = space.table.get(place.token, key);
         let author = Author::of(found);
         let present = found.filter(|found| !found.is(ABSENT)).map(Entry::record);
-        let is_beside = present.is_some() && matches!(shape, Shape::Record(_));
+        let needs_merge_on_replay = present.is_some() && matches!(shape, Shape::Record(_));
         let lent = present.and_then(|bytes| space.collections.lend_of(bytes, &element_key));
+        // Set if the record is only the TTL of a deleted collection, which GC may drop. It is dropped before the merge.
         let mut stale_ttl = None;
         let (number, mut collection) = if let Some(lent) = lent {
             lent
@@ -321,6 +340,7 @@ impl Locked<'_> {
             let made = Collection::from_record(ours, generation, element_key, &actors);
             (None, Box::new(made))
         };
+        // 3. Merge: by dropping all elements, element by element, or after a sieve.
         let last = arrival.history.last();
         let me = keyspace.actor();
         let (our_latest, their_latest) = (collection.clock().top(me), arrival.history.top(me));
@@ -343,6 +363,7 @@ impl Locked<'_> {
             // A scan in chunks has found the survivors (`collection/incremental_delete.rs`).
             collection.merge_sifted(&floor, (arrival, generation), &actors, drop_old)
         } else {
+            // The scan has not finished, so the caller must retry.
             unchanged = Absorbed::Cold;
             false
         };
@@ -351,13 +372,14 @@ impl Locked<'_> {
             space.collections.restore((number, collection));
             return Ok(unchanged);
         }
+        // 4. Log and store the result.
         if let Some(dead) = &stale_ttl {
             self.stage
                 .add_collected(place.in_database(database).with_key(key), dead);
         }
         // The log gets the received record and not the result. This entry tells a replay to merge it with the stored
         // key.
-        if is_beside {
+        if needs_merge_on_replay {
             self.stage.add_opaque(EntryKind::BESIDE, &[]);
         }
         self.trim_clock(place.partition, &mut collection);

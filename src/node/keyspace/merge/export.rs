@@ -2,6 +2,15 @@
 //!
 //! A stored history omits the dots that the partition's floor covers. A peer with a lower floor needs them, so they are
 //! *spelled out* (materialized): added to the history of the copy that is sent.
+//!
+//! | Method | Adds to the history |
+//! |---|---|
+//! | `encoded_at`, `shared_at` | Nothing |
+//! | `spelled_at` | The whole floor |
+//! | `copy_against` | The floor, where it covers a version of either side |
+//!
+//! A write is *shadowed* (hidden) if it is stored, but loses to a sibling with a later timestamp. Its sender is told
+//! so.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -142,6 +151,7 @@ impl Locked<'_> {
         let Some(bytes) = self.record_bytes_at(incoming.place, incoming.key) else {
             return false;
         };
+        // Only a string with several versions can shadow one.
         if !matches!(record::peek(bytes), Ok(Peek::General)) || record::plain_dot(bytes).is_some() {
             return false;
         }

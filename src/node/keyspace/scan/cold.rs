@@ -24,6 +24,7 @@ pub(super) struct ColdScan<'a> {
     database: Database,
     now: WallMs,
     query: &'a RangeQuery<'a>,
+    /// The database's FLUSHDB marker. Versions that it covers are deleted, although the tree may still have them.
     marker: Floor,
     keys: Vec<(Token, Vec<u8>, Kind)>,
     /// The key whose cells come next, if it exists only when one of them passes the test.
@@ -49,7 +50,7 @@ impl<'a> ColdScan<'a> {
     }
 
     /// Reads the selected keys up to the token `end`, except the `hot` keys of the memtable. Also returns whether the
-    /// tree was readable.
+    /// tree was readable. The result has an `end` only if the query's budget has stopped the scan earlier.
     pub(super) fn run(
         mut self,
         durable: &DiskEngine,
@@ -64,7 +65,8 @@ impl<'a> ColdScan<'a> {
             let Some(parsed) = parse_record_key(name) else {
                 return ControlFlow::Continue(());
             };
-            // Stop only where a cursor can point.
+            // Once the budget is used, stop where a cursor can point. A cursor has only a token's top bits, and
+            // `behind` gives the first token with the next ones.
             if (self.keys.len() >= query.wanted || looked >= query.left)
                 && let Some(boundary) = last_seen.and_then(behind)
                 && parsed.token >= boundary
@@ -74,6 +76,7 @@ impl<'a> ColdScan<'a> {
             }
             looked += 1;
             last_seen = Some(parsed.token);
+            // `rest` is the name of a cell. It is empty for a record or a header, which begins the next key.
             if parsed.rest.is_empty() {
                 self.undecided = None;
                 if let Some((key, bytes)) = parse_record_value(parsed.name, value)
@@ -101,7 +104,8 @@ impl<'a> ColdScan<'a> {
         (stretch, visited.is_ok())
     }
 
-    /// The type of a key, if its record or header shows that it is selected.
+    /// The type of a key, if its record or header shows that it is selected. If only its cells can tell, the key
+    /// becomes `undecided`.
     fn kind_of(&mut self, key: &[u8], bytes: &[u8]) -> Option<Kind> {
         let (keyspace, select) = (self.keyspace, self.query.select);
         let bytes = surviving_flushdb(keyspace, self.database, bytes)?;
@@ -123,6 +127,7 @@ impl<'a> ColdScan<'a> {
     /// The type of the undecided key, if this cell shows that it exists.
     fn kind_by_cell(&self, rest: &[u8], value: &[u8]) -> Option<Kind> {
         let (_, test) = self.undecided.as_ref()?;
+        // Cells of another generation belong to a deleted collection with the same key.
         let cell = parse_cell_name(rest).filter(|it| it.generation == test.generation)?;
         let (_, versions) = parse_record_value(cell.name, value)?;
         Kind::from_code(cell.kind).filter(|kind| test.passes(*kind, versions, &self.marker))

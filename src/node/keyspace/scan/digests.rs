@@ -4,6 +4,10 @@
 //!
 //! Two owners compare their pages to find the keys that differ. In this file a `Place` is a database and a token, and a
 //! [`Held`] is the digest that this node holds at one.
+//!
+//! A page is complete from its start up to, but excluding, its `end`. The peer relies on that: it takes a key that is
+//! not listed to be missing here. A *token* is a key's hash, and a request can be limited to some *leaves* of the
+//! Merkle tree, each of which is a range of tokens.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,6 +65,7 @@ impl Wanted {
         (inside && next.database <= Database::last(self.databases)).then_some(next)
     }
 
+    /// Whether a location at or after the start is requested.
     fn has(&self, place: Place) -> bool {
         let leaves = self.stretch.leaves.as_ref();
         leaves.is_none_or(|leaves| leaves.has(place)) && self.stretch.to.is_none_or(|to| place < to)
@@ -80,20 +85,22 @@ impl Locked<'_> {
             end: wanted.next(wanted.stretch.from),
             ..HeldPage::default()
         };
-        while let Some(at) = page.end
+        while let Some(start) = page.end
             && page.keys.len() < wanted.items
         {
-            self.database = at.database;
+            self.database = start.database;
             let left = wanted.items - page.keys.len();
-            let (mut found, end) = read_digests(self, wanted, at, left, durable, actors)?;
+            let Digests { mut found, end } =
+                read_digests(self, wanted, start, left, durable, actors)?;
             found.sort_unstable();
             for (token, key, digest) in found {
-                let (database, digest) = (at.database, keyed_digest(&key, digest));
+                let (database, digest) = (start.database, keyed_digest(&key, digest));
                 page.add(Place { database, token }, key, digest);
             }
+            // Continue in this database or at the start of the next, and then skip what is not requested.
             page.end = match end {
-                Some(token) => Some(Place { token, ..at }),
-                None => at.database.0.checked_add(1).map(|next| Place {
+                Some(token) => Some(Place { token, ..start }),
+                None => start.database.0.checked_add(1).map(|next| Place {
                     database: Database(next),
                     token: Token(0),
                 }),
@@ -106,67 +113,82 @@ impl Locked<'_> {
     }
 }
 
-/// The records of one database from `at`, and the token at which they stop, if any. The tree is read after the
-/// memtable, so a record that moves between them is not missed.
+/// The records of one database from some token on.
+///
+/// Invariant: once the memtable and the tree are read, `found` has every wanted record before `end`, and no later one.
+#[derive(Default)]
+struct Digests {
+    found: Vec<Found>,
+    /// The first token that was not read. `None`: the rest of the database was read.
+    end: Option<Token>,
+}
+
+impl Digests {
+    /// Shortens the range so that it ends at `limit`, if that is earlier.
+    fn truncate(&mut self, limit: Option<Token>) {
+        if let Some(limit) = limit.filter(|limit| self.end.is_none_or(|end| *limit < end)) {
+            self.end = Some(limit);
+            self.found.retain(|(token, ..)| *token < limit);
+        }
+    }
+}
+
+/// Reads one memtable page from `start`, and about `items` cold records in its range. `None` is a read error.
+///
+/// The tree is read after the memtable, so a record that moves between them is not missed.
 fn read_digests(
     locked: &mut Locked<'_>,
     wanted: &Wanted,
-    at: Place,
+    start: Place,
     items: usize,
     durable: Option<&DiskEngine>,
     actors: &[Actor],
-) -> Option<(Vec<Found>, Option<Token>)> {
-    let (id, database, from) = (wanted.partition, at.database, at.token);
-    let has = |token| wanted.has(Place { database, token });
+) -> Option<Digests> {
+    let database = start.database;
+    let is_wanted = |token| wanted.has(Place { database, token });
+    let mut read = Digests::default();
     // Keys that are gone, although the tree has them until the next flush.
     let mut gone: BTreeSet<Vec<u8>> = BTreeSet::new();
-    let (mut found, mut end, complete) = locked.with_partition(id, |partition| {
+    let needs_disk = locked.with_partition(wanted.partition, |partition| {
         let Some(space) = partition.space(database) else {
-            return (Vec::new(), None, partition.complete);
+            return !partition.complete;
         };
-        let (slots, end) = space.table.page_sorted(from);
-        let loading = slots.iter().any(|slot| slot.entry.is(entry::LOADING));
-        let mut found: Vec<Found> = Vec::new();
-        for slot in slots.iter().filter(|slot| !slot.entry.is(entry::LOADING)) {
-            if !has(slot.token) {
-                continue;
-            }
+        let (slots, end) = space.table.page_sorted(start.token);
+        read.end = end;
+        let loaded = slots.iter().filter(|slot| !slot.entry.is(entry::LOADING));
+        for slot in loaded.filter(|slot| is_wanted(slot.token)) {
             let key = slot.entry.key().to_vec();
             if slot.entry.is(entry::ABSENT) {
                 gone.insert(key);
             } else {
                 let digest = digest_in(&space.collections, slot.entry.record(), actors);
-                found.push((slot.token, key, digest));
+                read.found.push((slot.token, key, digest));
             }
         }
-        (found, end, partition.complete && !loading)
+        // A `complete` partition has no cold keys, but a key that is being loaded is still only in the tree.
+        !partition.complete || slots.iter().any(|slot| slot.entry.is(entry::LOADING))
     });
-    let Some(durable) = durable.filter(|_| !complete) else {
-        return Some((found, end));
+    let Some(durable) = durable.filter(|_| needs_disk) else {
+        return Some(read);
     };
     // Limit the disk read to the requested leaves.
     let leaves = wanted.stretch.leaves.as_ref();
-    if let Some(last) = leaves.and_then(|leaves| leaves.end(at))
-        && end.is_none_or(|end| last < end)
-    {
-        end = Some(last);
-        found.retain(|(token, ..)| *token < last);
-    }
-    let hot: BTreeSet<&[u8]> = found.iter().map(|(_, key, _)| key.as_slice()).collect();
+    read.truncate(leaves.and_then(|leaves| leaves.end(start)));
+    // The memtable takes precedence, so the tree's records of its keys are skipped.
+    let hot: BTreeSet<&[u8]> = read.found.iter().map(|(_, key, _)| &**key).collect();
     let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
-    let at = TokenRange {
-        partition: id,
+    let range = TokenRange {
+        partition: wanted.partition,
         database,
-        from,
-        to: end,
+        from: start.token,
+        to: read.end,
     };
-    let (cold, stopped) = read_stored(locked.keyspace(), durable, at, items, actors, known)?;
-    if let Some(stopped) = stopped {
-        end = Some(stopped);
-        found.retain(|(token, ..)| *token < stopped);
-    }
-    found.extend(cold.into_iter().filter(|(token, ..)| has(*token)));
-    Some((found, end))
+    let (cold, stopped) = read_stored(locked.keyspace(), durable, range, items, actors, known)?;
+    // If the disk read has stopped early, the next call reads the rest again.
+    read.truncate(stopped);
+    let cold = cold.into_iter().filter(|(token, ..)| is_wanted(*token));
+    read.found.extend(cold);
+    Some(read)
 }
 
 impl HeldPage {

@@ -2,6 +2,15 @@
 //!
 //! Writes keep the count exact without reading the disk. That fails after a loss of data, and if a FLUSHDB marker
 //! arrives when later writes may already be cold. `node/storage/recount.rs` drives the steps.
+//!
+//! A *space* is one database of one partition. The recount walks through it in the order of the keys' hashes
+//! (*tokens*). Writes adjust the count of the part that it has passed, and it finds the others when it gets there. Each
+//! step:
+//!
+//! 1. Under the lock, chooses the range of one memtable page.
+//! 2. Without the lock, lists the LSM tree's keys in that range.
+//! 3. Under the lock, counts them together with the memtable's. If the list may be stale, the next step repeats the
+//!    range.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +84,8 @@ pub(in crate::node) fn step(keyspace: &Keyspace, durable: &DiskEngine, id: Parti
         wanted: STEP_ENTRIES,
         left: STEP_ENTRIES,
     };
-    // Expired keys count until they are reaped.
+    // Expired keys count until they are reaped, so the scan runs at time 0. It skips no key, because `advance` compares
+    // them with the memtable.
     let scan = ColdScan::new(keyspace, at.database, WallMs(0), &query);
     let (mut cold, is_readable) = scan.run(durable, page_end, &BTreeSet::new());
     let mut partition = keyspace.lock(id);
@@ -134,6 +144,7 @@ fn advance(space: &mut Space, cold: &Stretch, is_readable: bool) {
         return;
     }
     let is_within = |token: &Token| cold.end.is_none_or(|end| *token < end);
+    // The page may have been split while the lock was released.
     let mut page = Some(recount.next);
     while let Some(from) = page.filter(is_within) {
         let hot = space.table.page(from).filter(|it| is_within(&it.token));

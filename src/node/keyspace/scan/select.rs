@@ -1,4 +1,9 @@
 //! Which keys a scan returns.
+//!
+//! `in_table` judges a memtable entry, and `in_tree` a record on disk. Both return the key's type if it is selected,
+//! and otherwise `None`, as do the `of_*` helpers. A large collection is judged on disk by its header (`Head`). Its
+//! `single` cells are those that are no elements, such as a concurrently written string. A JSON document is a string
+//! that begins with `MARKER`.
 
 use crate::json::MARKER;
 use crate::node::keyspace::Keyspace;
@@ -99,6 +104,7 @@ impl Select<'_> {
             .filter(|_| !matches!(self, Self::Conflicts(_)))
     }
 
+    /// Judges a live string by its value.
     fn of_value(self, value: &[u8]) -> Option<Kind> {
         match self {
             Self::Strings { are_documents } if are_documents != value.starts_with(MARKER) => None,
@@ -118,6 +124,7 @@ impl Select<'_> {
         let read = record.into_read();
         let deciding = if is_merged {
             let values = read.live_siblings(now).filter_map(|it| it.value.as_deref());
+            // This picks a sibling that is no document, if there is one.
             values.min_by_key(|value| value.starts_with(MARKER))
         } else {
             read.winner(&keyspace.actors.read())?.value.as_deref()
@@ -125,6 +132,7 @@ impl Select<'_> {
         self.of_value(deciding?)
     }
 
+    /// Whether the key's name allows it to be selected.
     fn admits(self, key: &[u8]) -> bool {
         match self {
             Self::Live | Self::Counted | Self::Strings { .. } => true,
@@ -132,6 +140,7 @@ impl Select<'_> {
         }
     }
 
+    /// Judges an encoded record. One that is `Simple` or has a `plain_dot` has no siblings, and so no conflict.
     fn of_record(self, keyspace: &Keyspace, key: &[u8], bytes: &[u8], now: WallMs) -> Option<Kind> {
         let Ok(peeked) = record::peek(bytes) else {
             return self.of_undecodable();

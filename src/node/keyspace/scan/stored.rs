@@ -2,6 +2,10 @@
 //!
 //! Partition sync and the Merkle trees use them. A collection's digest is computed while its cells stream past, without
 //! building the collection.
+//!
+//! The tree is ordered by the keys' hashes (*tokens*). A large collection is a header, followed by one *cell* for each
+//! element. The tree can still hold deleted data, which must not count: cells of an earlier lifetime (*generation*) of
+//! the key, and versions that the FLUSHDB *marker* covers.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,6 +29,7 @@ pub(in crate::node) struct TokenRange {
     pub(in crate::node) partition: PartitionId,
     pub(in crate::node) database: Database,
     pub(in crate::node) from: Token,
+    /// The exclusive end, which is above `from`. `None`: the end of the database.
     pub(in crate::node) to: Option<Token>,
 }
 
@@ -55,6 +60,7 @@ pub(in crate::node) fn read_stored(
         let Some(parsed) = parse_record_key(name) else {
             return ControlFlow::Continue(());
         };
+        // Only a cell has a name after that of its key.
         if !parsed.rest.is_empty() {
             reading.add_cell(parsed.rest, value);
             return ControlFlow::Continue(());
@@ -118,6 +124,7 @@ impl Reading<'_> {
         let Some((_, _, generation, digest)) = &mut self.open else {
             return;
         };
+        // `digest.cell` adds the cell. If it does not decode, the collection is closed and listed without a digest.
         if let Some(cell) = parse_cell_name(rest)
             && cell.generation == *generation
             && parse_record_value(cell.name, value)
@@ -133,6 +140,8 @@ impl Reading<'_> {
         let Some((token, key, _, stored)) = self.open.take() else {
             return;
         };
+        // `value` is `None` if no element is live. `left` has the dots of the header's own versions, such as a
+        // string's.
         let digest = match (stored.value(self.actors), stored.left()) {
             (Some(digest), _) => digest,
             (None, []) => return,

@@ -2,6 +2,9 @@
 //!
 //! The expiry index finds those that active expiry has not reached. An expired collection then waits for its seat's
 //! delete, which can take minutes in a network partition. So those are remembered as *hidden*.
+//!
+//! To *reap* a key is to drop its expired value, which takes it out of the count `Space::keys`. A *token* is a key's
+//! hash.
 
 use std::collections::BTreeSet;
 
@@ -60,6 +63,7 @@ impl Space {
     /// Whether a key counts although clients cannot see it.
     fn is_unreaped(&self, keyspace: &Keyspace, token: Token, key: &[u8], now: WallMs) -> bool {
         self.table.get(token, key).is_some_and(|found| {
+            // If the TTL covers only some elements, survivors may be on disk. Such a collection is taken to exist.
             let partial = self.standing_for(found).filter(|it| it.is_partial());
             found.is(entry::COUNTED)
                 && !partial.is_some_and(|it| it.is_ruled_in_part(&keyspace.actors.read()))

@@ -4,6 +4,10 @@
 //! arrived since. Its write `d` removes `a` and `b`, and leaves the siblings `c` and `d`. A plain SET would remove all
 //! three. The context joins the record's history, so the other replicas remove `a` and `b` too, even if those arrive
 //! later.
+//!
+//! `write_with_context` is the general path. Two others avoid decoding a large collection: `write_over_all` if the
+//! context covers all its elements, and `delete_seen` if it covers only some. The latter first finds the survivors with
+//! a scan in chunks (a *sieve*). The `observer` and `injected_bugs` act only in simulations.
 
 use bytes::Bytes;
 
@@ -33,6 +37,7 @@ impl Locked<'_> {
             return Ok((record, context));
         };
         let mut context = collection.context(&floor);
+        // The collection's history may have dropped old actors that the floor covers. The context must cover them too.
         if floor.len() <= CONTEXT_ACTORS_MAX {
             context.untrim(&floor);
         }
@@ -99,7 +104,8 @@ impl Locked<'_> {
         Ok((record, mint.dot))
     }
 
-    /// Stores a write that is never restamped: the client's next context will name its dot.
+    /// Stores a write that must keep its dot, because the client's next context will name it. An ordinary write is
+    /// repeated with a later timestamp if a replica reports that a sibling shadows it.
     fn put_exact(&mut self, place: Place, key: &[u8], record: &Record, hlc: Hlc) {
         self.stage.set_exact(true);
         self.put_record(place, key, record, hlc);
@@ -155,6 +161,7 @@ impl Locked<'_> {
         if scans.request_scan(database, key, ours, &arrival, now) == Readiness::Pending {
             return None;
         }
+        // The scan has finished. The delete gets a dot, and is then merged as if it had come from another replica.
         let clock = ours.clock().clone();
         let mint = self.mint_for(place, key, &clock);
         observer::has_seen(self, key, context);
@@ -171,6 +178,7 @@ impl Locked<'_> {
         let mut ours = space.collections.lend(number)?;
         let end = |gone| space.drop_generation(key, gone);
         ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);
+        // This log entry tells a replay to merge the next record with the stored key, instead of replacing it.
         self.stage.add_opaque(EntryKind::BESIDE, &[]);
         self.stage.set_exact(true);
         let write = CollectionWrite::new(self, place, key, mint.dot.hlc, Author::ThisNode);

@@ -5,6 +5,10 @@
 //!
 //! A counter is a base value plus one *run* for each actor, which sums that actor's increments (`record/counter.rs`).
 //! So concurrent increments add up.
+//!
+//! For example, `SET k 10` and two INCRs give the base value 10 and a run of +2. The fast path stores that as a
+//! `Simple` record with the digits `12`. Its `Counted` describes the run, which is `from` 10, and `Below` is the base
+//! value's version.
 
 use bytes::Bytes;
 
@@ -21,7 +25,7 @@ use crate::version::{Dot, Floor};
 
 /// Whether a key qualifies for the fast path.
 enum Found<'r> {
-    /// The key has no record.
+    /// The key has no record, and its policy has no TTL, which would need a base value.
     Nothing,
     /// A string that only this node has written, and has never dropped.
     Ours(Simple<'r>),
@@ -30,13 +34,15 @@ enum Found<'r> {
 }
 
 impl<'r> Found<'r> {
+    /// Classifies a key. A `Simple` record claims all earlier writes of the key by its actor, and `may_extend` says
+    /// whether that is safe.
     #[inline]
     fn at(locked: &'r Locked<'_>, place: Place, key: &[u8]) -> Result<Self, Refusal> {
         let found = locked.entry_at(place, key);
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            let begins = locked.may_extend(place, key, Author::Others);
-            let is_plain = begins && locked.policy_expiry(key).is_none();
-            return Ok(if is_plain { Self::Nothing } else { Self::Other });
+            let is_fast = locked.may_extend(place, key, Author::Others)
+                && locked.policy_expiry(key).is_none();
+            return Ok(if is_fast { Self::Nothing } else { Self::Other });
         };
         Ok(match record::peek(found.record())? {
             Peek::Simple(simple)
@@ -52,6 +58,21 @@ impl<'r> Found<'r> {
     }
 }
 
+/// The run that an increment of this string continues. If it has none yet, its value becomes the base of a new run.
+#[inline]
+fn run_of(simple: &Simple<'_>) -> Counted {
+    simple.counted.unwrap_or_else(|| Counted {
+        // The caller replaces this with the time of its increment.
+        last: Hlc(0),
+        began: simple.dot.hlc.next(),
+        from: parse_integer(simple.value.unwrap_or_default()).unwrap_or(0),
+        below: Some(Below {
+            hlc: simple.dot.hlc,
+            stamp: simple.stamp,
+        }),
+    })
+}
+
 impl Locked<'_> {
     /// Increments the number in a string, and keeps its TTL. `sum` computes the new number from the current value,
     /// which is 0 for a missing key. If it fails, the key is unchanged.
@@ -64,27 +85,19 @@ impl Locked<'_> {
             self.note_increment(key);
         }
         let place = self.place(key);
-        let (actor, total, expiry, counted) = match Found::at(self, place, key)? {
+        let ours = match Found::at(self, place, key)? {
             Found::Other => return self.increment_general(key, None, sum),
-            Found::Nothing => (self.keyspace.actor(), sum(b"0")?, None, None),
-            Found::Ours(simple) => {
-                let value = simple.value.unwrap_or_default();
-                let total = sum(value)?;
-                let counted = simple.counted.unwrap_or_else(|| Counted {
-                    last: Hlc(0),
-                    began: simple.dot.hlc.next(),
-                    from: parse_integer(value).unwrap_or(0),
-                    below: Some(Below {
-                        hlc: simple.dot.hlc,
-                        stamp: simple.stamp,
-                    }),
-                });
-                // Use the record's actor, because the node's actor may be replaced at any time.
-                (simple.dot.actor, total, simple.expiry, Some(counted))
-            }
+            Found::Nothing => None,
+            Found::Ours(simple) => Some(simple),
         };
+        // Use the record's actor, because the node's actor may be replaced at any time.
+        let actor = ours.map_or_else(|| self.keyspace.actor(), |it| it.dot.actor);
+        let total = sum(ours.and_then(|it| it.value).unwrap_or(b"0"))?;
+        let expiry = ours.and_then(|it| it.expiry);
+        let run = ours.as_ref().map(run_of);
         let hlc = self.tick();
-        let mut counted = counted.unwrap_or_else(|| Counted {
+        // A missing key starts a run from 0, without a base value.
+        let mut counted = run.unwrap_or_else(|| Counted {
             last: hlc,
             // Peers may remember having seen a deleted counter of this key. The start time distinguishes the new one.
             began: if self.is_alone() { Hlc(0) } else { hlc },
@@ -132,7 +145,7 @@ impl Locked<'_> {
         Ok(true)
     }
 
-    /// Tells a transaction's draft what a counter holds before an increment.
+    /// Tells a transaction's write set (*draft*) what a counter holds before an increment.
     #[cold]
     pub(super) fn note_increment(&mut self, key: &[u8]) {
         let before = match self.peek(key) {
@@ -149,7 +162,8 @@ impl Locked<'_> {
             .mark_incremented(database, key, Kind::String, b"", before.as_ref());
     }
 
-    /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's tag in it.
+    /// The general path of [`Self::increment`]. It decodes the record, and can store a transaction's tag in it. The tag
+    /// makes the increment count once, even if two seats apply it.
     #[cold]
     pub(in crate::node) fn increment_general<E: From<Refusal>>(
         &mut self,
@@ -158,46 +172,49 @@ impl Locked<'_> {
         sum: impl FnOnce(&[u8]) -> Result<i64, E>,
     ) -> Result<i64, E> {
         let place = self.place(key);
+        // 1. Compute the total from what readers see. Nothing is written if that fails.
         let shown = self
             .get(key)?
             .map(|shown| (shown.value.to_vec(), shown.expiry));
         let before = shown.as_ref().map_or(&b"0"[..], |(value, _)| value);
         let total = sum(before)?;
+        // 2. If a merge function has produced that value from siblings, store its result.
         if shown.is_some() {
             self.resolve_counter(key, before)?;
         }
+        // 3. Read the record, and give it a new base value if it needs one. Of a dead collection, the header is enough.
         let header = self.collection_header(place, key);
         let mut record = header.map_or_else(|| self.record(key), Ok)?;
         let expiry = match &shown {
             Some((_, expiry)) => *expiry,
             None => self.policy_expiry(key),
         };
+        // No write can be concurrent with those below this floor. Only a single node has one.
         let settled = self.settled(place.partition);
         let settled = settled.as_deref().unwrap_or(Floor::NONE);
-        let seen = dots(&record);
+        let old_dots = dots(&record);
         let is_others = |dot: &Dot| dot.actor != self.keyspace.actor();
         // The increment will fold the other actors' versions into its own if none of them can still change.
-        let folds = record.dots().any(|dot| is_others(&dot))
-            && record
-                .dots()
-                .filter(is_others)
-                .all(|dot| settled.covers(dot));
+        let mut others = old_dots.iter().copied().filter(is_others).peekable();
+        let folds = others.peek().is_some() && others.all(|dot| settled.covers(dot));
         let siblings = record.sibling_count();
-        let mut begins = shown.is_none();
         let keyspace = self.keyspace;
         let is_merged = keyspace.merge_function(key, &record, self.now).is_some();
         if is_merged && let Some(draft) = &mut self.stage.command.draft {
             // Send the seat the total. For an increment it would run the merge function, which may fail there.
             draft.mark_replaced(self.database, key);
         }
-        // A TTL needs a base value to attach to. A value also replaces siblings whose winner is not what readers see.
-        // Dead siblings get none: it would outrank a concurrent SET, but only until they are collected.
-        if (begins || folds) && expiry.is_some() || siblings > 1 && is_merged {
+        // A TTL needs a base value to attach to. A missing key has none, and folding replaces the old one.
+        let ttl_needs_base = expiry.is_some() && (shown.is_none() || folds);
+        // Readers see the merge function's result, so it replaces the siblings. A key with other dead siblings gets no
+        // base value for them: it would outrank a concurrent SET, but only until they are collected.
+        let needs_base = ttl_needs_base || siblings > 1 && is_merged;
+        if needs_base {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
             record.overwrite(mint, Kind::String, Bytes::new(), value);
-            begins = false;
         }
+        // 4. Combine the runs of actors that write no more, and add the increment to this actor's run.
         if let Some(retired) = self.retired(place.partition) {
             record.fold_runs(&retired);
         }
@@ -207,13 +224,15 @@ impl Locked<'_> {
             new: tag,
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
         };
-        record.increment_with(mint, total, begins, settled, tags, &actors);
+        let starts_from_zero = shown.is_none() && !needs_base;
+        record.increment_with(mint, total, starts_from_zero, settled, tags, &actors);
         if siblings > 1 {
             record.drop_shadowed(mint.dot, &actors);
         }
         drop(actors);
+        // 5. Drop the history that the floor implies, and store the record.
         self.note_siblings(key, siblings, record.sibling_count());
-        Trimmer::at(self, place).trim(&mut record, &seen);
+        Trimmer::at(self, place).trim(&mut record, &old_dots);
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(total)
     }

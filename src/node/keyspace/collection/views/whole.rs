@@ -1,4 +1,7 @@
 //! Copies a whole collection to another key, for RENAME and COPY.
+//!
+//! `whole` reads the names, values and expiry times without their dots. `put_all` writes them as new elements, so the
+//! copy shares no causal history with its source.
 
 use super::HashView;
 use crate::node::keyspace::locked::{Locked, Refusal};
@@ -10,6 +13,7 @@ use crate::types::WallMs;
 #[derive(Clone, Debug)]
 pub struct Whole {
     kind: Kind,
+    /// Each element's name and value. A `Brief` is a byte string that is stored inline if it is short.
     elements: Vec<(Brief, Value)>,
     /// One for each element of a hash that has field TTLs. Otherwise empty.
     deadlines: Vec<Option<WallMs>>,
@@ -44,6 +48,7 @@ impl Locked<'_> {
             });
             fields.collect()
         } else if collection.keeps_order(kind) {
+            // A small hash lists its fields in the order of their creation, which the copy must keep.
             let owned = |(field, value): (&[u8], &[u8])| (field.into(), Value::Bytes(value.into()));
             collection.fields().map(owned).collect()
         } else {

@@ -1,4 +1,14 @@
 //! Opens a collection for writing, or creates a new generation of it.
+//!
+//! A *generation* is one lifetime of a collection, from its creation to its deletion. The collection is *lent* to the
+//! `Change`: it leaves the memtable, and every path must store or restore it.
+//!
+//! | The key has | `change` |
+//! |---|---|
+//! | A live collection of this type | Opens it |
+//! | A live value of another type | Fails with WRONGTYPE |
+//! | An expired collection | Deletes it. Opens the elements that its TTL did not cover, or starts a generation |
+//! | No value | Starts a generation, which continues the key's causal history |
 
 use smallvec::SmallVec;
 
@@ -15,14 +25,17 @@ use crate::store::table::{Entry, entry};
 use crate::types::Hlc;
 use crate::version::History;
 
-/// The result of looking up a key for writing. See [`Change`] for the other fields.
+/// The result of looking up a key for writing.
 struct Taken {
     place: Place,
     /// Its collection, if it is live.
     live: Option<Lent>,
     /// The key has an expired collection.
     expired: bool,
+    /// The memtable entry already has the flags and the access time that this write would set.
     is_noted: bool,
+    /// The first dot may claim all times since this actor's previous dot, because the node knows all its writes of the
+    /// key.
     extend: bool,
 }
 
@@ -50,25 +63,28 @@ impl<'a> Locked<'a> {
         let (used, logged) = (self.used, self.stage.logged);
         let place = self.place(key);
         observer::changing(self, place, key);
-        let is_behind = ReservedDots::of(self, place).are_ahead_of(key);
-        let database = self.database;
+        // A prepared transaction may have dots that are not merged yet. This write must not claim to have seen them.
+        let has_reserved_dots = ReservedDots::of(self, place).are_ahead_of(key);
         let now = self.now;
         let keyspace = self.keyspace;
-        let space = self.partition_mut(place.partition).space_mut(database);
+        let space = self.space_mut(place.partition);
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let found = found.filter(|found| !found.is(entry::ABSENT | entry::LOADING));
         let author = Author::of(found);
         let is_noted = found.is_some_and(|found| is_noted(found, used, logged));
         let record = found.map(Entry::record);
+        // A damaged record fails the write, instead of passing for a missing collection.
         record.map(record::peek).transpose()?;
         let mut live = record.and_then(|at| space.collections.lend_of(at, keyspace.element_key()));
+        // A packed (small) collection was just decoded from its record. It must know its old digest in the Merkle tree.
         if let Some((None, packed)) = &mut live {
             space.hashes.met(place.token, packed);
         }
-        let is_there = live.is_some();
+        let has_collection = live.is_some();
         let actors = || keyspace.actors.read().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
+        // Give it back if it has expired or shows another type.
         if let Some(other) =
             live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
         {
@@ -79,10 +95,10 @@ impl<'a> Locked<'a> {
         }
         Ok(Taken {
             place,
-            expired: is_there && live.is_none(),
+            expired: has_collection && live.is_none(),
             is_noted: is_noted && live.is_some(),
             live,
-            extend: !is_behind && self.has_kept_own_writes(place.partition, author),
+            extend: !has_reserved_dots && self.has_kept_own_writes(place.partition, author),
         })
     }
 
@@ -142,6 +158,7 @@ impl<'c, 'a> Change<'c, 'a> {
         let keyspace = self.locked.keyspace;
         if expired {
             self.locked.delete_expired_at(self.place, self.key);
+            // The delete was this actor's previous write of the key, so no unknown one lies in between.
             self.extend = true;
             if self.open_survivors()? {
                 return Ok(());
@@ -152,11 +169,13 @@ impl<'c, 'a> Change<'c, 'a> {
         if shown.is_some() {
             return Err(Refusal::WrongType);
         }
+        // A prepared transaction may still need the old string, as the base of a patch.
         self.locked.keep_base(self.place, self.key, |_| false);
         let generation = self.locked.stage.sampler.bits();
         let actors = keyspace.actors.read();
         let key = *keyspace.element_key();
         let mut collection = Collection::from_record(before, generation, key, &actors);
+        // The new generation supersedes the old tombstone and TTL. The delta lists them, so replicas remove them too.
         let (history, single) = (&mut self.history, &mut self.single);
         collection.take_single(|kind, dot| {
             history.insert_dot(dot);

@@ -6,6 +6,9 @@
 //!
 //! A *leftover* is the deadline of a deleted collection whose key was created again. The key shows no TTL then, and a
 //! write *leaves* that deadline instead. `record/collection/expiry/deadline.rs` has the rules.
+//!
+//! Each change of the deadline does two things for the write's delta: it adds the replaced dots to `history`, and lists
+//! the cell in `single`.
 
 use bytes::Bytes;
 
@@ -64,13 +67,16 @@ impl Change<'_, '_> {
             && !collection.has_deadline()
             && let Some(at) = self.locked.policy_expiry(self.key)
         {
+            // This write has created the collection, and has named no TTL.
             self.set_deadline(Some(at));
         } else if collection.has_deadline() && !self.single.contains(&Kind::Deadline) {
+            // The collection has a deadline that this write has not set.
             self.renew_deadline();
         }
     }
 
-    /// Makes the deadline cover this write exactly if the key has shown a TTL, and survive whatever the write survives.
+    /// Joins the existing deadline, so that this write's elements expire with it. Leaves it instead if it is a
+    /// leftover.
     fn renew_deadline(&mut self) {
         let keyspace = self.locked.keyspace;
         let collection = self.collection();
@@ -92,6 +98,7 @@ impl Change<'_, '_> {
         let may_outlive = !keyspace.floors.is_alone();
         inject!(Wrong::SurvivorsLoseTtl, may_outlive = false);
         let leaves = self.has_leftover;
+        // An actor leaves once. On a single node, it joins only if the deadline does not cover its new writes yet.
         let is_needed = if leaves {
             !collection.has_left_deadline(me)
         } else {
@@ -104,11 +111,11 @@ impl Change<'_, '_> {
         let from = self.first.unwrap_or(mint.dot.hlc);
         let actors = keyspace.actors.read();
         let (collection, history) = self.parts();
-        let known = |dot| history.insert_dot(dot);
+        let add_to_history = |dot| history.insert_dot(dot);
         if leaves {
-            collection.leave_deadline(from, mint, &actors, known);
+            collection.leave_deadline(from, mint, &actors, add_to_history);
         } else {
-            collection.join_deadline(from, mint, &actors, known);
+            collection.join_deadline(from, mint, &actors, add_to_history);
         }
         self.single.push(Kind::Deadline);
     }

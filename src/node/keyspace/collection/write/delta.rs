@@ -2,6 +2,10 @@
 //!
 //! A delta has the new versions of the changed cells, and a history that covers the versions that they replace. The
 //! fast path, `encode_written`, needs no lookups. Debug builds compare each of its results with `encode_by_lookup`.
+//!
+//! `Change` has collected the input: `changed` names the changed elements, `written` caches their new versions, and
+//! `single` lists the changed cells that are no elements, such as the TTL. A bulk write (`is_filled`) lists no
+//! elements, because all are new. A delta's cells must be sorted and distinct.
 
 use smallvec::SmallVec;
 
@@ -36,6 +40,7 @@ impl Change<'_, '_> {
         let names = self.changed.iter().map(|name| &**name);
         let mut cells: SmallVec<[_; WRITTEN_MAX]> = names.zip(&self.written).collect();
         if !cells.is_sorted_by(|one, next| one.0 < next.0) {
+            // If the names are not strictly ascending after the sort, an element was put twice.
             cells.sort_unstable_by_key(|(name, _)| *name);
             if !cells.is_sorted_by(|one, next| one.0 < next.0) {
                 return false;

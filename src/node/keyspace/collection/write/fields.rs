@@ -1,4 +1,8 @@
 //! Writes to hash fields that have a TTL, or get one.
+//!
+//! A field's expiry time (*deadline*) is part of its version, so changing it takes a new dot. An expired field is only
+//! hidden until a write or active expiry removes it. In a transaction, commands run on a copy, and the *draft* records
+//! their changes.
 
 use super::Change;
 use crate::node::keyspace::events::FIELD_EXPIRED;
@@ -34,7 +38,8 @@ impl Change<'_, '_> {
         }
     }
 
-    /// Tells a transaction's draft that a field has left its place in the order.
+    /// Tells a transaction's draft that a field has lost its place in the hash's insertion order, by a removal or a
+    /// TTL.
     #[inline]
     pub(super) fn displace(&mut self, field: &[u8]) {
         if let Some(draft) = &mut self.locked.stage.command.draft {

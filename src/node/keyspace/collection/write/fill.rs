@@ -11,7 +11,8 @@ impl Change<'_, '_> {
         &mut self,
         elements: impl ExactSizeIterator<Item = (&'n [u8], Value)>,
     ) {
-        // It needs many elements, and a collection that this write has created and not changed yet.
+        // It needs many elements, and a collection that this write has created and not changed yet. A fill cannot give
+        // its elements an earlier timestamp (`backdated`).
         let fills = elements.len() >= FILL_MIN
             && self.begun
             && !self.touched
@@ -25,7 +26,7 @@ impl Change<'_, '_> {
         }
         let kind = self.kind;
         let mut fill = Fill::new(self.kind, elements.len());
-        // A dry run keeps only the delta.
+        // A transaction's dry run keeps only the delta, so it needs no index by score.
         if self.locked.stage.command.captured.is_some() {
             fill.omit_scores();
         }
