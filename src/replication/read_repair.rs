@@ -6,6 +6,15 @@
 //! A replica that differs answers with its record and its *floor*, the times up to which it has seen every write. A
 //! local version that is below the floor and missing from the record was deleted, so the merge drops it. For a large
 //! collection, the replica sends only its causal history (`collections.rs`).
+//!
+//! `handle_read_answers` stores a `Compared` for each answer, on which `quorum/read.rs` acts:
+//!
+//! | Result | The replica | The read |
+//! |---|---|---|
+//! | `Equal` | Has the same copy | Stands |
+//! | `Behind` | Has no record, or one that cannot be merged | Stands |
+//! | `Known` | Has another copy that adds nothing here, or sent a history | Runs again if it still can |
+//! | `Grown` | Had something that this node lacked, or reports a lock | Runs again |
 
 pub(crate) mod collections;
 
@@ -33,10 +42,12 @@ use collections::PeerHistory;
 /// A replica's answer, deferred until its key is loaded from disk.
 #[derive(Debug)]
 pub struct DeferredAnswer {
+    /// The request's number on its link.
     number: u64,
     answer: ReplicaAnswer,
     database: Database,
     key: Box<[u8]>,
+    /// The replica's record, as a log entry.
     entry: Box<[u8]>,
     /// Maps the replica's actor indexes to this node's.
     actors: Box<[ActorIndex]>,
@@ -83,6 +94,9 @@ impl DataPlane {
     }
 
     /// Handles a frame of answers to digest reads: merges the records that differ, and stores each result on the link.
+    ///
+    /// The body has one entry for each request. The frame's extensions add to those: promises by position, and floors,
+    /// digests and flags by request number. `replica/answers.rs` builds the frame.
     pub(super) fn handle_read_answers(
         &mut self,
         from: NodeIndex,
@@ -90,12 +104,13 @@ impl DataPlane {
         write_batch: &mut WriteBatch,
     ) -> Result<(), Malformed> {
         let field = |tag| frame.extensions.get(tag);
+        // Flushes come first, because they may remove the copies with which the answers are compared.
         if let Some(markers) = field(MARKERS) {
             self.learn_flushes(markers, write_batch)?;
         }
         let promises = field(PROMISES).map_or(Ok(Vec::new()), take_promises)?;
         let mut promises = promises.into_iter();
-        let unheard = field(UNHEARD).map_or(Ok(Vec::new()), take_number_list)?;
+        let uncounted = field(UNHEARD).map_or(Ok(Vec::new()), take_number_list)?;
         let locked = field(LOCKED).map_or(Ok(Vec::new()), take_number_list)?;
         let mut floors = match frame.extensions.get(FLOORS) {
             Some(field) => take_floors(field, &self.link(from).actors)?,
@@ -111,7 +126,7 @@ impl DataPlane {
         };
         let mut reader = Reader::new(frame.body);
         let mut digests = field(DIGESTS).unwrap_or_default();
-        let mut answered = 0;
+        let mut last_answered = 0;
         while !reader.is_empty() {
             let promised = promises.next();
             let (number, reply) = codec::take_digest_reply(&mut reader)?;
@@ -120,7 +135,7 @@ impl DataPlane {
                 ahead: None,
                 promised,
                 digest: witness::take_digest(&mut digests, number)?,
-                counts: !unheard.contains(&number),
+                counts: !uncounted.contains(&number),
             };
             match reply {
                 // A transaction or a long script holds the key. The read runs again, at the seat.
@@ -161,12 +176,12 @@ impl DataPlane {
                     answer.ahead = Some(Box::new(ahead));
                 }
             }
-            answered = number;
+            last_answered = number;
             self.link(from).store_read_answer(number, answer);
         }
         let now_us = self.node.mono_us();
         let link = self.link(from);
-        if let Some(sent_us) = link.reads.stop_timing(answered) {
+        if let Some(sent_us) = link.reads.stop_timing(last_answered) {
             let took_us = now_us.saturating_sub(sent_us);
             link.latency.record(took_us);
             link.timer.latencies.reads.record(took_us * 1_000, 1);
@@ -221,6 +236,7 @@ impl DataPlane {
         };
         let node = &self.node;
         let now = node.clock.wall();
+        // A large value is copied before the lock is taken.
         write_batch.ahead.copy_record(record);
         let mut locked = Locked::new(&node.keyspace, named.database, now, write_batch);
         if locked.lock_unless_stuck(place.partition).is_err() {

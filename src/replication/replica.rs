@@ -6,6 +6,15 @@
 //! An *operation* is one entry of the peer's commit log, numbered per link. The driver (`server/peers/requests.rs`)
 //! passes each frame to [`Served::received`], commits the worker's write batch, and calls [`Served::committed`]. One
 //! acknowledgement covers all operations up to a number, and lists those that must not count towards W.
+//!
+//! Those are the *refused* operations, which this node has not stored, and the *shadowed* ones, which a sibling with a
+//! later timestamp hides. An acknowledgement also has a *notice* for each partition that the peer has written without
+//! being its seat (`seat_check.rs`). Operation numbers advance in this order: `taken`, `merged()`, `acknowledged`.
+//!
+//! - An *atomic batch*, or *unit*, is the operations of one command in one partition. They are merged together.
+//! - A *stamp* is the epoch, the claim to the seat, under which the peer has written. It is no timestamp.
+//! - The flag `PASSED_ON` marks existing data: a repair, a delivered hint or a missed key. No client waits for it.
+//! - A layout is *retired* once other nodes rely on a later one.
 
 mod answers;
 mod atomic_batch;
@@ -47,13 +56,28 @@ use seat_check::Observed;
 pub struct Served {
     /// Bytes for the driver to write.
     pub out: Vec<u8>,
+    /// The node at the other end. If this is `None`, the peer is treated as holding no seat.
+    peer: Option<NodeId>,
+
+    // What the two nodes have sent each other on this connection, and do not send again.
     /// Maps the peer's actor indexes to this node's.
     actors: Vec<ActorIndex>,
     /// How many of this node's actors have been sent to the peer.
     announced: usize,
+    /// The long floors that the peer has been sent. Later answers carry only their changes.
     floors: super::codec::watermarks::SentFloors,
     /// The flush markers that the peer has been sent.
     markers: Arc<Vec<crate::version::Floor>>,
+
+    // What is arriving.
+    /// The stamps of the current frame, by partition. The peer omits an epoch that this node has accepted.
+    frame_epochs: Epochs,
+    /// The current frame was routed by a retired layout.
+    has_retired_layout: bool,
+    /// The replies of the forwarded writes in the current group, which are kept in case the peer fails.
+    receipts: receipts::Collector,
+
+    // The next acknowledgement.
     /// The number of the last operation received, committed or not.
     taken: u64,
     /// The number of the last operation acknowledged. It never passes one that still waits for its key.
@@ -62,28 +86,24 @@ pub struct Served {
     refused: Vec<u64>,
     /// Merged since the last acknowledgement, but shadowed by a sibling (F6 in `docs/internals/counterexamples.md`).
     shadowed: Vec<u64>,
-    /// The node at the other end. If this is `None`, the peer is treated as holding no seat.
-    peer: Option<NodeId>,
     /// Merged writes whose seat epochs are not checked yet.
     observed: Observed,
-    /// The epochs of the current frame.
-    stamps: Epochs,
     /// The peer waits for this node's fsync.
     wants_disk: bool,
     /// The peer has asked for an fsync on this connection, as every strong write does.
     has_wanted_disk: bool,
     /// An operation has changed nothing, so its log entry may still be in another worker's write batch.
     pub(crate) has_duplicate: bool,
-    /// The current frame was routed by a retired layout.
-    has_retired_layout: bool,
+
+    // What waits for keys from the disk.
     /// Operations that wait for keys to load. Later operations are not acknowledged before them.
     cold: VecDeque<Cold>,
+    /// Their keys and partitions, which decide whether a later operation must queue behind them.
     occupied: Occupied,
     /// How far the waiting operations have been searched for cold keys.
     searches: Searches,
     /// Reads that wait for keys to load.
     deferred_reads: Vec<DeferredRead>,
-    receipts: receipts::Collector,
 }
 
 impl Served {
@@ -114,7 +134,7 @@ impl Served {
             FrameKind::RECEIPTS => self.receipts.begin(frame)?,
             FrameKind::APPLY => {
                 let stamps = frame.extensions.get(epochs::STAMPS);
-                self.stamps = stamps.map_or(Ok(Epochs::new()), epochs::take_epochs)?;
+                self.frame_epochs = stamps.map_or(Ok(Epochs::new()), epochs::take_epochs)?;
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.has_wanted_disk |= self.wants_disk;
                 self.apply(&node, frame.body, write_batch, now)?;
@@ -158,6 +178,7 @@ impl Served {
         let (mut number, mut prefetched) = (first, first);
         let mut left = Entries::new(entries);
         loop {
+            // Warm the CPU cache for the next `TOGETHER` keys.
             if end - first > 1 && number >= prefetched {
                 prefetch(node, left.clone());
                 prefetched = number + TOGETHER as u64;
@@ -181,6 +202,7 @@ impl Served {
     }
 
     /// Handles one operation or atomic batch: merges it, stores it as a hint, or queues it until its key is loaded.
+    /// `entry` is its first operation. `bytes` and `numbers` cover all of them.
     fn handle_entry(
         &mut self,
         node: &Node,
@@ -199,7 +221,8 @@ impl Served {
             if named.partition.0 >= node.keyspace.partition_count() {
                 return Err(Malformed);
             }
-            let stamp = self.stamps.iter().find(|(at, _)| *at == named.partition);
+            let mut stamps = self.frame_epochs.iter();
+            let stamp = stamps.find(|(at, _)| *at == named.partition);
             let first = Operation {
                 number: *numbers.start(),
                 flags: entry.flags,
@@ -207,17 +230,18 @@ impl Served {
                 named,
                 payload,
             };
-            let is_unit = numbers.start() != numbers.end();
+            let is_atomic_batch = numbers.start() != numbers.end();
+            // The receipts keep the keys of their writes, so that this node can spread those if the peer fails.
             if self.receipts.is_open() && entry.flags & PASSED_ON == 0 {
                 let group = &mut self.receipts.group;
                 group.add_key(named.database, named.key);
-                if is_unit {
+                if is_atomic_batch {
                     for one in Operation::all(bytes, 0, None).skip(1) {
                         group.add_key(one.named.database, one.named.key);
                     }
                 }
             }
-            self.merge_or_queue(node, first, is_unit, bytes, write_batch, now);
+            self.merge_or_queue(node, first, is_atomic_batch, bytes, write_batch, now);
             return Ok(());
         }
         match entry.body {
@@ -263,38 +287,44 @@ impl Served {
     }
 
     /// Acknowledges the committed operations up to `number`, once. Adds notices for partitions whose seat the peer does
-    /// not hold.
+    /// not hold. The operations up to `synced` are fsynced too.
     pub fn committed(&mut self, plane: &DataPlane, number: u64, synced: u64) {
         if number <= self.acknowledged {
             return;
         }
         self.acknowledged = number;
-        // Checked before the notices, so that a node that votes has made them from its renewed promises.
-        let node = &plane.node;
-        let flags = self.has_wanted_disk.then(|| {
-            let abstains = !node.rebuild_state().may_vote() || node.routing().seats.is_empty();
-            [
-                abstains.then_some(epochs::ABSTAINS),
-                (!node.is_logged()).then_some(epochs::DISKLESS),
-            ]
-        });
+        // The flags are read before the notices. A rebuilt node renews its promises before it votes again, so an
+        // acknowledgement that does not abstain has notices from the renewed promises.
+        let flags = self.has_wanted_disk.then(|| majority_flags(&plane.node));
+        let peer = self.peer.unwrap_or(NodeId(0));
         let ack = Acknowledged {
             committed: number,
             synced,
             refused: std::mem::take(&mut self.refused),
             shadowed: std::mem::take(&mut self.shadowed),
-            notices: self
-                .observed
-                .notices(&plane.node, self.peer.unwrap_or(NodeId(0))),
+            notices: self.observed.notices(&plane.node, peer),
         };
         self.acknowledge_receipts(plane, &ack);
         let flags = flags.into_iter().flatten().flatten();
-        // Either may mean that the writer was paused, and would now restamp or commit a request that is long over.
-        let is_superseded = !ack.notices.is_empty() || !ack.shadowed.is_empty();
-        let uptime = (is_superseded && ClientLease(&plane.node).is_on())
-            .then(|| plane.node.mono_us().to_le_bytes());
+        let uptime = uptime_for_lease(&plane.node, &ack);
         put_flagged_ack(&plane.header(), &mut self.out, &ack, flags, uptime.as_ref());
     }
+}
+
+/// The flags that tell the writer of a strong key that this node does not count towards a majority, or cannot fsync.
+fn majority_flags(node: &Node) -> [Option<u64>; 2] {
+    let abstains = !node.rebuild_state().may_vote() || node.routing().seats.is_empty();
+    [
+        abstains.then_some(epochs::ABSTAINS),
+        (!node.is_logged()).then_some(epochs::DISKLESS),
+    ]
+}
+
+/// This node's clock, if the writer should check its client lease against it (`lease.rs`). A notice or a shadowed write
+/// may mean that the writer was paused, and would now restamp or commit a request that is long over.
+fn uptime_for_lease(node: &Node, ack: &Acknowledged) -> Option<[u8; 8]> {
+    let is_superseded = !ack.notices.is_empty() || !ack.shadowed.is_empty();
+    (is_superseded && ClientLease(node).is_on()).then(|| node.mono_us().to_le_bytes())
 }
 
 /// Acknowledges, after [`Served::committed`], that the operations up to `number` are fsynced.

@@ -58,12 +58,16 @@ const NOT_SEAT: &str = "TRYAGAIN not the seat";
 
 /// The router for one pipeline batch of one connection.
 pub struct Router<'a> {
+    /// The worker's peer links and routing table.
     plane: &'a mut DataPlane,
+    /// What the replies of this batch wait for.
     pending: &'a mut PendingReplies,
+    /// This field and the next three differ in how long they last (`state.rs`).
     batch: Batch,
     hop: Hop,
     attempt: Attempt,
     command: CommandState,
+    /// Why the router has left a command to its caller, if it has.
     declined: Option<Declined>,
 }
 
@@ -182,7 +186,8 @@ impl<'a> Router<'a> {
         Routed::Refused(CommandError::text(NOT_SEAT))
     }
 
-    /// Assigns the span of the command that has just run to its pending items.
+    /// Assigns the span of the command that has just run to its pending items. A *span* says where its request and its
+    /// reply are in the connection's buffers.
     #[inline]
     pub fn place(&mut self, span: Span) {
         let unplaced = std::mem::take(&mut self.command.unplaced);
@@ -217,7 +222,8 @@ impl<'a> Router<'a> {
             .push_with_session(waits, Span::default(), asked);
     }
 
-    /// Whether a request may begin before the earlier ones of its pipeline have ended.
+    /// Whether a request may begin before the earlier ones of its pipeline have ended. The *fence* has the rules
+    /// (`pipeline/fence.rs`), and notes each request that it admits.
     #[inline]
     fn try_pass_fence(&mut self, session: &Session, request: &Request<'_>) -> bool {
         // A retry, a forwarded request or a subrequest has passed the fence already, on the client's connection.
@@ -326,6 +332,8 @@ impl Elsewhere for Router<'_> {
         read: &mut dyn Iterator<Item = &[u8]>,
         wrote: bool,
     ) {
+        // A strong read waits for votes. A plain read joins the pipeline's batch if it can. Any other command waits for
+        // a quorum of its own.
         if self.command.places.consistency == Consistency::Majority {
             return self.confirm_strong_read(keys, read);
         }

@@ -2,6 +2,10 @@
 //!
 //! They travel as forwarded commands with the `INNER` flag, so a client cannot send them. `catalog` declares them all,
 //! `worker::rpc` sends them, and `server::forwarded::rpc` dispatches them. This file serves those that need no I/O.
+//!
+//! A request is a list of *words*, the RPC's name and its arguments, and a reply is one RESP value. `catalog.rs` says
+//! what each RPC does. The end of this file has the encodings that several share: sets of partitions, and the *markers*
+//! that say which versions a FLUSHDB or FLUSHALL removes.
 
 mod blocked;
 mod call;
@@ -114,10 +118,8 @@ fn serve(
             Err(error) => out.error(error),
         },
         Request::Floors(it) => {
-            Floors::reply(
-                &Raw(gc::encode_floors(node, &it.partitions, &it.summaries)),
-                out,
-            );
+            let floors = gc::encode_floors(node, &it.partitions, &it.summaries);
+            Floors::reply(&Raw(floors), out);
         }
         Request::Activate(task) => Activate::reply(&activation_report(node, task), out),
         Request::Census(()) => match census_answer(node) {
@@ -177,7 +179,7 @@ fn watch(node: &Node, locked: &mut Locked<'_>, key: &[u8], is_local: bool) -> u6
     }
 }
 
-/// A set of partitions, a bit for each.
+/// A set of partitions, a bit for each. `of` is the cluster's number of partitions.
 pub fn bitmap(partitions: impl Iterator<Item = PartitionId>, of: u16) -> Box<[u8]> {
     let mut bits = vec![0u8; usize::from(of).div_ceil(8)];
     for id in partitions {

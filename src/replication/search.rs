@@ -7,6 +7,9 @@
 //! The driver calls [`Round::plan`] and [`Round::begin`], passes each report to [`Round::record`], and stops when
 //! [`Round::verdict`] is no longer open. Each partition has one *searcher*. Its owners are *witnesses*, which report
 //! only their promised epochs.
+//!
+//! An *epoch* identifies one claim to the seat, and an owner's *promise* is the latest that it has seen. A searcher's
+//! `Authority` is the role that it must have. Only `Seat` and `StrongSeat` need witnesses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +65,8 @@ impl Consistency {
         strictest
     }
 
-    /// Whether any owner may answer for a partition without a seat. Reads then promise no more either.
+    /// Whether any owner may answer for a partition without a seat. That is so where a plain read may be stale too:
+    /// with `READS AVAILABLE`, or if R + W ≤ N.
     pub(crate) fn accepts_any_owner(self, routing: &RoutingTable) -> bool {
         !self.is_strong && (self.is_available || self.r + routing.w <= routing.n)
     }
@@ -90,9 +94,9 @@ pub(crate) enum Shortfall {
 pub(crate) enum Verdict {
     /// It needs more reports. The shortfall applies if they do not come.
     Open(Shortfall),
-    Complete {
-        omitted: usize,
-    },
+    /// Every partition has a confirmed result, except for `omitted` ones that the concessions leave out.
+    Complete { omitted: usize },
+    /// Some partition can get no result in this round.
     Retry(Shortfall),
     /// The client's reply.
     Failed(String),
@@ -107,6 +111,7 @@ struct Part {
     authority: Authority,
     /// The epoch under which it was searched.
     epoch: Option<Epoch>,
+    /// What its witnesses have reported.
     promises: SmallVec<[(NodeIndex, Epoch); 3]>,
 }
 
@@ -162,6 +167,7 @@ impl Round {
         let is_candidate =
             |node: &NodeIndex| self.is_up(*node) && route.keepers().any(|it| it == *node);
         let seat = route.seat.filter(is_candidate).or_else(|| owners().next());
+        // The owners that it takes to seat a node (W, and N − W + 1) and to confirm its result (R).
         let needed = consistency
             .r
             .max(routing.w)
@@ -275,14 +281,17 @@ impl Round {
             };
             let is_awaited = match (part.searcher, part.epoch) {
                 (_, Some(epoch)) if self.is_confirmed(partition, part, epoch) => continue,
+                // It has been searched, and lacks witnesses.
                 (_, Some(_)) => self
                     .routing
                     .route(partition)
                     .keepers()
                     .any(|it| self.awaits(it)),
+                // The searcher has not reported yet, or has failed.
                 (Some(searcher), None) if !self.incomplete.contains(&searcher) => {
                     self.awaits(searcher)
                 }
+                // From here on, its index is incomplete or no owner is reachable.
                 (searcher, None)
                     if self.concessions.omits_partitions
                         && (searcher.is_none() || self.concessions.skips_seats) =>
@@ -301,6 +310,7 @@ impl Round {
         open.map_or(Verdict::Complete { omitted }, Verdict::Open)
     }
 
+    /// Whether enough witnesses have promised no later epoch than the one under which the partition was searched.
     fn is_confirmed(&self, partition: PartitionId, part: &Part, epoch: Epoch) -> bool {
         if is_planted(Wrong::SearchIsUnconfirmed) {
             return true;

@@ -2,6 +2,9 @@
 //!
 //! A coordinator refuses writes once a replica is too far behind. If that replica is impaired and all others are well,
 //! the coordinator skips it instead, and records the keys in its missed list.
+//!
+//! A node is *impaired* if it has a slow disk, too little CPU or flapping links (`control/health.rs`). The keys in its
+//! *missed list* are sent to it later. At most one replica is skipped at a time.
 
 use std::sync::Arc;
 

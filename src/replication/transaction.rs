@@ -10,6 +10,14 @@
 //! The *executor*, on the client's node, sends the steps. A seat stores its prepared writes as an intent in the
 //! partition's ledger, which is an internal key. A step's answer counts only if the seat has kept its *tenure* until
 //! the replicas have replied.
+//!
+//! The tenure is the seat's claim, or *epoch*. `Terms` are the transaction's options: its ID, quorums and timeouts. A
+//! *sloppy* transaction accepts coordinators that are not seated. Of the failures, `Answer::retry` lets the executor
+//! try again, `Answer::refused` is an error for the client, and `Answer::Unreplicated` means that the outcome is
+//! unknown.
+//!
+//! An attempt has three phases: `admit` checks what needs no lock, `prepare_keys` makes this node's copies complete,
+//! and `Seat::carry_out` (`steps.rs`) runs the step.
 
 mod confirmation;
 mod room;
@@ -136,11 +144,15 @@ pub(crate) struct Participant {
     merged: Option<Answer>,
     /// An intent whose deltas have W, and that a later write of the ledger removes.
     spent: Option<term::MergedEntry>,
+    /// How far a `Record` step, the commit in one round, has come.
     written: steps::one_round::Written,
+    /// An intent of the legacy format that this step has applied, until that write has W.
     unconfirmed: Option<steps::legacy::UnconfirmedApply>,
     /// Whether to release the transaction's locks in this partition once the answer is final.
     releases: bool,
+    /// The step's place in the queue for key locks.
     ticket: Option<Ticket>,
+    /// The request that a majority confirm this seat's epoch.
     confirmation: strong::Confirmation,
     /// A one-phase commit from another node must begin by this time, because its client may get `NOQUORUM` afterwards.
     deadline_us: Option<u64>,
@@ -225,15 +237,15 @@ impl Participant {
         let tried = refusal.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
-            if proposes
-                || matches!(
-                    self.step,
-                    Step::Lock { .. }
-                        | Step::LockAndPrepare { .. }
-                        | Step::LockPartition
-                        | Step::Survey { .. }
-                )
-            {
+            let takes_key_locks = matches!(
+                self.step,
+                Step::Lock { .. }
+                    | Step::LockAndPrepare { .. }
+                    | Step::LockPartition
+                    | Step::Survey { .. }
+            );
+            if proposes || takes_key_locks {
+                // A first step does not block the worker while a long script holds the partition.
                 keys.lock_unless_stuck(self.partition)
                     .map_err(|_| Wait::Hold)?;
             } else {
@@ -241,9 +253,8 @@ impl Participant {
                 keys.lock_at(self.partition);
             }
             // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
-            if (proposes || matches!(self.step, Step::Decide { .. }))
-                && node.is_paused_for_snapshot()
-            {
+            let decides = proposes || matches!(self.step, Step::Decide { .. });
+            if decides && node.is_paused_for_snapshot() {
                 return Err(Wait::Hold);
             }
             let intent = match self.intent_to_apply(&mut keys, terms) {
@@ -251,6 +262,7 @@ impl Participant {
                 Err(error) => return Ok(Answer::refused(&Refusal::from(error))),
             };
             self.prepare_keys(&mut keys, &mut router, terms, intent.as_ref())?;
+            // Some key's value is unknown: this node may lack it, and no owner has answered.
             if !router.unread().is_empty()
                 && matches!(self.step, Step::Lock { .. })
                 && terms.r != R_NONE
@@ -271,6 +283,7 @@ impl Participant {
             seat.carry_out(self, keys, &mut room, &mut router, intent)
         });
         write_batch.fan_out(false);
+        // Label the step's waits with its index, by which `settle` finds it.
         router.place(Span {
             asked_from: index,
             ..Span::default()
@@ -293,17 +306,15 @@ impl Participant {
         write_batch: &mut WriteBatch,
         terms: &Terms,
     ) -> Option<Result<Answer, Wait>> {
+        // These two steps only concern this node's locks, so they need no seat.
+        let locks = &node.transactions.locks;
         if self.step == Step::Retain {
             let until = MonoMs(node.mono_ms().saturating_add(terms.lease_ms));
-            node.transactions
-                .locks
-                .retain(self.partition, terms.owner, until);
+            locks.retain(self.partition, terms.owner, until);
             return Some(Ok(Answer::DONE));
         }
         if self.step == Step::Release {
-            node.transactions
-                .locks
-                .end_retention(terms.branch(self.partition));
+            locks.end_retention(terms.branch(self.partition));
             self.releases = true;
             return Some(Ok(Answer::DONE));
         }
@@ -318,6 +329,8 @@ impl Participant {
         if self.deadline_us.is_some_and(|at| at < node.mono_us()) {
             return Some(Ok(Answer::retry(BEGAN_LATE)));
         }
+        // Steps that only read always pass. New writes wait during a pause (`holds`), and need W reachable nodes and
+        // room. Steps that finish a transaction only need a node that takes writes.
         let refusal = match &self.step {
             Step::Lock { .. }
             | Step::LockPartition

@@ -2,6 +2,10 @@
 //!
 //! A frame wakes only the waiters that it concerns, and the timer only those that are due. Waking all would poll each
 //! of 50 clients 50 times per reply, and each of 10,000 clients of a slow node 100 times a second.
+//!
+//! Replies settle in order, so `poll` registers a task only for the event that its first unsettled reply needs. A
+//! needless wake-up is harmless, because the task polls and registers again. A read *hedges* by asking another owner
+//! when the first is late. No frame announces that, so such a read is also woken by time.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
@@ -45,6 +49,7 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// Waits for the first unsettled reply of a batch.
     fn of(plane: &DataPlane, pending: &PendingReplies, deadline: Instant, waker: Waker) -> Self {
+        // The reads that are confirmed together (`quorum/read_batch.rs`) settle before any other reply.
         if let Some(reads) = &pending.reads {
             return Self {
                 waker,
@@ -60,6 +65,7 @@ impl Waiting {
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
             waker.wake_by_ref();
         }
+        // A forwarded read may still need the digest of a second owner, its witness.
         let witness = match open {
             Some(Waits::Sent(sent)) => sent.needed_witness(plane).map(|it| (it.to, it.number)),
             _ => None,
@@ -81,6 +87,7 @@ impl Waiting {
                 let short = copies.iter().find(is_short);
                 short.map_or(Awaited::Anything, |one| plane.next_ack(one))
             }
+            // All replies are settled, but published messages may still be unanswered.
             None => match pending.pushes.last() {
                 Some((to, number)) => Awaited::Answer(*to, *number),
                 None => Awaited::Anything,
@@ -115,6 +122,7 @@ impl DataPlane {
         let (now, deadline) = times;
         self.count_held_acks();
         pending.note_poll(now, deadline);
+        // The deadline is extended for large transfers, and then by overtime (`pipeline/overtime.rs`).
         let timed_out = now >= deadline
             && now >= deadline + self.timeout_extension()
             && pending.check_overtime(self, now, deadline);

@@ -14,7 +14,8 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::zone_lag::Backlog;
 
 impl DataPlane {
-    /// Updates a link's gauge after an acknowledgement. After a refusal, the next flush does that.
+    /// Updates a link's gauge after an acknowledgement. Refused operations reach the missed lists only when the worker
+    /// next flushes its links. While there are any, the update is left to that flush, which keeps the invariant.
     pub(super) fn measure_acknowledged(&mut self, from: NodeIndex) {
         if !self.node.replication.zone_lag.is_measured() {
             return;

@@ -2,6 +2,10 @@
 //!
 //! An acknowledgement counts at once, unless it carries a notice that this node is not the seat. Then the node gives up
 //! the seat before it acknowledges the write (`docs/internals/seats.md`). That peer's later acknowledgements wait too.
+//!
+//! A *notice* names the latest claim to the seat that the replica has accepted. The seat state machine runs on the
+//! control task, so its reaction reaches this worker later, as a new routing table. An acknowledgement covers all
+//! earlier operations of its link, which is why a later one must not overtake one that is held.
 
 use std::sync::Arc;
 
@@ -51,7 +55,8 @@ impl DataPlane {
         }
     }
 
-    /// Advances the peer's link. Queues its shadowed writes for a restamp, and its refused ones for the missed lists.
+    /// Advances the peer's link. Queues its shadowed writes for a restamp, and its refused ones for the missed lists. A
+    /// write is *shadowed* if the peer has a sibling with a later timestamp (`restamp.rs`).
     fn count_ack(&mut self, from: NodeIndex, ack: &Acknowledged) {
         let (refused, shadowed) = self.link(from).handle_ack(ack);
         if is_planted(Wrong::ShadowedWriteCounts) {

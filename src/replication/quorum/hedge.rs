@@ -4,6 +4,9 @@
 //! first answer. The delay follows the measured latency of the peers, so that few reads hedge in a healthy cluster.
 //!
 //! A timeout is extended while a large transfer is in progress, and while the peer may still begin a forwarded write.
+//!
+//! A request is identified by its peer (`to`) and its `number` on the link to that peer. Its *backlog* counts the
+//! requests that are outstanding there. `batch_us` is the time at which the current pipeline batch began.
 
 use std::time::Duration;
 
@@ -48,6 +51,7 @@ impl DataPlane {
     /// A read that waits longer than this for a peer asks another owner. It is the round trip to that peer, plus the
     /// 99th percentile of the time that the promptest peer needs beyond its own round trip.
     fn hedge_delay_us(&self, to: NodeIndex) -> u64 {
+        // Index 0 is this node.
         let links = (0..).map(NodeIndex).zip(self.links()).skip(1);
         let up = links.filter(|(_, link)| link.up);
         let beyond = up.map(|(peer, link)| {
@@ -83,6 +87,7 @@ impl DataPlane {
                 .link_of(to)
                 .and_then(|link| link.reads.sent_at_and_backlog(number));
             let (at_us, backlog) = sent.unwrap_or((self.batch_us, 0));
+            // Most reads are answered within the minimum delay, so the exact one is computed only after that.
             if self.batch_us < at_us + HEDGE_MIN_US {
                 at_us + HEDGE_MIN_US
             } else {
@@ -117,7 +122,8 @@ impl DataPlane {
         grew_us.is_some_and(|at_us| self.node.mono_us() < at_us + GROWS_WITHIN_US)
     }
 
-    /// Takes the answer to a forwarded command.
+    /// Takes the answer to a forwarded command. After a timeout or a broken connection, a write still counts as waiting
+    /// while `is_held`. Otherwise it could run after its client's next write, and supersede that.
     pub(crate) fn take_answer(
         &mut self,
         to: NodeIndex,

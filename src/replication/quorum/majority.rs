@@ -2,6 +2,9 @@
 //!
 //! Any two majorities share an owner, so the next seat finds the write. Fallbacks do not count, and neither does an
 //! owner that has lost data.
+//!
+//! An *epoch* identifies one claim to the seat. An owner that has accepted a later claim says so with a *notice* in its
+//! acknowledgement, which ends this node's epoch. So the write counts only if this node still has that epoch.
 
 use super::write::Copies;
 use crate::node::replication::routing_table::NodeIndex;
@@ -19,6 +22,7 @@ pub(crate) struct Majority {
     pub(in crate::replication) partition: PartitionId,
     /// The epoch under which this node has written.
     pub(in crate::replication) epoch: Epoch,
+    /// The recipients, and the numbers of the write's operations on their links.
     pub(in crate::replication) copies: Copies,
     /// This node's copy is fsynced, or it has no disk.
     pub(in crate::replication) is_durable: bool,
@@ -44,10 +48,11 @@ impl Majority {
             let others = self.copies.sent.iter().filter(|(to, newest)| {
                 let oldest = newest + 1 - u64::from(self.copies.count);
                 plane.link_of(*to).is_some_and(|link| {
-                    link.may_vote_for(oldest, *newest)
-                        && (link.has_durably(*newest)
-                            || !self.needs_disk && link.has(*newest, false)
-                            || counts_pending && routing.is_reachable(*to))
+                    let has_copy = || {
+                        link.has_durably(*newest) || !self.needs_disk && link.has(*newest, false)
+                    };
+                    let may_get_copy = || counts_pending && routing.is_reachable(*to);
+                    link.may_vote_for(oldest, *newest) && (has_copy() || may_get_copy())
                 })
             });
             routing.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
@@ -55,6 +60,7 @@ impl Majority {
         if is_seat && is_met(false) {
             return Some(Settled::Final);
         }
-        (timed_out || !is_seat || !is_met(true)).then(|| Settled::Error(UNMET.to_owned()))
+        let is_hopeless = timed_out || !is_seat || !is_met(true);
+        is_hopeless.then(|| Settled::Error(UNMET.to_owned()))
     }
 }

@@ -6,6 +6,13 @@
 //!
 //! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count. If
 //! too few owners are reachable, the read asks the *fallbacks* that hold their hints.
+//!
+//! A read ends with one of these values of `Settled`:
+//!
+//! - `Final`: the reply stands.
+//! - `Stale`: a replica had another copy or a lock. The command runs again, and is not compared a second time.
+//! - `Retry`: too few answers counted. The command is routed again, and may ask other owners.
+//! - `Error`: the client gets `NOQUORUM`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -57,7 +64,8 @@ impl ReadQuorum {
     }
 }
 
-/// The best reachable owner, other than this node and those in `asked`.
+/// The best reachable owner, other than this node and those in `asked`. An owner that *lags*, which means that it is
+/// late with an earlier read, comes last.
 #[inline]
 pub(in crate::replication) fn best_owner(
     plane: &DataPlane,
@@ -109,7 +117,7 @@ struct Key {
     has_fallback: bool,
     /// `READS AVAILABLE`: fewer answers will do if there are no more.
     is_available: bool,
-    /// Which route names the replicas.
+    /// Whether the replicas are all owners, or those of this zone (`WRITES LOCAL`).
     writes: Writes,
 }
 
@@ -177,7 +185,7 @@ impl Key {
         }
     }
 
-    /// A fallback that holds something for an unreachable owner has a copy too.
+    /// Asks fallbacks until enough requests are open. One that holds a hint for the key counts as a copy.
     #[cold]
     fn ask_fallbacks(&mut self, plane: &mut DataPlane) {
         let routing = Arc::clone(&plane.view);
@@ -270,6 +278,7 @@ impl Read {
         let routing = &plane.view;
         let route = routing.route_for(self.writes, item.place.partition);
         key.seat = route.seat.filter(|seat| key.asked.contains(seat));
+        // The seat will not see this read, which client-side caching must know.
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
             plane.node.note_unconfirmed_read();
         }
@@ -348,8 +357,10 @@ impl Read {
     }
 
     /// Processes the answers so far. Returns `None` if more are needed.
-    /// `is_late`: the timeout has passed, though overtime may still let open requests finish.
-    /// `precedes_write`: a later request of the pipeline has written.
+    ///
+    /// - `is_late`: the timeout has passed, though open requests may get extra time (`pipeline/overtime.rs`).
+    /// - `timed_out`: that time is over too, so open requests are abandoned.
+    /// - `precedes_write`: a later request of the pipeline has written.
     pub(in crate::replication) fn advance(
         &mut self,
         plane: &mut DataPlane,
@@ -366,7 +377,8 @@ impl Read {
         if plane.node.keyspace.tracking.is_on() {
             self.report_unconfirmed(plane);
         }
-        // A second run would come after that write. It is needless at a seat, whose copy was current.
+        // A second run would show the pipeline's later write. It is needless if this node is the seat and has learned
+        // nothing from the replicas, because its copy was then current.
         let was_current =
             || !self.has_grown && self.partitions().all(|it| is_seated(&plane.view, it));
         if settled == Settled::Stale && was_current() && precedes_write() {
@@ -438,6 +450,7 @@ impl Read {
                 Settled::Retry
             });
         }
+        // Enough requests are open: keep waiting, and hedge if that is due.
         if self.open().next().is_some() {
             if !self.is_exhausted && self.hedges_from_us <= plane.node.mono_us() {
                 let keys = self.keys.iter_mut();
@@ -445,6 +458,7 @@ impl Read {
             }
             return None;
         }
+        // Every key has its answers. A replica that has sent only a history may still be ahead of this node.
         debug_assert!(self.keys.iter().all(|key| key.needed == 0));
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         if !self.ahead.is_empty() {
@@ -455,7 +469,8 @@ impl Read {
                 (true, false) => Some(self.unmet(1)),
             };
         }
-        // A fallback reports what it has seen, not whether its copy is the same.
+        // A fallback reports what it has seen, not whether its copy is the same. This node's copy covers that by now.
+        // So if the copy has not changed since the read, the reply lacked nothing.
         let mut by_fallback = self.keys.iter().filter(|key| key.has_fallback).peekable();
         let is_current =
             by_fallback.peek().is_some() && by_fallback.all(|key| key.is_unchanged(plane));

@@ -8,6 +8,13 @@
 //! This fast path applies to pipelined or multi-key reads with R = 2 on an owner (`route/read_batch.rs`). A key whose
 //! leaf is not confirmed is *doubted*. `replication/tests/read_batches.rs` checks that a batch shows the same writes
 //! and makes the same repairs as reads key by key.
+//!
+//! The life of a batch:
+//!
+//! 1. Each read writes its reply, and calls `add_key` and `end_command`.
+//! 2. `send` queues the requests. An answer is a bitmap, with a bit set for each confirmed key.
+//! 3. `advance` takes the answers. All keys of a late or lost request are doubted.
+//! 4. `finish` gives each command that may have to run again a `Read` of its own. The other replies are final.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,7 +44,9 @@ const UNKNOWN_DIGEST: u64 = u64::MAX;
 /// A command whose reply waits for the batch.
 #[derive(Debug)]
 struct Command {
+    /// Where its request and its reply are in the connection's buffers.
     span: Span,
+    /// The session's quorum, for a second run.
     quorum: Option<Quorum>,
     /// The index after that of its last key.
     keys_end: usize,
@@ -46,6 +55,7 @@ struct Command {
 #[derive(Debug)]
 struct Key {
     leaf: Leaf,
+    /// The owner that confirms it.
     to: NodeIndex,
     /// The offset in `ReadBatch::names` after its name.
     name_end: usize,
@@ -211,6 +221,7 @@ impl ReadBatch {
             match plane.take_read_answer(to, number, timed_out || is_late) {
                 Status::Waiting => self.open.push(request),
                 Status::Answered(answer) => {
+                    // The answer to a batch has its bitmap in the place of a digest.
                     let doubted = self.doubt(request, answer.digest.unwrap_or(0));
                     let (confirmed, now_us) = (request.count - doubted, plane.batch_us);
                     plane.read_batches.breaker.count(confirmed, doubted, now_us);
@@ -255,6 +266,10 @@ impl ReadBatch {
     }
 
     /// Gives each command that may run again a [`Read`] of its own, which compares the digests of its doubted keys.
+    ///
+    /// A pipeline must not show an older state after a newer one. So if a read runs again, the later reads of its
+    /// partition do too. Those get a `Read` that asks no replica (`add_confirmed`). On entry, `items` has the waits of
+    /// the commands outside the batch.
     #[cold]
     fn fall_back(&self, plane: &mut DataPlane, items: &mut Vec<Item>) {
         let (unbatched, mut keys_from, mut name_from) = (items.len(), 0, 0);
@@ -281,10 +296,8 @@ impl ReadBatch {
             }
             for key in keys {
                 let Leaf { place, .. } = key.leaf;
-                let name = self
-                    .names
-                    .get(name_from..key.name_end)
-                    .expect("the ends ascend");
+                let name = self.names.get(name_from..key.name_end);
+                let name = name.expect("the ends ascend");
                 (name_from, database) = (key.name_end, key.leaf.database);
                 let item = |digest| ReadItem {
                     purpose: Purpose::Compare,

@@ -6,6 +6,10 @@
 //!
 //! The command does not run on its first attempt. That starts one [`ReadBeforeWrite`] for each key, whose answers are
 //! merged into this node's copy. [`Consulted`] then tells the next attempt that the reads are done.
+//!
+//! An *epoch* identifies one claim to the seat, and an owner's *promise* is the latest epoch that it has seen. N − W +
+//! 1 owners share a node with every write quorum. If too few answer, the read still ends, so that writes stay
+//! available.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,6 +50,7 @@ impl Eq for Heard {}
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consulted {
     epochs: SmallVec<[(PartitionId, Epoch); 1]>,
+    /// Exists once this node's own copy of some key has been found to prove nothing (see `ReadBeforeWrite::heard`).
     heard: Option<Heard>,
     /// The command's place in the queue of a transaction's locks. It keeps the place until it has run.
     pub(in crate::replication) ticket: Option<Arc<Ticket>>,
@@ -93,6 +98,7 @@ pub(crate) struct ReadBeforeWrite {
     pub(in crate::replication) place: Place,
     pub(in crate::replication) database: Database,
     pub(in crate::replication) key: Box<[u8]>,
+    /// The hash of this node's versions. An owner that has others sends them.
     pub(in crate::replication) digest: u64,
     /// Open requests: the owner, and the number on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 2]>,
@@ -149,6 +155,7 @@ impl ReadBeforeWrite {
         plane: &mut DataPlane,
         timed_out: bool,
     ) -> bool {
+        // The wait for a connection ends with the first owner that connects, or with the timeout.
         if timed_out || self.unlinked.iter().any(|to| plane.is_up(*to)) {
             for to in std::mem::take(&mut self.unlinked) {
                 if plane.is_up(to) {
@@ -159,14 +166,14 @@ impl ReadBeforeWrite {
         self.unlinked
             .retain(|to| plane.node.routing().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
-            let standing = plane.take_read_answer(to, number, timed_out || self.wanted == 0);
-            if let (Status::Answered(answer), Some(heard)) = (&standing, &self.heard) {
+            let status = plane.take_read_answer(to, number, timed_out || self.wanted == 0);
+            if let (Status::Answered(answer), Some(heard)) = (&status, &self.heard) {
                 if !answer.counts {
                     continue;
                 }
                 heard.0.lock().insert((self.database, self.place.token));
             }
-            match standing {
+            match status {
                 Status::Waiting => self.sent.push((to, number)),
                 Status::Answered(answer)
                     if self.epoch.is_none() || answer.promised == self.epoch =>
@@ -181,7 +188,8 @@ impl ReadBeforeWrite {
                 Status::Answered(_) | Status::Lost | Status::Unsent => {}
             }
         }
-        if self.wanted > 0 && !(self.sent.is_empty() && self.unlinked.is_empty()) {
+        let may_get_more = !self.sent.is_empty() || !self.unlinked.is_empty();
+        if self.wanted > 0 && may_get_more {
             return false;
         }
         plane.forget_reads(&mut self.sent);

@@ -7,6 +7,13 @@
 //!
 //! Invariant: no write is restamped once its client may have got an error, because it could supersede that client's
 //! next write.
+//!
+//! For example, a failed seat has left `a` with timestamp 105 on one replica. The new seat writes `b` at 100, so GET
+//! would show `a`. It therefore writes `b` again, with a timestamp after 105.
+//!
+//! `queue_shadowed` takes the report, and `restamp_shadowed` makes the replacement. The waiting reply knows only the
+//! `Copies` of the original, which are its recipients and its operation numbers on their links. It finds those of the
+//! replacement with `latest`. `give_up`, `limit` and `expire` keep the invariant.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -69,6 +76,7 @@ impl Restamps {
         let shadowed = shadowed.into_iter();
         let shadowed = shadowed.filter(|write| !is_unknown(write.number));
         self.shadowed.extend(shadowed.map(|write| (from, write)));
+        // The peer will not report on these operations again, so their entries can go.
         let acknowledged = (from, 0)..=(from, committed);
         while let Some((&first, &last)) = self.unknown.range(acknowledged.clone()).next()
             && last <= committed
@@ -119,11 +127,8 @@ impl Restamps {
 
     /// Records the replacement of an operation. It is in the group that is being filled.
     fn record_replacement(&mut self, sent: (NodeIndex, u64), copies: Copies) {
-        if self
-            .replacements
-            .insert(sent, (copies, self.filling))
-            .is_none()
-        {
+        let earlier = self.replacements.insert(sent, (copies, self.filling));
+        if earlier.is_none() {
             self.order.push_back(sent);
         }
         while self.order.len() > KEPT
@@ -143,7 +148,8 @@ impl Restamps {
         self.committed = self.filling;
     }
 
-    /// The latest replacement of these copies, if they were restamped.
+    /// The latest replacement of these copies, if they were restamped. A replacement can be shadowed in turn, so this
+    /// follows the chain. This node's own copy counts once its group is committed.
     pub(super) fn latest(&self, copies: &Copies) -> Option<Copies> {
         if self.replacements.is_empty() {
             return None;
@@ -186,6 +192,7 @@ impl DataPlane {
         }
     }
 
+    /// Restamps the write in the log entry `entry`, unless the time `until_us` has passed.
     fn restamp_one(
         &mut self,
         write_batch: &mut WriteBatch,
@@ -197,8 +204,9 @@ impl DataPlane {
         let now = node.clock.wall();
         let mut locked = Locked::new(&node.keyspace, named.database, now, write_batch);
         locked.lock_at(place.partition);
+        // This precedes the check, so that a pause after it cannot give the write a timestamp beyond its deadline.
         locked.pin_timestamps();
-        // A restamp is a write that no transaction has decided.
+        // A strong key takes only writes that a transaction has decided, and a restamp is none.
         if node.mono_us() > until_us || node.keyspace.policies.load().is_strong(named.key) {
             return Err(CannotRestamp);
         }
@@ -208,6 +216,7 @@ impl DataPlane {
         locked.stage.fan_out(false);
         drop(locked);
         let fanout = write_batch.fanout.as_mut().ok_or(CannotRestamp)?;
+        // The next command must not take this write for one of its own.
         fanout.touched.clear();
         if !is_restamped.ok_or(CannotRestamp)? {
             return Ok(Restamped::Superseded);

@@ -118,6 +118,7 @@ impl Votes {
         if let Some(epoch) = epoch_if_unlocked(plane, keys, place) {
             return Self::for_read_at_seat(plane, place.partition, epoch);
         }
+        // Ask the seat. If that is impossible, or it is this node, no request is open and the read runs again.
         let mut votes = Self::new(place.partition, None);
         if let Some(seat) = plane.seat(place.partition)
             && let Some(digest) = keys.digest_at(place, key, &plane.actors)
@@ -201,13 +202,12 @@ impl Votes {
             self.granted.push(from);
         } else if let Some(known) = plane.view.node(from) {
             // A replaced seat that only reads would otherwise never find out.
-            plane
-                .node
-                .seats
-                .promised(known.id, &[(self.partition, promised)]);
+            let notice = (self.partition, promised);
+            plane.node.seats.promised(known.id, &[notice]);
         }
     }
 
+    /// Whether the granted votes and this node's own are a majority.
     fn is_majority(&self, plane: &DataPlane) -> bool {
         self.epoch.is_some_and(|epoch| {
             let own = promise(plane, self.partition)
@@ -236,13 +236,17 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     };
     let locks = &plane.node.transactions.locks;
     let now = MonoMs(plane.batch_us / 1_000);
-    // Until earlier epochs are fenced, one of their commit records could still be adopted and change the key.
+    // Until this seat is fenced, it may still find and apply a commit of an earlier seat that changes the key
+    // (`docs/internals/one-round.md`).
     (is_fenced(keys, place.partition, epoch)
         && !locks.blocks_strong(keys, place.partition, lock, now))
     .then_some(epoch)
 }
 
 /// Answers a request for a vote. `None` denies it.
+///
+/// `Purpose::Promise` comes from the seat, and gets this owner's promise. `Purpose::Vote` comes from another owner, and
+/// gets this seat's epoch if the key is unlocked and has the same digest here.
 pub(in crate::replication) fn answer(
     plane: &DataPlane,
     item: &ReadItem<'_>,

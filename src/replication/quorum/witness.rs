@@ -56,6 +56,7 @@ impl Witness {
 
     /// Ends the request, and returns the digest if it has arrived and counts.
     pub(in crate::replication) fn finish(self, plane: &mut DataPlane) -> Option<u64> {
+        // As after a timeout, a request without an answer is abandoned.
         match plane.take_read_answer(self.to, self.number, true) {
             Status::Answered(answer) => answer.digest,
             Status::Waiting | Status::Lost | Status::Unsent => None,
@@ -63,7 +64,8 @@ impl Witness {
     }
 }
 
-/// Appends an entry to the extension `DIGESTS`.
+/// Appends an entry to the extension `DIGESTS`. That optional field of an answer frame lists request numbers with their
+/// digests, in the order of the answers.
 pub(in crate::replication) fn put_digest(field: &mut Vec<u8>, number: u64, digest: u64) {
     put_varint(field, number);
     field.extend_from_slice(&digest.to_le_bytes());

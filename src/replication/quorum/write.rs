@@ -5,6 +5,10 @@
 //! A write goes to each replica as numbered *operations*, and a replica acknowledges all up to a number. So nothing is
 //! counted as acknowledgements arrive: [`Copies`] keeps the numbers, and compares them with the links when its reply is
 //! polled.
+//!
+//! For example, `count` = 2 and `sent` = `[(B, 8), (C, 5)]` mean operations 7 and 8 to B, and 4 and 5 to C. A replica's
+//! copy does not count if it has refused the operation, or has a later sibling that *shadows* it. A shadowed write is
+//! sent again, and the copies of that replacement count instead (`restamp.rs`).
 
 use std::sync::Arc;
 
@@ -177,6 +181,7 @@ pub(crate) fn settle_write(
     if !timed_out {
         return None;
     }
+    // The client gets an error and may write again. A later restamp would supersede that write.
     for one in copies {
         plane.restamps.give_up(one);
     }

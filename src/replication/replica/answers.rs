@@ -2,6 +2,9 @@
 //!
 //! Each request gets one entry in the body, which says "equal" or carries a record. The other kinds of answer were
 //! added later. They say "equal" there too, and an extension of the frame gives their real meaning (`codec/epochs.rs`).
+//!
+//! For each request, the caller sets `number`, may call `put_promise` and `discount`, and then adds exactly one answer.
+//! A *promise* is the latest claim to the seat that this node has seen.
 
 use std::sync::Arc;
 
@@ -30,13 +33,17 @@ pub(super) struct Answers {
     promises: Vec<Epoch>,
     /// The requests whose answers do not count towards R.
     unheard: Vec<u64>,
+    /// The partition's floor (GC watermark) for requests whose digests differ.
     pub(super) floors: Vec<(u64, Arc<Floor>)>,
     /// The requests whose keys a transaction or a script holds.
     locked: Vec<u64>,
+    /// Long floors, encoded as changes to those that the peer has been sent before.
     pub(super) floor_changes: Vec<u8>,
+    /// The encoded answers of `put_witness`.
     digests: Vec<u8>,
+    /// The encoded markers of FLUSHDB and FLUSHALL, if the peer has not been sent them yet.
     pub(super) markers: Vec<u8>,
-    /// The records in `body`.
+    /// Limits the memory of the records in `body`.
     pub(super) records: Gathered,
 }
 
@@ -99,7 +106,7 @@ impl Answers {
         self.put_equal();
     }
 
-    /// Answers as a witness. `None`: this node's copy does not count.
+    /// Answers with this node's own digest, or with the bitmap for a batch of reads. `None`: its copy does not count.
     pub(super) fn put_witness(&mut self, digest: Option<u64>) {
         if let Some(digest) = digest {
             if self.digests.is_empty() {

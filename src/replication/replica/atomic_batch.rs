@@ -2,6 +2,10 @@
 //!
 //! The writes of one command or EXEC in a partition arrive as an atomic batch (a *unit*). Readers of this replica see
 //! all of them or none. `docs/consistency.md` gives the limits.
+//!
+//! `merge_unit` refuses the whole batch if the disk has no room for it. It then looks for *cold* keys, whose data is
+//! only on disk. It returns each to `cold_queue.rs`, which has it loaded and calls again. When none is left, it merges
+//! all operations without releasing the lock.
 
 use std::collections::BTreeMap;
 
@@ -30,18 +34,19 @@ pub(super) struct Loaded {
     times: u8,
 }
 
-/// Skips the rest of the atomic batch that `first` begins. Returns the number of operations skipped.
+/// Skips the rest of the atomic batch that `first` begins. Returns the number of operations skipped. The flag `UNITED`
+/// joins an operation to the one before it. Both must be new writes, not repairs (`PASSED_ON`), in one partition.
 #[inline]
 pub(super) fn skip_atomic_batch(first: &EntryRef<'_>, left: &mut Entries<'_>) -> u64 {
-    let written = |entry: &EntryRef<'_>| {
+    let partition_of = |entry: &EntryRef<'_>| {
         let (named, _) = key_entry(entry).filter(|_| entry.flags & PASSED_ON == 0)?;
         Some(named.partition)
     };
     let (mut united, all) = (0, left.left());
     while left.next_flags() & UNITED != 0 && all - left.left() < UNIT_BYTES {
         let mut behind = left.clone();
-        let next = behind.next().and_then(|next| written(&next.ok()?));
-        if next.is_none() || next != written(first) {
+        let next = behind.next().and_then(|next| partition_of(&next.ok()?));
+        if next.is_none() || next != partition_of(first) {
             break;
         }
         (*left, united) = (behind, united + 1);
@@ -82,12 +87,10 @@ impl Served {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
-        if !node.fits_copy(entries.len() + patched_bytes(all.clone()), write_batch)
-            || node.may_merge(entries.len(), write_batch).is_err()
-                && !all
-                    .clone()
-                    .all(|operation| self.may_use_reserve(node, &operation))
-        {
+        let may_use_reserve = || all.clone().all(|it| self.may_use_reserve(node, &it));
+        let has_room = node.fits_copy(entries.len() + patched_bytes(all.clone()), write_batch)
+            && (node.may_merge(entries.len(), write_batch).is_ok() || may_use_reserve());
+        if !has_room {
             self.refused.extend(all.map(|operation| operation.number));
             return None;
         }
@@ -103,12 +106,7 @@ impl Served {
         write_batch.notices.cause = self.cause_of(node, &first);
         let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
-        let merge = |operation| {
-            (
-                operation,
-                merge_now(node, &mut locked, &operation, &self.actors),
-            )
-        };
+        let merge = |it| (it, merge_now(node, &mut locked, &it, &self.actors));
         let merged: Vec<_> = all.map(merge).collect();
         drop(locked);
         write_batch.notices.cause = Cause::Other;
@@ -173,6 +171,7 @@ fn merge_now(
         Some(operation.merge(locked, actors)).filter(|it| it.absorbed != Ok(Absorbed::Cold))
     };
     loop {
+        // `Cold` can also mean that a large collection is being deleted in steps. `at_once` finishes that here.
         let merged = merge(locked).or_else(|| locked.at_once((named.place(), named.key), merge));
         if let Some(merged) = merged {
             return merged;

@@ -23,6 +23,7 @@ pub(super) struct Cold {
     entries: Box<[u8]>,
     /// The number of the first operation.
     pub(super) number: u64,
+    /// The seat's epoch, if the frame has named one.
     stamp: Option<Epoch>,
     /// The key that is to be loaded next.
     key: (Database, Box<[u8]>),
@@ -31,7 +32,8 @@ pub(super) struct Cold {
 }
 
 /// The keys and partitions of the operations that have waited since the queue was last empty. A later operation waits
-/// too if it has the same key, or the same partition and either is a unit.
+/// too if it has the same key, or the same partition and either is a unit. A unit is listed with only one of its keys,
+/// so it stands for its whole partition.
 #[derive(Debug, Default)]
 pub(super) struct Occupied {
     keys: BTreeSet<KeyLocation>,
@@ -71,14 +73,14 @@ impl Served {
         };
         let is_behind = self.occupied.blocks(named, is_unit);
         let unloaded = Loaded::default();
-        let waits = match (is_behind, is_unit) {
+        let key_to_load = match (is_behind, is_unit) {
             (true, _) => Some((named, unloaded)),
             (false, true) => self.merge_unit(node, entries, unloaded, origin, write_batch, now),
             (false, false) => {
                 (!self.try_merge(node, &first, write_batch, now)).then_some((named, unloaded))
             }
         };
-        if let Some((named, loaded)) = waits {
+        if let Some((named, loaded)) = key_to_load {
             self.occupied.add(named, is_unit);
             self.cold.push_back(Cold {
                 entries: entries.into(),
@@ -99,6 +101,7 @@ impl Served {
     pub(crate) fn cold_keys<'n>(&mut self, node: &'n Node) -> LoadBatch<'n> {
         let mut batch = LoadBatch::new(&node.keyspace);
         let first = self.cold.front().map_or(0, |cold| cold.number);
+        // The closure returns how far it has searched, so that `searches` can limit repeats over the same operations.
         self.searches.run(first, || {
             let waiting = self.cold.iter();
             let mut end = first;
@@ -131,8 +134,8 @@ impl Served {
                 stamp: cold.stamp,
             };
             if let Some(loaded) = cold.unit {
-                let waits = self.merge_unit(node, entries, loaded, origin, write_batch, now);
-                let Some((named, loaded)) = waits else {
+                let key_to_load = self.merge_unit(node, entries, loaded, origin, write_batch, now);
+                let Some((named, loaded)) = key_to_load else {
                     continue;
                 };
                 (cold.key, cold.unit) = ((named.database, named.key.into()), Some(loaded));

@@ -22,6 +22,7 @@ impl Served {
         if node.may_merge(bytes.len(), write_batch).is_err() {
             return Ok(false);
         }
+        // The payload names actors by the sender's indexes. The hint outlives the link, so it gets this node's.
         let record = match payload {
             Payload::Record(record) => translated_record(record, &self.actors),
             Payload::Delta(delta) => translated_delta(delta, &self.actors).map(|delta| {

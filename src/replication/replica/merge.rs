@@ -2,6 +2,10 @@
 //!
 //! An operation is refused if this node has no room for it. If its key is only on disk, it waits in `cold_queue.rs`.
 //! The flag `PASSED_ON` marks a repair, as opposed to a new write of the sender.
+//!
+//! `EXACT` marks a write whose dots must not change, such as a PUTCTX. `ZONE_LOCAL` marks a write of a zone's own seat
+//! (`WRITES LOCAL`). To *absorb* is to merge. A payload is a full record, a *delta* of a collection, or a *patch* of a
+//! string.
 
 use super::Served;
 use crate::node::clients::tracking::Cause;
@@ -121,9 +125,10 @@ impl Served {
             Payload::Patch(_) => false,
         };
         let (named, durable) = (operation.named, node.durable.as_ref());
-        durable.is_some_and(|it| {
+        let is_protected = durable.is_some_and(|it| {
             it.may_merge_protected(named.database, named.key, operation.bytes().len())
-        }) || (is_admitted || is_removal()) && node.may_merge_removal()
+        });
+        is_protected || (is_admitted || is_removal()) && node.may_merge_removal()
     }
 
     /// Merges or refuses one operation. Returns false if the key must be loaded first.
@@ -134,15 +139,14 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> bool {
-        if !node.fits_copy(operation.stored_bytes(), write_batch)
-            || node
-                .may_merge(operation.bytes().len(), write_batch)
-                .is_err()
-                && !self.may_use_reserve(node, operation)
-        {
+        let has_room = node.fits_copy(operation.stored_bytes(), write_batch)
+            && (node.may_merge(operation.bytes().len(), write_batch).is_ok()
+                || self.may_use_reserve(node, operation));
+        if !has_room {
             self.refused.push(operation.number);
             return true;
         }
+        // A large value is copied before the lock is taken.
         if let Some(record) = operation.record() {
             write_batch.ahead.copy_record(record);
         }
@@ -182,6 +186,7 @@ impl Served {
             self.shadowed.push(operation.number);
         }
         if let Err(error) = &merged.absorbed {
+            // A patch without its base version is no fault: this node has only missed an earlier write.
             if *error != NotAbsorbed::Unfounded {
                 tracing::error!(%error, "refused an operation from a peer");
             }

@@ -9,6 +9,10 @@
 //!
 //! If a digest differs, the replica returns its full record, unless it is a large collection. A cold key is loaded
 //! before the replica answers, because "not found" together with a floor means that the key was deleted.
+//!
+//! A *digest* is a hash of a key's versions, and 0 if it has none. The *floor* gives the times up to which this node
+//! has seen every write of a partition. Its *promise* is the latest claim to the seat that it has seen. A key is *cold*
+//! if it is only on disk.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -188,6 +192,7 @@ pub(super) struct DeferredRead {
 impl DeferredRead {
     fn new(number: u64, item: &ReadItem<'_>, wants_promises: bool) -> Self {
         let mut body = Vec::new();
+        // The first request's number, and the count of requests.
         codec::put_numbers(&mut body, &[number, 1]);
         codec::put_read(&mut body, item);
         Self {
@@ -286,6 +291,9 @@ impl Served {
     }
 
     /// Answers or defers the read of one key. `promised` is this node's promise, if the coordinator wants it.
+    ///
+    /// It first rules out what prevents an answer: a lock, a cold key and an unreadable record. A witness then returns
+    /// its digest, a fallback compares its hints, and an owner compares its copy.
     #[inline]
     fn answer_key(
         &mut self,
@@ -367,6 +375,7 @@ impl Served {
     ) {
         let copy = copy_of(keys, item);
         let floor = copy.floor;
+        // The frame has no room for another record, so this answer does not count.
         if answers.records.admit(copy.record.len()).is_err() {
             return answers.withhold();
         }

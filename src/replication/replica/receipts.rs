@@ -2,6 +2,10 @@
 //!
 //! A *receipt* holds the reply of a forwarded write. The entry node asks for it if the seat fails before it answers
 //! (see `protocol::receipts`).
+//!
+//! A *group* is the writes that the seat commits together. Its receipts arrive first, with the number of its last
+//! operation. It is `Pending` until this node acknowledges it. It then becomes `Clean`, which confirms its replies, or
+//! `Trace`, which only shows that its writes ran.
 
 use std::sync::Arc;
 
@@ -18,7 +22,9 @@ use crate::version::wire::Reader;
 
 #[derive(Debug, Default)]
 pub(super) struct Collector {
+    /// Where inquiries find the complete groups.
     inbox: Option<Arc<Mutex<Inbox>>>,
+    /// The group that is arriving. Between groups, it holds `Nothing`.
     pub(super) group: Group,
 }
 

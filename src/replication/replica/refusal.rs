@@ -33,7 +33,8 @@ impl Served {
             }
             FrameKind::COMMAND => {
                 let (number, count, flags) = (body.varint()?, body.varint()?, body.byte()?);
-                // A marked command may have run before, so "nothing was written" could be wrong.
+                // Only a lone command of a client is refused, and no request for this very node (`INNER`, `LOCAL`). A
+                // `MARKED` command may have run before, so "nothing was written" could be wrong.
                 if count != 1 || flags & (INNER | LOCAL | MARKED) != 0 {
                     return Err(Malformed);
                 }

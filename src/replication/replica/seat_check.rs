@@ -45,6 +45,7 @@ impl Observed {
         }
         self.writes.push((partition, epoch));
         if self.writes.len() > self.limit.max(KEPT) {
+            // A peer writes few distinct pairs, so this bounds the list.
             self.writes.sort_unstable();
             self.writes.dedup();
             self.limit = self.writes.len() * 2;
@@ -62,6 +63,7 @@ impl Observed {
             return notices;
         }
         let seats = &routing.seats;
+        // Reduce `writes` to those from a node that is not the seat, and add such partitions from the bitmap.
         let is_foreign = |partition, epoch| seats.observe_write(partition, epoch, from).is_some();
         self.writes
             .retain(|(partition, epoch)| is_foreign(*partition, *epoch));
@@ -80,6 +82,7 @@ impl Observed {
         }
         self.writes.sort_unstable();
         self.writes.dedup();
+        // One notice for each partition.
         for (partition, _) in &self.writes {
             if notices.last().is_none_or(|(last, _)| last != partition) {
                 notices.push((*partition, seats.promised(*partition)));

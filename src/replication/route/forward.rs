@@ -6,6 +6,10 @@
 //! The request is only queued here, and leaves with the worker's next commit group. Its reply is a [`Sent`] among the
 //! pending replies. Optional words precede the command: its request ID and repeat mark, its client, and its user
 //! (`codec.rs`).
+//!
+//! A *repeat* is the second run of a write whose seat failed before it answered. A *tracer* identifies a write, so that
+//! the other owners can be asked about it in that case (`pipeline/lost.rs`). A *witness* is a second owner that
+//! confirms a read (`witness.rs`).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -53,7 +57,9 @@ impl Router<'_> {
         }
         let (id, repeat) = (self.hop.id, &self.attempt.repeat);
         let user = user_for_scripts(session, request);
+        // Whether this is a write, and the peer has the given capability.
         let writes_with = |it| self.command.places.write && self.plane.peer_supports(to, it);
+        // With `CLIENT TRACKING NOLOOP`, the seat must know which client not to notify.
         let writer = session.writer.filter(|_| writes_with(Capability::Tracking));
         let is_marked = (id.is_some() || repeat.is_some()) && writes_with(Capability::Replies);
         // Without the mark, the peer could not check whether the first run of a lost write has arrived.
@@ -108,6 +114,7 @@ impl Router<'_> {
             }
             self.pending.order.follow_in_zone(&places.partitions);
         }
+        // 0 means that the client has set no timeout.
         let time_ms = match item.timeout_ms {
             0 => self.plane.view.request_timeout_ms,
             own => own,
@@ -128,12 +135,13 @@ impl Router<'_> {
             link.command(&item, words)
         };
         self.plane.node.stats.peers.forwarded.fetch_add(1, Relaxed);
+        // The pipeline's later requests on these partitions go to the same node. 0 stands for a read.
         let written = if write { number } else { 0 };
         let order = &mut self.pending.order;
         for partition in &places.partitions {
             order.follow(*partition, to, written);
         }
-        // The search for a lost write asks the owners in all zones.
+        // A write of local keys gets no tracer, because the search for a lost write asks the owners in all zones.
         let tracer = (write && !is_local).then(|| self.plane.start_tracer(to, number));
         let mut tracer = tracer.flatten();
         if let (Some(tracer), Some(id)) = (&mut tracer, self.hop.id) {

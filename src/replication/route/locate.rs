@@ -5,6 +5,10 @@
 //!
 //! A script's [`Placement`] says which keys it may use: only the declared ones, any of their partition, or any at all.
 //! The last kind needs a transaction.
+//!
+//! Those are `Declared`, `Partition` and `Buffered`. `attempt.compared` marks the second run of a read that another
+//! owner has not confirmed. `pending.order` knows where the earlier requests of the pipeline went
+//! (`pipeline/order.rs`).
 
 use smallvec::SmallVec;
 
@@ -115,10 +119,8 @@ impl Chooser<'_> {
             let link = self.plane.link_of(**to);
             let lacks_quorum =
                 link.is_some_and(|it| it.lacks_quorum_until_us > self.plane.batch_us);
-            (
-                lacks_quorum,
-                self.plane.view.node(**to).map(NodeInfo::read_rank),
-            )
+            let read_rank = self.plane.view.node(**to).map(NodeInfo::read_rank);
+            (lacks_quorum, read_rank)
         };
         let nearest = route.owners.iter().filter(live).min_by_key(rank);
         nearest.copied().or(route.seat)
@@ -161,6 +163,7 @@ impl Chooser<'_> {
         // A replica may hold a state that the seat never had. So a read that the seat has not confirmed runs there.
         let at_seat = self.attempt.compared || is_watching || placement != Placement::Declared;
         self.place_all(places, at_seat, command.keys(argv));
+        // The rest collects the reasons for a transaction.
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
         // A local read of several partitions runs in place, and again if some key is not confirmed. A node to which it
         // was forwarded could not restart it.
@@ -187,11 +190,13 @@ impl Chooser<'_> {
         let is_safe_pop = || is_blocking_pop(command) && plane.has_safe_pops();
         let must_stay =
             || is_tracked || !self.hop.is_from_peer() && (is_monitored() || is_safe_pop());
-        if is_spread && !is_local_read()
+        let lacks_undeclared_keys =
+            || placement == Placement::Partition && places.partitions.iter().any(is_unseated);
+        let needs_transaction = is_spread && !is_local_read()
             || places.is_remote() && must_stay()
             || placement == Placement::Buffered
-            || placement == Placement::Partition && places.partitions.iter().any(is_unseated)
-        {
+            || lacks_undeclared_keys();
+        if needs_transaction {
             // A transaction waits for all commands before it.
             (places.must_split, places.overtakes) = (true, false);
             places.to.get_or_insert(NodeIndex::ME);
@@ -264,8 +269,10 @@ impl Chooser<'_> {
     #[inline]
     fn overtakes_read(&self, key: &[u8], partition: PartitionId, to: NodeIndex) -> bool {
         let (keyspace, order) = (&self.plane.node.keyspace, &self.pending.order);
-        (order.awaits_votes || to != NodeIndex::ME && order.may_be_reading_in(partition))
-            && (keyspace.partition_count() == 1 || hash_tag(key).len() < key.len())
+        let may_rerun =
+            order.awaits_votes || to != NodeIndex::ME && order.may_be_reading_in(partition);
+        // With one partition, all keys count as having the same hash tag.
+        may_rerun && (keyspace.partition_count() == 1 || hash_tag(key).len() < key.len())
     }
 
     /// Whether a read of several partitions must be confirmed by versions, as an optimistic read is. Other seats

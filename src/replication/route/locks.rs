@@ -28,12 +28,11 @@ impl Router<'_> {
         for (database, name) in named {
             let partition = keyspace.partition_of(name);
             if plane.seat(partition) == Some(NodeIndex::ME) && keys.holds(partition) {
-                locks
-                    .entry(partition)
-                    .or_default()
-                    .insert(lock_id(keyspace, *database, name));
+                let lock = lock_id(keyspace, *database, name);
+                locks.entry(partition).or_default().insert(lock);
             }
         }
+        // A script that may use undeclared keys waits for every lock in its partition.
         let scope = |locks| {
             if self.command.places.covers_partition {
                 Scope::Partition
@@ -52,6 +51,7 @@ impl Router<'_> {
         {
             return Before::Run;
         }
+        // The queue is ordered by age, so a new ticket keeps the age of the last attempt's.
         let earlier = self.attempt.ticket.as_ref();
         let since = earlier.map_or_else(|| age(node), |ticket| ticket.owner().since);
         let ticket = Arc::new(Ticket::new(node, new_owner(node, since), wanted));

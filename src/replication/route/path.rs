@@ -98,6 +98,8 @@ impl Chooser<'_> {
         }
     }
 
+    /// The path of a single command. In order, it handles commands that need no seat, local keys, commands that the
+    /// connection must run, strong keys, and ordinary keys.
     #[inline]
     fn choose_for_command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) -> Path {
         places.write = command.write;
@@ -109,6 +111,8 @@ impl Chooser<'_> {
             places.consistency = Consistency::OwnCopy;
             return Path::ThisNode;
         }
+        // `Local` here means that one node can answer, not `WRITES LOCAL`. `Coverage` and `NodeWide` commands concern
+        // all nodes: the entry node splits them, and each peer runs its part.
         match command.spec.semantics {
             // RING EXPLAIN shows what this very node holds.
             Semantics::Local if command.spec.group == Group::Dynamo => return Path::ThisNode,
@@ -145,11 +149,13 @@ impl Chooser<'_> {
         self.path_to(places)
     }
 
+    /// The path of an EXEC. It runs in place only if one seat has all its keys, the watched ones included.
     fn choose_for_exec(&self, places: &mut Places) -> Path {
         let (session, node) = (self.session, &self.plane.node);
         if self.has_timed_out {
             return Path::Reject(CommandError::text(CONTENDED));
         }
+        // Such an EXEC only replies with an error.
         if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
             return Path::ThisNode;
         }
@@ -188,7 +194,8 @@ impl Chooser<'_> {
         self.path_to(places)
     }
 
-    /// The path of a request whose keys have been located.
+    /// The path of a request whose keys have been located. The reasons to wait come first, so that no request overtakes
+    /// an earlier one of its pipeline. Then come the reasons to split it, and last the choice of a node.
     #[inline]
     pub(super) fn path_to(&self, places: &Places) -> Path {
         let Some(to) = places.to else {
@@ -228,7 +235,8 @@ impl Chooser<'_> {
         }
     }
 
-    /// A repeat is not forwarded again, because this node may still consider the failed seat to be up.
+    /// Whether a forwarded request may take a second hop. The repeat of a lost write may not, because this node may
+    /// still consider the failed seat to be up.
     fn may_relay(&self, to: NodeIndex) -> bool {
         self.hop.origin == Origin::Forwarded
             && self.attempt.repeat.is_none()

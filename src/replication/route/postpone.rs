@@ -28,7 +28,7 @@ const FAIL_FAST_US: u64 = 10_000_000;
 const LAST_TRY_MS: u64 = 50;
 
 impl DataPlane {
-    /// Notes that a request has been rejected.
+    /// Notes that a request has been rejected. For `FAIL_FAST_US`, others that cannot run are then rejected at once.
     pub(in crate::replication) fn fail_fast(&mut self) {
         self.fails_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
     }
@@ -74,7 +74,7 @@ impl Router<'_> {
         };
         let routed = self.retry_or_reject(session, error);
         if self.command.places.must_split && matches!(routed, Routed::Sent) {
-            // A transaction may use undeclared keys, so no later write may run before it.
+            // A transaction may use undeclared keys, so no later write may run before it. No partition means all.
             self.pending.order.postpone(&[]);
         }
         routed
@@ -99,7 +99,7 @@ impl Router<'_> {
     }
 
     /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry
-    /// node.
+    /// node. `Routed::Sent` only tells dispatch that the reply comes later.
     pub(super) fn postpone(&mut self, session: &Session, error: String) -> Routed {
         if self.hop.is_from_peer() {
             return self.hand_back();

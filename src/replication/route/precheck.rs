@@ -1,6 +1,9 @@
 //! Rejects a write early when it cannot reach W replicas.
 //!
 //! The check precedes the write, so the client learns that nothing was written.
+//!
+//! A *route* lists the nodes that get a partition's writes. Usually all N are reachable, and any W can be met. Only
+//! otherwise are the keys examined, because each can have its own W. `widest` is the highest N of the live layouts.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -49,10 +52,8 @@ impl Router<'_> {
                 && !routing.condition(owner).is_read_only
         };
         let has_successor = |at: &PartitionId| {
-            routing
-                .route_for(places.writes(), *at)
-                .keepers()
-                .any(can_write)
+            let route = routing.route_for(places.writes(), *at);
+            route.keepers().any(can_write)
         };
         is_cut_off
             || self.plane.node.refuses_writes() && places.partitions.iter().all(has_successor)
@@ -96,6 +97,7 @@ impl Router<'_> {
     /// it admits a write on an incomplete route, it tells the node's clock so.
     fn check_route(&self, route: &Route, w: u8) -> Option<CommandError> {
         let widest = self.plane.view.widest;
+        // A complete route meets any W.
         route.short_of(widest)?;
         let w = Some(w.min(widest)).filter(|w| *w > 1);
         let Some((w, reached)) = w.and_then(|w| route.short_of(w)) else {
@@ -115,10 +117,9 @@ impl Router<'_> {
         asked.or_else(of_key).unwrap_or(self.plane.view.w)
     }
 
+    /// Whether the link to some replica has reached its limit of unacknowledged bytes.
     fn is_full(&self, route: &Route) -> bool {
-        route
-            .targets
-            .iter()
-            .any(|target| self.plane.is_full(target.to))
+        let mut targets = route.targets.iter();
+        targets.any(|target| self.plane.is_full(target.to))
     }
 }

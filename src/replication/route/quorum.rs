@@ -3,6 +3,10 @@
 //! The command has written its reply, and still holds its locks. For a write, this notes the numbers of the operations
 //! that are queued for each replica. For a read, it sends the digests of the keys, which the lock keeps equal to what
 //! the reply shows. `replication/quorum` then counts the answers.
+//!
+//! The write batch's `Fanout` has the queue for each replica, and lists in `touched` how many operations the current
+//! command has made in each partition. DW is the number of copies that must be fsynced. The calls of
+//! `note_unconfirmed_read` and `note_replica_read` serve client-side caching, and affect no quorum.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -29,7 +33,8 @@ pub(super) const OVERLOAD: CommandError = CommandError::text(
 );
 
 /// The copies of all that a command has written, last partition first. Only the number of each node's last operation is
-/// known, so this counts backwards from it.
+/// known, so this counts backwards from it. For example, after 2 operations in partition P and 3 in Q, a replica of
+/// both whose last number is 10 has 8 to 10 for Q, and 6 and 7 for P.
 pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     let (routing, touched) = (&fanout.view, &fanout.touched);
     let mut copies = SmallVec::new();
@@ -62,7 +67,7 @@ impl Router<'_> {
         peers.unreachable.fetch_add(1, Relaxed);
     }
 
-    /// Registers what the reply of a command that has run here waits for.
+    /// Registers what the reply of a command that has run here waits for. `read` yields its keys, even if it `wrote`.
     #[inline]
     pub(super) fn await_quorum(
         &mut self,
@@ -100,6 +105,7 @@ impl Router<'_> {
         if is_own_copy && self.hop.origin != Origin::Direct {
             self.plane.node.note_unconfirmed_read();
         }
+        // A second run is not compared again, and a command that has locked nothing has read no key.
         if is_own_copy || self.attempt.compared || keys.is_unlocked() {
             return;
         }
@@ -141,8 +147,10 @@ impl Router<'_> {
         self.await_copies(keys, Some(1), Some(0));
     }
 
-    /// Makes a seated node's writes wait for `w` owners in each live layout. Call it before [`Self::await_copies`],
-    /// whose wait for `copies` nodes counts fallbacks too. That is enough if there are none, and it is not lower.
+    /// Makes a seated node's writes wait for `w` owners in each live layout. Fallbacks do not count.
+    ///
+    /// Call it before [`Self::await_copies`], and pass that call's W as `copies`. If that W is at least `w` and no
+    /// fallback can count towards it, no second wait is needed.
     pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8, copies: u8) {
         let Some(fanout) = &keys.stage.fanout else {
             return;
@@ -254,6 +262,7 @@ impl Router<'_> {
         // fallback.
         let may_be_lost =
             digest == 0 && (!route.mine || node.rebuild_state().lacks(place.partition));
+        // The entry node has asked a second owner itself, so the digest goes back with the reply (`witness.rs`).
         if self.is_witnessed(route, quorum) && found.is_some() && !may_be_lost {
             self.command.unconfirmed = found;
             return;
@@ -266,7 +275,9 @@ impl Router<'_> {
             digest,
         };
         let before = waits.asked_keys();
-        waits.add(self.plane, &item, quorum, is_local || !may_be_lost);
+        let counts_own = is_local || !may_be_lost;
+        waits.add(self.plane, &item, quorum, counts_own);
+        // The read may run again, so the pipeline's later writes of the key must wait.
         if waits.asked_keys() > before || waits.may_wait_for_owners() {
             self.pending.order.note_read(place);
         }

@@ -24,7 +24,8 @@ pub(super) enum Batching {
     All,
 }
 
-/// The owner that confirms a key, unless the read could not rely on it.
+/// The owner that confirms a key: its seat, or any other owner if this node is the seat. It prefers one that the batch
+/// asks anyway. `None`: this node is no owner, or the right peer is down or late.
 #[inline]
 fn choose_confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Option<NodeIndex> {
     let seat = route.seat.filter(|_| route.mine)?;
@@ -44,8 +45,9 @@ impl Router<'_> {
         }
         let plane = &*self.plane;
         if plane.view.supports(Capability::ReadBatches)
-            // A fallback would cost more time than the batch saves.
+            // Comparing an unconfirmed key in a second round trip would cost more time than the batch saves.
             && !plane.has_long_links()
+            // The breaker is open after too many keys were not confirmed.
             && !plane.read_batches.breaker.is_open(plane.batch_us)
             // Eviction needs each owner to see which keys are read.
             && !plane.node.keyspace.eviction.has_policy()

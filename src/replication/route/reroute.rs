@@ -19,8 +19,8 @@ const REROUTE_US: u64 = 1_000_000;
 pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
 
 impl DataPlane {
-    /// Records that a presumed seat refused a write. Its further refusals do not count, or an even number of them
-    /// would give it the next turn too.
+    /// Records that `by` has refused a write, which moves `coordinator` on to the next owner. Only a refusal by the
+    /// current choice counts. Otherwise several refusals from one node could rotate the choice back to it.
     pub(in crate::replication) fn note_seat_refusal(
         &mut self,
         partition: PartitionId,
@@ -57,11 +57,8 @@ impl DataPlane {
         let Some((times, _)) = times.filter(|_| route.seat != Some(NodeIndex::ME)) else {
             return route.seat;
         };
-        let rests = |owner| {
-            self.view
-                .node(owner)
-                .is_none_or(|known| known.read_rank().0)
-        };
+        // The first part of the rank says that the owner is drained, warming up or impaired.
+        let rests = |owner| self.view.node(owner).is_none_or(|it| it.read_rank().0);
         let is_candidate = |owner: &&NodeIndex| {
             let other = **owner != NodeIndex::ME && Some(**owner) != route.seat;
             other && self.is_up(**owner) && !rests(**owner)

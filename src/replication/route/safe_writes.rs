@@ -11,7 +11,9 @@ use crate::resp::Argv;
 use crate::session::Quorum;
 
 impl Chooser<'_> {
-    /// Whether a write runs as a transaction. At its own seat, only the setting `all` makes a command one.
+    /// Whether a write runs as a transaction. At its own seat, only the setting `all` makes a command one. `is_remote`
+    /// says that another node is the seat. `consumer_writes` is positive while the client counts as the consumer of a
+    /// queue.
     #[inline]
     pub(super) fn is_safe_write(&self, is_remote: bool) -> bool {
         let load = || self.plane.node.config.load().client.safe_writes;
@@ -35,6 +37,8 @@ impl Chooser<'_> {
 
     /// Whether a transaction can replace this request with no other change. It cannot if the client has chosen its own
     /// quorums or versions, or must not wait for another zone. Nor can it under NOLOOP, which transactions ignore.
+    ///
+    /// `is_at_risk` says that the write is forwarded or may write several keys. Any other qualifies only under `all`.
     fn can_be_transaction(&self, is_at_risk: bool) -> bool {
         let policies = self.plane.node.keyspace.policies.load();
         let is_special = |command: &Command, argv: Argv<'_>| {
@@ -42,6 +46,7 @@ impl Chooser<'_> {
                 || command.keys(argv).any(|key| policies.is_local(key, None))
         };
         let covers_all = self.plane.node.has_only_safe_writes();
+        // A command's `Plan` says how the connection runs it once it is split. Only two plans lead to a transaction.
         let has_own_plan = |it: &Command| match it.spec.plan {
             // For a blocking pop, `client.safe_pops` has already decided.
             Plan::Keyed => is_blocking_pop(it) && !covers_all,
@@ -53,6 +58,7 @@ impl Chooser<'_> {
             && self.attempt.repeat.is_none()
             && self.plane.view.supports(Capability::DeltaIntents)
             && quorum_of(self.session) == Quorum::default()
+            // `writer` is set under `CLIENT TRACKING NOLOOP`.
             && self.session.writer.is_none()
             && !matches!(self.request, Request::Command(command, _) if has_own_plan(command))
             && !self.request.any(self.session, is_special)

@@ -6,6 +6,10 @@
 //!
 //! Nothing waits here. A check starts what is missing and returns `Before::Again`, and the command is dispatched again
 //! afterwards.
+//!
+//! `keys` holds the partition locks, and `named` yields the command's keys. A read is valid for the *epoch*, the claim
+//! to the seat, under which it was made. `command.unread` collects the keys that neither this node nor any answering
+//! owner knows about. Dispatch refuses a command that depends on their values.
 
 use std::sync::Arc;
 
@@ -38,7 +42,8 @@ impl Router<'_> {
         }
     }
 
-    /// Like [`Self::admit_write`], for the second run of a lost write.
+    /// Like [`Self::admit_write`], for the second run of a lost write. A write is *lost* if its seat failed before it
+    /// answered. It runs again only on an owner whose keys show no trace of the first run (invariant 9).
     #[cold]
     pub(super) fn admit_repeat(
         &mut self,
@@ -113,6 +118,7 @@ impl Router<'_> {
                 return Before::Again;
             }
         }
+        // A request for this very node needs no seat, and one without locks has no keys.
         if self.hop.origin == Origin::Direct || keys.is_unlocked() {
             return Before::Run;
         }
@@ -137,7 +143,8 @@ impl Router<'_> {
         let routing = Arc::clone(&self.plane.view);
         let mut next = consulted.next();
         let (selected, pending_before) = (keys.database, self.pending.len());
-        // An earlier seat may have prepared a transaction on these keys.
+        // An earlier seat may have prepared a transaction on these keys. So each partition's ledger, the internal key
+        // that holds such transactions, is read too.
         let keyspace = keys.keyspace();
         let partitions = keys.partitions().filter(|_| routing.has_transactions());
         let ledgers = partitions.map(|(at, _)| (Database::INTERNAL, keyspace.ledger_key(at)));
@@ -158,12 +165,10 @@ impl Router<'_> {
                 continue;
             }
             let heard = needs_owner.then(|| next.heard());
-            if heard
-                .as_ref()
-                .is_some_and(|it| !it.contains(database, place))
-            {
+            if matches!(&heard, Some(it) if !it.contains(database, place)) {
                 self.command.unread.push((database, key.into()));
             }
+            // If no owner can be asked, the write goes ahead without the read.
             let is_read = consulted.covers(place.partition, promised);
             if is_read || self.consult(keys, place, key, reads, heard) {
                 next.add(place.partition, promised);
@@ -215,7 +220,8 @@ impl Router<'_> {
             && (!plane.view.route(place.partition).mine || may_be_lost())
     }
 
-    /// Reads the key from all reachable owners. Returns false if there is none.
+    /// Reads the key from all reachable owners. Returns false if there is none. `reads` copies are enough, this node's
+    /// included. `heard` gets the key when an owner answers.
     fn consult(
         &mut self,
         keys: &Locked<'_>,
@@ -239,6 +245,7 @@ impl Router<'_> {
                 read.ask(self.plane, to);
             }
         }
+        // With no owner connected, wait for one if the write needs an owner's answer or a second copy anyway.
         let of_client = self.command.quorum.and_then(|quorum| quorum.w);
         if read.sent.is_empty() && (read.heard.is_some() || self.w_of(of_client, key) > 1) {
             read.unlinked.extend(others);

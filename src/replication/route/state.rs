@@ -21,6 +21,7 @@ use crate::types::Database;
 /// What the commands of one pipeline batch share. Each setting is read when a command first needs it.
 #[derive(Default)]
 pub(super) struct Batch {
+    /// Decides which requests may begin before the earlier ones have ended.
     pub(super) fence: Fence,
     /// Whether `client.pipeline_order` is `strict`.
     pub(super) is_strict: Option<bool>,
@@ -53,7 +54,8 @@ pub(super) struct Hop {
     pub(super) deadline_us: Option<u64>,
     /// A peer must confirm the client lease before a write runs in place.
     pub(super) is_unconfirmed: bool,
-    /// A write has half the usual time to begin (see `link::request_age`). A read has a witness.
+    /// One flag on the wire with two meanings. A write has half the usual time to begin (see `link::request_age`). For
+    /// a read, the entry node has asked a second owner to confirm it (`witness.rs`).
     pub(super) is_brief: bool,
     /// The entry node has found that the keys are local.
     pub(super) has_local_keys: bool,
@@ -79,7 +81,7 @@ pub(super) struct Attempt {
     pub(super) compared: bool,
     /// It was sent to another node, which did not run it.
     pub(super) was_refused: bool,
-    /// Set for the second run of a lost write.
+    /// Set for the second run of a *lost* write, whose seat failed before it answered.
     pub(super) repeat: Option<Repeat>,
 }
 
@@ -88,10 +90,12 @@ pub(super) struct Attempt {
 pub(super) struct CommandState {
     pub(super) database: Database,
     pub(super) quorum: Option<Quorum>,
+    /// The partitions of its keys, and the node that must run it.
     pub(super) places: Places,
     /// Its keys for which no owner could be read.
     pub(super) unread: Vec<(Database, Box<[u8]>)>,
-    /// The number of its pending items that have no span yet.
+    /// The number of its pending items that have no span yet. A *span* says where the request and its reply are in the
+    /// connection's buffers, and is known only after the command has run.
     pub(super) unplaced: usize,
     /// It is a plain read, which may join the pipeline's batch.
     pub(super) may_batch: bool,
@@ -104,11 +108,13 @@ pub(super) struct CommandState {
 /// Why the router has left a command to its caller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Declined {
+    /// The entry node must route it again.
     NotSeat,
     /// The first run of a lost write may have arrived, or the peer cannot check that.
     Repeat,
     /// A peer must confirm the client lease first.
     Unconfirmed,
+    /// The connection must run it in this way.
     Split(Split),
 }
 

@@ -25,7 +25,8 @@ use crate::types::{Database, PartitionId};
 
 impl DataPlane {
     /// Returns whether a node that is alone still has intents from its time in a cluster, and remembers if it has none.
-    /// With intents, its commands must pass the router, which makes them wait for locks.
+    /// With intents, its commands must pass the router, which makes them wait for locks. An *intent* is a transaction's
+    /// prepared writes.
     pub(crate) fn check_for_intents(&mut self) -> bool {
         let keyspace = &self.node.keyspace;
         self.is_free_of_intents = self.is_free_of_intents
@@ -65,8 +66,8 @@ impl Chooser<'_> {
         let has_failed = self.has_timed_out || self.attempt.was_refused;
         let mut keys = command.keys(argv);
         let only_key = keys.next().filter(|_| keys.next().is_none());
-        let Some(key) = only_key.filter(|_| !command.write && !is_script(command) && !has_failed)
-        else {
+        let may_run_in_place = !command.write && !is_script(command) && !has_failed;
+        let Some(key) = only_key.filter(|_| may_run_in_place) else {
             return self.choose_transaction(places, command.keys(argv));
         };
         let routing = &self.plane.view;
@@ -78,6 +79,7 @@ impl Chooser<'_> {
         let route = routing.route(partition);
         let at_seat = self.attempt.compared || !route.mine || route.keepers().count() > 3;
         self.place_all(places, at_seat, std::iter::once(key));
+        // `compared` means that a run here has got too few votes. With no other node to try, it takes a transaction.
         if places.is_unreachable || self.attempt.compared && !places.is_remote() {
             return self.choose_transaction(places, std::iter::once(key));
         }
@@ -143,7 +145,8 @@ impl Router<'_> {
         self.push(Waits::Votes(votes));
     }
 
-    /// Ends the writes of a step in one partition, and returns the wait for their majority under `epoch`.
+    /// Ends the writes of a step in one partition, and returns the wait for their majority under `epoch`. With
+    /// `needs_disk`, only fsynced copies count. `None`: the step has written nothing.
     pub(in crate::replication) fn take_majority(
         &mut self,
         keys: &mut Locked<'_>,
@@ -189,6 +192,7 @@ impl Router<'_> {
         if let Some(fanout) = &keys.stage.fanout {
             let is_durable = !self.plane.node.is_logged();
             inject!(Wrong::StrongSkipsFsync, is_durable = true);
+            // `copies_of` lists the partitions in reverse.
             for (touched, copies) in fanout.touched.iter().rev().zip(copies_of(fanout)) {
                 if !is_planted(Wrong::StrongSkipsFsync) {
                     self.plane.wants_disk = true;

@@ -15,7 +15,8 @@ use crate::replication::quorum::witness::Witness;
 use crate::session::Session;
 use crate::types::PartitionId;
 
-/// Whether `seat` is the seat, and it and any other owner are a read quorum.
+/// Whether `seat` is the seat, and it and any other owner are a read quorum. That is not relied on while the partition
+/// moves to `coming` owners.
 fn needs_one_more(route: &Route, seat: NodeIndex, quorum: ReadQuorum) -> bool {
     quorum.r == 2
         && !quorum.is_available
@@ -45,7 +46,7 @@ impl Router<'_> {
             || !plane.view.supports(Capability::Witnesses)
             // A second attempt would cost more time than the witness saves.
             || plane.has_long_links()
-            // The witness would answer before it has an earlier write of this pipeline.
+            // The witness would answer before it has an earlier write of this pipeline. With 0, any such write counts.
             || self.pending.order.is_overtaken(0, &places.partitions)
         {
             return None;
@@ -94,6 +95,7 @@ impl Router<'_> {
     pub(super) fn is_witnessed(&self, route: &Route, quorum: ReadQuorum) -> bool {
         let places = &self.command.places;
         let may_be_reading_in = |it: &PartitionId| self.pending.order.may_be_reading_in(*it);
+        // On a read, this flag means that the entry node has asked a witness.
         self.hop.is_brief
             && !places.write
             && places.to == Some(NodeIndex::ME)

@@ -63,7 +63,8 @@ impl DataPlane {
             && self.remote_holders(partition).is_empty()
     }
 
-    /// The reachable owners in other zones, if only they are sure to have the partition's data.
+    /// The reachable owners in other zones, if only they are sure to have the partition's data. That is so if this node
+    /// has lost it, and each other owner in this zone is down, drained or warming up.
     #[inline]
     fn remote_holders(&self, partition: PartitionId) -> &[NodeIndex] {
         let has_lost = self.node.rebuild_state().lacks(partition);
@@ -180,6 +181,7 @@ impl Chooser<'_> {
             return Path::Reject(UNTRACKED);
         }
         places.consistency = Consistency::Zone;
+        // The seats of a zone are chosen only once a policy or a session needs them.
         if plane.view.zone.is_none() {
             let partition = keys.first().map(|it| plane.node.keyspace.partition_of(it));
             places.partitions.extend(partition);
@@ -218,19 +220,20 @@ impl Router<'_> {
         };
         let epoch = zone.seats.promised(partition);
         let mut consulted = std::mem::take(&mut self.attempt.consulted);
-        let mut waits = is_write && self.pending.order.has_postponed(partitions);
+        let mut must_wait = is_write && self.pending.order.has_postponed(partitions);
+        // An earlier attempt may have read the other owners: under this claim to the seat, or for its read quorum.
         let is_read = consulted.covers(partition, epoch) || self.attempt.compared && !is_write;
         inject!(Wrong::LocalReadsUseAnyOwner, is_read = true);
         if !is_read && !self.plane.is_current(partition) {
             let selected = keys.database;
             for (database, key) in named {
                 keys.database = database;
-                waits |= self.consult_zone(keys, key);
+                must_wait |= self.consult_zone(keys, key);
             }
             keys.database = selected;
             consulted.add(partition, epoch);
         }
-        if waits {
+        if must_wait {
             self.attempt.consulted = consulted;
             return Before::Again;
         }
@@ -245,6 +248,7 @@ impl Router<'_> {
         let owners = routing.route_for(Writes::Local, place.partition).keepers();
         let owners = owners.chain(self.plane.remote_holders(place.partition).to_vec());
         let mut has_asked = false;
+        // Each owner gets a read of its own, so the request waits for all. With W = 1, any may have the last write.
         for owner in owners.filter(|it| *it != NodeIndex::ME && routing.is_reachable(*it)) {
             let mut read = ReadBeforeWrite::new(self.plane, keys, place, key);
             if self.plane.is_linked(owner) {

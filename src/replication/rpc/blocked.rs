@@ -87,8 +87,8 @@ fn writes_in_transactions(node: &Node, key: &[u8]) -> bool {
 }
 
 impl WaitRequest {
-    /// Joins the queues. Returns the number of keys that have something for the client, or one of the values above. The
-    /// error is a key that must be loaded first.
+    /// Joins the queues. Returns the number of keys that have something for the client, or else `PROMISED`, `QUEUED` or
+    /// 0. `BEHIND_OTHER_NODE` may be added to any of them. The error is a key that must be loaded first.
     pub(super) fn enter(&self, node: &Node, locked: &mut Locked<'_>) -> Result<i64, Box<[u8]>> {
         let (waiter, kind) = (self.waiter, self.kind);
         let (mut ready, mut is_behind, mut has_earlier, mut exists) = (0, false, false, false);
@@ -96,6 +96,8 @@ impl WaitRequest {
         // Join all queues before any key is loaded, because requests that wait for a load resume in any order.
         for key in &self.keys {
             locked.lock_one(key);
+            // Another node may fail, so its client must renew its place. A client whose pop takes a round trip or a
+            // commit is woken together with the next ones, or each would wait that long for the one before it.
             let (stay, wake) = if waiter.node != node.id {
                 (Stay::WhileRenewed, Wake::InCohort)
             } else if writes_in_transactions(node, key) {

@@ -2,6 +2,8 @@
 //!
 //! A row makes a type whose `call` encodes a request and whose `reply` encodes a reply, and a variant of [`Request`]
 //! for the handler. Names and encodings are frozen.
+//!
+//! A row reads `Type "name": request => reply, lane, capability;`. Without a capability, it is sent to any peer.
 
 use super::blocked::WaitRequest;
 use super::call::{Arguments, Call, Raw, Response, RpcError};

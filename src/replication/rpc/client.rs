@@ -128,7 +128,7 @@ impl DataPlane {
     }
 
     /// Like `inquire`, for a request that writes. The peer refuses it if it cannot begin within the timeout or by the
-    /// deadline.
+    /// deadline. The tracer lets the caller ask the other owners about the write if the peer fails.
     pub(crate) fn inquire_write<'k>(
         &mut self,
         to: NodeIndex,
@@ -169,6 +169,7 @@ impl DataPlane {
     /// Wakes a client of another node, because a key that it waits for has data.
     pub fn invite(&mut self, waiter: Waiter) {
         if let Some(to) = self.view.index_of(waiter.node) {
+            // The receiver reads only `waiter`. The other fields are placeholders.
             let call = rpc::Invite::call(&rpc::WaitRequest {
                 waiter,
                 kind: Kind::List,

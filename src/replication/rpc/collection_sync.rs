@@ -50,6 +50,8 @@ pub(super) fn answer(
     None
 }
 
+/// Answers for a key that is locked and loaded. `Look` gets its history, and `Compare` compares ranges of elements.
+/// `Take` merges the elements in `delta`, unless this node has not seen all of `base`, on which they depend.
 fn answer_question(
     node: &Node,
     locked: &mut Locked<'_>,
@@ -61,12 +63,8 @@ fn answer_question(
         Question::Look => Answer::Heard(SyncView(locked).heard(place, key)),
         Question::Compare { within, stretches } => {
             let actors = node.keyspace.actors.lock().entries().to_vec();
-            compare(
-                &SyncView(locked).cells(place, key),
-                &within,
-                &stretches,
-                &actors,
-            )
+            let view = SyncView(locked);
+            compare(&view.cells(place, key), &within, &stretches, &actors)
         }
         Question::Take { base, delta } => {
             let taken = locked.take_cells(place, key, (&base, delta));

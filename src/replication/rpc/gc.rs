@@ -11,6 +11,10 @@
 //!   held     groups: partitions, a bit for each; summary
 //!   abridged count, count x (actor (8 bytes), hlc); a summary of the other entries, if there are any
 //! ```
+//!
+//! A *floor* has one entry for each actor: the time up to which the node has seen all its writes. Each restart adds an
+//! actor, so most entries are old and equal on all owners. A request for floors carries `held`, and its reply is
+//! `floors`. A partition sync carries one `abridged` floor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +30,8 @@ use crate::version::summary::Summary;
 use crate::version::wire::{Reader, put_varint};
 
 /// Encodes this node's floors for the partitions in the bitmap. Omits partitions that lack data or are stuck, and the
-/// entries that the peer has according to its [`summaries`].
+/// entries that the peer has according to its [`summaries`]. Those are in `held`. A partition is *stuck* while a long
+/// script holds its lock.
 pub(super) fn encode_floors(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let mut reader = Reader::new(held);
     let next = || {
@@ -120,6 +125,7 @@ pub(crate) fn restore_abridged(
     reader.is_empty().then_some((floor, Some(summary)))
 }
 
+/// Splits a floor into its old and its recent entries. `None`: the old ones do not match the summary.
 fn split(node: &Node, summary: Summary, floor: &Floor) -> Option<(Floor, Floor)> {
     summary.split(floor, &node.keyspace.actors.lock())
 }

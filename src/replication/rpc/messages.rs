@@ -1,4 +1,6 @@
 //! The requests and replies that have an encoding of their own, and not that of `protocol::codec`.
+//!
+//! `catalog.rs` says which RPC uses each. A request travels as a list of byte strings, its *words*.
 
 use std::sync::Arc;
 
@@ -51,6 +53,7 @@ impl Arguments for Level {
     }
 }
 
+/// A key whose fingerprint a peer needs for WATCH.
 pub(crate) struct WatchedKey {
     pub(crate) key: Box<[u8]>,
     /// The key has `WRITES LOCAL`, so the receiver reads no other owner first.
@@ -71,6 +74,7 @@ impl Arguments for WatchedKey {
     }
 }
 
+/// For each flushed database, the time for each actor up to which its versions are removed.
 pub(crate) struct Markers(pub(crate) Vec<(Database, Marker)>);
 
 impl Arguments for Markers {
@@ -105,6 +109,7 @@ impl Arguments for Vec<Row> {
     }
 }
 
+/// Hashes of nodes of a Merkle tree.
 pub(crate) struct HashList(pub(crate) Vec<u64>);
 
 impl Response for HashList {
@@ -119,6 +124,7 @@ impl Response for HashList {
     }
 }
 
+/// Asks for the floors (GC watermarks) of some partitions. `gc.rs` has the format.
 pub(crate) struct FloorsRequest {
     /// A bitmap.
     pub(crate) partitions: Vec<u8>,
@@ -158,6 +164,7 @@ pub(crate) struct PageOffer {
     pub(crate) leaves: Option<Arc<Leaves>>,
 }
 
+/// The words are the offer, the mode, the floor, the leaves and their masks. The list may end after the mode or later.
 impl Arguments for PageOffer {
     fn to_words(&self) -> Words {
         debug_assert!(self.floor.is_some() || self.leaves.is_none());

@@ -16,8 +16,9 @@ use crate::replication::pipeline::PendingReplies;
 use crate::types::Writes;
 
 impl DataPlane {
-    /// Sends a message to each connected peer whose link has room. Passes the requests that the publisher should wait
-    /// for to `awaits`: those to reachable peers, and for local keys only in this zone. `None` waits for no peer.
+    /// Sends a message to each connected peer whose link has room. Calls `awaits` with the peer and the number of each
+    /// request that the publisher should wait for. `writes` selects those: `Global` means all reachable peers, `Local`
+    /// those in this zone, and `None` no peer.
     pub(in crate::replication) fn push_message(
         &mut self,
         push: &Push,
@@ -82,7 +83,8 @@ impl DataPlane {
         }
     }
 
-    /// Every node with subscribers polls the members, but may not know yet of a node that joins.
+    /// Whether a peer counts towards a registration. A joining node does not, because the nodes with subscribers poll
+    /// the members, and may not know of it yet.
     fn is_member(&self, to: NodeIndex) -> bool {
         self.view.node(to).is_some_and(|it| it.member && !it.gone)
     }

@@ -21,7 +21,9 @@ const COPIES: u8 = 2;
 /// The keys that one node confirms.
 #[derive(Debug, Default)]
 pub(crate) struct Request {
+    /// The encoded keys, back to back.
     pub(crate) keys: Vec<u8>,
+    /// The answer that confirms them: a checksum of the versions that were read, and of their seats' epochs.
     pub(crate) expected: Checksum,
 }
 
@@ -32,6 +34,7 @@ pub(crate) struct Confirmations(pub(crate) BTreeMap<NodeIndex, Request>);
 /// Who confirms the keys of a partition.
 #[derive(Clone, Copy)]
 struct Confirmer {
+    /// The latest claim to the seat that this node has seen. It names the seat.
     promise: Epoch,
     /// The seat, or another owner if this node is the seat.
     peer: NodeIndex,
@@ -75,6 +78,7 @@ impl Confirmations {
 }
 
 impl Confirmer {
+    /// `None`: this node and the peer are no majority of the owners, or the peer is down or late.
     fn of(plane: &DataPlane, partition: PartitionId) -> Option<Self> {
         // This promise is the reader's vote, so it must be read after the run.
         let routing = plane.node.routing();

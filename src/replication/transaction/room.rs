@@ -1,4 +1,7 @@
 //! Admits a transaction's writes by what they add to the seat's disk. A short effect can rewrite a long value.
+//!
+//! An *effect* is a transaction's change to one key. For example, EXPIRE takes a few bytes, but stores the whole value
+//! again as a new version.
 
 use crate::node::transaction::select;
 use crate::node::{Locked, Node};
@@ -7,7 +10,7 @@ use crate::protocol::transaction::message::Step;
 
 /// Checks a step that is about to write. Its keys are loaded. The error is the client's reply.
 pub(super) fn check(node: &Node, keys: &mut Locked<'_>, step: &Step) -> Result<(), String> {
-    // The ledger holds a second copy.
+    // Except in a one-phase commit, the writes are stored twice: in the partition's ledger, and then in their keys.
     let (writes, copies) = match step {
         Step::Commit { writes } => (writes, 1),
         Step::Prepare { writes, .. } | Step::LockAndPrepare { writes, .. } => (writes, 2),

@@ -6,6 +6,11 @@
 //! A transaction first sends `Lock`, which returns copies of its keys. It ends with `Validate` if it has only read, and
 //! with `Commit` if one phase is enough. Otherwise it sends `Prepare` to each seat, `Decide` to one, and `Resolve` to
 //! each (`intent.rs`). The documentation of [`Step`] has the other steps.
+//!
+//! There are two kinds of lock. `keys` holds the partition's mutex for one attempt. A transaction's *key locks* last
+//! across its steps, until their *lease* expires. An *effect* is its change to one key, and
+//! a *fingerprint* shows whether a key has changed since it was read. A *guess* is a copy that it has read without a
+//! lock.
 
 pub(super) mod flush;
 pub(super) mod intent;
@@ -50,6 +55,7 @@ pub(super) struct Seat<'a> {
     pub(super) node: &'a Arc<Node>,
     pub(super) routing: &'a RoutingTable,
     pub(super) stats: &'a WorkerStats,
+    /// The transaction's ID, quorums and timeouts.
     pub(super) terms: &'a Terms,
 }
 
@@ -77,6 +83,7 @@ impl<'a> Seat<'a> {
         let is_seated = self.terms.is_strong || is_seated(self.routing, partition);
         // A decision counts only if this node still has this claim when the replicas have replied.
         let tenure = Some(Tenure::of(self.routing, partition));
+        // Most steps return from their arm. The others only write the ledger, and share the replication at the end.
         let written = match &mut state.step {
             Step::Lock { keys: wanted } => {
                 return self.lock(&mut keys, partition, &mut state.ticket, wanted);
@@ -111,10 +118,8 @@ impl<'a> Seat<'a> {
                 let answer = self.commit(keys, room, router, partition, writes, forgets)?;
                 // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
                 // wait for the replicas.
-                self.node
-                    .transactions
-                    .locks
-                    .release(self.terms.branch(partition));
+                let locks = &self.node.transactions.locks;
+                locks.release(self.terms.branch(partition));
                 return Ok(answer);
             }
             Step::Record { .. } => return self.record(state, keys, room, router),
@@ -185,14 +190,13 @@ impl<'a> Seat<'a> {
         keys.map(|key| self.lock_id(key)).collect()
     }
 
-    /// Locks are pinned for as long as this step may wait for replicas, and for a lease beyond. This pins all of the
-    /// transaction's locks, and returns whether they include `locks`.
+    /// Renews the lease of the transaction's key locks in this partition, and keeps older transactions from taking
+    /// them. Returns false, and changes nothing, if it has lost one of `locks`. A caller with none to check passes
+    /// none.
     fn pin(&self, partition: PartitionId, locks: impl Iterator<Item = LockId>) -> bool {
         let until = MonoMs(self.node.mono_ms().saturating_add(self.terms.lease_ms));
-        self.node
-            .transactions
-            .locks
-            .pin(self.terms.branch(partition), locks, until)
+        let branch = self.terms.branch(partition);
+        self.node.transactions.locks.pin(branch, locks, until)
     }
 
     /// Makes the step's answer wait for the quorum of what it has written.
@@ -248,7 +252,8 @@ impl<'a> Seat<'a> {
         ticket: &mut Option<Ticket>,
         wanted: &[Want],
     ) -> Tried {
-        // Only a try for the locks resets the ticket's signal, so a raised one would keep the driver from sleeping.
+        // Give up the ticket while waiting for the takeover from earlier seats. Only `acquire` resets its wake-up
+        // signal, so the driver would otherwise spin.
         self.await_fence(keys, partition)
             .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
@@ -343,11 +348,10 @@ impl<'a> Seat<'a> {
                 return Ok(false);
             }
         }
-        // The locked keys too, because another seat may have left an intent on them.
-        Ok(self
-            .acquire(keys, partition, &mut None, writes.keys_with(guesses))
-            .is_ok()
-            && self.pin(partition, std::iter::empty()))
+        // This includes the keys that are locked already, because another seat may have left an intent on them. The
+        // ticket is not kept, so a conflict fails the step instead of queueing it.
+        let acquired = self.acquire(keys, partition, &mut None, writes.keys_with(guesses));
+        Ok(acquired.is_ok() && self.pin(partition, std::iter::empty()))
     }
 
     /// Applies the effects at the transaction's time, and calls `finish` with their replies under the same lock.
@@ -363,7 +367,8 @@ impl<'a> Seat<'a> {
         apply_effects(node, stats, keys, room, effects, writes.now, finish)
     }
 
-    /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together.
+    /// Commits in one phase. A pop stores its decision in the same unit, so replicas merge both together. `pop_forgets`
+    /// is set for a pop, and lists the earlier transactions whose decisions it deletes.
     fn commit(
         &self,
         mut keys: Locked<'a>,

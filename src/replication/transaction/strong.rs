@@ -3,6 +3,10 @@
 //! A step on strong keys runs only at a seat whose epoch a majority has promised. If the step writes, the
 //! acknowledgements prove that the epoch still holds. If its answer rests on a read, it asks for a [`Confirmation`]
 //! instead.
+//!
+//! An *epoch* identifies one claim to the seat. A partition's *ledger* is the internal key that holds its *intents*,
+//! the prepared writes. The ledger of one partition, the *home*, also holds the decision. *Recovery* finishes the
+//! transactions that their *executor*, the client's node, has left behind.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -21,6 +25,7 @@ use crate::types::{MonoMs, PartitionId};
 /// A step's request that a majority confirm the seat's epoch. If the request fails, the step answers with a retry.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
+    /// The epoch that the step has last asked about. If the step runs again, a majority has confirmed it.
     epoch: Option<Epoch>,
     /// The current attempt waits for it.
     pub(super) is_pending: bool,
@@ -44,6 +49,7 @@ impl Confirmation {
 
 impl Seat<'_> {
     /// Applies the rules for strong keys under the partition's lock. Returns the step's result if it cannot run now.
+    /// `has_intent` says that the step resolves a commit, and has found its intent.
     pub(super) fn check_strong(
         &self,
         state: &mut Participant,
@@ -60,7 +66,8 @@ impl Seat<'_> {
             };
         }
         if self.routing.alone {
-            // The commands of a single node wait only for the intents that exist already.
+            // Once a single node has found no intent, its commands stop checking for locks. So it must store no new
+            // one.
             return matches!(state.step, Step::Prepare { .. } | Step::PrepareFlush { .. })
                 .then(|| Ok(Answer::refused(SEAT_MOVING)));
         }
@@ -72,6 +79,7 @@ impl Seat<'_> {
             transactions.has_refused_strong.store(true, Relaxed);
             return retry(SEAT_MOVING);
         };
+        // Drop the locks of earlier epochs, because another seat may have used their keys since.
         transactions.locks.enter_epoch(partition, epoch);
         state.confirmation.is_late_merge = has_intent
             && !transactions
@@ -144,7 +152,8 @@ impl Seat<'_> {
         Ok(Answer::DONE)
     }
 
-    /// See [`Step::Seal`]. It also releases the locks, so that a delayed prepare fails.
+    /// Replicates the whole ledger, so that no later seat finds the transaction's removed intent ([`Step::Seal`]). It
+    /// also releases the locks, so that a delayed prepare fails.
     pub(super) fn seal(
         &self,
         keys: &mut Locked<'_>,

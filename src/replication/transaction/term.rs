@@ -1,9 +1,13 @@
-//! A seat's writes to its term that no executor asks for: stubs, and the takeover from earlier seats.
-//! `server/transaction/terms.rs` does the waiting.
+//! A seat's background writes for the commit in one round: it cleans up after its own commits, and takes over from
+//! earlier seats. `server/transaction/terms.rs` does the waiting, and `docs/internals/one-round.md` has the rules.
 //!
-//! A transaction that commits in one round leaves a *commit record* in the partition's ledger. The record counts only
-//! while the ledger has the *term* of its epoch. Once its deltas are merged and durable, it shrinks to a *stub*, which
-//! only proves the commit.
+//! - The *ledger* is a hidden, replicated hash in which a partition keeps the state of its transactions.
+//! - A *commit record* is a ledger entry with a transaction's *deltas*, its versioned writes. The transaction has
+//!   committed once the record is *durable*: a majority of the owners has it, and the seat still has its epoch.
+//! - A *term* is a ledger entry for one *epoch*, which is one claim to the seat. That epoch's records count only while
+//!   it exists. The next seat removes it, so that a record which turns up later has no effect.
+//! - A *stub* replaces a record whose deltas are merged and durable. It only tells the *executor*, the node that ran
+//!   the transaction, that it has committed.
 
 use std::sync::Arc;
 
@@ -32,9 +36,11 @@ pub(crate) fn term_epoch(routing: &RoutingTable, partition: PartitionId) -> Opti
 /// Why a write to a term has not finished. Every such write can be repeated.
 #[derive(Debug)]
 pub(crate) enum Halt {
+    /// These keys must be loaded from the disk first.
     Cold(ColdKeys),
     /// The node has lost the epoch or takes no writes, or a long script holds the partition.
     Unable,
+    /// The ledger or a key could not be read or written, for this reason.
     Damaged(String),
 }
 
@@ -75,10 +81,13 @@ impl StepContext<'_> {
         let mut keys = Locked::new(&node.keyspace, Database(0), now, self.write_batch);
         keys.lock_unless_stuck(partition)
             .map_err(|_| Halt::Unable)?;
-        if term_epoch(&routing, partition) != Some(epoch)
-            || term_epoch(&node.routing(), partition) != Some(epoch)
-            || node.refuses_writes() && !node.may_merge_removal()
-        {
+        // The writes are sent by the worker's routing table, which may be stale. A handover publishes a new one before
+        // it takes this lock. So both tables must have the epoch.
+        let has_epoch = term_epoch(&routing, partition) == Some(epoch)
+            && term_epoch(&node.routing(), partition) == Some(epoch);
+        // A full disk that still takes deletes takes these writes too.
+        let takes_writes = || !node.refuses_writes() || node.may_merge_removal();
+        if !has_epoch || !takes_writes() {
             return Err(Halt::Unable);
         }
         if Ledger::new(&mut keys, partition).request().is_pending() {
@@ -88,6 +97,7 @@ impl StepContext<'_> {
         if Ledger::new(&mut keys, partition).view().is_unknown() {
             return Err(Refusal::from(CodecError::Unreadable).into());
         }
+        // While this is on, each change is also queued for the replicas.
         keys.stage.fan_out(true);
         let result = write(&mut Term {
             node: &node,
@@ -95,9 +105,11 @@ impl StepContext<'_> {
             partition,
             epoch,
         });
+        // This follows an error too: `write` may have made some changes first, and those are not undone.
         let mut router = Router::new(self.plane, self.pending);
         if urgency == Urgency::Durable && !routing.alone {
-            router.await_majority(&mut keys, epoch, true);
+            let needs_disk = true;
+            router.await_majority(&mut keys, epoch, needs_disk);
         } else {
             router.replicate_unawaited(&mut keys);
         }
@@ -123,8 +135,11 @@ pub(crate) enum Takeover {
     Adopt(Opening),
     /// Merges their deltas.
     Merge(Vec<(TransactionId, CommitRecord)>),
-    /// Turns them into stubs, and removes the earlier terms. That aborts every record which this seat has not found.
+    /// Turns them into stubs, and removes the earlier terms. That aborts every record which this seat has not found. No
+    /// such record has committed: it would be on a majority, and this seat's claim has synced with an owner of every
+    /// majority.
     Seal(Vec<(TransactionId, CommitRecord)>),
+    /// Notes that the removal is durable. The seat may now serve transactions and strong reads.
     Finish,
     Done,
 }
@@ -164,6 +179,7 @@ impl Takeover {
     }
 }
 
+/// An intent holds the prepared writes of a two-phase commit, and is removed. A record becomes a stub.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EntryKind {
     Intent,
@@ -173,6 +189,7 @@ pub(super) enum EntryKind {
 /// A record or an intent that this worker has merged. It is *spent* once its deltas are durable.
 #[derive(Debug)]
 pub(crate) struct MergedEntry {
+    /// The transaction and the partition.
     pub(crate) branch: Branch,
     pub(crate) epoch: Epoch,
     pub(super) kind: EntryKind,
@@ -193,14 +210,16 @@ impl MergedEntry {
         }
     }
 
-    /// Whether no later write has made enough other owners fsync the deltas.
+    /// Whether the deltas still wait for the fsyncs of other owners. Those of a later write usually cover them.
     pub(crate) fn lacks_fsyncs(&self, plane: &DataPlane) -> bool {
         self.unsynced.clone().is_some_and(|write| {
+            // Count this node's copy as fsynced, so that the result depends only on the others.
             let write = Majority {
                 is_durable: true,
                 ..write
             };
-            write.advance(plane, false).is_none()
+            let timed_out = false;
+            write.advance(plane, timed_out).is_none()
         })
     }
 

@@ -8,6 +8,9 @@
 //! FLUSHDB and FLUSHALL are a transaction on all partitions. Its only write is a *marker*, which gives for each actor
 //! the time up to which versions are removed. A seat locks its partition, stores the marker in an intent, and removes
 //! that once the marker is distributed.
+//!
+//! An *intent* is a prepared write that a seat has stored and replicated. An *epoch* identifies one claim to the seat,
+//! and a node's *promise* is the latest that it has seen.
 
 use super::{Seat, Tried};
 use crate::node::Locked;
@@ -34,7 +37,8 @@ pub(crate) struct MarkerHolder {
 impl Seat<'_> {
     /// Takes the lock that covers all keys of the partition.
     pub(super) fn lock_partition(&self, state: &mut Participant, keys: &mut Locked<'_>) -> Tried {
-        // As in `lock`, a ticket that was signalled would keep the driver from sleeping.
+        // Give up the ticket, the place in the lock queue, while waiting for the takeover from earlier seats. Only
+        // `acquire_locks` resets its wake-up signal, so the driver would otherwise spin.
         self.await_fence(keys, state.partition)
             .inspect_err(|_| state.ticket = None)?;
         let all = std::iter::once(LockId::PARTITION);
@@ -98,8 +102,8 @@ impl Seat<'_> {
         Ok(Answer::DONE)
     }
 
-    /// For strong keys, a holder counts only if it had promised no later epoch. Each later claim then meets one that
-    /// has the marker.
+    /// Whether W nodes have stored the marker, this one included. Strong keys also need a majority of owners that had
+    /// promised no later epoch. Each later claim then meets one that has the marker.
     fn is_quorum(&self, partition: PartitionId, holders: &[MarkerHolder]) -> bool {
         let routing = self.routing;
         let has_majority = |epoch: Epoch| {
@@ -109,13 +113,10 @@ impl Seat<'_> {
             });
             routing.is_majority(partition, voters.map(|it| it.node))
         };
+        let needs_majority = self.terms.is_strong && !routing.alone;
+        let epoch = || routing.seats.strong_epoch(partition);
         holders.iter().any(|it| it.node == NodeIndex::ME)
             && holders.len() >= self.terms.w.min(routing.widest).into()
-            && (!self.terms.is_strong
-                || routing.alone
-                || routing
-                    .seats
-                    .strong_epoch(partition)
-                    .is_some_and(has_majority))
+            && (!needs_majority || epoch().is_some_and(has_majority))
     }
 }

@@ -9,6 +9,15 @@
 //! An *intent* holds a transaction's writes in one partition until the decision. The prepare turns them into *deltas*,
 //! which already have their dots, and *reserves* those dots so that no floor passes them. A seat's *tenure* lasts while
 //! it keeps its epoch. A *sloppy* transaction accepts coordinators that are not seated.
+//!
+//! Intents are stored in the partition's *ledger*, an internal key. The *executor* is the node that runs the
+//! transaction. If it stops renewing the *lease* of its locks, *recovery* resolves the intent instead. A commit takes
+//! these calls:
+//!
+//! 1. `check_and_prepare` stores the intent.
+//! 2. After the decision, `apply` merges the deltas.
+//! 3. Once they have W, `settle_awaited` moves the answer to `merged`, so that the step runs again.
+//! 4. `apply` removes the intent. In a busy partition, step 3 leaves that to the ledger's next write (`spend`).
 
 use super::{Seat, Tried, load};
 use crate::commands::ReplayRoom;
@@ -110,6 +119,7 @@ impl<'a> Seat<'a> {
             return Ok(self.store_intent(&mut keys, router, partition, &intent));
         }
         load(&mut keys, &writes.effects)?;
+        // A dry run applies the effects to capture their deltas, and leaves the keys as they were.
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let epoch = tenure.is_seated.then_some(tenure.epoch);
@@ -141,6 +151,7 @@ impl<'a> Seat<'a> {
         intent: &Intent,
     ) -> Answer {
         let id = self.id();
+        // The same write removes the spent intents. The closure selects no other entry for removal.
         let stored =
             Ledger::new(keys, partition).add(Field::Intent { id }, intent, |_, _, _| false);
         if let Err(refusal) = stored {
@@ -171,6 +182,7 @@ impl<'a> Seat<'a> {
         let tenure = Tenure::of(self.routing, state.partition);
         let locks = &self.node.transactions.locks;
         let branch = self.terms.branch(partition);
+        // The second run.
         if let Some(answer) = state.merged.take() {
             debug_assert!(
                 answer.is_success() && state.awaited.is_none(),
@@ -232,10 +244,8 @@ impl<'a> Seat<'a> {
         let is_busy = Ledger::new(keys, partition).count_merge(now);
         let may_stay = is_busy
             && !(terms.is_strong || terms.is_sloppy || terms.is_recovery() || self.routing.alone);
-        self.routing
-            .seats
-            .strong_epoch(partition)
-            .filter(|_| may_stay)
+        let epoch = self.routing.seats.strong_epoch(partition);
+        epoch.filter(|_| may_stay)
     }
 
     /// Resolves an aborted transaction.
@@ -256,10 +266,8 @@ impl<'a> Seat<'a> {
         if !self.terms.is_recovery() {
             Reservations::cancel(keys, branch);
         }
-        let is_here = Ledger::new(keys, partition)
-            .view()
-            .intent(branch.id)
-            .is_some();
+        let ledger = Ledger::new(keys, partition).view();
+        let is_here = ledger.intent(branch.id).is_some();
         if !is_here && !tenure.is_seated {
             return Answer::retry(SEAT_MOVING);
         }

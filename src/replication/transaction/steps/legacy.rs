@@ -33,7 +33,7 @@ const PROMPT_MS: u64 = 200;
 pub(in crate::replication::transaction) struct UnconfirmedApply {
     intent: IntentId,
     prepared: Hlc,
-    /// The seat's tenure at the apply.
+    /// The seat's claim at the apply. It *holds* while the node keeps that epoch and its seat.
     tenure: Tenure,
 }
 
@@ -86,6 +86,9 @@ fn is_late(keys: &mut Locked<'_>, prepared: &Prepared) -> bool {
 
 impl<'a> Seat<'a> {
     /// Applies the effects and removes the intent under one lock, so that replicas merge both together.
+    ///
+    /// `has_lease` says that the transaction still holds its locks here. If it does not, another seat may have applied
+    /// the intent, so a seated node first reads the replicas, and the step runs again.
     pub(super) fn apply_legacy(
         &self,
         state: &mut Participant,

@@ -8,6 +8,10 @@
 //! A transaction in one partition stores a *commit record* in the partition's ledger, and has committed once that is on
 //! a majority. The record counts only while the ledger has the *term* of its epoch, which the next seat removes. After
 //! its deltas are merged, a record shrinks to a *stub*, which only proves the commit.
+//!
+//! The *ledger* is an internal key of the partition, and an *epoch* identifies one claim to its seat. A *proposal* is
+//! the request to commit: the transaction's changes (*effects*), and the versions that it has read. *Deltas* are those
+//! changes with their dots. `self.terms` has the transaction's options, and is unrelated to the term.
 
 use super::{Seat, Tried, load};
 use crate::commands::ReplayRoom;
@@ -41,6 +45,7 @@ pub(in crate::replication::transaction) enum Written {
 }
 
 impl Written {
+    /// Whether the record has been written, so that the transaction may commit even if this step fails.
     pub(in crate::replication::transaction) fn may_commit(&self) -> bool {
         matches!(self, Self::Record(_) | Self::Merge(_))
     }
@@ -57,7 +62,8 @@ impl<'a> Seat<'a> {
     }
 
     /// Waits until this seat is *fenced*: recovery has ended the terms of earlier seats. Returns false if an ordinary
-    /// transaction must go on without that.
+    /// transaction must go on without that. A strong one always waits. An ordinary one waits only briefly, and only if
+    /// a majority is reachable.
     pub(super) fn await_fence(
         &self,
         keys: &mut Locked<'_>,
@@ -84,11 +90,8 @@ impl<'a> Seat<'a> {
         let is_able = self.await_fence(keys, partition)?
             && !self.routing.alone
             && self.routing.reaches_majority(partition);
-        Ok(self
-            .routing
-            .seats
-            .strong_epoch(partition)
-            .filter(|_| is_able))
+        let epoch = self.routing.seats.strong_epoch(partition);
+        Ok(epoch.filter(|_| is_able))
     }
 
     /// See [`Step::Record`]. The step runs in up to three stages, and `state.written` tells which has run last:
@@ -109,6 +112,7 @@ impl<'a> Seat<'a> {
         let (partition, Step::Record { proposal }) = (state.partition, &state.step) else {
             unreachable!("the caller has matched the step");
         };
+        // Stage 3: the record is durable.
         if let Written::Record(deltas) = &mut state.written {
             let Some(merged) = self.merge_record(&mut keys, router, partition, proposal, deltas)?
             else {
@@ -130,10 +134,9 @@ impl<'a> Seat<'a> {
         if !is_for_this_epoch {
             return Ok(Answer::OtherEpoch { epoch });
         }
-        if self
-            .term(&mut keys, partition)
-            .state()
-            .has_refused(epoch, self.id())
+        // A proposal that `inquire` has reported as aborted must not commit when it arrives late.
+        let mut term = self.term(&mut keys, partition);
+        if term.state().has_refused(epoch, self.id())
             || !self.validate_and_lock(&mut keys, partition, &proposal.writes, &proposal.guesses)?
         {
             return Ok(Answer::retry(CONTENDED));
@@ -146,6 +149,7 @@ impl<'a> Seat<'a> {
             return Ok(Answer::DONE);
         }
         let mut term = self.term(&mut keys, partition);
+        // Stage 1.
         if !term.state().is_open(epoch) {
             match term.open() {
                 Ok(opening) => state.written = Written::Term(opening),
@@ -154,6 +158,7 @@ impl<'a> Seat<'a> {
             router.await_majority(&mut keys, epoch, WITH_FSYNC);
             return Ok(Answer::DONE);
         }
+        // Stage 2. The deadline is taken, because it must not stop stage 3.
         load(&mut keys, &proposal.writes.effects)?;
         let deadline_us = state.deadline_us.take();
         match self.store_record(keys, room, router, partition, proposal, deadline_us) {
@@ -277,6 +282,7 @@ impl<'a> Seat<'a> {
             return Ok(Answer::retry(SEAT_MOVING));
         };
         let mut term = self.term(keys, partition);
+        // The record exists and is not finished. Wake recovery, and wait for the stub.
         if term.view().holds_deltas_of(id) {
             self.node.transactions.orphaned.notify_one();
             return Err(Wait::Hold);

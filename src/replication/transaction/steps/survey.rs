@@ -29,8 +29,10 @@ pub(super) fn survey(
         seat.lock_partition(state, keys)?;
         return Ok(Answer::Surveyed { seat: node.id });
     }
+    // Wait until this seat has finished the one-round commits of earlier seats.
     seat.await_fence(keys, partition)?;
-    // A running transaction has not replied yet. An orphan may have, although this copy lacks its writes.
+    // The ledger lists the transactions whose writes this copy lacks. One that still has its locks has not replied to
+    // its client, so it may be missed. An orphan may have replied.
     let ledger = Ledger::new(keys, partition).view();
     let now = MonoMs(node.mono_ms());
     let mut unapplied = ledger
