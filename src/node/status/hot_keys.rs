@@ -3,6 +3,9 @@
 //! Dispatch calls this only if the flag that it already tests for MONITOR is set, so counting costs nothing when off.
 //! Each shard is a Misra-Gries summary. A key's total is never too high, and is too low by at most 1/513 of all
 //! accesses.
+//!
+//! A summary has `COUNTERS_MAX` counters. A key that finds none free is not counted, and decrements all counters
+//! instead. Rare keys thus drop out, and frequent ones stay.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -88,6 +91,7 @@ impl HotKeys {
         keys: impl Iterator<Item = &'k [u8]>,
     ) {
         if now_ms >= self.until_ms.load(Relaxed) {
+            // Check again under the lock, because `extend` may just have restarted the counting.
             let _periods = self.periods.lock();
             monitors.set_counting(now_ms < self.until_ms.load(Relaxed));
         } else if let Some(shard) = self.shards.get(client as usize % SHARDS) {
@@ -97,7 +101,8 @@ impl HotKeys {
         }
     }
 
-    /// Counts for at least `duration_ms` more. If counting had ended, it starts from zero.
+    /// Counts for at least `duration_ms` more. If counting had ended, it starts from zero. Otherwise it begins a new
+    /// period if the current one is over.
     pub(crate) fn extend(&self, monitors: &Monitors, now_ms: u64, duration_ms: u64) {
         let periods = &mut *self.periods.lock();
         let had_ended = now_ms >= self.until_ms.fetch_max(now_ms + duration_ms, Relaxed);
@@ -131,6 +136,7 @@ impl HotKeys {
         (end_ms.saturating_sub(periods.previous_start_ms), rows)
     }
 
+    /// Adds the counts of all shards to `sum`. `fetch` either copies a shard's counts or takes them out.
     fn sum(&self, mut sum: Counts, fetch: fn(&mut Counts) -> Counts) -> Counts {
         for shard in &self.shards {
             let counts = fetch(&mut shard.lock().counts);

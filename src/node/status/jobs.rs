@@ -1,7 +1,8 @@
 //! The last success and the last error of each background job, for the doctor, the metrics and the server log.
 //!
-//! Jobs retry by themselves, so a single failure is normal. Failures are counted per peer and partition, so that success
-//! elsewhere does not hide them. A failure with a peer that is marked down does not count: the doctor reports that peer.
+//! Jobs retry by themselves, so a single failure is normal. Failures are counted per peer and partition, so that
+//! success elsewhere does not hide them. A failure with a peer that is marked down does not count: the doctor reports
+//! that peer.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -56,6 +57,7 @@ impl Job {
         }
     }
 
+    /// The part of the job that works with this peer.
     pub(crate) fn with(self, peer: NodeId) -> Scope {
         Scope {
             peer: Some(peer),
@@ -73,6 +75,7 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    /// Narrows the scope to one partition.
     pub(crate) fn on(mut self, partition: PartitionId) -> Self {
         self.partition = Some(partition);
         self
@@ -91,7 +94,8 @@ pub(crate) struct Streak {
 }
 
 impl Streak {
-    /// False again once the attempts stop, for example because the partition has moved.
+    /// Whether the failures are many, have lasted, and still go on. They count as over once the next attempt is long
+    /// overdue, for example because the partition has moved.
     fn keeps_failing(&self, now_ms: u64) -> bool {
         self.count >= FAILURES_MIN
             && self.last_ms >= self.first_ms + FAILING_MS
@@ -99,6 +103,7 @@ impl Streak {
     }
 }
 
+/// The results of one job since the node started.
 #[derive(Debug, Default)]
 struct History {
     last_success: Option<WallMs>,

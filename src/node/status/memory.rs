@@ -51,9 +51,11 @@ fn allocated() -> u64 {
     allocator().map_or(0, |(allocated, ..)| allocated)
 }
 
+/// The allocated, active and resident bytes, as in `MemoryFigures`.
 #[cfg(feature = "jemalloc")]
 fn allocator() -> Option<(u64, u64, u64)> {
     use tikv_jemalloc_ctl::{epoch, stats};
+    // jemalloc caches its statistics until its epoch advances.
     epoch::advance().ok()?;
     let read = |value: Result<usize, tikv_jemalloc_ctl::Error>| value.ok().map(|n| n as u64);
     Some((
@@ -72,7 +74,7 @@ fn allocator() -> Option<(u64, u64, u64)> {
 #[cfg(feature = "jemalloc")]
 pub(crate) fn purge() {
     use tikv_jemalloc_ctl::{Access, AsName as _, arenas};
-    /// A second caller would take the first one's 0 for the usual decay time.
+    /// Serializes purges. Each sets the decay time to 0 and restores it, so a concurrent one could restore that 0.
     static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _turn = TURN.lock();
     for arena in 0..arenas::narenas::read().unwrap_or(0) {

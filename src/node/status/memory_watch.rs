@@ -2,6 +2,9 @@
 //!
 //! It also returns freed memory to the system. jemalloc does that only while the same thread keeps allocating, and its
 //! own background threads are not available on every system.
+//!
+//! The *room* is the free memory below the limit, less a reserve. *Spare* bytes are in pages that the program has freed
+//! and the allocator still holds. A *purge* returns those to the system.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,7 +15,7 @@ use super::memory::{purge, spare_bytes};
 use crate::config::{machine_memory, reread_memory};
 use crate::node::Node;
 
-/// This fraction of the memory is no room. It takes what is allocated between two samples.
+/// The reserve is the limit divided by this. It absorbs what is allocated between two samples.
 const RESERVE_FRACTION: u64 = 16;
 
 /// Fewer spare bytes are not worth the page faults of their next use.
@@ -39,8 +42,9 @@ pub(in crate::node) fn is_short() -> bool {
     room_bytes() == 0
 }
 
-/// Runs for ever.
+/// The thread's loop: purges if that is due, publishes the room, and sleeps.
 pub(super) fn run() {
+    // How long there have been enough spare bytes for a purge, and how long ago the limit was read.
     let (mut spare_ms, mut unread_ms) = (0, 0);
     loop {
         if unread_ms >= REREAD_MS {
@@ -48,16 +52,17 @@ pub(super) fn run() {
             unread_ms = 0;
         }
         let (limit, mut free) = (memory_limit(), free_bytes());
+        // The less memory is free, the sooner spare pages are purged.
+        let is_tight = free < limit / 4 || (free < limit / 2 && spare_ms >= 1_000);
         if spare_bytes() < SPARE_BYTES {
             spare_ms = 0;
-        } else if spare_ms >= SPARE_MS || free < limit / 2 && spare_ms >= 1_000 || free < limit / 4
-        {
+        } else if spare_ms >= SPARE_MS || is_tight {
             purge();
             (free, spare_ms) = (free_bytes(), 0);
         }
         let room = free.saturating_sub(limit / RESERVE_FRACTION);
         ROOM_BYTES.store(room, Relaxed);
-        // Writes fill up to a gigabyte a second.
+        // Writes fill up to a megabyte per millisecond, so the next sample comes about when the room could be used up.
         let rest_ms = (room >> 20).clamp(10, 1_000);
         std::thread::sleep(Duration::from_millis(rest_ms));
         spare_ms += rest_ms;

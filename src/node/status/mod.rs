@@ -5,12 +5,14 @@
 //! - `doctor`: RING DOCTOR.
 //! - `events`: recent joins and failovers.
 //! - `history`, `hot_keys`: RING TRAFFIC and RING HOTKEYS.
+//! - `headroom`, `memory_watch`: how much more memory the process may take.
 //! - `jobs`: the results of background jobs.
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `obstacles`: why the node refuses or stalls requests.
 //! - `hash_tags`, `policy_advice`: what the doctor learns from sampled keys.
 //! - `readiness`, `freshness`: `/readyz`.
 //! - `redis_files`: data of Redis that waits for an import.
+//! - `second_cluster`: other clusters that this node has met.
 
 pub(crate) mod audit_log;
 pub mod cluster_stats;

@@ -1,6 +1,9 @@
 //! The lasting reasons for which a node refuses or stalls requests, although its peers are well.
 //!
 //! RING STATUS, the doctor, the console, the metrics and the server log all report from this one list.
+//!
+//! An obstacle *holds* while its condition is true, and is *present* once it has held for its `after_ms`. Only present
+//! ones are reported. `StorageUse` warns earlier: it says how near the node is to its memory or disk limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +65,7 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
         effect: Effect::RefusesWrites,
         cause: "the node is at storage.max_disk, and can evict nothing",
         after_ms: 0,
-        holds: |node| admits(node, Admission::Refuse),
+        holds: |node| disk_limit_is(node, Admission::Refuse),
     },
     Obstacle {
         name: "max_memory",
@@ -117,7 +120,7 @@ fn has_failed(node: &Node) -> bool {
     engine.is_some_and(|it| it.failure().is_some())
 }
 
-fn admits(node: &Node, admission: Admission) -> bool {
+fn disk_limit_is(node: &Node, admission: Admission) -> bool {
     let engine = node.durable.as_ref();
     engine.is_some_and(|it| it.disk_limit.is(admission))
 }
@@ -131,6 +134,7 @@ pub(crate) struct Obstacles {
     pub(crate) unevictable_bytes: AtomicU64,
     /// When each obstacle that holds began.
     since_ms: Mutex<BTreeMap<&'static str, u64>>,
+    /// When each obstacle was last logged.
     logged_ms: Mutex<BTreeMap<&'static str, u64>>,
 }
 
@@ -197,6 +201,7 @@ impl StorageUse {
         };
         let eviction = &node.keyspace.eviction;
         let has_strong = node.keyspace.policies.load().has_strong();
+        // Eviction always spares strong keys. A volatile policy also spares the keys without a TTL.
         let spared = match (eviction.policy().only_volatile(), has_strong) {
             _ if !eviction.has_policy() => None,
             (true, true) => Some("Strong keys and keys without a TTL"),

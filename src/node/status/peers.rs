@@ -2,6 +2,9 @@
 //!
 //! It covers what routing does not need: how long a peer has been up or down, its clock skew, its layout, and why it
 //! refuses connections. Times use the monotonic clock, because the wall clock may be set back.
+//!
+//! Readiness uses a debounced reachability: a peer is *steadily* up or down once that state has lasted for `STEADY_MS`.
+//! Until then, its previous steady state counts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,13 +31,15 @@ pub struct Noticed {
     pub layout: (u64, MonoMs),
     /// Why it refuses this node's connections. `None` if it accepts them or is not listening.
     pub refusal: Option<String>,
-    /// When its last control frame arrived.
+    /// When its last control frame arrived, or 0 if none has.
     pub heard: MonoMs,
+    /// Its reachability in the latest routing table. `None` until a table lists the peer.
     reachable: Option<bool>,
     /// The reachability that readiness uses until the last change has lasted for `STEADY_MS`.
     was_up: bool,
     /// It had been steadily up at some time before the last change.
     was_ever_up: bool,
+    /// The latest samples of its clock offset, the oldest first.
     ahead_ms: VecDeque<i64>,
 }
 
@@ -47,8 +52,9 @@ impl Noticed {
 
     /// Whether the peer has been steadily up at any time since this node started.
     pub(super) fn has_been_up(&self, now: MonoMs) -> bool {
-        // A node that starts assumes that its peers are up, and a starved one does so for long.
-        self.was_ever_up || self.heard != MonoMs(0) && self.is_steadily_up(now)
+        // A starting node assumes that its peers are up, for a long time if it is starved of CPU. So the peer must also
+        // have sent a frame.
+        self.was_ever_up || (self.heard != MonoMs(0) && self.is_steadily_up(now))
     }
 
     /// How far its machine's clock is ahead of this node's time, in milliseconds. Network delay makes a clock look
@@ -76,6 +82,7 @@ impl Others {
             *written = (routing.written, now);
         }
         drop(written);
+        // The first node of a routing table is this node.
         let is_joining = routing.nodes.first().is_some_and(|me| !me.member);
         let mut others = self.all.lock();
         for known in routing.nodes.iter().skip(1) {
@@ -84,7 +91,8 @@ impl Others {
             noticed.was_up = match noticed.reachable {
                 Some(reachable) if reachable == known.reachable => continue,
                 Some(_) => noticed.is_steadily_up(now),
-                // A join shows that the peer is alive. After a restart, the node only assumes that.
+                // The peer is new. If either node is joining, the join shows that the peer is alive. Otherwise this
+                // node has restarted, and only assumes that.
                 None => is_joining || !known.member,
             };
             (noticed.reachable, noticed.since) = (Some(known.reachable), now);

@@ -2,6 +2,13 @@
 //!
 //! Dispatch samples a few commands after each periodic step. It does so under the flag that it already tests for
 //! MONITOR, so the other commands pay nothing.
+//!
+//! A policy applies to the keys that begin with its prefix, byte for byte. There are three findings:
+//!
+//! - A prefix was meant as a pattern: `lock:*` does not match `lock:1`.
+//! - A hash tag hides a strong prefix: `lock:` does not match `{lock:1}`.
+//! - Keys that are not strong get *claims*, which are commands that take a lock or a job. If both sides of a network
+//!   partition can write, both may grant the same claim.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
@@ -23,6 +30,7 @@ const LOGGED_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 pub(crate) struct PolicyAdvice {
+    /// Sampling stops at 0. Concurrent workers can take it below that.
     samples_left: AtomicI64,
     /// Prefixes that would be strong without their hash tag.
     missed: FrequentPrefixes,
@@ -62,11 +70,13 @@ fn options(policy: &Policy, function: Option<&str>) -> String {
     }
 }
 
-/// The start of `key` that would match a strong policy without its braces.
+/// The start of `key` that would match a strong policy without its braces. With a strong policy on `lock:`, the key
+/// `{lock:1}` gives `{lock:`.
 fn missed_prefix<'k>(policies: &Policies, key: &'k [u8]) -> Option<&'k [u8]> {
     let kept = || key.iter().enumerate().filter(|(_, it)| !b"{}".contains(it));
     let plain: Vec<u8> = kept().map(|(_, byte)| *byte).collect();
     let (prefix, _) = policies.longest_match(&plain).filter(|(_, it)| it.strong)?;
+    // Find where that prefix ends in the key with its braces.
     let (last, _) = kept().nth(prefix.len().checked_sub(1)?)?;
     // A policy whose prefix has the brace was chosen for these keys.
     let own = policies.longest_match(key);
@@ -112,6 +122,7 @@ impl<'n> PolicyAdvisor<'n> {
         }
         let routing = self.node.routing();
         let mut writers = routing.nodes.iter().filter(|it| it.member).count();
+        // With sloppy quorums, any member counts towards W. Otherwise only the N owners do.
         if !self.node.config.load().cluster.sloppy {
             writers = writers.min(routing.n.into());
         }
@@ -153,17 +164,13 @@ impl<'n> PolicyAdvisor<'n> {
                 .get(meant)
                 .is_none_or(|it| policy.strong && !it.strong)
             {
+                // The prefix without the star has no policy yet, or lacks the strong one that was meant.
                 let options = options(policy, policies.function(prefix));
                 found.push(describe(prefix, LITERAL, &remedy("SET", meant, &options)));
             }
         }
-        for (_, prefix) in self
-            .node
-            .stats
-            .policy_advice
-            .missed
-            .at_least(1, self.node.mono_ms())
-        {
+        let missed = &self.node.stats.policy_advice.missed;
+        for (_, prefix) in missed.at_least(1, self.node.mono_ms()) {
             if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
                 let problem = "has a hash tag that makes a strong policy miss";
                 found.push(describe(&prefix, problem, &make_strong(&policies, &prefix)));
@@ -178,6 +185,7 @@ impl<'n> PolicyAdvisor<'n> {
         let policies = self.node.keyspace.policies.load();
         let mut found = advice.claimed.at_least(CLAIMS_MIN, self.node.mono_ms());
         found.retain(|(_, prefix)| self.needs_strong() && !policies.is_strong(prefix));
+        // `common` is the start that all sampled keys share. The advice cuts it after its last colon.
         let advise = |(_, common): &(u64, Box<[u8]>)| {
             let colon = common.iter().rposition(|it| *it == b':');
             let prefix = colon.and_then(|at| common.get(..=at)).unwrap_or(common);

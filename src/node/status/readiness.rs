@@ -1,4 +1,12 @@
 //! Decides whether a node should receive traffic, for `/readyz`.
+//!
+//! `Node::readiness` gives the first reason against it, in this order:
+//!
+//! 1. The node is being taken out of service, its storage does not work, or it knows no layout.
+//! 2. It lacks data: it is *rebuilding* lost partitions from other owners, replacing a member, or *warming* (loading
+//!    its cache and indexes).
+//! 3. It is *cut off* from too many peers. Only lasting changes of reachability count, so that load balancers do not
+//!    flap.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,7 +18,8 @@ use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
 
 impl Node {
-    /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while.
+    /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while. The node
+    /// then counts as ready, because its zone can serve local keys without the other sites.
     fn rebuild_waits_for_other_site(&self, routing: &RoutingTable) -> bool {
         let is_away = |known: &NodeInfo| {
             !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
@@ -94,6 +103,12 @@ impl Node {
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
         }
+        self.check_not_cut_off(&routing)
+    }
+
+    /// Checks that the node reaches enough peers to serve its clients.
+    fn check_not_cut_off(&self, routing: &RoutingTable) -> Result<(), String> {
+        // This zone can serve a local policy alone, so its clients should stay whatever else is unreachable.
         if routing.serves_zone {
             return Ok(());
         }
@@ -104,17 +119,17 @@ impl Node {
         }
         let now = MonoMs(self.mono_ms());
         let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
-        let of = unwritable(&routing, self.config.load().cluster.sloppy, answers);
+        let cut_off = unwritable(routing, self.config.load().cluster.sloppy, answers);
         let all = routing.routes.len();
-        if of * 2 > all {
+        if cut_off * 2 > all {
             return Err(format!(
-                "cut off: write quorum is unreachable for {of} of {all} partitions"
+                "cut off: write quorum is unreachable for {cut_off} of {all} partitions"
             ));
         }
-        match ownerless_in_minority(&routing, answers) {
+        match ownerless_in_minority(routing, answers) {
             0 => Ok(()),
-            of => Err(format!(
-                "cut off: no owner is reachable for {of} of {all} partitions"
+            ownerless => Err(format!(
+                "cut off: no owner is reachable for {ownerless} of {all} partitions"
             )),
         }
     }
@@ -166,6 +181,7 @@ fn others_are_warm(routing: &RoutingTable) -> bool {
 }
 
 /// The number of partitions that cannot reach W. Without `sloppy` only owners count, and with it all members do.
+/// `answers` says whether a peer is up. This node, at index 0, always is.
 fn unwritable(routing: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) -> bool) -> usize {
     let nodes = routing.nodes.iter().enumerate();
     let up: Vec<bool> = nodes

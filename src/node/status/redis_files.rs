@@ -15,7 +15,7 @@ const RECEIPT: &str = "redis-import.done";
 /// The endings of Redis's file names. An AOF is first, because it has later writes than a snapshot beside it.
 const ENDINGS: [&str; 3] = ["appendonlydir", ".aof", ".rdb"];
 
-/// The data directory, if it had such files at the start. Other nodes never look again.
+/// The data directory, if it had such files at the start. Otherwise it is never searched again.
 #[derive(Debug, Default)]
 pub(crate) struct RedisFiles(OnceLock<PathBuf>);
 
@@ -72,7 +72,8 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// A later change of any file gives another text, but the removal of an older file does not.
+/// The text of a receipt: the cluster and the latest modification time. A later change of any file gives another text,
+/// but the removal of an older file does not.
 fn receipt(cluster: &str, files: &[PathBuf]) -> String {
     let times = files
         .iter()

@@ -32,7 +32,7 @@ pub struct SlowCommand {
     pub client_name: Vec<u8>,
 }
 
-/// The log.
+/// The next ID, and the entries with the newest first.
 #[derive(Debug, Default)]
 pub struct SlowLog(Mutex<(u64, VecDeque<SlowCommand>)>);
 
@@ -83,13 +83,14 @@ impl Node {
     pub(crate) fn is_slow(&self, nanos: u64) -> bool {
         self.may_be_slow(nanos) && {
             let (limits, micros) = (&self.config.load().slowlog, nanos / 1_000);
+            // A latency threshold of 0 turns LATENCY off, and a negative `slower_than_us` turns SLOWLOG off.
             (1..=micros / 1_000).contains(&limits.latency_threshold_ms)
                 || u64::try_from(limits.slower_than_us).is_ok_and(|limit| micros >= limit)
         }
     }
 
     /// Adds a command to SLOWLOG if it reached `slowlog.slower_than_us`, and to LATENCY as `event` if it reached
-    /// `slowlog.latency_threshold_ms`.
+    /// `slowlog.latency_threshold_ms`. A negative value turns the first off, and 0 the second.
     pub fn note_slow(&self, session: &Session, argv: Argv<'_>, event: &'static str, micros: u64) {
         let config = self.config.load();
         let at_seconds = self.clock.wall().0 / 1_000;

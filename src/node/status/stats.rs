@@ -142,7 +142,7 @@ impl WorkerStats {
     }
 }
 
-/// The last computed rates, and the totals at that time.
+/// The last computed rates, and the totals at that time. Each array has commands, input bytes and output bytes.
 #[derive(Debug, Default)]
 struct Rates {
     at_ms: u64,
@@ -156,6 +156,7 @@ pub struct Stats {
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     /// The last flush that was noticed, and the write commands that had run by then.
     writes_at_flush: Mutex<(WallMs, u64)>,
+    /// The state of the other modules in `node/status`, from here to `history`.
     pub(crate) untagged: super::hash_tags::UntaggedPrefixes,
     pub(crate) jobs: super::jobs::Jobs,
     pub(crate) redis_files: super::redis_files::RedisFiles,
@@ -185,6 +186,7 @@ pub struct Stats {
     /// The committed transactions whose declared keys are in several partitions, and their commands.
     pub(crate) wide_transactions: AtomicU64,
     pub(crate) wide_transaction_commands: AtomicU64,
+    /// The number of error replies for each code, which is an error's first word.
     errors: Mutex<BTreeMap<String, u64>>,
     rates: Mutex<Rates>,
 }
@@ -227,8 +229,8 @@ fn error_code(text: &str) -> Cow<'_, str> {
 }
 
 impl Stats {
-    /// Notices a new flush, and returns the write commands that have run since the last one. Housekeeping calls this
-    /// too, to notice a flush in time.
+    /// Returns the number of write commands since the last flush to the LSM tree. The count restarts at the first call
+    /// after a flush, so housekeeping calls this periodically too.
     pub(crate) fn track_flush(&self, durable: Option<&DiskEngine>) -> u64 {
         let writes = self.sum(|worker| &worker.ran_writes);
         let flushed = durable.map_or(WallMs(0), DiskEngine::last_drain);

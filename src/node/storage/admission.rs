@@ -3,6 +3,10 @@
 //! A write is *held* for a cause that passes by itself: CLIENT PAUSE, a snapshot, or a flusher that is behind. Its
 //! connection tries it again. A write is *refused* with an error if the memory or the disk has no room, or the log has
 //! failed. Both are decided before the command changes anything.
+//!
+//! `Node::durable` is the disk engine, which has its own checks. If it is `None`, the node runs the memory engine,
+//! which makes room by evicting keys. `denyoom` is Redis's flag for a command that may add data. Other writes, such as
+//! DEL, are admitted when memory is full, because they can free it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,18 +20,19 @@ use crate::node::{DiskEngine, Node, WriteBatch};
 use crate::types::planted::{Wrong, is_planted};
 
 impl Node {
-    /// Whether a command must wait for CLIENT PAUSE, a snapshot or the flusher. `tells` marks a command such as
+    /// Whether a command must wait for CLIENT PAUSE, a snapshot or the flusher. `publishes` marks a command such as
     /// PUBLISH, which is paused like a write.
     #[inline]
-    pub fn holds(&self, write: bool, tells: bool) -> bool {
+    pub fn holds(&self, write: bool, publishes: bool) -> bool {
         let paused =
-            self.is_paused() && (write || tells || self.paused_all.load(Ordering::Relaxed));
+            self.is_paused() && (write || publishes || self.paused_all.load(Ordering::Relaxed));
         paused
             || (write && self.is_paused_for_snapshot())
             || (write && self.durable.as_ref().is_some_and(|it| it.holds_writes()))
     }
 
-    /// Whether a strong write must wait too. A full cache does not hold it, or locks would expire unrenewed.
+    /// Whether a write of a strong key must wait. It goes on for longer than others during eviction at the disk limit,
+    /// because clients could otherwise not renew their locks.
     pub(crate) fn holds_strong_writes(&self) -> bool {
         if is_planted(Wrong::StrongWaitsForEviction) {
             return self.holds(true, false);
@@ -75,14 +80,17 @@ impl Node {
     fn make_room_for(&self, length: usize, write_batch: &mut WriteBatch) -> Room {
         /// This many evictions take well under a millisecond.
         const EVICTIONS_MAX: usize = 500;
+        // 0 means no limit.
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
         if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, write_batch) <= bound
         {
             return Room::Enough;
         }
+        // In a cluster, evictions are replicated. Without an evictor, the node drops only its own copies.
         if let Some(mut evictor) = Evictor::new(self, write_batch) {
             return evictor.admit(length);
         }
+        // The sampler is moved out for the call, which borrows the whole batch.
         let mut sampler = std::mem::replace(&mut write_batch.sampler, Sampler::seeded(0));
         let limits = (bound, EVICTIONS_MAX);
         let room = evict_until(&self.keyspace, write_batch, &mut sampler, limits);
@@ -121,7 +129,8 @@ impl Node {
         }
     }
 
-    /// Refuses to add data to a process that is at its memory limit. A memory engine that evicts no longer grows.
+    /// Refuses to add data to a process that is at its memory limit. A memory engine that evicts is exempt, because it
+    /// no longer grows.
     #[inline]
     fn check_process_memory(&self, denyoom: bool) -> Result<(), &'static str> {
         if denyoom && is_short() && !self.keyspace.eviction.is_on() {
@@ -169,6 +178,7 @@ impl Node {
     }
 }
 
+/// Refuses a command that may add data, if the eviction before it could not make room.
 fn check_room(denyoom: bool, write_batch: &WriteBatch) -> Result<(), &'static str> {
     if denyoom && write_batch.command.found_no_room {
         return Err("OOM command not allowed when used memory > 'maxmemory'.");

@@ -5,6 +5,10 @@
 //! filters and recounts keys.
 //!
 //! This file also adds loaded and replayed records to the expiry index.
+//!
+//! A `Space` is the memtable and the indexes of one database in one partition. The *filter* is a Bloom filter: a key
+//! that is in neither it nor the memtable does not exist. A *complete* partition has no cold keys. Memory is *short*
+//! when the process is about to reach its limit. A `*_FRACTION` constant is a divisor, so 8 means an eighth.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -77,11 +81,8 @@ pub struct CacheHold {
 
 impl Drop for CacheHold {
     fn drop(&mut self) {
-        self.durable
-            .loader
-            .loads
-            .ceiling_bytes
-            .store(0, Ordering::Relaxed);
+        let loads = &self.durable.loader.loads;
+        loads.ceiling_bytes.store(0, Ordering::Relaxed);
         self.durable.cache_held.store(false, Ordering::Release);
         self.durable.cache_signal.notify_all();
     }
@@ -98,13 +99,12 @@ impl DiskEngine {
             }
             sleep(TURN_STEP).await;
         }
+        // Nothing is evicted during the hold, so loads are refused above a ceiling. See `HELD_FRACTION`.
         let in_use = self.limits.cache_bytes().max(self.dirty_bytes());
         let usual = in_use.max(memory_limit() / 4);
         let ceiling = usual.saturating_add(memory_limit() / HELD_FRACTION);
-        self.loader
-            .loads
-            .ceiling_bytes
-            .store(ceiling, Ordering::Relaxed);
+        let loads = &self.loader.loads;
+        loads.ceiling_bytes.store(ceiling, Ordering::Relaxed);
         self.cache_held.store(true, Ordering::Release);
         Some(CacheHold {
             durable: Arc::clone(self),
@@ -134,7 +134,8 @@ impl DiskEngine {
         self.evict_some(sampler) || self.scan_filter(scan) || has_counted
     }
 
-    /// A collection that keeps growing is always dirty. It can leave the memory once writes are refused and flushed.
+    /// Requests a flush if memory is short and no flush is running (epoch 0). A collection that keeps growing is always
+    /// dirty. It can be evicted only once its writes are refused and it is flushed.
     fn flush_if_short(&self) {
         if is_short()
             && self.dirty_bytes() > 0
@@ -187,13 +188,15 @@ impl DiskEngine {
             return false;
         }
         let count = usize::from(self.keyspace.partition_count());
-        // A sample of a large partition can have only dirty records.
+        // With few partitions, try each several times, because one sample may have only dirty records.
         (0..SAMPLE_PARTITIONS.div_ceil(count)).any(|_| self.evict_from_some(count, sampler))
     }
 
+    /// Evicts from up to `SAMPLE_PARTITIONS` of the `count` partitions, from a random one on. Returns whether any key
+    /// went.
     fn evict_from_some(&self, count: usize, sampler: &mut Sampler) -> bool {
         let first = sampler.below(count);
-        // A repair fills a few partitions at a time, and leaves the others empty.
+        // Empty partitions do not count, because a repair fills a few at a time and leaves the others empty.
         let evicted = (first..first + count).filter_map(|number| {
             let mut partition = self.keyspace.lock(PartitionId((number % count) as u16));
             let is_used = partition.spaces().any(|(_, it)| !it.table.is_empty());
@@ -205,7 +208,7 @@ impl DiskEngine {
     /// Evicts from a locked partition, and returns the number of evicted keys.
     pub(super) fn evict_from(&self, partition: &mut Partition, sampler: &mut Sampler) -> usize {
         if partition.given_up.is_some() {
-            // The tree still has stale records from before the release, so it must not be read.
+            // The node has released this partition. The tree still has its stale records, which a reload would find.
             return 0;
         }
         let victims = self.choose_victims(partition, sampler);
@@ -226,6 +229,7 @@ impl DiskEngine {
                 partition.cold.add(database, token, keys, budget);
             }
             let space = partition.space_mut(database);
+            // Keyspace notifications and client tracking must learn of the expiry even while the key is cold.
             if is_observed && let Some(deadline) = next_deadline(space, token, &victim.key) {
                 let key = Key::new(database, &victim.key);
                 self.keyspace.cold_deadlines.add(key, deadline, self.now());
@@ -246,28 +250,22 @@ impl DiskEngine {
     fn choose_victims(&self, partition: &Partition, sampler: &mut Sampler) -> Vec<Victim> {
         let epoch = self.flusher.epoch.load(Ordering::Acquire);
         let now = self.keyspace.use_clock.load(Ordering::Relaxed);
+        // The candidates, each with its idle time first.
         let mut clean: Vec<(u32, Database, &Slot)> = Vec::new();
         for (database, space) in partition.spaces() {
             let first = sampler.below(space.table.sampled_pages());
             let pages = first..first + space.table.sampled_pages().min(SAMPLE_PAGES);
             for slot in pages.flat_map(|page| space.table.sample_page(page as u64)) {
                 let found = &slot.entry;
-                // Evicting a collection during an incremental delete would restart that delete each time.
-                let is_sifted = || space.standing_for(found).is_some_and(Collection::has_sieve);
-                // A ledger stays while a patch needs its base (`node/transaction/bases.rs`).
-                let names_bases =
-                    |ledger| LedgerView::Here(ledger, &partition.term).names_bases(&self.keyspace);
-                let must_stay = || {
-                    is_sifted()
-                        || database == Database::INTERNAL
-                            && space.standing_for(found).is_some_and(names_bases)
-                };
+                let collection = || space.standing_for(found);
+                let must_stay =
+                    || collection().is_some_and(|it| self.is_pinned(partition, database, it));
                 if is_evictable(found, epoch) && !(found.is(entry::COLLECTION) && must_stay()) {
                     clean.push((now.wrapping_sub(found.used()), database, slot));
                 }
             }
         }
-        // After a flush, most of the table may be excess.
+        // Evict the same share of the sample as must go of all clean records. After a flush, that may be most of them.
         let clean_bytes = self.table_bytes().saturating_sub(self.dirty_bytes());
         let percent = (self.excess() * 100 / clean_bytes.max(1)).clamp(EVICT_PERCENT, 100);
         let count = (clean.len() * percent as usize).div_ceil(100);
@@ -282,6 +280,21 @@ impl DiskEngine {
             is_stored: !slot.entry.is(entry::ABSENT),
         });
         victims.collect()
+    }
+
+    /// Whether a collection must stay in memory although it is clean. There are two cases:
+    ///
+    /// - An incremental delete (a sieve) is running, and each eviction would restart it.
+    /// - It is the partition's ledger of transactions, and a patch in it needs its base (`node/transaction/bases.rs`).
+    fn is_pinned(
+        &self,
+        partition: &Partition,
+        database: Database,
+        collection: &Collection,
+    ) -> bool {
+        let ledger = || LedgerView::Here(collection, &partition.term);
+        collection.has_sieve()
+            || (database == Database::INTERNAL && ledger().names_bases(&self.keyspace))
     }
 
     /// Removes a clean key from the memtable. Returns false if it was not there.
@@ -303,7 +316,7 @@ impl DiskEngine {
                 space.expiring.remove(&(at, token));
             }
             if gone.is_doubtful() {
-                // The Merkle tree includes cells that the collection will not have after a reload.
+                // The Merkle tree includes cells that the collection will not have after a reload, so discard it.
                 space.hashes = Hashes::default();
             }
             free_collection(gone);

@@ -1,5 +1,17 @@
-//! The layout of collections in the LSM tree: a header under the key's name, followed by one entry per cell. A packed
-//! collection has only the header.
+//! Writes collections as entries of the LSM tree, and reads keys back from it.
+//!
+//! A *name* is a key of the tree (`store/key.rs`), and `key` is the Redis key. A collection has a header (`Head`) under
+//! its name, followed by one entry per *cell*, which is an element with its versions. A small, *packed* collection has
+//! only the header.
+//!
+//! A cell's name adds the generation, the kind, the place and the element. The *generation* identifies one lifetime of
+//! the collection, so readers ignore the cells of a deleted one. The *place* is a 64-bit prefix that orders elements.
+//!
+//! In a name, a long key or element is replaced by its hash under `name_key`. The value then begins with the full
+//! bytes, and readers compare those to rule out a collision.
+//!
+//! FLUSHDB does not touch the tree. It raises the database's *marker*, a version vector, and readers drop what that
+//! covers.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -18,6 +30,12 @@ use crate::store::key::{
 use crate::store::tree::{Change, Tree, TreeError};
 use crate::types::Database;
 use crate::version::{ActorTable, Floor};
+
+/// For `LoadMeter`: the memory needs no room for a further copy of what was read.
+pub(super) const NO_COPY: u64 = 0;
+
+/// For `LoadMeter`: what was read will be copied once more, into the collection.
+pub(super) const ONE_COPY: u64 = 1;
 
 /// The tree entry for a collection's header.
 pub(super) fn head_change(collection: &Collection, name: &[u8], key: &[u8]) -> Change {
@@ -94,6 +112,8 @@ pub(in crate::node) struct DecodeContext<'m> {
 }
 
 /// Reads the header and the `wanted` cells of a large collection, or any other key in full. Blocks.
+///
+/// Returns `None` if the tree lacks the key, or `marker` covers the collection. `serial` identifies this partial load.
 pub(super) fn read_some(
     TreeReader { tree, name_key }: TreeReader<'_>,
     name: &[u8],
@@ -131,7 +151,7 @@ pub(super) fn read_cells(
     name_key: &[u8; 16],
 ) -> Result<Vec<Read>, TreeError> {
     let mut cells = Vec::with_capacity(wanted.len());
-    let mut meter = LoadMeter::new(1);
+    let mut meter = LoadMeter::new(ONE_COPY);
     for (kind, element) in wanted {
         let mut cell = name.to_vec();
         let place = collection.prefix(*kind, element);
@@ -170,7 +190,7 @@ pub(super) fn element_of<'a>(
     parse_record_value(name, value).ok_or_else(|| unknown(CodecError::Unknown))
 }
 
-/// Checksums detect damage, so bytes that do not decode are from a later release.
+/// The error for bytes that do not decode. Checksums detect damage, so they are from a later release.
 pub(super) fn unknown(error: CodecError) -> TreeError {
     TreeError::Later(error.to_string())
 }
@@ -197,6 +217,7 @@ pub(super) fn whole_record(name: &[u8], key: &[u8], value: &[u8]) -> Option<Vec<
     }
 }
 
+/// Decodes the tree's `value` under `name`. It is `Nothing` if it belongs to another key with the same hashed name.
 fn classify(name: &[u8], key: &[u8], value: &[u8]) -> Result<Looked, TreeError> {
     let parsed = parse_record_key(name).and_then(|parsed| parse_record_value(parsed.name, value));
     let (found, bytes) = parsed.ok_or_else(|| unknown(CodecError::Unknown))?;
@@ -249,7 +270,7 @@ fn gather(
         return Ok(Found::Collection(gathered.finish()));
     }
     let (from, to) = cells_range(name, gathered.collection.generation());
-    let (mut taken, mut meter) = (Ok(()), LoadMeter::new(0));
+    let (mut taken, mut meter) = (Ok(()), LoadMeter::new(NO_COPY));
     tree.visit(&from, Some(&to), &mut |cell, value| {
         match cell.strip_prefix(name) {
             Some(rest) if taken.is_ok() => {
@@ -299,6 +320,7 @@ impl LoadMeter {
 /// A collection whose cells are being read.
 pub(in crate::node) struct Gathered {
     collection: Box<Collection>,
+    /// The number of cells of each kind according to the header, by which `finish` detects missing ones.
     counts: Vec<(Kind, u64)>,
 }
 
@@ -329,7 +351,8 @@ impl Gathered {
         restored.map_err(unknown)
     }
 
-    /// Returns the collection. Its causal history is truncated if cells were missing.
+    /// Returns the collection. Its causal history is truncated if cells were missing. Otherwise a merge would take them
+    /// for deleted.
     pub(in crate::node) fn finish(mut self) -> Box<Collection> {
         if !self.collection.restored(&self.counts) {
             tracing::error!(

@@ -37,6 +37,7 @@ impl Node {
             .configure(config.client.notify_keyspace_events);
         let max_keys = config.client.tracking_table_max_keys;
         self.keyspace.tracking.limit(max_keys);
+        // `Node::may_be_slow` skips commands below 20 microseconds, unless this flag says that the limit is lower.
         let limit = config.slowlog.slower_than_us;
         self.slowlog_all
             .store((0..20).contains(&limit), Ordering::Relaxed);
@@ -47,7 +48,7 @@ impl Node {
     /// Gives the keys what the search indexes leave of `storage.max_memory`.
     fn limit_memory(&self, max_memory: u64) {
         let left = max_memory.saturating_sub(self.search.memory_bytes());
-        // 0 means no limit.
+        // 0 means no limit, so a limit that the indexes have used up becomes 1.
         let bytes = left.max(max_memory.min(1));
         match &self.durable {
             Some(durable) => durable.limits.set_total(bytes),

@@ -3,6 +3,10 @@
 //! The commit log keeps the bytes that did not fit (`store/log/backlog.rs`), so the memtable is never ahead of what the
 //! log will hold. Their groups are not acknowledged, and writes are refused until the backlog is written and fsynced.
 //! The flusher retries a write to the LSM tree when there is room again.
+//!
+//! That state is a *stall*. The *reserve* is the free space below which writes are normally refused in time. The hybrid
+//! clock may only run up to its *lease*, a ceiling that is stored in the log. A stall cannot store one, so `resume_log`
+//! writes the backlog, then renews the lease, and only then ends the stall.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -83,6 +87,7 @@ impl DiskEngine {
             return Ok(());
         }
         clock.observe(*unleased);
+        // The disk may have filled up again since the fsync.
         let writer = self.writer.lock();
         if !writer.log.has_backlog() {
             self.stall.log.store(false, Ordering::Release);

@@ -3,6 +3,16 @@
 //! Deleting a key frees no disk space by itself. So an eviction *cycle* removes keys, flushes the removals, has the
 //! sweep delete what they leave behind, and then *rewrites* (compacts) the whole tree. This file has the engine's side
 //! of those steps, and the [`Admission`] that says which writes may go on meanwhile.
+//!
+//! As the data grows, a node that evicts goes through these admissions:
+//!
+//! - `All`: every write runs.
+//! - `Hold`: clients' writes wait for eviction, except strong ones.
+//! - `Shed`: peers' writes that add data are refused too, except strong ones.
+//! - `HoldStrong`: strong writes wait as well.
+//!
+//! A full node that does not or cannot evict has `Refuse`: writes that add data get `OOM`. The *sweep* is the flusher's
+//! scan of the LSM tree for dead entries, and the *driver* is `server::disk_limit`.
 
 pub(crate) mod ranking;
 
@@ -59,6 +69,7 @@ pub(crate) struct DiskLimit {
     /// The flusher keeps flushing until its count of finished flushes reaches this number.
     wanted_flushes: AtomicU64,
     is_rewriting: AtomicBool,
+    /// The access times of keys that have left the memtable, for their eviction rank.
     uses: Mutex<ranking::ColdUses>,
 }
 
@@ -155,7 +166,8 @@ impl DiskEngine {
     pub(crate) fn check_limit(&self) {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
         let admission = self.max_disk().map_or(Admission::All, |it| {
-            // The data of a running flush can be in both the log and the tree. That alone must not refuse a write.
+            // The data of a running flush can be in both the log and the tree. That alone must not begin a refusal, so
+            // it counts only once the node refuses already.
             let flushing = self.flusher.flushing_bytes.load(Relaxed);
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
@@ -192,9 +204,11 @@ impl DiskEngine {
     }
 
     /// Has the sweep delete the [garbage](crate::protocol::disk_limit::Usage::garbage) now, so that a compaction frees
-    /// its space. Returns false if the sweep has stalled.
+    /// its space. Returns false if the sweep has stalled. `has_flushed_keys`: the tree has keys that a FLUSHDB has
+    /// deleted.
     pub(crate) async fn sweep_for_limit(&self, has_flushed_keys: bool) -> bool {
-        // The elements of a flushed collection become garbage for the sweep once a flush has deleted its header.
+        // Such keys take two scans. The first marks a collection's header, and a flush deletes it. Only then are its
+        // elements garbage for the second.
         if has_flushed_keys && self.scan_urgently().await {
             self.flush_for_limit().await;
         }
@@ -234,6 +248,7 @@ impl DiskEngine {
             // The tree has no files.
             return true;
         }
+        // Quiet means that no compaction runs, and that the files which earlier ones replaced are nearly all deleted.
         let is_quiet = |needed| {
             // Waiting does not free the files that a backup keeps open.
             let old_bytes = if fit_snapshots(needed) {

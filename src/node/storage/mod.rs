@@ -13,6 +13,13 @@
 //! - A record stays in the memtable until its ingestion is durable. Only then is its log segment deleted.
 //! - After the log or the tree fails, nothing is acknowledged until a restart. A full disk is not a failure: see
 //!   `disk_full`.
+//!
+//! This file has the engine's state, and its checks of whether a write may run. Terms:
+//!
+//! - A *group* is a worker's batch of writes, appended to the log as a unit with a sequence number.
+//! - A record is *dirty* until a *flush* (also *drain* or *ingestion*) writes it to the tree.
+//! - A *cold* key is only in the tree.
+//! - The *reserve* is the free disk space below which only deletes are accepted.
 
 mod admission;
 mod cache;
@@ -104,13 +111,16 @@ pub struct DiskEngine {
     writer: Mutex<Writer>,
     /// The partitions whose counts in `writer` may be wrong. It changes under the lock of `writer`.
     counts_in_doubt: Mutex<BTreeSet<PartitionId>>,
+    /// The size of the log, readable without the lock of `writer`.
     log_usage: Arc<Extent>,
     /// Keeps other processes out of the data directory while the node runs.
     _lock: Option<Arc<DirectoryLock>>,
+    /// The log's directory.
     disk: NodeDisk,
     tree: Arc<dyn Tree>,
     /// The file that records how far the log is fsynced and flushed, so that a start can detect lost data.
     high_water: Mutex<HighWater<NodeDisk>>,
+    /// The hash key with which long keys are shortened in the tree.
     name_key: [u8; 16],
     /// The reason for the first failure. It is set before `failed`, which the write path reads, and neither is cleared.
     failure: OnceLock<String>,
@@ -120,8 +130,11 @@ pub struct DiskEngine {
     noted: AtomicBool,
     /// Free space was below the reserve at the last check.
     disk_full: AtomicBool,
+    /// Decides whether a worker leaves its fsync to the sync thread.
     delegation: wal::syncer::Delegation,
+    /// The work that a completely full disk has postponed.
     stall: disk_full::Stall,
+    /// `storage.reserve_bytes`, the fixed part of the reserve.
     reserve_bytes: u64,
     /// How long a flush waits for workers to log the changes that it has collected.
     log_first: Duration,
@@ -132,12 +145,15 @@ pub struct DiskEngine {
     /// The part of that which was beyond the reserve.
     seen_spare: AtomicU64,
     long_values: room::LongValues,
+    /// The memory limits of the cache and of dirty records.
     pub(crate) limits: limits::Limits,
+    /// The state of `storage.max_disk`.
     pub(crate) disk_limit: disk_limit::DiskLimit,
     /// The mutex with which the cache thread waits on `cache_signal`.
     cache_park: Mutex<()>,
     /// Admits one [`CacheHold`] at a time.
     cache_turn: Arc<Semaphore>,
+    /// A `CacheHold` has suspended eviction.
     cache_held: AtomicBool,
     cache_signal: Condvar,
     /// Cache warming has finished.
@@ -150,6 +166,7 @@ pub struct DiskEngine {
     rotating: Mutex<()>,
     /// Held by the one thread that fsyncs the log. This lock is taken before `writer`.
     syncing: Mutex<()>,
+    /// An fsync was requested from the sync thread, which waits on `sync_signal`.
     sync_wanted: Mutex<bool>,
     sync_signal: Condvar,
     /// The flusher's state.
@@ -282,6 +299,7 @@ impl DiskEngine {
     fn admit(&self, adds: bool, length: usize) -> Result<(), &'static str> {
         match self.may_take(length) {
             Ok(()) if adds && self.disk_limit.is(Admission::Refuse) => Err(disk_limit::OVER_LIMIT),
+            // A small write that adds nothing may use the reserve.
             Err(_) if !adds && length <= LARGE_GROUP_BYTES => self.may_remove(),
             result => result,
         }
@@ -306,6 +324,7 @@ impl DiskEngine {
         self.keeps_up()
     }
 
+    /// Checks that the flusher is not too far behind for writes from peers.
     #[inline]
     fn keeps_up(&self) -> Result<(), &'static str> {
         if self.dirty_bytes() > self.limits.dirty_bytes().saturating_mul(PEER_DIRTY_FACTOR) {

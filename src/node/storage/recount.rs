@@ -1,7 +1,11 @@
 //! Repairs the key counts of partitions that are *in doubt*, after a late FLUSHDB marker or a loss of data.
 //!
-//! The cache thread counts their keys again (`node/keyspace/scan/recount.rs`), and then replaces the counts of the commit
-//! log. Until an ingestion has stored those, the log or the tree's metadata makes the next start count again.
+//! The cache thread counts their keys again (`node/keyspace/scan/recount.rs`), and then replaces the counts of the
+//! commit log. Until an ingestion has stored those, the log or the tree's metadata makes the next start count again.
+//!
+//! A marker is *late* if the node learns of the FLUSHDB when later writes may already be only on disk. There are two
+//! sets of counts: `Space::keys` follows the memtable, and `Writer::counts` follows the log and is stored by each
+//! flush.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +21,8 @@ impl DiskEngine {
         for id in self.keyspace.partition_ids() {
             let mut partition = self.keyspace.lock(id);
             let mut from = partition_range(id).0;
-            // The counts may lack a whole database. The recount meets a read error again, and reports it.
+            // The counts may lack a whole database, so create a space for each one in the tree. A read error can be
+            // ignored here, because the recount meets it again and reports it.
             while let Ok(Some(database)) = self.first_database(id, &from) {
                 partition.space_mut(database);
                 from = token_range(id, database, Token(0), Token(u64::MAX)).1;
@@ -49,7 +54,8 @@ impl DiskEngine {
         })
     }
 
-    /// Gives the log a partition's counts, if they are exact and no change of them is on its way to the log.
+    /// Gives the log a partition's counts, if they are exact and no change of them is on its way to the log. A change
+    /// in an open write batch is already in the partition's counts, and would be added again when it is logged.
     fn end_doubt(&self, id: PartitionId) {
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;

@@ -33,13 +33,10 @@ const IDENTITY: &str = "node.toml";
 /// the normal start-up then reports.
 pub(crate) fn is_empty(config: &Config, identity: &Identity, clock: &Clock) -> bool {
     let directory = Path::new(&config.node.data_dir);
-    if !STATE
-        .iter()
-        .take(2)
-        .any(|name| directory.join(name).exists())
-    {
+    if !directory.join("log").exists() && !directory.join("tree").exists() {
         return true;
     }
+    // A node that has lost data cannot know whether it had keys.
     if RebuildState::is_marked(directory) {
         return false;
     }
@@ -48,11 +45,9 @@ pub(crate) fn is_empty(config: &Config, identity: &Identity, clock: &Clock) -> b
             threads: false,
             ..storage
         };
-        open(
-            DurableConfig::of(config, identity, true),
-            clock.clone(),
-            storage,
-        )
+        let alone = true;
+        let settings = DurableConfig::of(config, identity, alone);
+        open(settings, clock.clone(), storage)
     });
     opened
         .is_ok_and(|(keyspace, _durable)| (0..=u8::MAX).all(|it| keyspace.count(Database(it)) == 0))
@@ -72,6 +67,7 @@ pub(crate) fn retire(directory: &Path, identity: &Identity) -> io::Result<PathBu
     let _lock = DirectoryLock::acquire(directory).map_err(io::Error::other)?;
     let target = target(directory, identity);
     fs::create_dir_all(&target)?;
+    // The fsyncs keep this order across a crash: the subdirectory, the state, and then the identity.
     for names in [&STATE[..], &[IDENTITY]] {
         File::open(directory)?.sync_all()?;
         for name in names.iter().filter(|name| directory.join(name).exists()) {

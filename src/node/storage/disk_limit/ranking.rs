@@ -2,6 +2,13 @@
 //!
 //! The tree stores no access times. A key's last use comes from the memtable, or from a bounded table of keys that were
 //! read before they left it, or else it is the key's last write.
+//!
+//! Eviction at `storage.max_disk` reads a partition one `Page` at a time, and removes the highest *ranks* first.
+//!
+//! `used` is a memtable entry's access field. Under an LFU policy it holds the minute of the last access, above an
+//! 8-bit frequency. Otherwise it holds the second of the last access, counted from the node's start. A *token* is a
+//! key's hash. A *cell* is an element of a collection, stored after its header under the *generation* (lifetime) that
+//! it belongs to.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -50,7 +57,9 @@ pub(crate) struct Ranking {
     policy: EvictionPolicy,
     /// The origin of access times, which count from the node's start, on the time scale of writes.
     start_ms: u64,
+    /// The present, in seconds since the node's start.
     now_s: u32,
+    /// An odd multiplier that shuffles the tokens for the random policies.
     salt: u64,
     /// The hybrid time at which the ranking was made.
     pub(crate) began: Hlc,
@@ -122,11 +131,13 @@ impl Ranking {
                 (count.max(LFU_START), written_ms)
             }
             EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
+                // Take the end of the second of the access. `SAME_USE_MS` explains the next two lines.
                 let read = used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000);
                 let read = read.filter(|at| *at > written_ms + SAME_USE_MS);
                 (0, read.map_or(written_ms, |at| at + SAME_USE_MS))
             }
         };
+        // See `TIME_MAX` for the layout.
         Some(!((u64::from(frequency) << 56) | (time.min(TIME_MAX) << 12) | (key.token.0 & 0xFFF)))
     }
 }
@@ -170,8 +181,10 @@ pub(crate) struct StoredTombstone {
     pub(crate) rank: u64,
 }
 
+/// What a record or a header in the tree turns out to be.
 enum Stored {
     Live(StoredKey),
+    /// A tombstone.
     Dead(Key, Record),
     /// A FLUSHDB covers it.
     Flushed,
@@ -193,6 +206,12 @@ pub(crate) struct Page {
     pub(crate) next: Option<Vec<u8>>,
 }
 
+impl Page {
+    fn is_full(&self) -> bool {
+        self.keys.len() + self.tombstones.len() >= PAGE_KEYS || self.scanned >= PAGE_BYTES
+    }
+}
+
 impl DiskEngine {
     /// Saves the access time or frequency of a key that leaves the memtable, unless its last write implies the same
     /// rank.
@@ -201,6 +220,8 @@ impl DiskEngine {
             return;
         }
         let (clock, used) = (self.keyspace.use_now(), found.used());
+        // A read shows as a frequency above the initial one, or as an access time apart from the write's. If the time
+        // of the write is not at hand, assume a read.
         let was_read = match record::peek(found.record()) {
             _ if clock.frequency => decayed(used, clock.now) > LFU_START,
             Ok(Peek::Simple(simple)) => {
@@ -211,9 +232,8 @@ impl DiskEngine {
         };
         if was_read {
             let uses = &mut *self.disk_limit.uses.lock();
-            if uses.recent.len() as u64
-                >= (self.limits.cache_bytes() / CACHE_BYTES_PER_USE).max(USES_MIN)
-            {
+            let capacity = (self.limits.cache_bytes() / CACHE_BYTES_PER_USE).max(USES_MIN);
+            if uses.recent.len() as u64 >= capacity {
                 uses.older = std::mem::take(&mut uses.recent);
             }
             uses.recent.insert(token, used);
@@ -244,9 +264,7 @@ impl DiskEngine {
                 // before it, if it has that key's generation.
                 let mut is_garbage = !place.rest.is_empty();
                 if place.rest.is_empty() {
-                    if page.keys.len() + page.tombstones.len() >= PAGE_KEYS
-                        || page.scanned >= PAGE_BYTES
-                    {
+                    if page.is_full() {
                         page.next = Some(name.to_vec());
                         return ControlFlow::Break(());
                     }
@@ -290,10 +308,8 @@ impl DiskEngine {
         keys.retain_mut(|it| {
             let found = partition.entry(it.key.database, it.token, &it.key.name);
             let cold = || {
-                uses.recent
-                    .get(&it.token)
-                    .or_else(|| uses.older.get(&it.token))
-                    .copied()
+                let recent = uses.recent.get(&it.token);
+                recent.or_else(|| uses.older.get(&it.token)).copied()
             };
             // A key that is being loaded is about to be used.
             let now = self.keyspace.use_now();
@@ -305,11 +321,12 @@ impl DiskEngine {
             it.rank = ranking
                 .rank(it, used)
                 .filter(|_| !self.keyspace.is_spared(&it.key.name));
+            // A resident entry that is not in the key count is a tombstone or a marker.
             found.is_none_or(|found| found.is(entry::COUNTED | entry::LOADING))
         });
     }
 
-    /// `None`: the record is unreadable.
+    /// Decodes a record or a header. The caller fills in a live key's size and rank. `None`: the record is unreadable.
     fn classify(
         &self,
         database: Database,

@@ -1,6 +1,13 @@
 //! What the stored records of one partition wait for. The sweep skips a partition until one of these events comes.
 //!
 //! Invariant: an agenda may be due too early, but never too late. A scan replaces it, and a flush only adds to it.
+//!
+//! The *sweep* scans the LSM tree for expired keys and for tombstones that can be dropped. A tombstone must be behind
+//! both the partition's *floor*, up to which this node has seen each actor's writes, and the GC *horizon*, up to which
+//! all concurrent writes have arrived.
+//!
+//! An agenda keeps only the earliest event of each kind. If two strings expire at 10:00 and 11:00, it holds 10:00. The
+//! scan at that time meets the other string, and notes 11:00.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +18,8 @@ use crate::record::{self, Peek, Record};
 use crate::types::{ActorIndex, Hlc, WallMs};
 use crate::version::{Dot, Floor};
 
-/// Every barrier holds the GC horizon briefly. After this long, the sweep stops loading what the seat must keep.
+/// While the horizon is held back, a seat must keep expired collections and fields. Brief holds are normal. After this
+/// long, the sweep stops loading such keys.
 const LONG_HOLD_MS: u64 = 60_000;
 
 /// The expiry time of a value that has none.
@@ -33,7 +41,7 @@ pub(super) enum Event {
     HorizonPassesExpiry(WallMs),
     /// Every owner treats this expiry time as past.
     AllClocksPass(WallMs),
-    /// All members have been reachable for some time.
+    /// All members have been reachable for some time. A deleted counter's notes on its increments wait for this.
     AllHaveHeard,
     /// The partition's floor covers this write.
     FloorCovers(ActorIndex, Hlc),
@@ -76,6 +84,7 @@ impl Event {
             .chain(record.has_annotations().then_some(Self::AllHaveHeard))
     }
 
+    /// Whether one event can stand for both. A floor advances separately for each actor, so each is a kind of its own.
     fn is_same_kind(self, other: Self) -> bool {
         match (self, other) {
             (Self::FloorCovers(one, _), Self::FloorCovers(other, _)) => one == other,
@@ -99,6 +108,7 @@ pub(super) struct Present {
     /// Expired hash fields must stay too.
     keeps_fields: bool,
     horizon: Time,
+    /// The time that has passed on every node's clock.
     passed_everywhere: WallMs,
     have_all_heard: bool,
 }
@@ -183,7 +193,8 @@ impl Agenda {
         events.any(|event| present.has_come(*event, floors))
     }
 
-    /// Asks the drivers of the horizon and of retirement for the awaited events. They work only on request.
+    /// Asks the drivers of the horizon and of retirement for the awaited events. They work only on request. Retirement
+    /// is what makes a floor cover an actor that writes no more.
     pub(super) fn request_progress(&self, keyspace: &Keyspace, floor: &Floor) {
         let is_horizon = |it: &Event| {
             matches!(

@@ -18,7 +18,7 @@ use crate::node::storage::DiskEngine;
 use crate::store::tree::{TreeError, TreeSizes};
 
 /// The threshold under load, at which two thirds of the entries are garbage. At 200, the compaction cost per SET was
-/// twice as high.
+/// twice as high. A threshold is the number of stored entries per 100 live ones.
 pub(super) const BUSY_PERCENT: u64 = 300;
 
 /// The threshold when the node is idle, or after a requested flush.
@@ -131,6 +131,7 @@ impl DiskEngine {
             && self.free_bytes().is_none_or(|free| free > needed)
     }
 
+    /// Compacts the whole tree, and records how many entries that has left. Blocks.
     fn compact(&self) {
         let started = self.clock.now();
         let ingested = || self.compactor.ingested.load(Ordering::Relaxed);

@@ -6,6 +6,16 @@
 //! Taking a record clears its dirty flag and tags it with the flush's *epoch*, which keeps it in the cache until the
 //! flush ends. A small record is copied under the lock. A large one is only referenced there, and copied afterwards. A
 //! large collection gives its header and its changed cells.
+//!
+//! `collect` runs `collect_step` until each partition is done. A step has three phases:
+//!
+//! 1. Under the lock, `take_dirty` calls `take_page` until it has done `STEP_WORK`.
+//! 2. Without the lock, `share` copies the large records.
+//! 3. The changes are sorted, and merged with the *cells* (elements of collections), which are encoded on demand.
+//!
+//! A `Change` is a *name* (a key of the tree) with its value, or with `None` for a delete. An `Agenda` tells the
+//! *sweep*, which removes dead entries from the tree, when to scan a partition. A *released* partition is one that this
+//! node has stopped owning: the flush also deletes its old entries (`released.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +51,8 @@ const PAGE_WORK: usize = 16;
 /// Copying this many bytes is one unit of work.
 const BYTES_PER_WORK: usize = 1_024;
 
-/// Lends a record to the memtable without counting as a reference to its buffer.
+/// Lends a record to the memtable without counting as a reference to its buffer. `Bytes::is_unique` then shows whether
+/// anything else still uses that buffer.
 struct Lent(Arc<Bytes>);
 
 impl AsRef<[u8]> for Lent {
@@ -67,6 +78,7 @@ pub(in crate::node::storage) struct Collected {
     pub(super) absent: Vec<OwnedKey>,
     /// What the records wait for, in the partitions that the sweep must visit.
     pub(super) agendas: Vec<(PartitionId, Agenda)>,
+    /// The size of the collected records. It leaves the node's dirty total when the flush ends.
     pub(super) dirty_bytes: i64,
     /// How much longer the flush may wait for large records. The simulator has one thread, and cannot wait.
     pub(super) wait_left: Duration,
@@ -111,6 +123,7 @@ struct TakenCells {
     name: Vec<u8>,
     generation: u64,
     changed: Vec<Changed>,
+    /// The changes to its indexes of scores and of field expiry times.
     indexed: Vec<Indexed>,
 }
 
@@ -123,6 +136,7 @@ impl DiskEngine {
     ) -> impl Iterator<Item = ValueChange> {
         let mut cursors = ids.map(Cursor::new).peekable();
         let steps = std::iter::from_fn(move || {
+            // Move on to the next partition once this one is done.
             cursors.next_if(|it| it.next.is_none());
             Some(self.collect_step(collected, cursors.peek_mut()?))
         });
@@ -136,7 +150,8 @@ impl DiskEngine {
         cursor: &mut Cursor,
     ) -> impl Iterator<Item = ValueChange> + use<> {
         let mut taken = self.take_dirty(collected, cursor);
-        // The deletes of a released partition go between all its changes.
+        // A released partition is taken whole. `delete_released` deletes every stored name that `changes` lacks, so
+        // that must have all of them, including the cells.
         while cursor.given_up.is_some() && cursor.next.is_some() {
             let mut more = self.take_dirty(collected, cursor);
             taken.changes.append(&mut more.changes);
@@ -161,8 +176,8 @@ impl DiskEngine {
         })
     }
 
-    /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless the
-    /// key has changed meanwhile.
+    /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless
+    /// the key has changed meanwhile.
     fn share(&self, id: PartitionId, large: LargeRecord, wait_left: &mut Duration) -> Value {
         let (key, record) = (large.key, Arc::new(large.record));
         let replace_by = |equal: Bytes| {
@@ -175,8 +190,8 @@ impl DiskEngine {
                 found.hold(Content::<fn(&mut [u8])>::Shared(equal));
             }
         };
-        // While the log or a link refers to the record, its request is in memory too. The copies of a flush would add
-        // to both.
+        // While the log or a link refers to the record, its request is in memory too. Wait a while for them to finish,
+        // so that the flush's copies do not come on top.
         if record.len() > LARGE_GROUP_BYTES && !wait_left.is_zero() {
             replace_by(Bytes::from_owner(Lent(Arc::clone(&record))));
             for _ in 0..record.len() / BYTES_PER_PAUSE {
@@ -208,7 +223,8 @@ impl DiskEngine {
         if !std::mem::replace(&mut cursor.has_begun, true) {
             cursor.given_up = partition.given_up;
         }
-        // After a release, the next flush deletes all that this one stores. So it must get the later writes too.
+        // Stop if the partition was released since the first step. The next flush deletes all that this one stores, so
+        // writes from after the release must stay dirty for it.
         if partition.given_up != cursor.given_up {
             cursor.next = None;
         }
@@ -250,6 +266,7 @@ impl DiskEngine {
         taken: &mut Taken,
     ) -> Option<Token> {
         let agenda = &mut taken.agenda;
+        // `stale` here and `HAS_CELLS` below both mean that the tree has obsolete cells, which the sweep must remove.
         agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
         taken.work += PAGE_WORK;
         space
@@ -295,6 +312,7 @@ impl DiskEngine {
                             record,
                         };
                         taken.shared.insert(name.clone(), large);
+                        // This `None` is no delete: `collect_step` fills in the value from `shared`.
                         return taken.changes.push((name, None));
                     }
                     let mut value = Vec::with_capacity(found.record().len());

@@ -6,6 +6,8 @@
 //! and compaction merges the runs. A flush starts when a caller asks for one, when the log or the dirty records are
 //! large, or when `schedule` says so. Between flushes, the thread advances the *sweep*, which removes dead
 //! records from the tree.
+//!
+//! A *tick* (`tend_tree`) runs the tree's housekeeping, which deletes the files that compaction has replaced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -56,7 +58,8 @@ pub(in crate::node::storage) struct Flusher {
     pub(in crate::node::storage) finished_flushes: AtomicU64,
     /// When the last flush ended, in wall-clock milliseconds, or 0.
     pub(in crate::node::storage) last_drain: AtomicU64,
-    /// The epoch of the running ingestion, or 0 if there is none.
+    /// The epoch of the running ingestion, or 0 if there is none. Collected entries carry this tag, and the cache does
+    /// not evict them while it is current.
     pub(in crate::node::storage) epoch: AtomicU8,
     /// The tree may hold tombstones or expiring records, so the sweep must scan it.
     pub(in crate::node::storage) needs_sweep: AtomicBool,
@@ -75,6 +78,7 @@ pub(in crate::node::storage) struct Flusher {
 }
 
 impl Flusher {
+    /// `sweep` and `cells` are the initial values of `needs_sweep` and `has_had_cells`.
     pub(in crate::node::storage) fn new(partitions: u16, sweep: bool, cells: bool) -> Self {
         Self {
             pending: AtomicU64::new(0),
@@ -197,13 +201,14 @@ impl Flusher {
 }
 
 impl DiskEngine {
-    /// The flusher thread. Runs until the node stops.
+    /// The flusher thread. Until the node stops, it waits up to a `STEP` for work, and then either flushes or takes a
+    /// step of the sweep.
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {
         let started = self.clock.now();
         let mut schedule = Schedule::default();
         let mut mass_delete = MassDelete::default();
         // From this time on, the node counts as idle and compacts eagerly.
-        let mut rests_from = REST_AFTER;
+        let mut idle_from = REST_AFTER;
         // Many keys were deleted, so the next compaction would free much space.
         let mut frees_space = false;
         // An urgent sweep goes on without a pause.
@@ -224,38 +229,45 @@ impl DiskEngine {
                 || self.wants_flush()
                 || !self.has_room_for_release();
             if self.has_dirty_records() {
-                rests_from = now + REST_AFTER;
+                idle_from = now + REST_AFTER;
             }
             let seen = self.observe(now, frees_space);
-            if is_asked
-                || self.is_dirty() && self.tree_has_room() && (is_full || schedule.take_turn(seen))
-            {
+            let can_flush = || self.is_dirty() && self.tree_has_room();
+            if is_asked || (can_flush() && (is_full || schedule.take_turn(seen))) {
                 schedule.flushed(now);
-                let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
-                if result.is_ok() && !is_asked {
-                    let is_eager =
-                        std::mem::take(&mut frees_space) || self.disk_full.load(Ordering::Acquire);
-                    self.compact_past(if is_eager { REST_PERCENT } else { BUSY_PERCENT });
-                    // Under steady load there is no idle step, and only ticks delete merged tables.
-                    self.tend_tree();
-                } else if result.is_ok() {
-                    self.compact_if_small();
-                    self.delete_replaced_files();
-                }
-                let result = result.map(drop);
-                flusher.answer(&result);
-                if result.is_err() {
-                    flusher.pause();
-                }
+                self.flush_and_compact(is_asked, &mut frees_space);
             } else {
                 self.tend_tree();
                 keeps_sweeping =
                     self.may_sweep() && self.sweep_step() > 0 && flusher.is_sweep_urgent();
-                if now >= rests_from {
+                if now >= idle_from {
                     self.compact_past(REST_PERCENT);
-                    rests_from = now + REST_AFTER;
+                    idle_from = now + REST_AFTER;
                 }
             }
+        }
+    }
+
+    /// Runs one flush, compacts the tree if it has enough garbage, and answers the waiters.
+    ///
+    /// After a requested flush (`is_asked`), a small tree is compacted before the answer. After any other, compaction
+    /// runs in the background. It uses the lower threshold on a full disk, and once after a mass delete
+    /// (`frees_space`).
+    fn flush_and_compact(self: &Arc<Self>, is_asked: bool, frees_space: &mut bool) {
+        let result = self.wait_for_tree().and_then(|()| self.ingest_dirty());
+        if result.is_ok() && !is_asked {
+            let is_eager = std::mem::take(frees_space) || self.disk_full.load(Ordering::Acquire);
+            self.compact_past(if is_eager { REST_PERCENT } else { BUSY_PERCENT });
+            // Under steady load there is no idle step, and only ticks delete merged tables.
+            self.tend_tree();
+        } else if result.is_ok() {
+            self.compact_if_small();
+            self.delete_replaced_files();
+        }
+        let result = result.map(drop);
+        self.flusher.answer(&result);
+        if result.is_err() {
+            self.flusher.pause();
         }
     }
 
@@ -273,7 +285,8 @@ impl DiskEngine {
     fn observe(&self, now: Duration, frees_space: bool) -> Observed {
         let flusher = &self.flusher;
         let lacks_space = self.lacks_space() || self.holds_writes();
-        // A replayed log is not counted as pending, so repeated crashes could make it grow.
+        // The first flush comes early. A replayed log is not counted as pending, so repeated crashes could otherwise
+        // make it grow.
         let is_first = flusher.finished_flushes() == 0;
         let has_released = flusher.released_keys.load(Ordering::Relaxed) > 0;
         Observed {

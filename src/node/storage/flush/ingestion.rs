@@ -6,6 +6,10 @@
 //! 2. Write the dirty records to the tree. They commit only once the log has them durably too.
 //! 3. Store the metadata, which names the sealed segment. Until then, a start replays that segment again.
 //! 4. Delete the segment, and let the cache evict the records.
+//!
+//! `begin_flush` is step 1, `ingest_logged` step 2, and `end_flush` steps 3 and 4. Collected records carry the flush's
+//! *epoch*, and the cache keeps them until step 4 resets it to 0. The *sweep* is the scan for dead entries between
+//! flushes. A *floor* says up to when this node has seen each actor's writes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -76,13 +80,10 @@ impl DiskEngine {
         let capture = |writer: &Writer| {
             let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
             let needs_recount = !self.counts_in_doubt.lock().is_empty();
-            (
-                [writer.counts.encode(), flushed],
-                needs_recount,
-                writer.known.clone(),
-            )
+            let counts = writer.counts.encode();
+            (counts, flushed, needs_recount, writer.known.clone())
         };
-        let (segment, ([counts, flushed], needs_recount, known)) = self.rotate(capture)?;
+        let (segment, (counts, flushed, needs_recount, known)) = self.rotate(capture)?;
         flusher.flushing_bytes.store(taken, Ordering::Release);
         flusher.pending.fetch_sub(taken, Ordering::Release);
         let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
@@ -104,6 +105,7 @@ impl DiskEngine {
         flusher
             .epoch
             .store(flush.collected.epoch, Ordering::Release);
+        // An injected bug for the simulator: steps 3 and 4 come before step 2.
         if is_planted(Wrong::SegmentGoesEarly) {
             self.put_meta(flush.sealed, flush.sealed_at, flush.metadata.clone(), true)?;
             let unlinked = self.unlink_through(segment);
@@ -127,7 +129,8 @@ impl DiskEngine {
     /// Records in the tree how far it covers the log, and deletes those segments.
     pub(in crate::node::storage) fn end_flush(&self, flush: Flush) -> Result<(), String> {
         let (flusher, sealed) = (&self.flusher, flush.sealed);
-        // A FLUSHDB may have requested a sweep meanwhile. The sweep does not run during a flush.
+        // The metadata says whether the sweep has work: for these records, or for a FLUSHDB that came meanwhile. The
+        // sweep does not run during a flush, so it cannot finish that work in between.
         let has_changes = flush.collected.dirty_bytes != 0 || !flusher.emptied.lock().is_empty();
         let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
         self.put_meta(flush.sealed, flush.sealed_at, flush.metadata, sweep)?;
@@ -138,7 +141,8 @@ impl DiskEngine {
             "invariant 5: collected records stay pinned until their flush ends"
         );
         flusher.epoch.store(0, Ordering::Release);
-        // The syncer records the fsynced position itself, every second.
+        // Record the segment in the high-water file, by which a start detects an old copy of the tree. No fsynced
+        // position is given, because the syncer records that every second.
         loop {
             let recorded = self.high_water.lock().record(Synced::default(), sealed);
             match recorded {
@@ -160,7 +164,8 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Ingests the changes, and starts over if the disk fills up meanwhile.
+    /// Ingests the changes, and starts over if the disk fills up meanwhile. The iterator can be read only once, so a
+    /// retry begins with a copy of what earlier attempts have consumed.
     fn ingest(&self, mut changes: impl Iterator<Item = ValueChange>) -> Result<u64, String> {
         let mut retained = Retained::default();
         self.retry_while_full(|| {
@@ -175,8 +180,10 @@ impl DiskEngine {
     /// Makes the collected records durable in the log before the tree commits them. Some were written after the segment
     /// was sealed, so a power loss could otherwise leave only part of a transaction.
     fn log_first(&self) -> Result<(), String> {
+        // A moment notes the workers' open write batches, and is settled once they are all in the log.
         let collected = self.keyspace.moment();
-        // Milliseconds, unless a worker runs a long command or the disk is slow.
+        // This takes milliseconds, unless a worker runs a long command or the disk is slow. After the time limit, the
+        // flush goes on without those batches.
         for _ in 0..self.log_first.as_millis() / LOGGED_PAUSE.as_millis() {
             if collected.is_settled() || self.stopping.load(Ordering::Acquire) {
                 break;
@@ -236,17 +243,15 @@ impl DiskEngine {
     /// Removes the "absent" markers of keys that the tree has now dropped.
     fn forget_absent(&self, absent: Vec<OwnedKey>) {
         for marker in absent {
-            let database = marker.database;
-            let token = marker.token;
-            let key = marker.key;
+            let (database, token, key) = (marker.database, marker.token, marker.key);
             let mut partition = self.keyspace.lock(marker.partition);
             // Invalidates reads of the tree that began before this flush.
             partition.evictions += 1;
             let table = &mut partition.space_mut(database).table;
-            let still = table
+            let is_still_absent = table
                 .get(token, &key)
                 .is_some_and(|found| found.is(entry::ABSENT) && !found.is(entry::DIRTY));
-            if still && let Some(gone) = table.remove(token, &key) {
+            if is_still_absent && let Some(gone) = table.remove(token, &key) {
                 self.keyspace.add_sums(-(gone.bytes() as isize), 0);
                 // The sweep and repairs fill one partition after another, and the cache does not count empty pages.
                 table.shrink();

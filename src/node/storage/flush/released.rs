@@ -24,7 +24,7 @@ impl DiskEngine {
         let released = self.flusher.released_keys.load(Relaxed);
         released == 0
             || self.tree.sizes().is_ok_and(|sizes| {
-                // A collection has an entry for each element.
+                // A collection has an entry for each element, so use the tree's average number of entries per key.
                 let keys = self.writer.lock().counts.total() + released;
                 let bytes = released.saturating_mul(sizes.entries * DELETE_BYTES / keys);
                 bytes < self.limits.dirty_bytes() / 2
@@ -43,7 +43,8 @@ impl DiskEngine {
         logged.or_else(LogError::queued).map(|_| ())
     }
 
-    /// Adds to `changes` a delete for each tree entry from before the partition's release.
+    /// Adds to `changes` a delete for each tree entry from before the partition's release. `changes` must be sorted,
+    /// and hold all of this flush's changes to the partition. Those names are overwritten instead.
     pub(super) fn delete_released(
         &self,
         id: PartitionId,

@@ -2,6 +2,9 @@
 //!
 //! fjall merges every ten runs into the next level, however small they are. So each flush later rewrites a tenth of
 //! that level, and a larger tree must flush less often. The commit log keeps the writes safe meanwhile.
+//!
+//! A timed flush comes after an *interval* that grows with the tree. It comes sooner if it is cheap, if something waits
+//! for it, or in a *lull*, when writes have paused. A `*_FRACTION` constant is a divisor, so 8 means an eighth.
 
 use std::time::Duration;
 
@@ -72,6 +75,8 @@ impl Schedule {
         if is_cheap || seen.is_awaited || waited >= interval {
             return true;
         }
+        // A token bucket limits the flushes in lulls. Each adds one interval of debt, which time pays off, and the debt
+        // may reach `EARLY_FLUSHES` intervals.
         let repaid_at = self.repaid_at.max(now) + interval;
         let is_early = now >= self.dirtied_at + LULL && repaid_at <= now + interval * EARLY_FLUSHES;
         if is_early {
@@ -91,6 +96,7 @@ impl Schedule {
 pub(super) struct MassDelete {
     /// The highest key count since the last mass delete.
     most_keys: u64,
+    /// The entries that the sweep has discarded since then.
     swept: u64,
     /// The number of deleted entries when it last grew notably, and that time.
     deleted: u64,

@@ -8,6 +8,15 @@
 //! flush, and deletes the cells of old generations in large batches.
 //!
 //! The disk limit cannot wait for that pace. It asks for an *urgent* scan, which starts at once and has no pauses.
+//!
+//! A scan (`Walk`) runs in short *steps* between flushes. `sweep_step` calls `sweep_partition`, which calls
+//! `visit_entry`:
+//!
+//! - An expired key is loaded into the memtable, where active expiry deletes it.
+//! - A key that FLUSHDB has deleted gets a dirty "absent" marker, which the next flush turns into a delete.
+//! - So does a tombstone below the *floor*, the version vector up to which this node has seen every write.
+//! - A *cell* (an element of a collection) is deleted unless its header has the same *generation* (lifetime).
+//! - A record that is not due yet adds the `Event` that it waits for to the partition's agenda.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -55,6 +64,7 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 pub(in crate::node::storage) struct Walk {
     /// What each partition waits for. It outlasts the scan.
     agendas: Vec<Agenda>,
+    /// The partition that the scan has reached. It equals their count at the end.
     partition: u16,
     /// The next tree key, if the scan has begun that partition.
     from: Option<Vec<u8>>,
@@ -239,6 +249,7 @@ impl DiskEngine {
         findings: &mut StepFindings,
         dead_cells: &mut DeadCells,
     ) -> ControlFlow<()> {
+        // The walk is unlocked during the scan, so a FLUSHDB can restart it. Each `lock_walk()?` then ends this step.
         let lock_walk = || match self.flusher.walk.lock() {
             walk if walk.number == number => ControlFlow::Continue(walk),
             _ => ControlFlow::Break(()),
@@ -258,6 +269,7 @@ impl DiskEngine {
         };
         let mut walk = lock_walk()?;
         let from = walk.from.take();
+        // At the start of a partition, skip it if nothing is due. Otherwise the scan builds its agenda anew.
         if from.is_none() {
             let agenda = walk.agenda(id);
             let stored = findings.stored.get(&id).unwrap_or(Floor::NONE);
@@ -278,6 +290,7 @@ impl DiskEngine {
                 findings.records += 1;
                 findings.bytes += name.len() + value.len();
                 if findings.is_full() || self.dirty_bytes() > findings.dirty_max {
+                    // This is the least tree key after `name`.
                     next = Some([name, &[0]].concat());
                     return ControlFlow::Break(());
                 }
@@ -308,8 +321,9 @@ impl DiskEngine {
         flushed: Vec<(PartitionId, Agenda)>,
         has_changes: bool,
     ) -> bool {
-        // A flush leaves the events of replaced records behind. If one step can clear them all, the sweep may end.
-        let refreshes = has_changes
+        // An agenda keeps the events of records that a flush has replaced. If one step can scan the whole tree, do so
+        // to clear those events, so that the sweep can end.
+        let rescans_small_tree = has_changes
             && self
                 .tree
                 .sizes()
@@ -321,7 +335,7 @@ impl DiskEngine {
             self.flusher.needs_sweep.store(true, Ordering::Release);
         }
         for agenda in &mut walk.agendas {
-            if agenda.awaits_flush() || refreshes && !agenda.is_empty() {
+            if agenda.awaits_flush() || rescans_small_tree && !agenda.is_empty() {
                 agenda.add(Event::NextScan);
             }
         }
@@ -335,7 +349,8 @@ impl DiskEngine {
         floors.map(|(_, floors)| floors).unwrap_or_default()
     }
 
-    /// The flush that replaced their headers is durable, so this needs no fsync of the log.
+    /// Deletes the batch from the tree. The flush that replaced these cells' headers is durable, so this needs no fsync
+    /// of the log.
     fn delete(&self, batch: &mut DeadCells) {
         let cells = std::mem::take(batch);
         if cells.names.is_empty() {
@@ -362,8 +377,9 @@ impl DiskEngine {
         let Some(place) = parse_record_key(name) else {
             return;
         };
+        // A name with a suffix is a cell.
         if !place.rest.is_empty() {
-            if !heads.has(name) {
+            if !heads.is_current(name) {
                 dead_cells.names.push(name.to_vec());
                 dead_cells.bytes += name.len();
                 findings.finds += 1;
@@ -376,7 +392,7 @@ impl DiskEngine {
         };
         let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
         match surviving_flushdb(&self.keyspace, place.database, bytes) {
-            // The cells of a collection follow in a later scan.
+            // A FLUSHDB has deleted the key. The cells of a collection follow in a later scan.
             None => {
                 let is_dropped = self.drop_key(
                     findings,
@@ -457,6 +473,7 @@ impl DiskEngine {
 
     /// Drops a tombstone that the floors cover, and loads an expired string.
     fn visit_record(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
+        // Most records are permanent or not due yet, and need no full decode.
         match Event::of_record(bytes) {
             Some(event) if findings.present.has_come(event, &[]) => {}
             later => return findings.agenda.extend(later),
@@ -466,17 +483,14 @@ impl DiskEngine {
         };
         let now = self.certain_time();
         if decoded.has_value() && decoded.is_dead(now) {
-            return self.load_expired(
-                findings,
-                key_ref,
-                Event::StringExpires(decoded.last_expiry().unwrap_or(now)),
-            );
+            let expiry = Event::StringExpires(decoded.last_expiry().unwrap_or(now));
+            return self.load_expired(findings, key_ref, expiry);
         }
         if decoded.has_value() {
-            return findings
-                .agenda
-                .add(Event::string_expires(decoded.last_expiry()));
+            let expiry = Event::string_expires(decoded.last_expiry());
+            return findings.agenda.add(expiry);
         }
+        // The record is a tombstone. It may go once it has met all concurrent writes, and both floors cover it.
         let mut partition = self.keyspace.lock(key_ref.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
@@ -500,16 +514,14 @@ impl DiskEngine {
             }
             return;
         }
+        // The tombstone stays. Note the writes that a floor has yet to cover, and the first event that it waits for.
         if has_ended {
             for (actor, span) in decoded.history().iter() {
                 findings.agenda.uncovered.raise(actor, span.to);
             }
         }
-        let is_awaited = |event: &Event| {
-            !findings
-                .present
-                .has_come(*event, &[&partition.floor, stored])
-        };
+        let both: [&Floor; 2] = [&partition.floor, stored];
+        let is_awaited = |event: &Event| !findings.present.has_come(*event, &both);
         let awaited = Event::of_tombstone(&decoded).find(is_awaited);
         findings.agenda.add(awaited.unwrap_or(Event::NextScan));
     }
@@ -524,39 +536,42 @@ fn is_dirty(partition: &Partition, key_ref: KeyRef<'_>) -> bool {
 /// Finds the current generation of the collection that a scanned cell belongs to.
 struct Heads<'t> {
     tree: &'t dyn Tree,
-    /// The last key's name, and its generation if it is a collection. An error means a format of a later release.
-    last: (Vec<u8>, Result<Option<u64>, TreeError>),
+    /// The tree key of the last record or header that was seen.
+    name: Vec<u8>,
+    /// Its generation, if it is a collection. An error means a format of a later release.
+    generation: Result<Option<u64>, TreeError>,
 }
 
 impl<'t> Heads<'t> {
     fn new(tree: &'t dyn Tree) -> Self {
         Self {
             tree,
-            last: (Vec::new(), Ok(None)),
+            name: Vec::new(),
+            generation: Ok(None),
         }
     }
 
     fn note(&mut self, name: &[u8], value: &[u8]) {
         let found = parse_record_key(name).and_then(|at| parse_record_value(at.name, value));
         let head = found.map_or(Ok(None), |(_, bytes)| head_of(bytes));
-        let generation = head.map(|head| head.map(|head| head.generation));
-        self.last = (name.to_vec(), generation);
+        self.generation = head.map(|head| head.map(|head| head.generation));
+        self.name = name.to_vec();
     }
 
     /// Whether the cell belongs to its key's current generation. True if that cannot be determined.
-    fn has(&mut self, cell: &[u8]) -> bool {
+    fn is_current(&mut self, cell: &[u8]) -> bool {
         let Some(parsed) = parse_record_key(cell) else {
             return true;
         };
         let (name, _) = cell.split_at(cell.len() - parsed.rest.len());
-        if self.last.0 != name {
+        if self.name != name {
             match self.tree.get(name) {
                 Ok(Some(value)) => self.note(name, &value),
-                Ok(None) => self.last = (name.to_vec(), Ok(None)),
+                Ok(None) => (self.name, self.generation) = (name.to_vec(), Ok(None)),
                 Err(_) => return true,
             }
         }
-        let Ok(generation) = self.last.1 else {
+        let Ok(generation) = self.generation else {
             return true;
         };
         generation_of(parsed.rest).is_none_or(|of| Some(of) == generation)

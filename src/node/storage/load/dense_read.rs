@@ -2,6 +2,8 @@
 //!
 //! A point read searches the filter and the index of each run. A scan does that once for all its keys. Their
 //! placeholders are in the memtable before it begins, so its values are as current as those of point reads.
+//!
+//! A *placeholder* is a memtable entry that makes commands on its key wait, so the key cannot change during the read.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,6 +33,7 @@ pub(super) fn scan(
     TreeReader { tree, name_key }: TreeReader<'_>,
     bytes_max: usize,
 ) -> Scan {
+    // `More` asks for elements of a collection that is partly in memory already.
     let is_cold = |read: &PendingRead| !matches!(read.extent, Extent::More(..));
     let (cold, mut left): (Vec<_>, Vec<_>) = reads.into_iter().partition(is_cold);
     let named = cold
@@ -40,6 +43,7 @@ pub(super) fn scan(
     let (Some(first), Some(last)) = (wanted.keys().next(), wanted.keys().next_back()) else {
         return Scan { bytes: 0, left };
     };
+    // The end is exclusive, and appending a 0 gives the least name after `last`.
     let (from, to) = (first.clone(), [last, &[0][..]].concat());
     let mut entries_left = wanted.len() * ENTRIES_PER_KEY_MAX;
     let mut bytes_left = bytes_max;

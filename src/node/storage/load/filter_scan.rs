@@ -2,6 +2,9 @@
 //!
 //! A partition has no filter after a restart, and deleted keys stay in a filter. Both cause disk lookups that find
 //! nothing. Once those have cost as much as a scan, the partition is queued for one.
+//!
+//! A *cold* key is on disk and not in memory. The filter holds *tokens* (key hashes). It may have too many, but must
+//! never lack a cold key. So it excludes no key until the scan ends, and evictions meanwhile add their own keys.
 
 use std::ops::ControlFlow;
 
@@ -39,6 +42,7 @@ impl DiskEngine {
         true
     }
 
+    /// Returns `None` if the partition has no cold keys, or the filters' memory budget has no room for it.
     fn begin_scan(&self, id: PartitionId) -> Option<FilterScan> {
         let mut partition = self.keyspace.lock(id);
         if partition.complete {
@@ -52,6 +56,7 @@ impl DiskEngine {
         })
     }
 
+    /// Reads one step without the lock, and adds its keys under the lock. Returns `None` when the scan is over.
     fn continue_scan(&self, scan: &FilterScan) -> Option<FilterScan> {
         let step = self.read_step(scan);
         let mut partition = self.keyspace.lock(scan.partition);

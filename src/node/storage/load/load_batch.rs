@@ -2,6 +2,9 @@
 //!
 //! When a command has to wait for a key, the keys of the commands behind it are loaded with that key. The commands then
 //! run in one pass and share a commit group. Those other keys are only a hint: each command still checks its own.
+//!
+//! A *cold* key is on disk and not in memory. A large collection can be *partly* loaded: its header, and some of its
+//! *cells* (elements). This file also has the entry points for loads, on `DiskEngine` and on `Node`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -68,7 +71,8 @@ pub(crate) struct LoadBatch<'k> {
     keys: BTreeMap<OwnedKey, Need>,
     /// The keys and elements that `add` has added. The batch is full at [`ITEMS_MAX`].
     items: usize,
-    /// False if clients wait. A scan also passes the LSM tree's delete markers, and nothing bounds their number.
+    /// Whether one scan may replace the point reads. It is false if clients wait, because a scan also passes the LSM
+    /// tree's delete markers, and nothing bounds their number.
     may_scan: bool,
 }
 
@@ -106,6 +110,7 @@ impl<'k> LoadBatch<'k> {
         let partition = self.keyspace.lock(key_ref.partition);
         let partly = match partition.look_up(key_ref) {
             Residency::Cold => None,
+            // A doubtful collection must be loaded in full, so single cells would not help it.
             Residency::Partly(collection) if !collection.is_doubtful() => Some(collection),
             _ => return,
         };

@@ -8,6 +8,14 @@
 //!
 //! Large collections are loaded in part (`partial_load`). A command that needs more elements waits as for a cold key,
 //! while other commands use the loaded ones.
+//!
+//! A load has these steps:
+//!
+//! 1. A command finds its key *cold* (only on disk). It notes the *cells* (elements) that it needs as a `Lack` in
+//!    `Space::wanted`, and unlocks the partition.
+//! 2. `join` turns that into an `Extent`, adds a waiter, and creates a `PendingRead` unless one is running.
+//! 3. A reader thread runs a job of such reads, and installs the results (`point_read`).
+//! 4. Dropping a `PendingRead`, whether it has run or not, wakes the waiters. Each checks its key again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -176,7 +184,8 @@ impl Loader {
         })
     }
 
-    /// Waits until the keys of a batch have been read.
+    /// Waits until the keys of a batch have been read. A dense batch, whose keys are neighbours in the tree, is one
+    /// job. Any other is split into jobs that run in parallel.
     pub(in crate::node::storage) async fn load_batch(
         &self,
         keyspace: &Arc<Keyspace>,
@@ -239,8 +248,10 @@ impl Loader {
         let key = OwnedKey::from(key_ref);
         let is_cold = matches!(known, Residency::Cold);
         let mut all_waiting = self.loads.waiting.lock();
-        // A running read may not cover all that this caller needs, so each waiter checks again afterwards.
-        let (waiting, read) = match extent.filter(|_| is_cold || !all_waiting.contains_key(&key)) {
+        // Share a running read. It may not cover all that this caller needs, so each waiter checks again afterwards. A
+        // key that is still cold always gets a new read, because any running one has lost its placeholder.
+        let extent = extent.filter(|_| is_cold || !all_waiting.contains_key(&key));
+        let (waiting, read) = match extent {
             Some(extent) => {
                 let waiting = all_waiting.entry(key).or_default();
                 let mut read =
@@ -291,16 +302,15 @@ impl Loader {
         true
     }
 
-    /// Loads a key on the calling thread, under its partition's lock. Blocks.
+    /// Loads a key on the calling thread, under its partition's lock. Blocks. The caller must check the key again
+    /// afterwards, because a call that finds a placeholder only removes that.
     pub(in crate::node::storage) fn read_in_place(
         &self,
         keyspace: &Keyspace,
         partition: &mut Partition,
         key_ref: KeyRef<'_>,
     ) -> Result<(), CodecError> {
-        let database = key_ref.database;
-        let token = key_ref.token;
-        let key = key_ref.key;
+        let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
         // A background read of this key waits for our lock. Without its placeholder, it discards its result.
         if take_placeholder(partition.space_mut(database), token, key) {
             return Ok(());
@@ -349,6 +359,7 @@ impl Loader {
                 && let Some(marker) = table.remove(expired.token, &expired.key)
             {
                 keyspace.add_sums(-(marker.bytes() as isize), 0);
+                // The key is cold again, but the Bloom filter of cold keys may lack it.
                 partition.drop_filter();
                 keyspace.may_be_cold.store(true, Release);
             }

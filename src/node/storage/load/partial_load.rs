@@ -2,6 +2,13 @@
 //!
 //! Commands on the loaded elements continue during the read. Their changes are newer than the tree's data, and take
 //! precedence.
+//!
+//! `More::read` runs without a lock, and reads the *cells* (elements) that a command lacks. `More::install` adds them
+//! under the partition's lock. The collection may have been evicted and loaded again in between. Each partial load
+//! therefore has a random *serial* number, and a result for another serial is discarded.
+//!
+//! A collection lives in a slab, `Space::collections`. Its memtable entry is a *mark* that holds its slab index
+//! (`number`). Its *settled* bytes are the size that the memtable's total includes, so each change adds the difference.
 
 use std::sync::atomic::Ordering;
 
@@ -25,6 +32,7 @@ use crate::version::History;
 pub(in crate::node::storage) struct PartialTarget {
     /// Distinguishes separate loads of the same key.
     serial: Option<u64>,
+    /// The lifetime of the collection, which is part of its cells' names in the tree.
     generation: u64,
 }
 
@@ -55,6 +63,7 @@ impl More {
         lack: Lack,
         decoding: DecodeContext<'_>,
     ) -> Result<Self, TreeError> {
+        // The real collection is behind the lock. An empty one of its generation computes the same names of cells.
         let empty = Collection::new(History::default(), target.generation, *decoding.element_key);
         if let Some(part) = Part::read(tree, name, &empty, lack, name_key)? {
             return Ok(Self::Part(part));
@@ -122,6 +131,7 @@ pub(in crate::node::storage) fn complete(
         return;
     };
     let before = collection.settled_bytes() as isize;
+    // The digest may change, so take the collection out of the Merkle tree meanwhile.
     space.hashes.leave(token, collection);
     let actors = keyspace.actors.read();
     if !collection.complete(*whole, &actors) {
@@ -136,6 +146,7 @@ pub(in crate::node::storage) fn complete(
         }
     });
     drop(actors);
+    // No element is left.
     if collection.is_plain() {
         return replace_with_record(keyspace, space, key_ref, number);
     }
@@ -169,6 +180,7 @@ fn replace_with_record(
         space.expiring.remove(&(expiry, token));
     }
     let left = in_place_of_collection(keyspace, space, key, &collection.into_plain());
+    // The collection counted as a key. A record without a value does not.
     space.change_count(token, -i8::from(!left.is(entry::COUNTED)));
     space.hashes.toggle(token, left.record());
     insert_entry(keyspace, space, token, left);
@@ -191,12 +203,7 @@ impl DiskEngine {
         let mut dirty = Vec::new();
         for failed in self.loader.take_failed_partials() {
             let key_ref = failed.to_ref();
-            let KeyRef {
-                database,
-                token,
-                key,
-                ..
-            } = key_ref;
+            let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
             let mut partition = self.keyspace.lock(key_ref.partition);
             let epoch = self.flusher.epoch.load(Ordering::Acquire);
             let known = partition.look_up(key_ref);

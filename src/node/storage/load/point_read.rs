@@ -1,8 +1,15 @@
 //! Reads one key from the LSM tree and installs it in memory.
 //!
-//! The loader has put a *placeholder* into the memtable, so the key cannot change while a reader thread reads it
-//! without a lock. The result replaces the placeholder: a record, a collection, or a marker for an absent or unreadable
-//! key. FLUSHDB does not touch the tree, so its marker is applied here.
+//! The loader has put a *placeholder* into the memtable, so the key cannot change during these steps:
+//!
+//! 1. `Loads::read` reads the tree without a lock.
+//! 2. `PendingRead::install` locks the partition, and replaces the placeholder by a record, a collection, or a marker
+//!    for an absent or unreadable key. If the placeholder is gone, the result may be stale and is discarded.
+//! 3. Dropping the `PendingRead` wakes the waiting commands.
+//!
+//! A read of more *cells* (elements) of a partly loaded collection has no placeholder: see `partial_load`.
+//!
+//! FLUSHDB does not touch the tree. It leaves a version vector, its *marker*, and step 2 drops what that covers.
 
 use std::collections::btree_map::Entry::Occupied;
 use std::sync::atomic::Ordering::Relaxed;
@@ -43,11 +50,13 @@ impl PendingRead {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
         };
+        // A field cannot be moved out of a type with `Drop`. The substitute is never read.
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
         let result = self
             .loads
             .read(&keyspace, reader, self.target.to_ref(), extent);
         if matches!(result, ReadResult::FailedPartial) {
+            // The waiters retry as soon as they are woken, so slow them down.
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
@@ -76,6 +85,7 @@ impl PendingRead {
         self.install(keyspace, result)
     }
 
+    /// Step 2. Returns the key's size if it was cold, and otherwise 0.
     fn install(mut self, keyspace: &Keyspace, result: ReadResult) -> usize {
         let key_ref = self.target.to_ref();
         let KeyRef { database, key, .. } = key_ref;
@@ -91,6 +101,7 @@ impl PendingRead {
             Residency::Here(found) if was_cold => found.bytes(),
             Residency::Partly(collection) if was_cold => collection.settled_bytes(),
             Residency::Absent => {
+                // The read was wasted. After enough of those, a scan rebuilds the Bloom filter of cold keys.
                 let keys = partition.keys();
                 if partition.cold.note_miss(keys) {
                     self.loads.scans.lock().push_back(key_ref.partition);
@@ -137,7 +148,8 @@ impl Loads {
             self.record_unreadable(keyspace, key_ref.into());
             ReadResult::Unreadable
         };
-        // One command has suspended eviction, and its keys have filled the memory.
+        // Refuse a cold key if one command has suspended eviction (the ceiling is not 0), and its keys have filled the
+        // memory.
         let ceiling = self.ceiling_bytes.load(Relaxed) as i64;
         if ceiling > 0
             && database != Database::INTERNAL
@@ -248,12 +260,7 @@ pub(super) fn install_found(
     key_ref: KeyRef<'_>,
     found: Option<Found>,
 ) -> bool {
-    let KeyRef {
-        database,
-        token,
-        key,
-        ..
-    } = key_ref;
+    let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
     let entry = match found {
         Some(Found::Record(bytes)) => surviving_flushdb(keyspace, database, &bytes)
             .map(|left| cold_entry(keyspace, key, &left)),
@@ -261,6 +268,7 @@ pub(super) fn install_found(
             if !collection.is_above(marker) {
                 collection.strip(marker, &keyspace.actors.read());
             }
+            // What is left is a small collection, packed into its entry; or a large one; or a record without elements.
             if pack(&mut collection, database) {
                 return Some(cold_packed(keyspace, key, &collection));
             }
@@ -299,6 +307,7 @@ pub(super) fn in_place_of_collection(
     key: &[u8],
     left: &Record,
 ) -> Entry {
+    // The sweep must delete the collection's cells from the tree.
     space.stale = true;
     let mut encoded = Vec::new();
     record::encode(left, &mut encoded);
@@ -313,6 +322,7 @@ fn cold_packed(keyspace: &Keyspace, key: &[u8], collection: &Collection) -> Entr
     let mut record = Vec::with_capacity(256);
     let deadline = collection.deadline(|| keyspace.actors.read().clone());
     collection.encode_packed(deadline, &mut record);
+    // Note if the tree has separate cells for it. They become garbage once the packed form is flushed.
     let cells = if collection.is_kept() {
         entry::HAS_CELLS
     } else {

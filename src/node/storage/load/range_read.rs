@@ -3,10 +3,15 @@
 //! A *place* is the 64-bit prefix by which a collection orders its elements. A *mark* is a position in the score index.
 //! A *stretch* is all cells of one kind between two places. A *span* is the members between two marks. A *step* is an
 //! aligned block of `1 << STEP_BITS` places: a stretch ends with a full step, so that a cursor can omit those bits.
+//!
+//! A *cell* is one element with its versions. A range read also returns the bounds within which it has read everything.
+//! The collection then knows that any other element in that range does not exist.
 
 use std::ops::ControlFlow;
 
-use crate::node::storage::cells::{LoadMeter, Read, element_of, learn, read_cells, unknown};
+use crate::node::storage::cells::{
+    LoadMeter, NO_COPY, ONE_COPY, Read, element_of, learn, read_cells, unknown,
+};
 use crate::record::collection::{
     LEAST_CELLS, Lack, Lacking, Mark, Places, STEP_BITS, Span, indexed_kind,
 };
@@ -14,12 +19,6 @@ use crate::record::{Collection, Kind};
 use crate::store::key::{parse_cell_name, parse_score_entry, places_range, score_name};
 use crate::store::tree::{Tree, TreeError};
 use crate::version::ActorTable;
-
-/// For [`LoadMeter`]: the memory needs no room for a further copy of what was read.
-const NO_COPY: u64 = 0;
-
-/// For [`LoadMeter`]: what was read will be copied once more, into the collection.
-const ONE_COPY: u64 = 1;
 
 /// The cells that were read.
 pub(in crate::node::storage) enum Part {
@@ -92,6 +91,7 @@ fn read_scores(
 ) -> Result<(Mark, Mark), TreeError> {
     let name_at =
         |mark: &Mark| score_name(name, (collection.generation(), mark.score), &mark.member);
+    // `last` is the mark of the last member taken. `stop` is the bound, if the read ends before the index does.
     let (mut count, mut last, mut stop) = (0, None, None);
     let mut meter = LoadMeter::new(NO_COPY);
     let mut memory_check = Ok(());

@@ -1,6 +1,10 @@
 //! Fills the cache from disk after a start.
 //!
 //! Once a partition is fully loaded, a key that is not in the memtable is known to be absent without a disk read.
+//!
+//! Such a partition is *complete*. Commands run during the scan, so a scanned record may be stale. That is harmless
+//! while the newer version is in the memtable, which takes precedence. `Partition::evictions` changes whenever records
+//! leave the memtable or the tree, and the attempt is then abandoned.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -81,15 +85,15 @@ impl DiskEngine {
             actors: &actors,
         };
         let mut batch = Batch::default();
-        let (mut went_well, mut read) = (true, Ok(()));
+        let (mut can_continue, mut read) = (true, Ok(()));
         let visited = self.tree.visit(&from, Some(&to), &mut |name, value| {
             read = batch.take(name, value, decoding);
             batch.bytes += value.len();
             if batch.keys.len() >= WARM_BATCH || batch.bytes >= WARM_BATCH_BYTES {
                 batch.bytes = 0;
-                went_well = self.install_warm(id, evictions, &mut batch);
+                can_continue = self.install_warm(id, evictions, &mut batch);
             }
-            if went_well && read.is_ok() && !self.stopping.load(Ordering::Relaxed) {
+            if can_continue && read.is_ok() && !self.stopping.load(Ordering::Relaxed) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
@@ -104,14 +108,16 @@ impl DiskEngine {
             return false;
         }
         // An interrupted scan may have ended inside a collection.
-        if !went_well || self.stopping.load(Ordering::Relaxed) {
+        if !can_continue || self.stopping.load(Ordering::Relaxed) {
             return false;
         }
         batch.end();
-        if !self.install_warm(id, evictions, &mut batch) {
-            return false;
-        }
-        // Wait for keys that are still being loaded. Such reads are short.
+        self.install_warm(id, evictions, &mut batch) && self.mark_complete(id, evictions)
+    }
+
+    /// Marks a scanned partition as complete if all its data is still in memory, and returns whether it is. It first
+    /// waits for the keys that commands are loading, because the scan has skipped those. Such reads are short.
+    fn mark_complete(&self, id: PartitionId, evictions: u64) -> bool {
         for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
             let is_current =
@@ -128,7 +134,7 @@ impl DiskEngine {
     }
 
     /// Installs the keys that the memtable lacks. If nothing was evicted since the scan began, such keys cannot have
-    /// been written meanwhile.
+    /// been written meanwhile. Returns false if something was evicted, or the cache is full.
     fn install_warm(&self, id: PartitionId, evictions: u64, batch: &mut Batch) -> bool {
         let mut partition = self.keyspace.lock(id);
         if self.is_cache_full() || partition.evictions != evictions {
@@ -140,6 +146,7 @@ impl DiskEngine {
             if space.table.get(key_ref.token, key_ref.key).is_none() {
                 install_found(&self.keyspace, space, key_ref, Some(found));
             } else if let Found::Collection(whole) = found {
+                // If a command has loaded a part of this collection, add the rest.
                 complete(&self.keyspace, space, key_ref, None, whole);
             }
         }
@@ -156,6 +163,7 @@ struct Batch {
     open: Option<Open>,
 }
 
+/// A collection whose header has been read. Its cells (elements) follow in the tree, with `name` as their prefix.
 struct Open {
     name: Vec<u8>,
     key: OwnedKey,

@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 /// Later marks compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::node::storage) struct ClockMark {
-    /// The ceiling of its lease. An older release writes no marks, so its run leaves a higher one.
+    /// The ceiling of the lease that this mark was written with.
     pub(in crate::node::storage) ceiling: Hlc,
     /// No stored write is later.
     pub(in crate::node::storage) last: Hlc,
@@ -36,14 +36,17 @@ impl ClockMark {
     }
 
     /// The state at the end of the previous run. `stored` is its last mark, and `logged` the time of its last group.
+    /// `ceiling` is that of its last lease.
     pub(in crate::node::storage) fn at_end(
         stored: Option<Self>,
         ceiling: Hlc,
         logged: WallMs,
     ) -> Self {
         inject!(Wrong::StartResumesFromLease, stored = None::<Self>);
+        // An older release writes leases without marks. If one has run since the mark, only its ceiling is safe.
         match stored.filter(|it| it.ceiling >= ceiling) {
             Some(mark) => {
+                // Writes may have followed the mark. They are no later than the last group's millisecond, or the lease.
                 let after_log = Hlc::from_wall(WallMs(logged.min(ceiling.wall()).0 + 1));
                 Self {
                     last: mark.last.max(after_log),

@@ -26,7 +26,8 @@ impl Counts {
         }
     }
 
-    /// Adds a worker's changes, except those that a FLUSHDB has voided meanwhile.
+    /// Adds a worker's changes, except those that a FLUSHDB has voided meanwhile. `flushed` has each database's FLUSHDB
+    /// marker, and `actor` is this node's.
     pub(in crate::node::storage) fn add(
         &mut self,
         changes: &[Change],

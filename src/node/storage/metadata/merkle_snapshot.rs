@@ -7,7 +7,8 @@
 //!   version 1 | partition 2 | for each database that has keys: database 1, leaves (varint), (number 2, hash 8) ...
 //! ```
 //!
-//! Version 2 lists subleaves instead of leaves.
+//! The numbers are sizes in bytes. Version 2 lists *subleaves* instead of leaves: a cluster with few partitions splits
+//! each leaf into 64 of them.
 //!
 //! Invariant: a partition's trees are written under its lock, when all its data is in the log or the LSM tree. A later
 //! change either follows them in the log, or they are revoked by an entry without a partition.
@@ -33,7 +34,7 @@ pub(in crate::node::storage) type Trees = Vec<(Database, HashTree)>;
 pub(in crate::node::storage) struct SavedTrees(BTreeMap<PartitionId, Trees>);
 
 impl SavedTrees {
-    /// Replays a `HASHES` entry.
+    /// Replays a `HASHES` entry. One that does not decode, such as a revocation, discards all trees.
     pub(in crate::node::storage) fn replay(&mut self, bytes: &[u8]) {
         match decode(bytes) {
             Some((partition, trees)) => {
@@ -68,6 +69,7 @@ impl DiskEngine {
     pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
         // The sweep changes the Merkle trees, so wait for its last step to end.
         let _nothing_is_swept = self.flusher.sweeping.lock();
+        // The trees must not include a write that is still in a worker's batch.
         let before = self.keyspace.moment();
         if !before.is_logged() {
             return Ok(0);

@@ -2,6 +2,10 @@
 //!
 //! Each value goes to the commit log first, and to the LSM tree's metadata at the next flush. It begins with its format
 //! version.
+//!
+//! Numbers in values are little-endian, and the layouts below give sizes in bytes. A decoder returns `None` for
+//! malformed bytes or an unknown version. A `Floor` is a version vector. It serves as a partition's GC watermark, and
+//! as a database's FLUSHDB *marker*, which covers the deleted writes.
 
 use crate::node::keyspace::policy::{Conflict, Policies, Policy};
 use crate::protocol::gc::Floors;
@@ -115,6 +119,7 @@ pub(in crate::node::storage) fn decode_actors(bytes: &[u8]) -> Option<ActorTable
     ActorTable::from_entries(chunks.iter().map(|c| Actor(u64::from_le_bytes(*c)))).ok()
 }
 
+/// A count (4), and for each actor its index (4) and time (8).
 fn append_floor(out: &mut Vec<u8>, floor: &Floor) {
     out.extend_from_slice(&(floor.len() as u32).to_le_bytes());
     for (actor, hlc) in floor.iter() {
@@ -139,7 +144,8 @@ fn take_floor(bytes: &mut &[u8]) -> Option<Floor> {
     Some(floor)
 }
 
-/// Encodes the floors and the actor that logs them. Partitions with equal floors are grouped.
+/// Encodes the floors and the actor that logs them. Partitions with equal floors are grouped. After the actor (4), each
+/// group has a count (2), its partitions (2 each) and their floor.
 pub(in crate::node::storage) fn encode_floors(by: ActorIndex, floors: &Floors) -> Vec<u8> {
     let mut groups: Vec<(&Floor, Vec<PartitionId>)> = Vec::new();
     for (id, floor) in floors {
@@ -192,6 +198,7 @@ pub(in crate::node::storage) fn decode_flush(bytes: &[u8]) -> Option<(Database, 
     rest.is_empty().then_some((Database(*database), floor))
 }
 
+/// The flush markers of all databases in order, as the tree's metadata holds them.
 pub(in crate::node::storage) fn encode_flushed(flushed: &[Floor]) -> Vec<u8> {
     let mut out = vec![VERSION];
     flushed
@@ -219,7 +226,14 @@ const WITH_STRONG: u8 = 3;
 /// The mode byte of a strong policy.
 const STRONG: u8 = 2;
 
-/// Encodes all policies in one value, since there are few.
+/// Encodes all policies in one value, since there are few. It uses the oldest version that can hold them. Each policy
+/// has:
+///
+/// - the length of its prefix (4), and the prefix
+/// - the mode (1): 0 for last-writer-wins, 1 for siblings, or `STRONG`
+/// - R (1) and W (1), or 0 if unset
+/// - from `WITH_DW` on, the number of durable writes plus one (1), or 0 if unset
+/// - the TTL in seconds (8), or `u64::MAX` if unset
 pub(in crate::node::storage) fn encode_policies(policies: &Policies) -> Vec<u8> {
     let version = if policies.has_strong() {
         WITH_STRONG

@@ -8,6 +8,10 @@
 //!
 //! A *floor* gives, for each actor, the time up to which this node has seen all of its writes. An *incarnation* is one
 //! run of the node's process. Each has its own actor.
+//!
+//! A `Moment` notes the workers' open write batches, and *is logged* once they are all in the log. The *loss counter*
+//! rises whenever a partition loses its floor. A caller reads it (`lost`) before it computes floors, so that floors
+//! from before a loss are never logged after it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -8,6 +8,9 @@
 //! nodes have copies, the next start verifies the whole tree. Otherwise `dynamo check --accept-loss` does.
 //!
 //! Invariant: the new tree is complete, and the data loss is recorded on disk, before the old tree is moved.
+//!
+//! In order: `watch_tree` leaves the marker, `read_through` finds it at a start, `salvage` builds the new tree, and
+//! `adopt` swaps the two. After a crash in between, `finish` cleans up.
 
 use std::io;
 use std::ops::ControlFlow;

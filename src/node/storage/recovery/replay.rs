@@ -7,6 +7,13 @@
 //!
 //! The running node merged each write under its floor, and its entries need not cover what that floor covers. So replay
 //! merges under the floor that is logged so far. Every write below it is earlier in the log, or in the tree.
+//!
+//! `apply_entry` takes the entries in log order. Each is a whole record, a *delta* (the changed elements of a
+//! collection), a *patch* (changed bytes of a long string), a piece of a large group, or metadata.
+//!
+//! A *floor* is the version vector up to which the node has seen all writes of a partition. A database's FLUSHDB
+//! *marker* is the version vector of the writes that it has deleted. A `Space` is the memtable of one database in one
+//! partition. It is *stale* if the tree may have obsolete *cells* (elements) for the sweep to delete.
 
 mod install;
 mod load;
@@ -55,11 +62,14 @@ pub(in crate::node::storage) struct Replay {
     pub(in crate::node::storage) actors: ActorTable,
     lost_actors: LostActors,
     pub(in crate::node::storage) counts: Counts,
+    /// The FLUSHDB marker of each database.
     pub(in crate::node::storage) flushed: Vec<Floor>,
     pub(in crate::node::storage) policies: Policies,
+    /// The highest clock lease so far. No earlier run of the node has assigned a later time.
     pub(in crate::node::storage) ceiling: Hlc,
     pub(super) clock_mark: Option<ClockMark>,
     alone: bool,
+    /// The hints and missed lists for other owners.
     pub(in crate::node::storage) handoff: Restored,
     /// The floors of the previous incarnation.
     pub(in crate::node::storage) known: LoggedFloors,
@@ -82,6 +92,7 @@ pub(in crate::node::storage) struct Replay {
     pub(super) has_later_format: bool,
     name_key: [u8; 16],
     element_key: [u8; 16],
+    /// Draws the generations of new collections.
     sampler: Sampler,
     /// The tree has had cells of collections.
     pub(in crate::node::storage) cells: bool,
@@ -153,6 +164,7 @@ impl Replay {
         if entry.kind != EntryKind::HASHES {
             self.hashed.discard();
         }
+        // The write has created its key (1), deleted it (-1) or done neither.
         let change = i8::from(entry.appeared()) - i8::from(entry.vanished());
         match entry.body {
             Body::Record {
@@ -184,6 +196,7 @@ impl Replay {
                 self.has_later_format = self.apply_metadata(entry.kind, bytes).is_none();
             }
         }
+        // A `BESIDE` entry describes the entry that follows it.
         self.beside = entry.kind == EntryKind::BESIDE;
     }
 
@@ -250,6 +263,7 @@ impl Replay {
     /// Merges a logged record into the key's replayed state. `change` is its effect on the key count.
     fn apply_record(&mut self, location: KeyLocation, key: &[u8], bytes: &[u8], change: i8) {
         let (partition, database, token) = location.into_tuple();
+        // Its actor's ID was in a lost part of the log: see `lost_actors`.
         if self.is_lost(bytes) {
             return;
         }
@@ -264,6 +278,7 @@ impl Replay {
         let floors = MergeFloors::new(&self.known, partition, self.precedes_loss, is_state);
         let space = space_of(&mut self.spaces, location);
         let found = space.table.get(token, key).map(Entry::record);
+        // The merge is plain if neither side is a collection.
         let plain = match (found.map(record::peek), record::peek(bytes)) {
             (Some(Ok(Peek::Collection(_) | Peek::Packed)), _) => false,
             (_, Ok(Peek::Simple(_))) => true,
@@ -291,10 +306,9 @@ impl Replay {
         }
     }
 
+    /// Replays a patch or a collection's delta, unless its actor is lost or a FLUSHDB covers it.
     fn apply_delta(&mut self, entry: &DeltaRef<'_>, change: i8) {
-        let partition = entry.partition;
-        let database = entry.database;
-        let key = entry.key;
+        let (partition, database, key) = (entry.partition, entry.database, entry.key);
         let location = KeyLocation::new(partition, database, entry.token);
         let delta = entry.delta;
         if Patch::is(delta) {
@@ -319,7 +333,9 @@ impl Replay {
     fn merge_collection(&mut self, location: KeyLocation, key: &[u8], mut arrival: Arrival) {
         // It was logged as received, without the FLUSHDB marker applied.
         arrival.strip(self.marker(location.database));
-        self.load_before_replay(location, key, false);
+        // However new a delta is, it needs the stored collection.
+        let supersedes_tree = false;
+        self.load_before_replay(location, key, supersedes_tree);
         let (number, mut collection) = self.lend(location, key);
         let is_state = arrival.whole && !self.beside;
         let floors = MergeFloors::new(

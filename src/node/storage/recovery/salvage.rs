@@ -7,6 +7,9 @@
 //! operator must run `dynamo check --accept-loss`.
 //!
 //! Invariant: the loss is recorded on disk before anything is changed, so salvage can be killed and repeated.
+//!
+//! To *set aside* is to rename, so nothing is deleted. The high-water *mark* is a separate file that records how far
+//! the log was fsynced and flushed. It reveals a log or a tree that has become shorter.
 
 use std::fmt;
 use std::path::Path;
@@ -122,8 +125,8 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
         .applied
         .max(checked.mark.applied)
         .max(first.saturating_sub(1));
-    // Until the end of the log is known, assume that any entry may refer to lost data.
-    let keep = |end: u64| {
+    // Tells the next start to count the keys again, and that the groups up to `end` may refer to lost data.
+    let store_gaps_until = |end: u64| {
         let kept = storage.tree.put_meta_all(&[
             (meta::APPLIED.to_vec(), Some(meta::encode_u64(applied))),
             (meta::RECOUNT.to_vec(), Some(meta::encode_u64(1))),
@@ -131,7 +134,8 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
         ]);
         kept.map_err(|error| OpenError::Tree(error, directory.display().to_string()))
     };
-    keep(u64::MAX)?;
+    // Until the end of the repaired log is known, that holds for every group.
+    store_gaps_until(u64::MAX)?;
     let mark = Mark {
         applied,
         ..checked.mark
@@ -146,7 +150,7 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     let log = log.map_err(|error| OpenError::Log(error, directory.display().to_string()))?;
     replace_mark(&storage.own, mark)
         .map_err(|error| OpenError::HighWater(error, directory.display().to_string()))?;
-    keep(report(&storage.log, &config)?.recovery.last_sequence)?;
+    store_gaps_until(report(&storage.log, &config)?.recovery.last_sequence)?;
     let faults = checked.faults;
     Ok(Some(Mended { faults, log }))
 }
@@ -171,7 +175,7 @@ pub fn open_directory(directory: &Path) -> Result<Storage, OpenError> {
     open_or_replace(directory, || Storage::of_directory(directory))
 }
 
-/// [`open_directory`] with a replaceable `open` function, for tests.
+/// [`open_directory`] with the caller's `open` function.
 pub(in crate::node::storage) fn open_or_replace(
     directory: &Path,
     mut open: impl FnMut() -> Result<Storage, OpenError>,

@@ -1,5 +1,14 @@
-//! Recovery at start-up: checks the commit log and the LSM tree, replays the unflushed entries, takes a new actor ID
-//! and starts the background threads.
+//! Recovery at start-up. `open_with` takes these steps:
+//!
+//! 1. Check the LSM tree and the commit log against the *high-water mark*, a file that records how far they once
+//!    reached.
+//! 2. Replay the log entries that the tree lacks into memtables.
+//! 3. Build the keyspace and the engine. Each run of the process (*incarnation*) gets a new actor ID.
+//! 4. Make that ID durable, with a *lease*: a ceiling up to which the hybrid clock may run.
+//! 5. Load the transaction ledgers, count the keys if necessary, and start the background threads.
+//!
+//! A *floor* is the version vector up to which the node has seen all writes of a partition. `known` has the logged
+//! floors.
 
 #[cfg(feature = "simulation")]
 mod rehearsal;
@@ -36,7 +45,7 @@ use crate::store::log::{EntryKind, Log, LogConfig, LogError, Reason};
 use crate::store::tree::TreeError;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, ShellWord, WallMs};
-use crate::version::Floor;
+use crate::version::{ActorTable, Floor};
 
 /// The settings of the disk engine.
 #[derive(Clone, Debug)]
@@ -224,7 +233,8 @@ pub(in crate::node) fn open_with(
         resumed: (at_start == ClockAtStart::Doubted)
             .then(|| ClockMark::at_end(replay.clock_mark, replay.ceiling, recovery.last_good_time)),
     };
-    let (keyspace, (counts, known), own_entries, ceiling) = start.build_keyspace(&config, replay);
+    let recovered = start.build_keyspace(&config, replay);
+    let (keyspace, counts, known) = (recovered.keyspace, recovered.counts, recovered.known);
     // A FLUSHDB that is only in the log has left dead records in the tree.
     let sweep = sweep || keyspace.flushed.load().iter().any(|it| !it.is_empty());
     let sequence = log.position().sequence;
@@ -275,10 +285,10 @@ pub(in crate::node) fn open_with(
     // The actor ID and the lease must be durable before the first dot is assigned.
     let failed = |reason: String| OpenError::Io(std::io::Error::other(reason));
     durable
-        .append_own(&own_entries, |_| {})
+        .append_own(&recovered.entries, |_| {})
         .map_err(|e| failed(e.to_string()))?;
     durable.sync_now().map_err(failed)?;
-    keyspace.clock.granted(ceiling);
+    keyspace.clock.granted(recovered.next_ceiling);
     crate::node::transaction::load_ledgers(&keyspace, &durable);
     if needs_recount {
         durable.begin_recounts();
@@ -291,14 +301,16 @@ pub(in crate::node) fn open_with(
     Ok((keyspace, durable))
 }
 
-/// The keyspace, the log's totals, the entries that must be durable before the first write, and the clock ceiling that
-/// they lease.
-type RecoveredKeyspace = (
-    Arc<Keyspace>,
-    (Counts, LoggedFloors),
-    Vec<(EntryKind, Vec<u8>)>,
-    Hlc,
-);
+/// The new keyspace, with the key counts and floors that the log has so far.
+struct RecoveredKeyspace {
+    keyspace: Arc<Keyspace>,
+    counts: Counts,
+    known: LoggedFloors,
+    /// The log entries that must be durable before the first write.
+    entries: Vec<(EntryKind, Vec<u8>)>,
+    /// The clock ceiling that those entries lease.
+    next_ceiling: Hlc,
+}
 
 /// The inputs for the new keyspace that do not come from the replay.
 struct Start {
@@ -334,21 +346,10 @@ impl Start {
             let ids = (0..config.partitions).map(PartitionId);
             known.join(&ids.map(|id| (id, floor.clone())).collect());
         }
-        let is_reused = is_planted(Wrong::ActorIsReused) && !actors.is_empty();
-        let actor = loop {
-            if is_reused {
-                break ActorIndex(0);
-            }
-            let (index, is_new) = actors.intern(Actor(rng::random_u64()));
-            if is_new {
-                break index;
-            }
-        };
-        assert!(
-            actor.0 as usize + 1 == actors.len() || is_reused,
-            "invariant 6: each run has a new actor"
-        );
+        let actor = add_new_actor(&mut actors);
         let actor_id = actors.actor(actor).unwrap_or(Actor(0));
+        // A node that trusts its wall clock starts at that time or the old lease, whichever is later. Any other resumes
+        // after its last write.
         let clock_from = self
             .resumed
             .map_or(ceiling.max(Hlc::from_wall(self.now)), |it| it.last);
@@ -374,6 +375,7 @@ impl Start {
             EntryKind::FLOORS,
             meta::encode_floors(actor, known.floors()),
         ));
+        // The 0 is the number of lost floors, of which a new keyspace has none.
         keyspace.raise_floors(known.floors(), 0);
         keyspace.handoff.restore(handoff);
         keyspace.flushed.store(Arc::new(flushed));
@@ -388,8 +390,33 @@ impl Start {
         }
         install_memtables(&keyspace, spaces);
         hashed.restore(&keyspace);
-        (keyspace, (counts, known), entries, next_ceiling)
+        RecoveredKeyspace {
+            keyspace,
+            counts,
+            known,
+            entries,
+            next_ceiling,
+        }
     }
+}
+
+/// Adds a random actor ID for this run, so that its dots differ from those of all earlier runs.
+fn add_new_actor(actors: &mut ActorTable) -> ActorIndex {
+    if is_planted(Wrong::ActorIsReused) && !actors.is_empty() {
+        return ActorIndex(0);
+    }
+    let actor = loop {
+        let (index, is_new) = actors.intern(Actor(rng::random_u64()));
+        if is_new {
+            break index;
+        }
+    };
+    assert_eq!(
+        actor.0 as usize + 1,
+        actors.len(),
+        "invariant 6: each run has a new actor"
+    );
+    actor
 }
 
 /// Moves the replayed memtables into the keyspace, and builds their expiry indexes and the size totals.

@@ -2,6 +2,9 @@
 //!
 //! Every replayed key is dirty, so the first flush stores it. Unlike a write, this updates no index and no total. The
 //! start builds those once, from the finished memtables.
+//!
+//! A `Space` is the memtable of one database in one partition. Setting its `stale` flag tells the sweep that the LSM
+//! tree may have obsolete *cells* (elements). The entry flag `COUNTED` means that the key exists for DBSIZE.
 
 use std::borrow::Cow;
 
@@ -33,15 +36,15 @@ pub(super) fn content(bytes: &[u8]) -> Content<impl FnOnce(&mut [u8])> {
     Content::Written(bytes.len(), move |to: &mut [u8]| to.copy_from_slice(bytes))
 }
 
-/// Returns a borrowed collection to the memtable, as a plain record if it has no elements left.
+/// Returns a borrowed collection to the memtable. `lent` also has its index in the slab of collections, if it has one.
+/// The entry takes one of three forms:
+///
+/// - a plain record, if no element is left
+/// - the packed collection, if it is small
+/// - otherwise a mark that holds the slab index
 pub(super) fn put_back(space: &mut Space, key_ref: KeyRef<'_>, lent: Lent, actors: &ActorTable) {
     let (number, mut collection) = lent;
-    let KeyRef {
-        database,
-        token,
-        key,
-        ..
-    } = key_ref;
+    let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
     let (bytes, state) = if collection.is_plain() {
         if let Some(number) = number {
             space.collections.remove(number);
@@ -85,7 +88,8 @@ pub(super) fn put_back(space: &mut Space, key_ref: KeyRef<'_>, lent: Lent, actor
     }
 }
 
-/// Removes everything that a FLUSHDB marker covers.
+/// Removes every version that a FLUSHDB marker (a version vector) covers. It first takes all collections and the
+/// affected records out of the memtable, and then puts back what survives.
 pub(super) fn flush(
     space: &mut Space,
     partition: PartitionId,
@@ -116,6 +120,7 @@ pub(super) fn flush(
     }
     for ((token, key), mut collection) in collections {
         if collection.is_below(marker) {
+            // All elements are deleted. The key still stays, empty, if its causal history goes beyond the marker.
             if collection.clock().is_below(marker) {
                 continue;
             }

@@ -2,6 +2,8 @@
 //!
 //! For a large collection, only the cells that the log entries name are read. Otherwise recovery could need more memory
 //! than the running node did.
+//!
+//! A *cell* is one element with its versions. A read error is only noted here. `Replay::check` then fails the start.
 
 use std::time::Duration;
 
@@ -37,6 +39,7 @@ impl Replay {
             .get(&partition)
             .and_then(|spaces| spaces.get(&database));
         let is_there = there.is_some_and(|space| space.table.get(token, key).is_some());
+        // The tree's records of a partition that the node has released are stale.
         if is_there || self.given_up.contains(&partition) {
             return;
         }
@@ -73,7 +76,9 @@ impl Replay {
         })
     }
 
-    /// Loads the cells of a partly loaded collection that are needed to merge `arrival`.
+    /// Loads the cells of a partly loaded collection that are needed to merge `arrival`. A delta needs those that it
+    /// names. A whole record needs all, and so does a *doubtful* collection, whose stored cells may not match its
+    /// header.
     pub(super) fn read_for(
         &self,
         location: KeyLocation,

@@ -1,4 +1,8 @@
 //! Replays partial writes of long strings (`node::keyspace::write::patch`).
+//!
+//! A *patch* holds only the changed bytes. It turns its base version, `patch.changed`, into the version `patch.made`.
+//! If the replayed record is just that base, it is edited in place. Otherwise the base's value is looked up, and the
+//! patched record is merged like any logged one.
 
 use super::Replay;
 use crate::node::keyspace::write::patch::Outline;
@@ -10,7 +14,8 @@ use crate::version::Dot;
 
 impl Replay {
     /// Applies a logged patch. Its base version is earlier in the log or in the tree, unless it was overwritten,
-    /// deleted by FLUSHDB or lost with part of the log.
+    /// deleted by FLUSHDB or lost with part of the log. Without the base, the patch is skipped. `change` is its effect
+    /// on the key count.
     pub(super) fn apply_patch(
         &mut self,
         location: KeyLocation,
@@ -27,7 +32,8 @@ impl Replay {
         if marker.is_some_and(|marker| marker.covers(patch.made)) {
             return;
         }
-        // Edit in place, because one string may have thousands of patches.
+        // Edit in place, because one string may have thousands of patches. An `Outline` describes a string of one
+        // version without its bytes.
         let spaces = self.spaces.get_mut(&partition);
         let space = spaces.and_then(|spaces| spaces.get_mut(&database));
         if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, true))
@@ -63,6 +69,7 @@ impl Replay {
                 None => in_record(found.record(), version),
             };
         }
+        // The node has released the partition, so its records in the tree are stale.
         if self.given_up.contains(&partition) {
             return None;
         }

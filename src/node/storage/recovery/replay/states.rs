@@ -2,6 +2,10 @@
 //!
 //! A stored history omits the dots that the partition's floor covered when it was written. So each side of the merge
 //! brings a floor, which stands for the writes that it has seen without naming them.
+//!
+//! A *dot* identifies a write, and a *floor* is the version vector up to which the node has seen every write. A merge
+//! drops a version if the other side has seen its dot and does not hold it. So a side may bring the floor only if it
+//! holds every live version below it.
 
 use std::borrow::Cow;
 
@@ -24,6 +28,8 @@ pub(super) struct MergeFloors<'f> {
 impl<'f> MergeFloors<'f> {
     /// `is_state`: the entry holds all that the node had of the key. A delta does not, nor does a peer's record that
     /// was merged with local data.
+    ///
+    /// `precedes_loss`: data was lost after this entry, so the replayed state may lack writes that the floor covers.
     pub(super) fn new(
         logged: &'f LoggedFloors,
         partition: PartitionId,

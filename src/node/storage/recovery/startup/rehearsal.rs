@@ -35,6 +35,7 @@ struct Holder<'a> {
     spaces: Vec<(Database, &'a Space)>,
     /// A key that is not in the memtable is read from the tree.
     reads_tree: bool,
+    /// The FLUSHDB marker of each database.
     markers: &'a [Floor],
     actors: &'a ActorTable,
 }
@@ -54,6 +55,8 @@ impl Holder<'_> {
         Ok(left.unwrap_or_default().into_parts().1)
     }
 
+    /// The key's whole record: from the memtable, completed from the tree where the memtable has only a part or
+    /// nothing.
     fn record(&self, name: &Name) -> Result<Record, Box<dyn Error>> {
         let (database, token, key) = name;
         let element_key = self.engine.keyspace.element_key();
@@ -114,6 +117,7 @@ impl DiskEngine {
                 alone: self.keyspace.floors.is_alone(),
             },
         };
+        // With 0, the replay assumes no loss. It returns the position of one if the log records it.
         let (replay, None) = source.replay_once(source.stored()?, 0)? else {
             tracing::debug!("no restart is rehearsed: the log records a loss of data");
             return Ok(());
@@ -174,11 +178,11 @@ impl DiskEngine {
                 );
             }
         }
+        // The start would count the keys again, so the replayed counts do not matter.
+        if replay.counts.needs_recount {
+            return Ok(names.len());
+        }
         for (database, space) in partition.spaces() {
-            // The start would count the keys again.
-            if replay.counts.needs_recount {
-                continue;
-            }
             let mut counts = replay.counts.iter();
             let count = counts.find(|it| (it.0, it.1) == (id, database));
             let (was, is) = (space.keys, count.map_or(0, |it| it.2));

@@ -1,4 +1,9 @@
 //! Runs a replay of the commit log over the LSM tree. It only reads them.
+//!
+//! Replay merges under the logged *floors*, which say that the node has seen all writes up to some time. After a loss
+//! of data that is untrue, and a floor would make a missing write look deleted. So entries from before a loss must not
+//! be rejected by a floor. The log records a loss by cancelling the floors, which replay sees only when it gets there.
+//! It then runs a second time.
 
 use std::sync::Arc;
 
@@ -37,7 +42,8 @@ impl Source<'_> {
         }
     }
 
-    /// Replays with a loss of data at the group `loss`. Also returns the last group that cancels floors.
+    /// Replays with a loss of data at the sequence number `loss`: 0 means no loss, and `u64::MAX` one after the whole
+    /// log. Also returns the sequence number of the last group that cancels floors.
     pub(super) fn replay_once(
         &self,
         stored: Stored,

@@ -11,19 +11,27 @@ use crate::store::tree::Tree;
 use crate::types::Hlc;
 use crate::version::{ActorTable, Floor};
 
-/// The decoded metadata. See `meta` for the fields.
+/// The decoded metadata, as of the last flush. Replay starts from it.
 pub(super) struct Stored {
+    /// The last log segment that the tree covers.
     pub(super) applied: u64,
+    /// No write in the flushed segments is later.
     pub(super) last: Hlc,
     pub(super) actors: ActorTable,
+    /// The time up to which the hybrid clock was allowed to run.
     pub(super) ceiling: Hlc,
     pub(super) clock_mark: Option<ClockMark>,
     pub(super) counts: Counts,
+    /// The partitions' floors (GC watermarks).
     pub(super) known: LoggedFloors,
+    /// The FLUSHDB marker of each database.
     pub(super) flushed: Vec<Floor>,
     pub(super) policies: Policies,
+    /// The scan for dead records has work left.
     pub(super) sweep: bool,
+    /// The tree has had elements of collections.
     pub(super) cells: bool,
+    /// The hints and missed lists for other owners, as log entries.
     pub(super) handoff: Vec<(EntryKind, Vec<u8>)>,
     /// Log entries up to this sequence number may refer to lost data.
     pub(super) gaps: u64,
