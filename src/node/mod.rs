@@ -92,7 +92,8 @@ pub use crate::released_paths::node::*;
 /// The version of Redis whose behaviour we follow: clients switch on features by it.
 pub const REDIS_VERSION: &str = "7.4.0";
 
-/// One node. Its public fields are released, so they cannot move into the parts that they serve.
+/// One node. Its public fields are *released*: they are in the API of a published version of this crate. So they keep
+/// their names, and cannot move into the parts that they serve.
 #[derive(Debug)]
 pub struct Node {
     // Identity, time and settings.
@@ -100,6 +101,7 @@ pub struct Node {
     pub id: NodeId,
     /// The cluster that it belongs to.
     pub cluster: ClusterId,
+    /// The cluster's fixed parameters.
     founded: Founded,
     /// Random, hex: INFO's `run_id`.
     pub run_id: String,
@@ -142,6 +144,7 @@ pub struct Node {
     pub others: Others,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,
+    /// The progress of replicated writes: receipts, earlier quorums and the lag of other zones.
     pub(crate) replication: replication::ReplicationState,
     /// The progress of partition transfers.
     pub transfers: Transfers,
@@ -178,7 +181,7 @@ pub struct Node {
     pub scripts: clients::script_cache::Scripts,
     /// The function libraries, for FCALL.
     pub(crate) functions: clients::functions::Functions,
-    /// For trims with `~`.
+    /// The state of approximate stream trims, such as `XTRIM MAXLEN ~`.
     pub(crate) trimmed_blocks: clients::trimmed_blocks::TrimmedBlocks,
     /// When CLIENT PAUSE ends, in [`Node::mono_ms`], or 0 without a pause. See also `paused_all`.
     pub paused_until: AtomicU64,
@@ -258,9 +261,10 @@ impl Node {
         search::Indexes(self)
     }
 
-    /// Stops the node.
+    /// Asks the node to stop. `_no_save` has no effect.
     pub fn shut_down(&self, _no_save: bool) {
         self.stopping.notify_waiters();
+        // This stores a permit, in case no task is waiting yet.
         self.stopping.notify_one();
     }
 

@@ -1,16 +1,24 @@
-//! Anti-entropy: the Merkle trees of this node's partitions.
+//! Anti-entropy: the Merkle trees of this node's partitions, which owners compare to find the keys that differ.
 //!
-//! Each database of each partition has one tree (`protocol::anti_entropy`). A record's digest is toggled in it, under
-//! the partition's lock, when the record is added or removed. Loads and cache evictions do not change it.
+//! Each database of each partition (a `Space`) has one tree (`protocol::anti_entropy`). Peers descend it by asking for
+//! *rows*, each of which has the hashes of one level below one parent:
 //!
-//! A single node has no trees, which costs one branch per write. Once it has peers, the trees are built page by page
-//! (`build`), and again after a FLUSHDB.
+//! ```text
+//!  partition ── database ── 32 groups ── 32 leaves each ── 64 subleaves each, if there are few partitions
+//! ```
 //!
-//! Invariants: a tree covers exactly the keys below `upto`, resident or cold. A collection remembers the digest
-//! that the tree holds for it.
+//! A *token* is the hash of a key, and a *digest* is a hash of its versions. A *leaf* is the XOR of the digests in one
+//! range of tokens. So *toggling* a digest adds it, and toggling it again removes it. A write toggles the old and the
+//! new record under the partition's lock. Loads and cache evictions change nothing.
 //!
-//! A *leaf* is the XOR of the digests in one range of tokens. So *toggling* a digest adds it, and toggling it again
-//! removes it. Peers ask for *rows*, each the children of one node: partitions, databases, groups of leaves, or leaves.
+//! A single node has no trees, which costs one branch per write. Once it has peers, the trees are built in token order
+//! (`build`), and again after a FLUSHDB. Until then, peers get the hash `UNREADY`, which they skip.
+//!
+//! Invariants:
+//!
+//! - A tree covers exactly the keys below its `upto`, in memory or on disk. Writes of the other keys leave it alone,
+//!   because the build will read them.
+//! - A large collection changes in place, so it remembers the digest that the tree holds for it.
 
 mod build;
 pub mod status;
@@ -53,8 +61,9 @@ struct GrowingTree {
     database: Database,
     /// The first token that is not covered yet. `None` once the tree is complete.
     upto: Option<Token>,
-    /// A cached prefix of the actor table.
+    /// A copy of the first entries of `table`, so that a digest normally needs no lock.
     actors: SmallVec<[Actor; 8]>,
+    /// Maps the local actor numbers in records to IDs. Digests use the IDs, which are the same on all nodes.
     table: Arc<SharedActors>,
     tree: HashTree,
 }
@@ -62,26 +71,29 @@ struct GrowingTree {
 impl Hashes {
     /// The tree, if it covers this token.
     #[inline]
-    fn of(&mut self, token: Token) -> Option<&mut GrowingTree> {
-        let kept = self.0.as_deref_mut()?;
-        kept.upto.is_none_or(|upto| token < upto).then_some(kept)
+    fn covering(&mut self, token: Token) -> Option<&mut GrowingTree> {
+        let growing = self.0.as_deref_mut()?;
+        growing
+            .upto
+            .is_none_or(|upto| token < upto)
+            .then_some(growing)
     }
 
     /// Prefetches the cache lines that a write of this key will touch.
     #[inline]
     pub fn fetch(&self, token: Token) {
-        if let Some(kept) = self.0.as_deref() {
-            fetch(&kept.upto);
-            fetch(&kept.actors);
-            kept.tree.fetch(token);
+        if let Some(growing) = self.0.as_deref() {
+            fetch(&growing.upto);
+            fetch(&growing.actors);
+            growing.tree.fetch(token);
         }
     }
 
     /// Adds or removes a plain record.
     #[inline]
     pub fn toggle(&mut self, token: Token, record: &[u8]) {
-        if let Some(kept) = self.of(token) {
-            kept.toggle(token, record);
+        if let Some(growing) = self.covering(token) {
+            growing.toggle(token, record);
         }
     }
 
@@ -96,10 +108,11 @@ impl Hashes {
         let Some(digest) = digest else {
             return self.toggle(token, record);
         };
-        if let Some(kept) = self.of(token) {
-            debug_assert_eq!(digest, kept.digest(|actors| digest_of(record, actors)));
-            kept.tree
-                .toggle(token, contribution(kept.database, token, digest));
+        if let Some(growing) = self.covering(token) {
+            debug_assert_eq!(digest, growing.digest(|actors| digest_of(record, actors)));
+            growing
+                .tree
+                .toggle(token, contribution(growing.database, token, digest));
         }
     }
 
@@ -116,35 +129,37 @@ impl Hashes {
         token: Token,
         of: impl Fn(&[Actor]) -> Option<u64>,
     ) -> Option<u64> {
-        Some(self.of(token)?.digest(of))
+        Some(self.covering(token)?.digest(of))
     }
 
     /// Adds a collection with its current digest.
     pub fn enter(&mut self, token: Token, collection: &mut Collection) {
-        if let Some(kept) = self.of(token) {
-            kept.enter(token, collection);
+        if let Some(growing) = self.covering(token) {
+            growing.enter(token, collection);
         }
     }
 
     /// Removes a collection, using the digest with which it was added.
     pub fn leave(&mut self, token: Token, collection: &Collection) {
-        if let Some(kept) = self.of(token) {
-            let gone = contribution(kept.database, token, collection.hashed());
-            kept.tree.toggle(token, gone);
+        if let Some(growing) = self.covering(token) {
+            let gone = contribution(growing.database, token, collection.hashed());
+            growing.tree.toggle(token, gone);
         }
     }
 
     /// Records the digest of a collection that was loaded from disk, which the tree already includes.
     pub fn met(&mut self, token: Token, collection: &mut Collection) {
-        if let Some(kept) = self.of(token) {
-            let digest = kept.digest(|actors| collection.digest(actors));
+        if let Some(growing) = self.covering(token) {
+            let digest = growing.digest(|actors| collection.digest(actors));
             collection.hash(digest);
         }
     }
 
     /// The token at which building continues, or `None` if the tree is complete.
     fn next(&self) -> Option<Token> {
-        self.0.as_ref().map_or(Some(Token(0)), |kept| kept.upto)
+        self.0
+            .as_ref()
+            .map_or(Some(Token(0)), |growing| growing.upto)
     }
 }
 
@@ -159,7 +174,7 @@ impl GrowingTree {
         }
     }
 
-    /// Computes a digest, and refreshes the cached actors if one is missing.
+    /// Computes a digest with `of`, which returns `None` if it lacks an actor or cannot decode the record.
     #[inline]
     fn digest(&mut self, of: impl Fn(&[Actor]) -> Option<u64>) -> u64 {
         if let Some(digest) = of(&self.actors) {
@@ -201,16 +216,20 @@ impl Partition {
         Database::replicated(databases).find_map(|it| self.unhashed_in(it))
     }
 
+    /// Like `unhashed`, for one database.
     fn unhashed_in(&self, database: Database) -> Option<(Database, Token)> {
         match self.space(database) {
             Some(space) => Some((database, space.hashes.next()?)),
-            // A database without a memtable is empty, unless it may have cold keys.
+            // A database without a memtable is known to be empty if all keys are in memory (`complete`), or if a build
+            // has finished before (`hashed`). Otherwise it may have keys on disk.
             None => (!self.complete && !self.hashed).then_some((database, Token(0))),
         }
     }
 
-    /// The trees, if they are complete and match what recovery would find. They do not match while tombstone GC is
-    /// unflushed, since it is not logged, or while a collection may have unloaded cells that a FLUSHDB covers.
+    /// The trees to save at shutdown. `None` if they are incomplete, or may not match what recovery will find:
+    ///
+    /// - A dirty `ABSENT` entry is a collected tombstone whose removal has not reached the LSM tree.
+    /// - A *doubtful* collection may have elements on disk that a FLUSHDB has deleted.
     pub(in crate::node) fn complete_hashes(
         &self,
         databases: u8,
@@ -240,10 +259,11 @@ impl Partition {
     ) {
         self.hashed = true;
         for (database, tree) in trees {
-            let mut kept = GrowingTree::new(database, tree, actors);
-            kept.upto = None;
+            let mut growing = GrowingTree::new(database, tree, actors);
+            growing.upto = None;
             let space = self.space_mut(database);
-            space.hashes = Hashes(Some(Box::new(kept)));
+            space.hashes = Hashes(Some(Box::new(growing)));
+            // The collections in memory must learn the digests that the saved tree holds for them.
             for slot in space.table.iter() {
                 if let Ok(Peek::Collection(number)) = record::peek(slot.entry.record())
                     && let Some(collection) = space.collections.get_mut(number)
@@ -273,8 +293,8 @@ impl Partition {
     }
 
     fn tree(&self, database: Database) -> Option<&HashTree> {
-        let kept = self.space(database)?.hashes.0.as_ref()?;
-        Some(&kept.tree)
+        let growing = self.space(database)?.hashes.0.as_ref()?;
+        Some(&growing.tree)
     }
 
     /// The hash of the leaf or subleaf that covers this token, once the tree is complete.
@@ -283,8 +303,8 @@ impl Partition {
         let Some(space) = self.space(database) else {
             return (self.complete || self.hashed).then_some(0);
         };
-        let kept = space.hashes.0.as_deref().filter(|it| it.upto.is_none())?;
-        kept.tree.leaf(token)
+        let growing = space.hashes.0.as_deref().filter(|it| it.upto.is_none())?;
+        growing.tree.leaf(token)
     }
 
     /// The hashes of one row of this partition's trees. Empty for a row of partition roots, or if the tree is missing.
@@ -306,6 +326,7 @@ impl Partition {
         }
     }
 
+    /// The XOR of the roots of all databases, or `UNREADY`.
     fn root(&self, databases: u8) -> u64 {
         if self.unhashed(databases).is_some() {
             return UNREADY;
@@ -372,43 +393,41 @@ impl crate::node::Keyspace {
         databases: u8,
         lacks: impl Fn(PartitionId) -> bool,
     ) -> Vec<u64> {
+        let root_of = |id: PartitionId| {
+            if lacks(id) {
+                return UNREADY;
+            }
+            self.lock_unless_stuck(id)
+                .map_or(UNREADY, |partition| partition.root(databases))
+        };
         let mut hashes = Vec::new();
         for row in rows {
             let (Row::Partitions(first, _)
             | Row::Databases(first)
             | Row::Groups(first, _)
             | Row::Leaves(first, ..)) = *row;
-            let there = |id: &PartitionId| id.0 < self.partition_count();
-            let wanted = hashes.len() + row.width();
+            let exists = |id: &PartitionId| id.0 < self.partition_count();
+            let row_end = hashes.len() + row.width();
             if let Row::Partitions(_, count) = *row {
                 let ids = (first.0..first.0.saturating_add(count)).map(PartitionId);
-                let ids = ids.take_while(there);
-                hashes.extend(ids.map(|id| {
-                    if lacks(id) {
-                        UNREADY
-                    } else {
-                        self.lock_unless_stuck(id)
-                            .map_or(UNREADY, |partition| partition.root(databases))
-                    }
-                }));
-                hashes.resize(wanted, UNREADY);
-            } else if there(&first)
+                hashes.extend(ids.take_while(exists).map(root_of));
+            } else if exists(&first)
                 && let Ok(partition) = self.lock_unless_stuck(first)
             {
                 let unhashed = match *row {
-                    // Each further database has such a row, so checking all for each would take quadratic time.
+                    // The databases beyond the first 16 are not in the row of databases, so a peer asks for the groups
+                    // of each. Checking all databases for each such row would take quadratic time.
                     Row::Groups(_, it) if it > Database::INTERNAL => partition.unhashed_in(it),
                     _ => partition.unhashed(databases),
                 };
-                let ready = !lacks(first) && unhashed.is_none();
-                if ready {
+                if !lacks(first) && unhashed.is_none() {
                     hashes.extend(partition.row(*row));
+                    // A database that nobody has written has no tree, and its hashes are 0.
+                    hashes.resize(row_end, 0);
                 }
-                // A database that nobody has written has no tree.
-                hashes.resize(wanted, if ready { 0 } else { UNREADY });
-            } else {
-                hashes.resize(wanted, UNREADY);
             }
+            // The peer splits the reply by the widths of the rows, so missing hashes must be filled in.
+            hashes.resize(row_end, UNREADY);
         }
         hashes
     }

@@ -1,8 +1,12 @@
-//! Collection sync: the causal history of a collection.
+//! Reads and merges this node's copy of a large collection, for a sync with another replica.
 //!
-//! Two replicas of a large collection compare histories, so that they send only the missing elements
-//! (`protocol::collection_sync`). This module reads and merges the local copy for them. *Heard* means a key's causal
-//! history joined with its partition's floor, and a *cell* is one element with its versions.
+//! The replicas compare causal histories, so that they send only the missing elements (`protocol::collection_sync`).
+//!
+//! - A *cell* is one element with its versions, and a collection's *clock* is its causal history.
+//! - A partition's *floor* gives each actor a time up to which this node has seen all its writes. A key's history may
+//!   omit those, and has lost them if the key was deleted and its tombstone was collected.
+//! - What a node has *heard* of a key is therefore the key's history joined with the floor. A write that it has heard
+//!   and does not hold was removed or overwritten.
 
 use std::borrow::Cow;
 
@@ -27,7 +31,7 @@ impl Partition {
         key: &[u8],
         element_key: &ElementKey,
     ) -> Option<(History, Option<Hlc>)> {
-        let (mut heard, first) = match self.look(database, place.token, key) {
+        let (mut heard, oldest) = match self.look(database, place.token, key) {
             Residency::Cold | Residency::Loading => return None,
             Residency::Absent => (History::default(), None),
             Residency::Partly(collection) => (collection.clock().clone(), collection.first()),
@@ -37,22 +41,22 @@ impl Partition {
                     (collection.clock().clone(), collection.first())
                 } else {
                     let decoded = record::decode(found.record()).ok()?;
-                    let first = decoded.dots().map(|dot| dot.hlc).min();
-                    (decoded.history().clone(), first)
+                    let oldest = decoded.dots().map(|dot| dot.hlc).min();
+                    (decoded.history().clone(), oldest)
                 }
             }
         };
         heard.join_floor(&self.floor);
-        Some((heard, first))
+        Some((heard, oldest))
     }
 }
 
 impl Keyspace {
-    /// Whether this node has seen every write in `of`, the history of a peer's copy.
-    ///
-    /// `former` is the peer's floor for the time before its oldest version. It matters only if this node holds a
-    /// version that old, which the peer may have deleted and collected. Returns true for a cold key, which is read
+    /// Whether this node has seen every write that a peer has seen of a key. Returns true for a cold key, which is read
     /// again anyway.
+    ///
+    /// `seen` has the history of the peer's copy, and the peer's floor for the time before its oldest version. That
+    /// floor matters only if this node holds a version that old, which the peer may have deleted and collected.
     pub fn has_heard(
         &self,
         database: Database,
@@ -60,16 +64,17 @@ impl Keyspace {
         key: &[u8],
         seen: (&History, &Floor),
     ) -> bool {
-        let (of, former) = seen;
+        let (their_history, their_floor) = seen;
         let heard = self
             .lock(place.partition)
             .heard(database, place, key, self.element_key());
-        heard.is_none_or(|(heard, first)| {
+        heard.is_none_or(|(heard, oldest)| {
+            // An entry of their floor is no news if it precedes all our versions, or if we have heard all of it.
             let is_known = |(actor, end): (ActorIndex, Hlc)| {
-                first.is_none_or(|first| end < first)
+                oldest.is_none_or(|oldest| end < oldest)
                     || heard.spans(Dot::new(actor, Hlc(0)), Dot::new(actor, end))
             };
-            heard.includes(of) && former.iter().all(is_known)
+            heard.includes(their_history) && their_floor.iter().all(is_known)
         })
     }
 
@@ -117,7 +122,8 @@ impl<'l> SyncView<'l, '_> {
             .is_some_and(large)
     }
 
-    /// Whether `floor` may cover some version of the key, including versions that are not loaded.
+    /// Whether `floor` may cover some version of the key, including versions that are not loaded. Only then can that
+    /// floor show that a version was deleted.
     pub(crate) fn may_judge(&self, place: Place, key: &[u8], floor: &Floor) -> bool {
         let resident = self.0.collection_at(place, key);
         !floor.is_empty() && resident.is_none_or(|collection| !collection.is_above(floor))
@@ -138,7 +144,8 @@ impl<'l> SyncView<'l, '_> {
 }
 
 impl Locked<'_> {
-    /// Merges a delta that depends on `base`. Returns `None` if this node has not seen all of `base`.
+    /// Merges a delta that was made for a receiver with the history `base`. It omits what `base` covers, so this
+    /// returns `None` and merges nothing if this node has not seen all of `base`.
     pub fn take_cells(
         &mut self,
         place: Place,

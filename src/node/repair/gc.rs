@@ -1,14 +1,21 @@
 //! Tombstone garbage collection (GC): the watermarks of this node's partitions.
 //!
-//! This module raises, reports and drops the floors that `protocol::gc` computes. A partition's *floor* maps each actor
-//! to the time up to which this node has seen all of that actor's writes. `repair/gc.rs` is the driver.
+//! A partition's *floor* maps each actor to the time up to which this node has seen all of that actor's writes. With
+//! the floor `a: 90`, a version `(a, 10)` that this node does not hold must be dead, so it needs no tombstone. This
+//! module raises, reports and drops the floors that `protocol::gc` computes. `repair/gc.rs` is the driver.
+//!
+//! Each floor is stored in its partition, and `gc::Floors` is a map of them. The `Floors` of this module is the state
+//! that all partitions share.
 //!
 //! Invariants:
 //!
 //! - A floor is durable in the log, and so is every write that it covers. Only a [`Moment`] proves that a write is
-//!   logged. Its age does not.
-//! - A node's own entry stays below the dots that it has reserved for intents.
-//! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold.
+//!   logged: it is a time, with the write batches that were still open then. A write's age proves nothing.
+//! - A node's own entry stays below the *reserved* dots, which it has given to prepared transactions and not yet
+//!   merged.
+//! - A node has no floor for a partition in which it has dropped or lost records that other nodes hold. It would take
+//!   their versions for deleted. Likewise, a *forgetful* node, which has noticed that it was rolled back, does not
+//!   raise its own entry.
 //!
 //! This node's own entry rises in *periods*: the start of one period is reported when the next begins, by which time
 //! its writes are logged. A tombstone must also be older than the *horizon*, up to which deletes have met all
@@ -33,21 +40,31 @@ use crate::record::Record;
 use crate::types::{ActorIndex, Hlc, NodeId, PartitionId, WallMs};
 use crate::version::Floor;
 
-/// The node-wide state of tombstone GC.
+/// For partitions with reserved dots, the earlier times that replace the fields of `Floors` with the same names.
+#[derive(Debug, Default)]
+struct Limits {
+    settled: FloorLimits,
+    period_start: FloorLimits,
+}
+
+/// The node-wide state of tombstone GC. Times are hybrid times (`Hlc`) unless stated otherwise.
 #[derive(Debug, Default)]
 pub struct Floors {
+    // How far this node's floors may rise.
     /// All local writes up to this time are logged, so the node may include them in the floors that it reports.
     settled: AtomicU64,
     /// The start of the current period. It becomes `settled` when the next period begins.
     period_start: AtomicU64,
-    /// The exceptions to `settled` and to `period_start`. A new period changes all of them under this lock.
-    limits: Mutex<(FloorLimits, FloorLimits)>,
+    /// A new period changes `settled` and `period_start` under this lock, so that they match their limits.
+    limits: Mutex<Limits>,
     /// No other node has copies, so the counter increments of all incarnations can be combined.
     alone: AtomicBool,
     /// Incremented when a partition loses its floor, which invalidates floors that were learned earlier.
     lost: AtomicU64,
     /// Held while floors are logged, and while a partition is released. So no floor follows the release that voids it.
     pub(in crate::node) logging: Mutex<()>,
+
+    // Which tombstones may be dropped.
     /// Tombstones from this time on are retained, so that all owners collect them at the same time.
     pub until: AtomicU64,
     /// A wall time that every node's clock has passed. Hybrid time is unsuitable, because it may be hours ahead.
@@ -58,18 +75,21 @@ pub struct Floors {
     everywhere: AtomicU64,
     /// The floors in the LSM tree's metadata. A start replays no write that they cover. `None`: there is no LSM tree.
     flushed: ArcSwapOption<gc::Floors>,
+    /// The monotonic time until which the floors rise quickly, because tombstones crowd the disk.
+    hurries_until_ms: AtomicU64,
+    /// The actors that write no more.
     pub(crate) retirement: retirement::Retirement,
+
+    // The horizon, which stops while unreachable members are enough to accept writes.
     /// Take no other lock while holding this one.
     pub(crate) horizon: Mutex<gc::horizon::Horizon>,
     /// Unreachable members could be accepting writes at the last observation.
     was_split: AtomicBool,
     /// The hybrid time at which `was_split` last became true.
     split_at: AtomicU64,
-    /// A dead record has been kept for the horizon since the last barrier.
+    /// A tombstone waits for the horizon, so the driver should try to move it.
     pub(crate) awaits_horizon: AtomicBool,
-    /// The monotonic time until which the floors rise quickly, because tombstones crowd the disk.
-    hurries_until_ms: AtomicU64,
-    /// The least W that a client of this node has chosen. Clients of an unreachable node may do the same.
+    /// The least W that a client of this node has chosen, or `u8::MAX`. Clients of an unreachable node may do the same.
     least_chosen_w: AtomicU8,
     /// The same for each member, as far as gossip has brought it.
     pub(crate) announced_ws: Mutex<BTreeMap<NodeId, u8>>,
@@ -125,7 +145,8 @@ impl Floors {
         self.everywhere.fetch_max(to.0, Ordering::AcqRel);
     }
 
-    /// Whether a dead record has met all concurrent writes, and its expiry time has passed on every node's clock.
+    /// Whether a dead record has met all concurrent writes, and its expiry time has passed on every node's clock. A
+    /// record without an expiry time passes the second test, since `None` is less than any `Some`.
     pub(in crate::node) fn has_ended_everywhere(&self, record: &Record, now: WallMs) -> bool {
         self.is_stable(record, now) && record.last_deadline() <= Some(self.passed_everywhere())
     }
@@ -177,7 +198,7 @@ impl Keyspace {
         let settled = {
             let limits = self.floors.limits.lock();
             let settled = Hlc(self.floors.settled.load(Ordering::Acquire));
-            limited(settled, &limits.0, id)
+            limited(settled, &limits.settled, id)
         };
         let partition = self.lock(id);
         let mut floor = partition.floor.as_ref().clone();
@@ -208,15 +229,15 @@ impl Keyspace {
         ids: impl Iterator<Item = PartitionId>,
     ) -> gc::Floors {
         let mut limits = self.floors.limits.lock();
-        limits.0 = std::mem::replace(&mut limits.1, moment.limits.clone());
+        limits.settled = std::mem::replace(&mut limits.period_start, moment.limits.clone());
         let settled = self.floors.period_start.swap(moment.at.0, Ordering::AcqRel);
         self.floors.settled.fetch_max(settled, Ordering::AcqRel);
         drop(limits);
         self.own_floors(moment, ids)
     }
 
-    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none. A stuck partition
-    /// keeps its earlier floor.
+    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none. A partition that
+    /// a long script keeps locked is left out, and keeps its earlier floor.
     pub(in crate::node) fn own_floors(
         &self,
         moment: &Moment,
@@ -227,11 +248,13 @@ impl Keyspace {
         }
         let actor = self.actor();
         let own = |id| Floor::from_iter([(actor, limited(moment.at, &moment.limits, id))]);
-        let is_known = |id: &PartitionId| {
+        let has_dropped_none = |id: &PartitionId| {
             self.lock_unless_stuck(*id)
                 .is_ok_and(|partition| partition.last_dropped.is_none())
         };
-        ids.filter(is_known).map(|id| (id, own(id))).collect()
+        ids.filter(has_dropped_none)
+            .map(|id| (id, own(id)))
+            .collect()
     }
 
     /// Raises floors, unless one was lost since `lost` was read.
@@ -241,9 +264,11 @@ impl Keyspace {
                 continue;
             }
             let mut partition = self.lock(*id);
+            // A loss is counted under the partition's lock, so this check must be made under each lock.
             if self.floors.lost() != lost {
                 return;
             }
+            // This only informs the simulator.
             self.rising(*id, &partition.floor, floor);
             Arc::make_mut(&mut partition.floor).join(floor);
         }

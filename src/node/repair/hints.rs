@@ -1,7 +1,15 @@
 //! Hinted handoff: the hints and missed keys that this node holds.
 //!
-//! A fallback stores hints for an unreachable owner (Dynamo paper, section 4.6). Without a fallback, the coordinator
-//! lists the missed keys. Both state machines share one lock, which writes need only while an owner is unreachable.
+//! A write for an unreachable owner is kept in one of two ways, until that owner returns:
+//!
+//! - A *fallback*, a node that does not own the key, stores a copy as a *hint* (Dynamo paper, section 4.6).
+//! - Without a fallback, the coordinator adds only the key to the owner's *missed list*, and sends its record later.
+//!
+//! The pure state machines `HintBook` and `MissedList` decide what to keep and when to deliver it. This module puts
+//! them under one lock, which writes need only while an owner is unreachable, and logs their new entries. The driver
+//! (`repair/hints.rs`) calls `step`, carries out the returned effects, and reports how each delivery has ended.
+//!
+//! `is_planted` switches on a deliberate bug in the simulator. It is always false in a server.
 
 mod backlog;
 mod stored;
@@ -244,7 +252,7 @@ impl Handoff {
         effects
     }
 
-    /// The records of all hints: database, key, record.
+    /// The database, key and record of each hint. A delta is converted to a record.
     pub(in crate::node) fn records(&self) -> Vec<(Database, Bytes, Bytes)> {
         let mut machines = self.0.lock();
         let hints = machines.book.iter().filter_map(|hint| {
@@ -358,6 +366,7 @@ fn hint_limits() -> HintLimits {
     shipped
 }
 
+/// The deliberate bugs of the hint machine that a test has switched on.
 fn hint_faults() -> HintFaults {
     HintFaults {
         delete_unconditionally: is_planted(Wrong::HintGoesUnconditionally),
@@ -366,6 +375,7 @@ fn hint_faults() -> HintFaults {
     }
 }
 
+/// The owners of each partition in all live layouts, in the form that the machines take.
 fn owners(routing: &RoutingTable) -> Owners {
     let ids = |route: &crate::node::replication::routing_table::Route| {
         let owners = route.keepers();

@@ -8,6 +8,14 @@
 //!
 //! Invariant: a marker file records the loss before the node announces its new incarnation, and stays until the rebuild
 //! is complete. A restart therefore cannot hide the loss.
+//!
+//! A rebuild has these steps:
+//!
+//! 1. `lose` records the loss.
+//! 2. `advance` names the next owner to sync each partition with, and `exchanged` records each finished sync.
+//! 3. `advance` removes the marker once all partitions are rebuilt.
+//! 4. `promises_renewed` lets the node vote on strong keys again. A *promise* is the latest seat epoch that it has
+//!    accepted. A node that has forgotten one could vote for a seat that was already replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -41,6 +49,7 @@ struct Lost {
 pub struct RebuildState {
     /// Whether `lost` is `Some`, for readers without its lock.
     is_partial: AtomicBool,
+    /// The running rebuild, if any.
     lost: Mutex<Option<Lost>>,
     /// The marker file. `None` with the memory engine.
     file: Option<PathBuf>,
@@ -157,13 +166,8 @@ impl RebuildState {
         lacking.all(|(id, route)| {
             let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
             let mut others = others.filter_map(|it| routing.node(*it));
-            others.all(|it| {
-                it.gone
-                    || lost
-                        .exchanged
-                        .get(&id)
-                        .is_some_and(|with| with.contains(&it.id))
-            })
+            let synced = lost.exchanged.get(&id);
+            others.all(|it| it.gone || synced.is_some_and(|with| with.contains(&it.id)))
         })
     }
 
@@ -207,6 +211,7 @@ impl RebuildState {
             }
         }
         let mut changed = lost.rebuilt.len() > before;
+        // A node that owns nothing, for example because it has no layout yet, has rebuilt nothing and keeps its marker.
         if left == 0 && routing.routes.iter().any(Route::kept) {
             assert!(
                 (0..)

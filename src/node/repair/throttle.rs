@@ -2,6 +2,9 @@
 //!
 //! Background tasks wait here before each unit of work. `protocol::throttle` sets their rate from the client latencies
 //! that workers have measured.
+//!
+//! `Work` names the kind of task. A task that can wait calls `turn` before each unit and `took_since` after it. A
+//! periodic task must not wait, so it skips a step if `is_early`, and otherwise calls `stepped` afterwards.
 
 use std::time::Duration;
 
@@ -74,6 +77,7 @@ impl Node {
     pub fn stepped(&self, work: Work, step: Duration) {
         let mut admission = self.pacing.0.lock();
         admission.took(work, step.as_micros() as u64);
+        // This schedules the next step. The returned wait is not needed, because this step has already run.
         admission.turn(work, self.mono_us());
     }
 

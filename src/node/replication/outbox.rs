@@ -6,6 +6,10 @@
 //!
 //! [`Fanout`] gives a write to every other owner in one of three ways: directly, as a hint to a fallback node, or as a
 //! key in the owner's missed list.
+//!
+//! A *group* is what a worker commits to its log at once. A *fallback* is a node that keeps writes (*hints*) for an
+//! unreachable owner. A *missed list* names the keys to send to an owner later. A partition's *targets* are its other
+//! reachable owners and the fallbacks. All `queue_*` functions end in `Fanout::queue`, which chooses among these.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -30,7 +34,8 @@ pub use crate::released_paths::outbox::*;
 /// write, which its sender may coordinate only as the seat.
 pub const PASSED_ON: u8 = 4;
 
-/// Flags a write with a client's context. It is never restamped, because a client may hold a context with its dots.
+/// Flags a write with a client's context. It never gets a new dot to outrank a sibling (`restamp.rs`), because a client
+/// may hold a context with its dots.
 pub const EXACT: u8 = 8;
 
 /// Flags a write of the same command or EXEC, in the same partition, as the previous operation. A replica applies them
@@ -46,7 +51,7 @@ const NEXT_BYTES: usize = 16 << 10;
 /// Operations for one node since the last group.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The encoded log entries, with a placeholder for each large one.
+    /// The encoded log entries. A large one has only a *placeholder* here: the same entry with an empty record.
     ops: Vec<u8>,
     /// The large entries, in the order of their placeholders.
     large: Vec<LargeEntry>,
@@ -104,6 +109,8 @@ impl Batch {
     fn add_hint(&mut self, mut hint: Self) {
         let (from, bytes) = (self.ops.len(), hint.len());
         append_opaque(&mut self.ops, EntryKind::HINT, &hint.ops);
+        // If the operation is large, the whole hint just appended is a placeholder. The real entry is the hint's header
+        // with the full length, the owner's ID, the operation's header, and the record.
         if let Some(inner) = hint.large.pop() {
             let mut head = Vec::new();
             append_opaque_head(&mut head, EntryKind::HINT, bytes);
@@ -181,20 +188,20 @@ enum Receiver {
 pub struct Fanout {
     /// The routing table in use. The field keeps its released name.
     pub view: Arc<RoutingTable>,
-    /// By node index.
+    /// The batch of each peer, by node index.
     pub batches: Vec<Batch>,
     /// The nodes with a non-empty batch, in order of their first operation. A group usually concerns few of all known
     /// nodes.
     pub filled: Vec<NodeIndex>,
     /// The partitions written since this list was last taken, in order. A command needs a quorum in each.
     pub touched: SmallVec<[Touched; 2]>,
-    /// For the missed lists.
+    /// The writes that the worker has yet to add to the missed lists.
     pub missed: Vec<Missed>,
     /// Whether changes are replicated. Off for local changes: merging, reaping and tombstone GC.
     pub on: bool,
     /// The current write has a client's context.
     pub exact: bool,
-    /// The current write goes to the missed lists of all other owners instead.
+    /// The current write is not sent now. Its key goes to the missed lists of all other owners.
     pub(in crate::node) defers: bool,
     /// Which route the current write follows.
     pub(crate) writes: Writes,
@@ -209,6 +216,7 @@ impl KeyRef<'_> {
         Place { partition, token }
     }
 
+    /// Describes a write of this key that `owner` does not get. `bytes` is the size of its record or delta.
     fn missed_by(&self, owner: NodeIndex, bytes: usize) -> Missed {
         Missed {
             owner,
@@ -383,6 +391,7 @@ impl Fanout {
         }
     }
 
+    /// Records the key as missed for all other owners, reachable or not.
     #[cold]
     fn defer(&mut self, key_ref: KeyRef<'_>, bytes: usize) {
         let owners = self.view.route(key_ref.partition).keepers();

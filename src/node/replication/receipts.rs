@@ -1,10 +1,18 @@
 //! The receipts that this node has received as an owner (see `protocol::receipts`).
 //!
-//! Each incoming connection has an [`Inbox`], which outlives it. Receipts stay encoded until a node asks for one, and
-//! only such a search contends for an inbox's lock.
+//! A *receipt* holds the ID and the reply of a forwarded write. The seat sends it to the replicas with the write. If
+//! the seat fails before it answers, the client's node (the *entry node*) asks them for a `Report`.
 //!
-//! A *receipt* holds the reply of a forwarded write. The client's node (the *entry node*) asks for it if the seat fails
-//! before it answers. A group of receipts is *clean* once this node has acknowledged its writes without objection.
+//! Receipts arrive in groups, one for each commit of the seat. A group's `Holding` says what it proves:
+//!
+//! | State | Meaning |
+//! |---|---|
+//! | `Pending` | This node has received the writes, and has not acknowledged them yet |
+//! | `Clean` | It has acknowledged them without objection, so its copy confirms the replies |
+//! | `Trace` | The writes ran, but this copy does not confirm their replies |
+//!
+//! Each incoming connection has an [`Inbox`], which outlives it. Receipts stay encoded until a node asks for one, and
+//! only such a search contends for an inbox's lock. Times that end in `_us` are this node's monotonic microseconds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -41,6 +49,7 @@ pub(crate) struct Group {
     pub(crate) layout: u64,
     /// What this node's copy of the writes proves.
     pub(crate) holding: Holding,
+    /// The encoded receipts.
     pub(crate) receipts: Vec<u8>,
     /// For each operation: the database (1 byte), the key's length (7) and the key.
     keys: Vec<u8>,
@@ -100,6 +109,7 @@ impl Inbox {
                 (spare.receipts, spare.keys) = (oldest.receipts, oldest.keys);
             }
         }
+        // The loop may have dropped unacknowledged groups. The new group is unacknowledged too.
         self.unacknowledged = self.unacknowledged.min(self.groups.len()) + 1;
         self.groups.push_back(group);
         spare.receipts.clear();
@@ -133,9 +143,11 @@ impl Inbox {
     /// Records the end of the connection. Groups that were never acknowledged cannot become clean.
     pub(crate) fn close(&mut self, now_us: u64) {
         self.closed_us = Some(now_us);
+        // An objection applies to all unacknowledged groups, whatever the number.
         self.acknowledge(0, true, |_| {});
     }
 
+    /// Whether this is a connection of `peer` that was open at that time, or had only just closed.
     fn was_open(&self, peer: NodeId, at_us: u64) -> bool {
         /// A request can be sent to a dead process until its link is seen to break.
         const SLACK_US: u64 = 500_000;
@@ -147,7 +159,8 @@ impl Inbox {
     }
 }
 
-/// The replies to writes that this node has forwarded, taken from clean receipts (see `replication::early_replies`).
+/// The replies to writes that this node has forwarded, taken from clean receipts (see `replication::early_replies`). On
+/// a slow link, they let the entry node answer its client before the seat's own answer arrives.
 #[derive(Debug, Default)]
 struct Early {
     replies: BTreeMap<RequestId, Box<[u8]>>,
@@ -168,7 +181,8 @@ pub(crate) struct Receipts {
 }
 
 impl Receipts {
-    /// Names a new link. An actor is random, so the origins of different processes differ.
+    /// Returns the *origin* of a new outgoing link: the number that its request IDs begin with. It mixes the link's
+    /// count into the actor. An actor is random, so the origins of different processes differ.
     pub(crate) fn new_origin(&self, actor: Actor) -> u64 {
         let mut origins = self.origins.lock();
         let origin = actor.0 ^ (origins.len() as u64).reverse_bits();
@@ -206,6 +220,7 @@ impl Receipts {
         })
     }
 
+    /// Calls `found` for each stored receipt of these requests, under the lock of its inbox.
     fn search(&self, ids: &BTreeSet<RequestId>, mut found: impl FnMut(&Group, Receipt<'_>)) {
         let inboxes = self.inboxes.lock().clone();
         for inbox in inboxes {
@@ -218,7 +233,11 @@ impl Receipts {
         }
     }
 
-    /// Reports on requests that were sent to `seat` at `sent_us`. Only copies that were routed by `layout` count.
+    /// Reports on requests that were sent to `seat` at `sent_us`. Only copies that were routed by `layout` count. The
+    /// reports are in the order of `ids`. Each also says what has become of the seat:
+    ///
+    /// - `has_restarted`: it has connected since as another process.
+    /// - `has_closed`: this node has read all connections of the old process to their end, so no receipt is on its way.
     pub(crate) fn report(
         &self,
         ids: &[RequestId],
@@ -229,6 +248,7 @@ impl Receipts {
         // Check the connections before the receipts. If a connection is seen as ended, all its receipts are stored
         // already.
         let actor = self.actor_at(seat, sent_us);
+        // The report for a request without a receipt.
         let mut untraced = Report {
             has_closed: actor.is_some(),
             ..Report::default()
@@ -244,6 +264,7 @@ impl Receipts {
         }
         let mut found = BTreeMap::new();
         self.search(&ids.iter().copied().collect(), |group, receipt| {
+            // A receipt with `NO_REPLY` in place of its W shows only that the write ran.
             let counts = receipt.w != NO_REPLY && group.layout == layout;
             let report = Report {
                 holding: if counts {
@@ -296,6 +317,7 @@ impl Receipts {
         }
     }
 
+    /// Removes and returns a reply that `keep_early` has kept.
     pub(crate) fn take_early(&self, id: RequestId) -> Option<Box<[u8]>> {
         self.early.lock().replies.remove(&id)
     }

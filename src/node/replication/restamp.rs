@@ -1,10 +1,12 @@
 //! Gives a new timestamp to a write that a sibling hides.
 //!
-//! If a replica reports a sibling with a later timestamp, the coordinator repeats the write with a new dot
-//! (counterexample F6). Its clock has passed the sibling by then, so reads show the later of two acknowledged writes
-//! despite clock skew. The new version supersedes only the write's own first dot (G5).
+//! Reads show the sibling with the latest timestamp. Suppose that a node with a fast clock writes `a` at time 100, and
+//! this node, which has not seen `a`, then writes `b` at time 90. Reads would show `a`, although `b` came later.
 //!
-//! `docs/internals/counterexamples.md` describes F6 and G5.
+//! So a replica reports such a sibling, and the coordinator repeats the write with a new dot. Its clock has passed the
+//! sibling by then. The new version supersedes only the write's own first dot, so the sibling is not lost.
+//!
+//! `docs/internals/counterexamples.md` has the full cases, as F6 and G5.
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
@@ -14,8 +16,9 @@ use crate::node::keyspace::write::Trimmer;
 use crate::record::{self, Peek};
 
 impl Locked<'_> {
-    /// Restamps the write in the operation `sent`. Returns `Some(false)` if that is unnecessary, for example because it
-    /// was superseded or the key's policy shows all siblings. Returns `None` if the key is cold or unreadable.
+    /// Restamps this node's write in `sent`, the encoded record that went to the replicas. Returns whether it has
+    /// written a new version. It writes none if, for example, the write was superseded or the key's policy shows all
+    /// siblings. Returns `None` if the key is cold or unreadable.
     pub fn mint_again(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Option<bool> {
         let partition = self.partition(place.partition);
         match partition.look(self.database, place.token, key) {
@@ -32,15 +35,16 @@ impl Locked<'_> {
         let own = self.keyspace.actor();
         let sent = record::decode(sent)?;
         let versions = sent.cells().iter().flat_map(|cell| &cell.versions);
+        // The write is this node's latest version in the record. A volatile mark is no write of a client: it only says
+        // that a deleted key had a TTL.
         let mine =
             versions.filter(|version| version.dot.actor == own && !version.is_volatile_mark());
-        // An increment is added to its siblings, so it cannot be hidden.
-        let value = mine.max_by_key(|version| version.dot.hlc);
-        let value = value.filter(|version| version.counts.run.is_none());
-        let (Some(sent_dot), Some(bytes)) = (
-            value.map(|version| version.dot),
-            self.record_bytes_at(place, key),
-        ) else {
+        let latest = mine.max_by_key(|version| version.dot.hlc);
+        // An increment (a version with a run) is added to its siblings, so it cannot be hidden.
+        let Some(sent_dot) = latest.filter(|it| it.counts.run.is_none()).map(|it| it.dot) else {
+            return Ok(false);
+        };
+        let Some(bytes) = self.record_bytes_at(place, key) else {
             return Ok(false);
         };
         // A collection's cells merge by their own rule: none hides another.
@@ -49,7 +53,8 @@ impl Locked<'_> {
         }
         let mut record = record::decode(bytes)?;
         let mut live = record.cells().iter().flat_map(|cell| &cell.versions);
-        // EXPIRE keeps its value's original timestamp, so it is not restamped.
+        // The version must still exist, and rank at the time of its dot. One from EXPIRE does not: it keeps its value's
+        // original timestamp on purpose.
         if !live.any(|version| version.dot == sent_dot && version.stamp == sent_dot.hlc) {
             return Ok(false);
         }

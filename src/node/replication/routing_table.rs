@@ -4,6 +4,13 @@
 //! immutable snapshot that is replaced on every change. A worker uses one table for a whole pipeline batch.
 //!
 //! While partitions move, several layouts are *live*. Reads use one of them, and writes go to all.
+//!
+//! - A *keeper* of a partition is an owner in any live layout.
+//! - A *fallback* is a node that takes a write in place of an unreachable owner, and hands it over later.
+//! - An *epoch* numbers the successive seats of a partition. A node is *unseated* if it coordinates a partition's
+//!   writes without being established as its seat.
+//! - A *capability* is a protocol feature that a node's release supports.
+//! - `is_planted` switches on a deliberate bug in the simulator. It is always false in a server.
 
 use std::sync::Arc;
 
@@ -76,9 +83,11 @@ pub struct NodeInfo {
 /// How well a node works, and how this node reaches it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
+    /// The round-trip time and the jitter of the link to it.
     pub(crate) timing: LinkTiming,
     /// The node that relays our connections to it, while the direct link is broken.
     pub(crate) via: Option<NodeId>,
+    /// Set if its disk or its CPU is slow, or its links are unstable.
     pub(crate) impairment: Option<Impairment>,
     /// Its disk is full, or its commit log has failed.
     pub(crate) is_read_only: bool,
@@ -86,7 +95,8 @@ pub(crate) struct Condition {
 }
 
 impl NodeInfo {
-    /// The order in which reads choose among owners: healthy ones first, and of those the ones in this node's zone.
+    /// The order in which reads choose among owners: healthy ones first, and of those the ones in this node's zone. The
+    /// least rank is the best.
     pub(crate) fn read_rank(&self) -> (bool, bool) {
         let is_slow = self.rests() || self.condition.impairment.is_some();
         (is_slow, self.condition.is_in_other_zone)
@@ -135,7 +145,7 @@ pub struct Route {
     pub mine: bool,
     /// Owners of another live layout: they are written to, and not read.
     pub coming: SmallVec<[NodeIndex; 2]>,
-    /// Where the owners of live layouts differ, a write needs its quorum in each of them.
+    /// Set if the owners of the live layouts differ. A write then needs its quorum in each share.
     pub shares: Option<Arc<[Share]>>,
 }
 
@@ -156,8 +166,10 @@ impl Route {
         shares.find_map(|share| short(w.min(share.n), usize::from(share.own) + share.to.len()))
     }
 
-    /// Whether a fallback may count towards W. An owner in one layout can be a fallback in another. It stores no hint,
-    /// so only `missed` shows that case.
+    /// Whether a fallback may count towards W.
+    ///
+    /// Normally it is a target with `stands_for`. But while layouts differ, an owner in one can count as a fallback in
+    /// another. It gets the write as an owner, so only the unreachable owner's entry in `missed` shows that case.
     pub(crate) fn may_count_fallback(&self) -> bool {
         self.targets.iter().any(|it| it.stands_for.is_some())
             || self.shares.is_some() && !self.missed.is_empty()
@@ -306,7 +318,8 @@ impl RoutingTable {
         self.capabilities.contains(capability)
     }
 
-    /// Whether every member answers the barrier among reachable owners.
+    /// Whether every member can confirm that its writes have arrived at the reachable owners, as tombstone GC asks it
+    /// to.
     pub(crate) fn has_horizon(&self) -> bool {
         self.supports(Capability::Horizon)
     }
@@ -321,6 +334,7 @@ impl RoutingTable {
         !self.supports(capability) && self.older_members(capability).next().is_some()
     }
 
+    /// The names of the nodes that are known to lack a capability.
     fn older_members(&self, capability: Capability) -> impl Iterator<Item = &str> {
         // A node without a name is in a layout, and its member entry has not arrived yet.
         let present = self

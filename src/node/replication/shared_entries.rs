@@ -2,6 +2,11 @@
 //!
 //! The buffer has a *placeholder* for each large operation: the same entry with an empty record. So the buffer
 //! always parses, and code that needs only keys and flags never touches a large record.
+//!
+//! ```text
+//!  buffer:   [entry 1][placeholder 2][entry 3]
+//!  as sent:  [entry 1][head 2][record 2 ...........][entry 3]
+//! ```
 
 use std::borrow::Cow;
 use std::ops::Range;

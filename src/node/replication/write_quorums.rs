@@ -1,4 +1,7 @@
 //! The write quorums that were in effect earlier. WAIT may assume only the copies that a write needed at its time.
+//!
+//! For example, a client writes with W = 1, an operator raises W to 3, and the client sends WAIT. That write may still
+//! have only one copy, so WAIT asks for the lowest W since it was made.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -13,7 +16,7 @@ use crate::node::{Node, Policies};
 pub(crate) struct WriteQuorums(Mutex<BTreeMap<u8, Instant>>);
 
 impl WriteQuorums {
-    /// Call this before the routing table or the policies are replaced.
+    /// Records the lowest W that is in effect now. Call this before the routing table or the policies are replaced.
     pub(crate) fn note(&self, node: &Node) {
         let w = lowest_w(u8::MAX, &node.keyspace.policies.load(), &node.routing());
         self.0.lock().insert(w, node.clock.now());
@@ -22,12 +25,13 @@ impl WriteQuorums {
     /// The lowest W of the tables and policies that have been replaced since this time.
     pub(crate) fn lowest_since(&self, since: Instant) -> Option<u8> {
         let all = self.0.lock();
+        // The map is ordered by W, so the first match is the lowest.
         all.iter()
             .find_map(|(w, until)| (*until >= since).then_some(*w))
     }
 }
 
-/// The lowest W that an acknowledged write may have. `chosen` is the lowest that the client asked for.
+/// The lowest W that an acknowledged write may have. `chosen` is the lowest that the client asked for, or `u8::MAX`.
 pub(crate) fn lowest_w(chosen: u8, policies: &Policies, routing: &RoutingTable) -> u8 {
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(routing.w).min(routing.n), u8::min);

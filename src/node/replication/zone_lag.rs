@@ -3,7 +3,11 @@
 //! Invariant: a write that an owner lacks is on a link, in a hint or in a missed list. A restart loses the links, so
 //! every partition is then *unverified* until anti-entropy has compared it with that owner.
 //!
-//! A [`Pair`] is a partition together with one of its other owners.
+//! - A [`Pair`] is another owner's ID and a partition that this node shares with it.
+//! - A `Backlog` is the size of the writes that one peer lacks, with the time of the oldest.
+//! - A `Checkpoint` is a saved copy of all backlogs. After a restart, it stands in for what the links held.
+//!
+//! `ZoneLag` tracks the links and the unverified pairs. `LagMeter` adds the hints and missed lists, and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -64,11 +68,13 @@ pub(crate) struct ZoneLag {
     is_measured: AtomicBool,
     /// A routing table with a layout has been adopted.
     has_routing: AtomicBool,
+    /// The gauge of each worker's link, with its peer.
     links: Mutex<Vec<(NodeIndex, Arc<LinkGauge>)>>,
     /// For each unverified pair, whether a sync of all its differences is running.
     unverified: Mutex<BTreeMap<Pair, bool>>,
     /// The last checkpoint of the previous process.
     restored: Checkpoint,
+    /// Where checkpoints are saved. `None` without a data directory.
     pub(crate) file: Option<PathBuf>,
     /// This node has received the writes that other zones made before this wall time.
     pub(crate) received_until_ms: AtomicU64,
@@ -108,14 +114,15 @@ impl ZoneLag {
         self.is_measured.load(Acquire)
     }
 
-    /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs.
+    /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs. Later
+    /// ones only remove the pairs that no longer exist.
     pub(crate) fn adopt(&self, routing: &RoutingTable) {
         let is_first = routing.has_layout() && !self.has_routing.swap(true, Release);
         if routing.remote_nodes().next().is_none() {
             return;
         }
         self.is_measured.store(true, Release);
-        let others = |partition: PartitionId| {
+        let pairs_of = |partition: PartitionId| {
             let route = routing.route(partition);
             let is_kept = route.kept();
             let others = route
@@ -127,10 +134,10 @@ impl ZoneLag {
         if is_first {
             let pairs = (0..routing.routes.len() as u16)
                 .map(PartitionId)
-                .flat_map(others);
+                .flat_map(pairs_of);
             unverified.extend(pairs.map(|pair| (pair, false)));
         } else {
-            unverified.retain(|pair, _| others(pair.1).any(|it| it == *pair));
+            unverified.retain(|pair, _| pairs_of(pair.1).any(|it| it == *pair));
         }
     }
 
@@ -151,7 +158,8 @@ impl ZoneLag {
         busy.collect()
     }
 
-    /// Records the progress of anti-entropy.
+    /// Records the progress of anti-entropy. A pair is verified once it is found equal, or a sync of all its
+    /// differences has ended. `Synced` proves that only after `Syncing`, which announces such a sync.
     pub(crate) fn compared(&self, with: NodeId, partitions: &[PartitionId], progress: Progress) {
         let mut unverified = self.unverified.lock();
         for pair in partitions.iter().map(|it| (with, *it)) {
@@ -232,27 +240,19 @@ impl<'n> LagMeter<'n> {
         };
         for (to, since_us, bytes) in lag.in_flight() {
             if let Some(known) = routing.node(to) {
-                add(
-                    known.id,
-                    Backlog {
-                        since: self.node.wall_at(since_us),
-                        bytes,
-                    },
-                );
+                let since = self.node.wall_at(since_us);
+                add(known.id, Backlog { since, bytes });
             }
         }
         for (owner, backlog) in self.node.keyspace.handoff.backlogs() {
-            // Only notes that a layout change has passed to a new owner stay undated.
-            let since = self
-                .node
-                .wall_at(self.node.others.written_since().0 * 1_000);
+            // Only missed keys that a layout change has passed to a new owner have no age. They count from that change.
+            let layout_changed_us = self.node.others.written_since().0 * 1_000;
+            let since = self.node.wall_at(layout_changed_us);
             add(owner, backlog.unwrap_or(Backlog { since, bytes: 0 }));
         }
-        for peer in lag
-            .unverified_peers()
-            .into_iter()
-            .filter(|_| routing.has_sites())
-        {
+        // An unverified peer may still lack what it lacked before the restart. Only local writes keep a checkpoint.
+        let unverified = lag.unverified_peers().into_iter();
+        for peer in unverified.filter(|_| routing.has_sites()) {
             // The missed list may hold the same writes, so the sizes do not add up.
             let old = lag.restored.of(peer);
             let new = all.entry(peer).or_insert(old);
@@ -276,6 +276,7 @@ impl<'n> LagMeter<'n> {
                     .map(|it| it.id)
                     .collect()
             });
+            // A zone has a write once any of its owners has it, so each partition's most advanced owner counts.
             let backlog = of_zone(&backlogs, owners);
             let mut nodes = routing.remote_nodes().filter(|it| it.zone == zone);
             Lag {

@@ -2,6 +2,9 @@
 //!
 //! Such a route names only nodes of this node's zone, except in [`Route::remote`]. So the code that counts quorums over
 //! a route never waits for another zone.
+//!
+//! A key is local by its prefix's policy, or by its session's choice. The parameter `asked` is that choice, or `None`
+//! if the session has made none.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The simulator's check of the hook: an index must equal one that is built afresh from the keys.
+//! The simulator's check that every change of a key reaches the indexer: each live index must equal one that is built
+//! afresh from the keys. A *row* is what an index holds for one key.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::resp::OwnedArgv;
 use crate::search::{Partial, Partitions, Request, SearchError};
 use crate::types::Token;
 
-/// Compares the keys, times and indexed values of all rows. It may also fail while keys change.
+/// Compares the keys, times and indexed values of all rows. Concurrent writes can cause a false alarm.
 pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
     let mut reader = Reader::new(&node);
     for (hash, (schema, _)) in &node.search.definitions.catalog().schemas {
@@ -28,6 +29,7 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
                     if copies.is_empty() {
                         break;
                     }
+                    // Each call consumes some of `rest`. The fresh index has no memory limit.
                     let mut rest = copies.as_slice();
                     while !rest.is_empty() {
                         update_rows(&mut rest, &fresh, u64::MAX).map_err(|it| format!("{it:?}"))?;
@@ -48,6 +50,7 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
     Ok(())
 }
 
+/// Lists an index with a query that matches everything, and is never cancelled.
 fn all_rows(node: &Node, index: &LocalIndex) -> Result<Partial, SearchError> {
     let words = "FT.SEARCH index * NOCONTENT LIMIT 0 1000000"
         .split(' ')

@@ -1,4 +1,7 @@
 //! Gives this node's [cursors](crate::search::Cursors) their IDs, their time and their share of the memory.
+//!
+//! A cursor keeps the remaining pages of an FT.AGGREGATE result, which the client fetches with FT.CURSOR. `Indexes`
+//! wraps the node, so `self.0` is the `Node`.
 
 use super::Indexes;
 use crate::env::rng;
@@ -18,10 +21,11 @@ impl Indexes<'_> {
         let now_ms = self.0.mono_ms();
         let mut cursors = self.0.search.cursors.lock();
         cursors.open(id, owner.clone(), pages, gathered_bytes_max(), now_ms)?;
+        // A count of 0 keeps the cursor's own page size.
         let action = CursorAction::Read { count: 0 };
         let is_open = cursors.answer(CursorCall { id, action }, owner, now_ms, reply);
         assert!(is_open, "no time has passed");
-        // It frees the cursor, even if the last index has just gone.
+        // The indexer frees cursors. It has no timer if the last index has just been dropped, so it must be woken.
         self.0.search.wake_indexer();
         Ok(())
     }
@@ -51,6 +55,7 @@ impl Indexes<'_> {
         is_found.then_some(out)
     }
 
+    /// Frees the cursors that have been idle too long, or whose index was dropped.
     pub(super) fn expire_cursors(self) {
         let catalog = self.0.search.definitions.catalog();
         let mut cursors = self.0.search.cursors.lock();

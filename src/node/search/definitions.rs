@@ -1,9 +1,21 @@
-//! The cluster's index definitions and aliases, which are facts (gossiped cluster settings).
+//! The cluster's index definitions and aliases.
 //!
-//! Facts are never removed, and applications invent index names without end. So a fact is a *slot*, named
-//! `search/NODE/NUMBER`, and a node creates an index in its own lowest empty slot. Any node drops it with an empty
-//! value that is stamped two ticks after the creation. A drop that arrives late then loses to the slot's next index.
-//! FT.ALTER and FT.ALIASUPDATE replace a slot's value after one tick, so they lose to a concurrent drop.
+//! They are *facts*: gossiped registers, in which the value with the latest *stamp* wins. Facts are never removed, and
+//! applications invent index names without end. So a fact is a reusable *slot*, named `search/NODE/NUMBER`. Only that
+//! node fills it, but any node may change or empty it. For a slot whose value has the time `t`:
+//!
+//! | Change | Its time | Reason |
+//! |---|---|---|
+//! | FT.ALTER, FT.ALIASUPDATE | `t + 1` | It must lose to a concurrent drop |
+//! | A drop, which writes an empty value | `t + 2` | If it arrives late, it must lose to the slot's next index |
+//! | Filling the empty slot | Now, and after `t` | It must win against the drop |
+//!
+//! Each change locks the `Slots`, edits them, publishes a new `Catalog` for readers, and queues the facts for gossip.
+//! It returns a *ticket* with which the caller can wait until they are saved, or `None` if nothing was queued. Errors
+//! are replies to the client.
+//!
+//! FT.ALTER has three steps: the nodes `prepare` the new index, `alter` replaces the definition, and
+//! `confirm_alteration` checks that no rival has won.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +44,7 @@ const ALIASES_MAX: usize = 1_000;
 /// A node keeps building the index of FT.ALTER for this long after it was last asked about it.
 const PREPARED_MS: u64 = 5_000;
 
+/// The reply to an FT.ALTER that has lost to a concurrent change.
 const RIVAL: &str = "TRYAGAIN another client has altered or dropped the index meanwhile";
 
 /// The time and the node of a fact.
@@ -78,6 +91,7 @@ pub(crate) enum AliasChange {
 struct Prepared {
     schema: Arc<Schema>,
     stamp: Stamp,
+    /// The monotonic time at which it is dropped, unless `prepare` is called again.
     until_ms: u64,
 }
 
@@ -85,9 +99,10 @@ struct Prepared {
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     by_name: BTreeMap<Vec<u8>, Definition>,
-    /// Those whose index exists.
+    /// The aliases whose index exists.
     aliases: BTreeMap<Vec<u8>, Alias>,
-    /// Each with the stamp of its latest definition. They include the prepared ones.
+    /// The schemas to index, including prepared ones, each with the stamp of its latest definition. Definitions with
+    /// equal schemas share one index.
     pub(super) schemas: BTreeMap<SchemaHash, (Arc<Schema>, Stamp)>,
 }
 
@@ -242,7 +257,8 @@ impl Slots {
         let Some(index) = index else {
             return self.empty_if(|it| !matches!(it, Content::Empty), node);
         };
-        // An alias that has lost to one of these must not take its place.
+        // An older slot may give one of the index's alias names to another index. It is emptied too, because it would
+        // otherwise take effect.
         let mut aliases = self.catalog().aliases;
         aliases.retain(|_, it| it.index == index);
         let is_dropped = |it: &Content| {
@@ -253,6 +269,7 @@ impl Slots {
         self.empty_if(is_dropped, node)
     }
 
+    /// Empties the slots with such content, and returns the facts to gossip.
     fn empty_if(
         &mut self,
         is_dropped: impl Fn(&Content) -> bool,
@@ -266,12 +283,10 @@ impl Slots {
             .collect()
     }
 
+    /// Adopts a gossiped fact, if it is later than the slot's value.
     fn merge(&mut self, name: &Bytes, fact: &Fact) {
-        if self
-            .0
-            .get(name)
-            .is_some_and(|slot| slot.stamp >= fact.stamp)
-        {
+        let known = self.0.get(name);
+        if known.is_some_and(|slot| slot.stamp >= fact.stamp) {
             return;
         }
         let content = match Definition::decode(&fact.value) {
@@ -289,6 +304,7 @@ impl Slots {
         self.0.insert(name.clone(), Slot { stamp, content });
     }
 
+    /// Computes the definitions in effect. It visits the slots from old to new, so the latest of each name wins.
     fn catalog(&self) -> Catalog {
         let mut catalog = Catalog::default();
         let mut latest = BTreeMap::new();
@@ -342,7 +358,8 @@ impl Indexes<'_> {
         }
     }
 
-    /// Has the indexer build an index before it is defined.
+    /// Has the indexer build the index of an FT.ALTER before it is defined, and reports the progress. The caller polls
+    /// this, which keeps the preparation alive.
     pub(crate) fn prepare(self, altered: &Definition) -> Preparation {
         let definitions = &self.0.search.definitions;
         let hash = altered.schema.hash();

@@ -7,10 +7,12 @@ use super::local_index::LocalIndex;
 pub(crate) struct SearchHealth {
     /// The names of the indexes that did not fit into memory.
     pub(crate) discarded: Vec<Vec<u8>>,
-    /// The names of those whose walk waits for keys that cannot be read.
+    /// The names of the indexes whose build waits for keys that cannot be read.
     pub(crate) incomplete: Vec<Vec<u8>>,
+    /// The memory of all indexes.
     pub(crate) memory_bytes: u64,
-    /// The setting that limits that memory, and its value. A cache that evicts has nothing to report.
+    /// The name and the value of the setting that limits that memory. `None` without a limit, or if eviction makes
+    /// room.
     pub(crate) limit: Option<(&'static str, u64)>,
     /// Clients may add no documents.
     pub(crate) is_full: bool,

@@ -7,6 +7,10 @@
 //! - A *mark* says that a write has changed a key, and a *reset* that a partition was emptied ([`marks`]).
 //! - A *deadline* is the time at which a row changes without a write, because something in it expires.
 //! - A *walk* lists a partition's keys for an index that lacks them ([`walk`]).
+//!
+//! Queries run at a partition's seat, and wait until its marks are applied and its walk has ended. So the partitions
+//! whose seat is this node come first. The `Roster` decides which indexes exist, and *discards* the rows of one that
+//! does not fit into memory. `is_planted` switches on a deliberate bug in the simulator, and is false in a server.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,7 +32,8 @@ use crate::search::{Partitions, Schema, Shortage};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, Token, WallMs};
 
-/// Rows enter an index, and the limit is checked, when they make so many bytes or this fraction of the limit.
+/// New rows enter an index in steps, and the memory limit is checked after each. A step ends at `STEP_BYTES`, or at the
+/// limit divided by `STEP_FRACTION` if that is less.
 const STEP_BYTES: u64 = 1 << 20;
 const STEP_FRACTION: u64 = 32;
 
@@ -36,7 +41,7 @@ const STEP_FRACTION: u64 = 32;
 const ROOM_WAITS: usize = 3;
 const ROOM_WAIT: Duration = Duration::from_millis(700);
 
-/// The marks of partitions with another seat that one pass takes, before it returns to those that queries wait for.
+/// One pass indexes about this many keys of partitions with another seat, and then returns to this node's seats.
 const REPLICA_KEYS: usize = 512;
 
 /// The rows that are expired or removed under one hold of the write lock.
@@ -62,6 +67,13 @@ impl Resolution {
     }
 }
 
+/// How the indexer has learned of some keys.
+#[derive(Clone, Copy)]
+enum Source {
+    Marks,
+    Walk,
+}
+
 pub(super) struct Indexer {
     node: Arc<Node>,
     reader: Reader,
@@ -70,6 +82,7 @@ pub(super) struct Indexer {
     retry_at: BTreeMap<PartitionId, u64>,
     /// The partition with another seat whose marks were taken last.
     last_replica: PartitionId,
+    /// When `tick` last counted the documents, in monotonic time.
     counted_ms: u64,
 }
 
@@ -94,15 +107,16 @@ impl Indexer {
             let has_applied = self.apply_marks().await;
             let awaits_eviction = self.roster.usage().is_full() && self.node.indexes().can_evict();
             let has_walked = !awaits_eviction && self.walk().await;
+            // No walk can advance, so a node that has just started stops leaving its seats to other owners.
             if !has_walked {
                 self.node.search.is_warming.store(false, Release);
             }
-            let has_returning = self.roster.review(&mut self.reader).await;
+            let will_rebuild = self.roster.review(&mut self.reader).await;
             self.tick();
             self.roster.enforce_limit();
             self.node.search.progressed.notify_waiters();
             let has_unindexed = self.node.search.unindexed_bytes() > 0;
-            if !(has_expired || has_applied || has_walked || has_returning || has_unindexed) {
+            if !(has_expired || has_applied || has_walked || will_rebuild || has_unindexed) {
                 self.rest().await;
             }
         }
@@ -115,12 +129,8 @@ impl Indexer {
             self.node.indexes().expire_cursors();
             return search.backlog.woken().await;
         }
-        let deadline = self
-            .roster
-            .active
-            .iter()
-            .map(|it| it.next_deadline().0)
-            .min();
+        let active = self.roster.active.iter();
+        let deadline = active.map(|it| it.next_deadline().0).min();
         let left_ms = deadline.map_or(TICK_MS, |it| it.saturating_sub(self.node.clock.wall().0));
         tokio::select! {
             biased;
@@ -154,16 +164,13 @@ impl Indexer {
     fn expire(&self) -> bool {
         let (keyspace, now): (_, WallMs) = (&self.node.keyspace, self.node.clock.wall());
         let mut has_expired = false;
-        for index in self
-            .roster
-            .active
-            .iter()
-            .filter(|it| it.next_deadline() <= now)
-        {
+        let active = self.roster.active.iter();
+        for index in active.filter(|it| it.next_deadline() <= now) {
             let mut due: Vec<_> = (index.read().due(now).take(ROWS_AT_ONCE))
                 .map(|(key, state)| (key.to_vec(), state))
                 .collect();
-            // The row of an unchanged key that has ended needs no read. The others become marks.
+            // If the whole key has expired and was not written since, its row stays in `due` and is removed without a
+            // read. Any other key is marked, so that it is read again.
             due.retain(|(key, state)| {
                 let has_ended = with_marks(keyspace, state.partition, |marks| {
                     let has_ended =
@@ -184,6 +191,8 @@ impl Indexer {
     /// Applies the marks of the partitions whose seat is this node, and of some others. Returns whether there were any.
     async fn apply_marks(&mut self) -> bool {
         let node = Arc::clone(&self.node);
+        // Writers add their estimated cost to this count (`pressure`). It is read before the marks, and subtracted only
+        // if this pass applies all of them.
         let unindexed_bytes = node.search.unindexed_bytes();
         let marked = node
             .keyspace
@@ -222,7 +231,8 @@ impl Indexer {
         let count = changes.keys.len();
         let indexes = self.roster.active.clone();
         let keys = changes.keys.into_iter().collect();
-        self.index_keys(partition, keys, &indexes, false).await;
+        self.index_keys(partition, keys, &indexes, Source::Marks)
+            .await;
         backlog.set_applied(partition, changes.marked);
         self.node.search.progressed.notify_waiters();
         count
@@ -239,17 +249,13 @@ impl Indexer {
     /// Indexes the next page for all indexes that lack it, this node's seats first. Returns false if none can go on.
     async fn walk(&mut self) -> bool {
         let node = Arc::clone(&self.node);
-        let mut indexes: Vec<_> = self
-            .roster
-            .active
-            .iter()
-            .filter(|it| it.is_walking())
-            .cloned()
-            .collect();
+        let active = self.roster.active.iter();
+        let mut indexes: Vec<_> = active.filter(|it| it.is_walking()).cloned().collect();
         if indexes.is_empty() {
             return false;
         }
         self.retry_at.retain(|_, at| *at > node.mono_ms());
+        // The indexes share one walk of a partition, which continues where the slowest of them stands.
         let position = |partition: PartitionId| {
             let positions = indexes.iter().filter_map(|it| it.walk_position(partition));
             Some((partition, positions.min()?))
@@ -268,7 +274,9 @@ impl Indexer {
         match walk::page(&node, partition, from, is_wanted) {
             Ok(page) => {
                 let keys = page.keys.into_iter().map(|(_, key)| key).collect();
-                self.index_keys(partition, keys, &indexes, true).await;
+                self.index_keys(partition, keys, &indexes, Source::Walk)
+                    .await;
+                // After an unreadable key, `postpone` has set a retry. The walk must not pass that key.
                 if !self.retry_at.contains_key(&partition) {
                     indexes
                         .iter()
@@ -295,7 +303,7 @@ impl Indexer {
         partition: PartitionId,
         mut keys: VecDeque<Box<[u8]>>,
         indexes: &[Arc<LocalIndex>],
-        is_walk: bool,
+        source: Source,
     ) {
         let schemas: Vec<&Schema> = indexes.iter().map(|it| &*it.schema).collect();
         while !keys.is_empty() {
@@ -317,13 +325,14 @@ impl Indexer {
                 self.index_copies(&copies, index).await;
             }
             // A full process refuses the writes of clients, but nothing else would stop a walk.
-            if is_walk && is_short() {
+            if matches!(source, Source::Walk) && is_short() {
                 self.roster.abandon_build();
             }
             self.node.search.progressed.notify_waiters();
         }
     }
 
+    /// Updates the rows of these keys in one index, step by step. Stops if the index is discarded meanwhile.
     async fn index_copies(&mut self, mut copies: &[KeyCopy], index: &LocalIndex) {
         while copies.iter().any(|it| index.schema.covers(&it.key)) && index.discarded().is_none() {
             if let Err(shortage) =
@@ -336,7 +345,8 @@ impl Indexer {
         }
     }
 
-    /// Discards the index if the key's row finds no room, because no query may silently miss a document.
+    /// Handles a key whose row had no room. A shortage of process memory may pass, so that is retried. Otherwise the
+    /// index is discarded, because no query may silently miss a document.
     async fn index_large_key(
         &mut self,
         copy: &KeyCopy,

@@ -5,6 +5,8 @@
 //!
 //! A partition is *complete* once the indexer's [walk](super::walk) has listed all its keys. An index that does not fit
 //! into memory is *discarded*: it keeps its definition but has no rows.
+//!
+//! A *row* is what the index holds for one key. A walk visits the keys in the order of their *tokens* (hashes).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +27,7 @@ pub(super) struct LocalIndex {
     pub(super) schema: Arc<Schema>,
     rows: RwLock<Index>,
     state: Mutex<State>,
-    /// The earliest deadline of a row.
+    /// The earliest wall time at which something in a row expires, or `u64::MAX`.
     next_deadline: AtomicU64,
     memory_bytes: AtomicU64,
     documents: AtomicU64,
@@ -56,7 +58,9 @@ impl State {
 /// The conditions under which an index has not fitted into memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Discarded {
+    /// The memory limit at that time.
     limit: u64,
+    /// The stamp of its latest definition at that time, if it had one.
     definition: Option<Stamp>,
 }
 
@@ -116,7 +120,7 @@ impl LocalIndex {
         *self.state.lock().walks.get(usize::from(partition.0))?
     }
 
-    /// Records that the walk has come to `next` at least, or to the partition's end.
+    /// Moves the walk forward to `next`, or ends it if that is `None`. A walk that is further on or has ended stays so.
     pub(super) fn advance_walk(&self, partition: PartitionId, next: Option<Token>) {
         self.move_walk(partition, |position| Some(position?.max(next?)));
         self.state.lock().unreadable.remove(&partition);
@@ -139,6 +143,7 @@ impl LocalIndex {
         });
     }
 
+    /// Changes a walk's position, and keeps `unfinished` in step. A discarded index ignores this, and stays incomplete.
     fn move_walk(
         &self,
         partition: PartitionId,
@@ -177,6 +182,7 @@ impl LocalIndex {
         })
     }
 
+    /// When this schema was last defined. `None` if all its definitions have been dropped.
     pub(super) fn latest_definition(&self, node: &Node) -> Option<Stamp> {
         let catalog = node.search.definitions.catalog();
         catalog

@@ -44,7 +44,9 @@ impl<'p> FromIterator<&'p [u8]> for Prefixes {
 
 #[derive(Debug, Default)]
 struct Counters {
+    /// The marks and resets so far. It grows under the partition's lock.
     marked: AtomicU64,
+    /// How many of those the indexes reflect. Only the indexer writes it.
     applied: AtomicU64,
 }
 

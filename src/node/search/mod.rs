@@ -1,6 +1,9 @@
 //! This node's search indexes (`docs/internals/search.md`). An index is a cache of the node's own copies of database 0.
 //! It lives in memory, and only its definition is stored.
 //!
+//! A *row* is what an index holds for one key. A write *marks* its key for the indexer, and a *walk* lists the existing
+//! keys for a new index. An index that does not fit into memory is *discarded*: it loses its rows until it may fit.
+//!
 //! ```text
 //!   write ─► marks ─► indexer ─► rows ◄─ search thread ◄─ a query's task
 //!                       ▲
@@ -60,13 +63,16 @@ pub(crate) use self::victims::choose_victims;
 use crate::node::Node;
 use crate::search::{Cursors, Schema, SchemaHash};
 
+/// The search state that workers, the indexer and queries share.
 #[derive(Debug)]
 pub(crate) struct Search {
     pub(crate) definitions: Definitions,
+    /// Counts each partition's marks, and wakes the indexer.
     backlog: Arc<Backlog>,
     threads: Threads,
     /// Notified when the indexer has done something that a query may wait for.
     progressed: Notify,
+    /// The first walk after the node's start has not ended.
     is_warming: AtomicBool,
     /// The definitions with which the node has started.
     inherited: ArcSwap<Catalog>,
@@ -75,8 +81,9 @@ pub(crate) struct Search {
 
     // Only the indexer writes the rest.
     indexes: ArcSwap<BTreeMap<SchemaHash, Arc<LocalIndex>>>,
+    /// The key prefixes for which writes leave marks.
     prefixes: ArcSwap<Prefixes>,
-    /// The rules under which all keys with siblings have been marked.
+    /// The policies and merge functions that the indexer last saw. They decide what a key with siblings shows.
     resolution: ArcSwapOption<Resolution>,
 }
 
@@ -92,6 +99,7 @@ pub(crate) struct SearchReport {
     pub(crate) documents: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_limit: u64,
+    /// The marks that wait for the indexer.
     pub(crate) backlog: u64,
 }
 
@@ -117,13 +125,14 @@ impl Search {
         self.prefixes.load().covers(key)
     }
 
-    /// Those of the indexes that are not discarded.
+    /// The schemas of the indexes that are not discarded.
     pub(crate) fn schemas(&self) -> Vec<Arc<Schema>> {
         let indexes = self.indexes.load();
         let active = indexes.values().filter(|it| it.discarded().is_none());
         active.map(|it| Arc::clone(&it.schema)).collect()
     }
 
+    /// Whether the schema had the definition with this stamp when the node started.
     fn has_started_with(&self, schema: SchemaHash, definition: Option<Stamp>) -> bool {
         self.inherited.load().schemas.get(&schema).map(|it| it.1) == definition
     }
@@ -153,7 +162,7 @@ impl Search {
 pub(crate) struct Indexes<'n>(pub(super) &'n Node);
 
 impl Indexes<'_> {
-    /// The memory that all indexes together may take.
+    /// The memory that all indexes together may take. A setting of 0 means no limit.
     fn memory_limit(self) -> u64 {
         let config = self.0.config.load();
         let limits = [config.cluster.search_max_memory, config.storage.max_memory];
@@ -167,6 +176,7 @@ impl Indexes<'_> {
         let partitions = self.0.keyspace.partition_ids();
         let goals: Vec<_> = partitions.map(|it| (it, backlog.marked(it))).collect();
         loop {
+            // Subscribe before the check, so that no notification is lost in between.
             let progressed = self.0.search.progressed.notified();
             if goals
                 .iter()

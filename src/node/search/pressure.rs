@@ -2,6 +2,14 @@
 //!
 //! A write is acknowledged before it is indexed. So each one adds the most that it can cost to a count, which the
 //! indexer lowers when it has caught up. Writers wait while that count exceeds the room.
+//!
+//! The indexes are *full* above 90 % of their limit (`search/capacity.rs`). A *cache* is a node that may evict keys.
+//!
+//! | Situation | Writes of indexed keys |
+//! |---|---|
+//! | Too many keys or bytes wait for the indexer | Wait (`is_behind`) |
+//! | Full, and eviction can make room | Wait (`is_behind`) |
+//! | Full otherwise | Are refused if they add documents (`is_full`) |
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -13,10 +21,10 @@ use crate::node::status::memory_watch::room_bytes;
 use crate::search::SchemaHash;
 use crate::search::capacity::Usage;
 
-/// Above this many marks, writers pause. The indexer needs about a second for as many long texts.
+/// Above this many unindexed keys, writers pause. The indexer needs about a second for as many long texts.
 const BACKLOG_MAX: u64 = 5_000;
 
-/// A cache can stay at the limit of its process, and must still take writes.
+/// The process always counts as having this much room, because a cache can stay at its limit and must take writes.
 const PROCESS_ROOM_MIN: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -29,6 +37,7 @@ pub(crate) struct Pressure {
     pub(crate) is_stuck: AtomicBool,
 
     // Only the indexer writes the rest.
+    /// The memory of all indexes.
     bytes: AtomicU64,
     limit: AtomicU64,
     is_behind: AtomicBool,
@@ -47,7 +56,8 @@ impl Search {
         self.pressure.bytes.load(Relaxed)
     }
 
-    /// What writes may add before the indexer has seen them.
+    /// The bytes that unindexed writes may add: the room below the indexes' limit, or a quarter of the process's if
+    /// less.
     pub(crate) fn allowance(&self) -> u64 {
         self.usage()
             .room()
@@ -65,7 +75,8 @@ impl Search {
         self.pressure.is_full.load(Relaxed)
     }
 
-    /// Whether the defined indexes leave no room for one of this schema. Those without a definition make way.
+    /// Whether the other indexes leave no room for one of this schema. Those whose definition was dropped do not count,
+    /// because they are freed first.
     pub(crate) fn is_full_for(&self, schema: SchemaHash) -> bool {
         let catalog = self.definitions.catalog();
         let indexes = self.indexes.load();
@@ -73,12 +84,8 @@ impl Search {
             .iter()
             .filter(|it| *it.0 != schema && catalog.schemas.contains_key(it.0));
         let bytes = others.map(|it| it.1.memory_bytes()).sum();
-        self.is_full()
-            && Usage {
-                bytes,
-                ..self.usage()
-            }
-            .is_full()
+        let limit = self.usage().limit;
+        self.is_full() && Usage { bytes, limit }.is_full()
     }
 
     /// Counts a write that can add so many bytes to the indexes.
@@ -104,6 +111,7 @@ impl Indexes<'_> {
         self.0.is_cache() && !self.0.search.pressure.is_stuck.load(Relaxed)
     }
 
+    /// Stores the indexer's latest measurement, derives the flags that writers check, and starts eviction if needed.
     pub(super) fn publish_usage(self, usage: Usage) {
         let (pressure, evicts) = (&self.0.search.pressure, self.can_evict());
         pressure.limit.store(usage.limit, Relaxed);

@@ -1,6 +1,13 @@
 //! Copies what a read would show of a key, so that its rows can be built without the partition's lock.
 //!
 //! It loads cold keys, and of a large hash only the indexed fields. Its reads do not count as uses for eviction.
+//!
+//! A *row* is what an index holds for one key. `Reader::read_batch` makes a `KeyCopy` under the lock, and
+//! `KeyCopy::row` later turns it into a row for each index.
+//!
+//! What a key shows can change without a write: when a field or a sibling expires, or when a new policy picks another
+//! sibling. So a copy has a `KeyState`, with the next such expiry (its *deadline*) and whether there are siblings. A
+//! key that may become a document in this way gets a row without values, which makes the indexer read it again then.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -38,8 +45,9 @@ pub(super) struct KeyCopy {
 pub(super) enum Content {
     /// Only a write could make the key a document.
     Irrelevant,
-    /// Without a body, it may become a document when a version expires or its policy changes.
+    /// The record holds a document. The body is `None` if a read does not show it now.
     Relevant(KeyState, Option<Body>),
+    /// The key could not be loaded or decoded.
     Unreadable,
 }
 
@@ -76,7 +84,8 @@ impl KeyCopy {
         }
     }
 
-    /// The key's row, if it needs one.
+    /// The key's row, if it needs one. Unchanged fields are taken from the `previous` row. Fails if the row exceeds
+    /// `bytes_max`, or the process is short of memory.
     pub(super) fn row(
         &self,
         schema: &Schema,
@@ -96,6 +105,7 @@ impl KeyCopy {
                 parsed => parsed.ok(),
             },
             (Some(Body::Uncopied), _) => return Err(Shortage::Process),
+            // It is no document of this index now, but may become one without a write.
             _ if state.has_siblings || state.deadline.is_some_and(|it| !it.ends_key) => None,
             _ => return Ok(None),
         };
@@ -111,7 +121,7 @@ impl KeyCopy {
     }
 }
 
-/// A longer value cannot be indexed, and this much of it shows that.
+/// Cuts a value to one byte more than can be indexed. It is then still rejected as too long, without a full copy.
 fn capped(value: &[u8]) -> &[u8] {
     value.get(..=DOCUMENT_BYTES_MAX).unwrap_or(value)
 }
@@ -146,9 +156,11 @@ impl Reader {
         let mut cache_hold = None;
         for loads in 0..LOADS_MAX {
             let copies = self.read_resident(queue, schemas);
+            // Return as soon as any key was in memory, or if the queue is empty.
             let Some(first) = queue.front().filter(|_| copies.is_empty()) else {
                 return copies;
             };
+            // First load the whole batch at once. If none of it stays in memory, insist only on the first key.
             if loads == 0 {
                 let keys = queue.iter().take(BATCH_KEYS).map(|key| (DATABASE, &**key));
                 self.node.load_ahead(keys).await;
@@ -200,6 +212,7 @@ impl Reader {
         let mut keys = Locked::new(&node.keyspace, DATABASE, WallMs(0), &mut self.write_batch);
         keys.no_touch = true;
         keys.lock_one(key);
+        // The real time replaces the 0 only now, because the wait for the lock can be long.
         keys.now = node.clock.wall();
         if keys
             .request_cells(key, fields.iter().map(|name| (Kind::Hash, *name)))
@@ -224,6 +237,7 @@ fn read_content(
     if let Some(collection) = keys.collection_at(place, key) {
         body = summary.add_collection(keys, &collection, fields);
     } else if let Some(bytes) = keys.record_bytes_at(place, key) {
+        // The two encodings of a string with one version are read in place. Only other records are decoded.
         if let Peek::Simple(version) = record::peek(bytes)? {
             summary.add_only_version(version);
         } else if let Some(plain) = record::plain(bytes)? {
@@ -243,6 +257,7 @@ fn read_content(
     })
 }
 
+/// Copies the JSON text that a read of the key shows, if any.
 fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Refusal> {
     let text = |value: &[u8]| {
         let text = capped(document_text(value)?);
@@ -251,7 +266,8 @@ fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Ref
     match keys.peek(key) {
         Ok(shown) => Ok(shown.and_then(|it| text(it.value))),
         Err(Refusal::WrongType) => Ok(None),
-        // As under `SIBLINGS`, the row has the later value, and the fetch reports the conflict.
+        // The policy's merge function has not resolved the siblings. As under `SIBLINGS`, the row has the later value,
+        // and a query reports the conflict when it fetches the document.
         Err(Refusal::Unmerged(_)) => {
             let record = keys.record(key)?.into_read();
             let winner = record.winner(&keys.keyspace().actors.read());
@@ -295,12 +311,14 @@ impl RecordSummary {
         }
     }
 
+    /// Adds a string without siblings. A JSON document is a string that begins with `MARKER`.
     fn add_only_version(&mut self, version: Simple<'_>) {
         self.state.written = version.dot.hlc;
         self.has_json = version.value.is_some_and(|it| it.starts_with(MARKER));
         self.add_deadline(version.expiry, true);
     }
 
+    /// Adds all string versions among a record's cells. When one expires, another may show, so none ends the key.
     fn add_strings(&mut self, cells: &[Cell]) {
         for cell in cells.iter().filter(|it| it.kind == Kind::String) {
             self.state.has_siblings |= cell.versions.len() > 1;
@@ -315,7 +333,8 @@ impl RecordSummary {
         }
     }
 
-    /// Returns these fields, if the key shows a hash.
+    /// Adds a collection, and any strings that were written concurrently. Returns these fields, if the key shows a
+    /// hash.
     fn add_collection(
         &mut self,
         keys: &Locked<'_>,
@@ -327,6 +346,8 @@ impl RecordSummary {
         self.state.written = collection.clock().last();
         self.has_hash = !fields.is_empty() && collection.count(Kind::Hash) > 0;
         if let Some(deadline) = collection.deadline(actors) {
+            // The TTL ends the whole key unless something can outlive it: a concurrent string, or elements that it does
+            // not cover. It may also be left over from a deleted collection.
             let ends_key = collection
                 .single()
                 .iter()

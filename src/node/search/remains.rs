@@ -1,7 +1,10 @@
 //! Estimates what a discarded index would take now, so that it is built again only when it may fit.
 //!
-//! A sample of its rows, the *witnesses*, stands for all. The estimate falls as their keys shrink, expire or are
-//! deleted.
+//! An index that outgrows the memory is *discarded*: it loses its *rows*, of which it has one for each key. A sample of
+//! them, the *witnesses*, is kept. Rows are picked in proportion to their size, so each pick stands for an equal share
+//! of the memory. If the index took 64 MB, and the keys of 16 of the 64 picks are deleted, the estimate is 48 MB.
+//!
+//! If a single document, the *obstacle*, has caused the discard, there is no estimate until its row fits.
 
 use super::local_index::LocalIndex;
 use super::reader::{Content, KeyCopy, Reader};
@@ -20,16 +23,18 @@ pub(super) struct Remains {
 }
 
 struct Witness {
-    /// Its state is that of the last measurement.
+    /// `row.size` is the size at the discard. `row.state.written` is the time of the write that was last measured.
     row: SampledRow,
     /// How many times the sample has picked this row.
     weight: usize,
+    /// The row's size at the last measurement, or 0 if the document is gone.
     size_now: usize,
 }
 
 /// A document whose row alone had no room.
 pub(super) struct Obstacle {
     key: Box<[u8]>,
+    /// The time of the document's last write, which shows whether it has changed.
     written: Option<Hlc>,
     shortage: Shortage,
 }
@@ -45,6 +50,7 @@ impl Obstacle {
 }
 
 pub(super) enum Estimate {
+    /// The index would take about this much.
     Bytes(u64),
     /// The obstacle has not changed, or cannot be read.
     Blocked,
@@ -79,9 +85,10 @@ impl Remains {
     ) -> Estimate {
         if let Some(obstacle) = &self.obstacle {
             let copy = reader.read_one(&obstacle.key, schema).await;
-            let is_same =
+            // An unchanged row still exceeds the limit. But a shortage of process memory may have passed.
+            let would_fail_again =
                 copy.written() == obstacle.written && obstacle.shortage != Shortage::Process;
-            if is_same || matches!(copy.content, Content::Unreadable) {
+            if would_fail_again || matches!(copy.content, Content::Unreadable) {
                 return Estimate::Blocked;
             }
             self.obstacle = copy
@@ -92,9 +99,10 @@ impl Remains {
                 return Estimate::Failed;
             }
         }
-        let mut weight = 0.0;
+        let mut picks_left = 0.0;
         for witness in &mut self.witnesses {
             let copy = reader.read_one(&witness.row.key, schema).await;
+            // An unreadable or unchanged key keeps its last size. One whose row has no room gets its original size.
             match copy.written() {
                 None if matches!(copy.content, Content::Unreadable) => {}
                 None => witness.size_now = 0,
@@ -108,9 +116,9 @@ impl Remains {
                 }
             }
             // One key that has grown says little about the others.
-            weight += witness.weight as f64
+            picks_left += witness.weight as f64
                 * (witness.size_now as f64 / witness.row.size as f64).min(1.0);
         }
-        Estimate::Bytes((self.bytes as f64 * weight / WITNESSES as f64) as u64)
+        Estimate::Bytes((self.bytes as f64 * picks_left / WITNESSES as f64) as u64)
     }
 }

@@ -1,8 +1,11 @@
-//! Which indexes this node holds. It follows the definitions, discards what [`capacity`] names, and brings that back.
+//! Which indexes this node holds. It creates and drops them with their definitions, and applies the memory limit.
 //!
 //! An index is first `Building`, and `Built` once it has all keys. Under memory pressure it is `Discarded` and loses
 //! its rows. When they may fit again it is `Returning`, and the next pass starts a new build. Only the indexer calls
 //! this.
+//!
+//! [`capacity`] chooses the index to discard by its `Tenure`: first one without a definition, then a new one, and last
+//! the working one that has grown most. A *walk* is the scan of all keys that builds an index.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +37,7 @@ struct Entry {
     phase: Phase,
     /// When it was first seen without a definition.
     unused_since: Option<u64>,
-    /// The attempts in vain since it was last complete.
+    /// The failed attempts since it was last complete. Each lengthens the pause before the next.
     failures: u32,
 }
 
@@ -44,6 +47,7 @@ enum Phase {
     Built {
         settled_bytes: u64,
     },
+    /// It has no rows. At `check_at`, `review` estimates from the `remains` whether it would fit.
     Discarded {
         remains: Remains,
         check_at: u64,
@@ -73,6 +77,7 @@ impl Roster {
         let (node, now_ms) = (Arc::clone(&self.node), self.node.mono_ms());
         node.indexes().end_preparations(now_ms);
         let catalog = node.search.definitions.catalog();
+        // This also starts or clears the timer of each entry.
         let is_due = |hash: &SchemaHash, entry: &mut Entry| {
             let is_unused = !catalog.schemas.contains_key(hash);
             entry.unused_since = is_unused.then(|| entry.unused_since.unwrap_or(now_ms));
@@ -115,7 +120,8 @@ impl Roster {
         }
     }
 
-    /// Makes writes mark the keys of the indexes that are not discarded. This precedes the walk of a new one.
+    /// Recomputes `active`, and makes writes mark the keys of those indexes for the indexer. This must precede the walk
+    /// of a new index, which would otherwise miss a write to a key that it has passed.
     pub(super) fn activate(&mut self) {
         let (node, search) = (&self.node, &self.node.search);
         let indexes = self.entries.values().map(|it| &it.index);
@@ -144,6 +150,8 @@ impl Roster {
     pub(super) fn enforce_limit(&mut self) {
         let is_full = self.usage().is_full();
         for entry in self.entries.values_mut() {
+            // A finished build becomes `Built`. Its `settled_bytes` then follow its size until the node is full, so
+            // that any further growth counts against it.
             let is_settled = match entry.phase {
                 Phase::Building => !entry.index.is_walking(),
                 Phase::Built { .. } => !is_full,
@@ -186,7 +194,7 @@ impl Roster {
             _ if is_inherited => (Tenure::Working, 0),
             _ => (Tenure::New, 0),
         };
-        let defined = stamp.map_or(0, |it| it.0.0);
+        let defined = stamp.map_or(0, |(hlc, _)| hlc.0);
         Claim {
             tenure,
             bytes,
@@ -203,13 +211,15 @@ impl Roster {
             .filter(|it| matches!(it.1.phase, Phase::Building));
         let claims = building.map(|(hash, entry)| (*hash, self.claim(entry)));
         let newest = claims
-            .filter(|it| it.1.bytes > 0)
-            .max_by_key(|it| (it.1.tenure, it.1.defined));
+            .filter(|(_, claim)| claim.bytes > 0)
+            .max_by_key(|(_, claim)| (claim.tenure, claim.defined));
         if let Some((hash, _)) = newest {
             self.discard(hash, None);
         }
     }
 
+    /// Frees the rows of an index, and schedules its review. `obstacle` is the document that had no room, if one is to
+    /// blame.
     pub(super) fn discard(&mut self, hash: SchemaHash, obstacle: Option<Obstacle>) {
         let entry = self.entries.get_mut(&hash).expect("the index is held");
         let catalog = self.node.search.definitions.catalog();

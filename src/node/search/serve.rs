@@ -1,11 +1,16 @@
 //! This node's part in one round of a query: it reports its promises, and searches the partitions that it is asked to.
 //!
-//! For each partition it first checks its authority, and only then reads the counter of marks. So the rows that it waits
-//! for include all that it had at a time when it was the seat.
+//! A query must reflect the writes that were acknowledged before it, but indexing is asynchronous: a write only leaves
+//! a *mark* for the [indexer](super::marks). So each partition takes these steps:
 //!
-//! A *promise* is the latest seat epoch that this owner has accepted. With the promises, the query's coordinator can
-//! tell whether a seat that has searched was already replaced. A *mark* is a write that waits for the
-//! [indexer](super::marks).
+//! 1. Wait for the `Authority` that the task demands, which is normally to be the seat. A seat has those writes.
+//! 2. Only then read the partition's counter of marks, so that it includes them.
+//! 3. Wait until the indexer has applied that many marks, has ended its *walk* (the scan that builds an index), and has
+//!    handled the expiry times that have passed.
+//! 4. Search, and report the seat's *epoch*, the number that orders a partition's successive seats.
+//!
+//! A *promise* is the latest epoch that an owner has accepted. This node reports its own for the task's *witnessed*
+//! partitions. From them, the query's coordinator can tell whether a seat that has searched was already replaced.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,6 +43,7 @@ pub(crate) fn task_for(schema: &Schema) -> Task {
     }
 }
 
+/// Answers a coordinator's task. The search itself runs on a search thread.
 pub(crate) async fn serve(node: &Arc<Node>, task: Task) -> Report {
     let searched = task.searched.iter().map(|(partition, _)| partition);
     let count = node.keyspace.partition_count();
@@ -63,6 +69,8 @@ fn failed(error: impl std::fmt::Display) -> Report {
     }
 }
 
+/// The promises for those of the partitions that this node owns. After a data loss it may have forgotten some, and
+/// reports none.
 fn promises(node: &Node, partitions: &[PartitionId]) -> Epochs {
     if !node.rebuild_state().may_vote() {
         return Epochs::default();
@@ -75,14 +83,12 @@ fn promises(node: &Node, partitions: &[PartitionId]) -> Epochs {
 /// Whether this node has the authority to search a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Grant {
+    /// This node may still get it.
     Waiting,
     /// Another node has it.
     Denied,
-    /// `marked` is the partition's counter at that time.
-    Given {
-        epoch: Epoch,
-        marked: u64,
-    },
+    /// This node had it under `epoch`, when the partition's counter of marks was `marked`.
+    Given { epoch: Epoch, marked: u64 },
 }
 
 /// The search of this node's share of the partitions.
@@ -117,6 +123,7 @@ impl PartialSearch {
         let hash = SchemaHash(u128::from(high) << 64 | u128::from(low));
         let mut has_woken_indexer = false;
         loop {
+            // Subscribe before the checks, so that no notification is lost in between.
             let progressed = node.search.progressed.notified();
             let index = node.search.indexes.load().get(&hash).cloned();
             if index.as_ref().is_some_and(|it| it.stays_discarded(&node)) {
@@ -124,21 +131,23 @@ impl PartialSearch {
             }
             self.seek_grants();
             let ready = index.as_ref().map(|it| self.ready(it)).unwrap_or_default();
-            let is_whole = ready.len() == self.grants.len();
+            let are_all_ready = ready.len() == self.grants.len();
             let is_denied = self.grants.contains(&Grant::Denied);
-            if is_whole || is_denied || self.has_passed(self.task.wait_ms) {
-                let index = index.filter(|_| is_whole || self.task.allows_gaps && !is_denied);
+            if are_all_ready || is_denied || self.has_passed(self.task.wait_ms) {
+                let may_search = are_all_ready || (self.task.allows_gaps && !is_denied);
+                let index = index.filter(|_| may_search);
                 let findings = index.and_then(|it| self.search(&it, &ready));
                 let lacks_seat =
                     Resolution::is_current(&node) && self.grants.contains(&Grant::Waiting);
                 return Report {
                     promises: Epochs::default(),
                     searched: ready.into_iter().filter(|_| findings.is_some()).collect(),
+                    // Tells the coordinator to blame any missing partition on the index, and not on the seats.
                     is_incomplete: !is_denied && (self.task.allows_gaps || !lacks_seat),
                     findings,
                 };
             }
-            // It may have to notice a deadline or a new policy.
+            // Wake the indexer once, because it may have to notice an expiry or a new policy.
             if !std::mem::replace(&mut has_woken_indexer, true) {
                 node.search.backlog.wake();
             }
@@ -150,8 +159,11 @@ impl PartialSearch {
         }
     }
 
+    /// Takes steps 1 and 2 for the partitions that still wait.
     fn seek_grants(&mut self) {
         let (node, routing) = (&*self.node, self.node.routing());
+        // After a change of the policies, the indexer marks all keys with siblings. The counters must include those
+        // marks.
         if !Resolution::is_current(node) {
             return;
         }
@@ -161,12 +173,12 @@ impl PartialSearch {
         }
     }
 
-    /// The partitions whose rows are current.
+    /// The partitions that have passed step 3.
     fn ready(&self, index: &LocalIndex) -> Vec<(PartitionId, Epoch)> {
         let backlog = &self.node.search.backlog;
         let all = self.task.searched.iter().zip(&self.grants);
         let ready = all.filter_map(|(&(partition, _), grant)| match *grant {
-            // A reset reopens the walk before it counts as applied.
+            // The order matters. After a flush, the indexer restarts the walk before it counts the marks as applied.
             Grant::Given { epoch, marked } => (backlog.applied(partition) >= marked
                 && index.walk_position(partition).is_none())
             .then_some((partition, epoch)),
@@ -184,12 +196,14 @@ impl PartialSearch {
     fn search(&self, index: &LocalIndex, ready: &[(PartitionId, Epoch)]) -> Option<Findings> {
         let ids = || ready.iter().map(|(partition, _)| *partition);
         let partitions: Partitions = ids().collect();
+        // Check the partitions again under the index's lock, where the indexer cannot remove their rows.
         let lock = || {
             let (rows, routing) = (index.read(), self.node.routing());
             let is_held =
                 |it: PartitionId| index.walk_position(it).is_none() && routing.route(it).kept();
             ids().all(is_held).then_some(rows)
         };
+        // A task without a query is for FT.INFO.
         let Some(query) = &self.task.query else {
             let statistics = lock()?.statistics(&partitions);
             return Some(Findings::Statistics {
@@ -225,6 +239,7 @@ impl PartialSearch {
         })
     }
 
+    /// The report for an index that was discarded for lack of memory.
     fn out_of_memory(&self) -> Report {
         let routing = self.node.routing();
         let name = routing.node(NodeIndex::ME).map_or("", |it| &it.name);
@@ -279,8 +294,11 @@ fn check_authority(
     })
 }
 
-/// A strong write is acknowledged once its commit record is durable. A successor has merged such records only when it
-/// is fenced. If it is not, this asks for the work that is missing.
+/// The epoch under which this seat may search strong keys, or `None` if it must wait.
+///
+/// A strong write is acknowledged once its commit record is durable in the partition's ledger, perhaps before the key
+/// has changed. A new seat is sure to have merged the records of earlier seats only when it is *fenced*. If it is not,
+/// this loads the ledger and wakes the recovery that fences it.
 fn strong_epoch(node: &Node, routing: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
     let transactions = &node.transactions;
     let Some(epoch) = routing.seats.strong_epoch(partition) else {

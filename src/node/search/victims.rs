@@ -1,4 +1,6 @@
 //! Chooses the keys that a cache evicts for its indexes. It samples rows, so it evicts only keys that take room there.
+//!
+//! A *cache* is a node with an eviction policy. A *row* is what an index holds for one key.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,11 +16,12 @@ use crate::types::WallMs;
 /// The most victims of one round. A disk engine loads them together.
 const ROUND_KEYS: u64 = 256;
 
-/// The rows that are sampled for each victim, and at least.
+/// A round samples `SAMPLES` rows for each victim, and at least `SAMPLES_MIN` in all.
 const SAMPLES: u64 = 8;
 const SAMPLES_MIN: u64 = 128;
 
-/// The keys that the policy ranks first in a sample, for about so many bytes of the indexes. It takes their locks.
+/// Returns keys whose eviction frees about `bytes` of the indexes, in the order of the eviction policy. It takes the
+/// indexes' read locks.
 pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
     let indexes = node.search.indexes.load_full();
     let counts: Vec<_> = indexes
@@ -26,9 +29,8 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
         .map(|it| it.read().row_count() as u64)
         .collect();
     let rows = counts.iter().sum::<u64>().max(1);
-    let wanted = bytes
-        .div_ceil((node.search.memory_bytes() / rows).max(1))
-        .min(ROUND_KEYS);
+    let bytes_per_row = (node.search.memory_bytes() / rows).max(1);
+    let wanted = bytes.div_ceil(bytes_per_row).min(ROUND_KEYS);
     let (ranking, mut ranked) = (Ranking::new(node), BTreeMap::new());
     for (index, count) in indexes.values().zip(counts) {
         // Sample each index in proportion to its rows.
@@ -36,7 +38,8 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
         let sample: Vec<_> = {
             let index = index.read();
             let picked = (0..share).filter_map(|_| index.pick(rng::random_u64()));
-            // The policy may evict only keys with a TTL, and few may have one.
+            // The policy may evict only keys with a TTL, and a random sample may have none. So add those that expire
+            // next.
             let expiring = index
                 .due(WallMs(u64::MAX))
                 .take(share / SAMPLES as usize + 1);
@@ -49,6 +52,7 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
         for (name, state) in sample {
             let key = Key::new(DATABASE, &name);
             let expiry = state.deadline.map(|it| it.time);
+            // The highest rank goes first. A key that the policy spares has none.
             let rank = ranking.rank_key(node, &key, state.written, expiry);
             ranked.extend(rank.map(|it| (Reverse(it), key)));
         }

@@ -1,6 +1,9 @@
 //! Lists the keys of a partition for a new or reset index, a page at a time.
 //!
 //! Unlike SCAN, it also lists keys that show no value now, and it fails if the LSM tree cannot be read.
+//!
+//! Both the memtable and the LSM tree are ordered by *token*, the hash of a key. A page covers the tokens of one
+//! memtable page, and has the keys of both. It ends earlier if the LSM tree has many entries in that range.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -43,6 +46,7 @@ pub(super) fn page(
             .collect();
         page.next = space.table.page_end(from);
     }
+    // A complete partition has all its keys in the memtable.
     let durable = node.durable.as_ref().filter(|_| !partition.complete);
     drop(partition);
     let Some(durable) = durable else {
@@ -55,12 +59,13 @@ pub(super) fn page(
         let Some(parsed) = parse_record_key(name) else {
             return ControlFlow::Continue(());
         };
+        // A page ends only between two tokens, because the next one can start only at a token.
         if entries >= PAGE_ENTRIES && parsed.token > previous {
             page.next = Some(parsed.token);
             return ControlFlow::Break(());
         }
         (entries, previous) = (entries + 1, parsed.token);
-        // An entry with a rest is an element of the collection before it.
+        // Skip the elements of collections, whose names have a suffix (`rest`), and records that a FLUSHDB has deleted.
         if parsed.rest.is_empty()
             && let Some((key, bytes)) = parse_record_value(parsed.name, value)
             && is_wanted(key)
@@ -74,6 +79,7 @@ pub(super) fn page(
         return Ok(page);
     }
     visited?;
+    // If the page has ended early, the memtable's keys beyond its end belong to the next one.
     let next = page.next;
     page.keys
         .retain(|(token, _)| next.is_none_or(|next| *token < next));

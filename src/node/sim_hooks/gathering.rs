@@ -1,4 +1,7 @@
 //! Lets a simulated run gather and spread its seats every few seconds, so that faults meet every phase of that.
+//!
+//! A cluster *gathers* all seats on one node while transactions across partitions are much of its load, and *spreads*
+//! them again afterwards. A *restless* node has thresholds that are always met, so it alternates between the two.
 
 use std::cell::Cell;
 

@@ -1,6 +1,9 @@
 //! Deliberate bugs that test the simulator's checkers.
 //!
 //! See [`crate::types::planted`]. They are compiled out of a server build.
+//!
+//! The real code calls each function at the place of its bug. `is_planted` says whether a test has switched that bug
+//! on.
 
 use crate::record::Record;
 use crate::types::planted::{Wrong, is_planted};
@@ -10,8 +13,10 @@ use crate::version::{History, Interval, Mint};
 pub(in crate::node) fn context(record: &Record, context: &History, mint: Mint) -> Option<History> {
     let mut wrong = context.clone();
     if is_planted(Wrong::DotsAreIgnored) {
+        // The write supersedes all earlier writes of its actor, even those that the client has not read.
         wrong.insert(mint.dot.actor, Interval::up_to(mint.dot.hlc));
     } else if is_planted(Wrong::UnseenIsMintedOver) {
+        // The write supersedes all that this node has seen, and not only what the client has.
         wrong.join(record.history());
     } else {
         return None;
@@ -23,6 +28,7 @@ pub(in crate::node) fn context(record: &Record, context: &History, mint: Mint) -
 pub(in crate::node) fn cleared(clock: &History) -> History {
     let mut seen = clock.clone();
     if is_planted(Wrong::ClearedIsAVector) {
+        // Filling the gaps of the history supersedes writes that this node has never seen.
         for (actor, interval) in clock.iter() {
             seen.insert(actor, Interval::up_to(interval.to));
         }
@@ -30,7 +36,8 @@ pub(in crate::node) fn cleared(clock: &History) -> History {
     seen
 }
 
-/// An extra term in a record's digest: 0, unless a bug is injected.
+/// An extra term in a record's digest: 0, unless a bug is injected. The bug hashes the history, which can differ
+/// between replicas that have the same versions.
 #[inline]
 pub(in crate::node) fn leaf(record: &[u8]) -> u64 {
     if !is_planted(Wrong::LeavesHaveHistory) {

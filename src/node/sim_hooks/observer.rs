@@ -3,6 +3,16 @@
 //! The dot oracle (`sim::dots`) checks these events. They are compiled out of a server build.
 //!
 //! Invariant: observing changes nothing. Events use actor IDs, which are the same on every node.
+//!
+//! All simulated nodes run on one thread, so the events go to a thread-local list, which the oracle drains with `take`.
+//!
+//! | Cause | Events of the key |
+//! |---|---|
+//! | A write that this node coordinates | `Writing` and then `Written`. `Seen` gives its context, if it has one |
+//! | A transaction | `Prepared` when a seat has computed its *intent* (the pending writes), and later `Committed` |
+//! | A change that this node does not replicate | `Merged` |
+//!
+//! A *floor* is a partition's GC watermark: for each actor, the time up to which the node has seen all writes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -98,6 +108,7 @@ pub(super) fn is_observing() -> bool {
     cfg!(feature = "simulation") && HAPPENED.with_borrow(Option::is_some)
 }
 
+/// Records an event. `what` runs only while recording is on.
 #[inline]
 pub(in crate::node) fn tell(what: impl FnOnce() -> Happened) {
     if is_observing() {
@@ -148,7 +159,8 @@ pub(in crate::node) fn has_seen(locked: &Locked<'_>, key: &[u8], context: &Histo
     }
 }
 
-/// A dry run that began at this time has produced these writes.
+/// A seat has computed these writes of a transaction, without applying them. Reports one event for each key, with its
+/// deltas merged. `began` precedes their dots.
 pub(in crate::node) fn prepared(
     locked: &mut Locked<'_>,
     id: TransactionId,
@@ -235,6 +247,7 @@ impl Keyspace {
         }
     }
 
+    /// Describes a key of a locked partition. `None` if it is not wholly in memory, or does not decode.
     fn copy_in(
         &self,
         partition: &Partition,
@@ -260,6 +273,7 @@ impl Keyspace {
         Some(self.copy_of(&record, &partition.floor, counted))
     }
 
+    /// Describes a record. `counted` is the size that its collection reports, or 0 if there is none.
     fn copy_of(&self, record: &Record, floor: &Floor, counted: usize) -> KeyCopy {
         let actors = self.actors.lock();
         let cells = record.cells().iter();
@@ -288,6 +302,7 @@ impl Keyspace {
     }
 }
 
+/// All dots that the history or the floor covers.
 fn stretches(history: &History, floor: &Floor, actors: &ActorTable) -> Vec<Stretch> {
     let spans = history.iter().map(|(actor, at)| (actor, at.from..=at.to));
     let all = spans.chain(floor.iter().map(|(actor, end)| (actor, Hlc(0)..=end)));

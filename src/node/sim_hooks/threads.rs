@@ -41,6 +41,8 @@ pub(crate) fn start(worker_of: Option<NodeId>, spawn: impl FnOnce()) {
     }
     let up_to = |ms: u64| Duration::from_millis(rng::random_u64() % (ms + 1));
     task::local("thread", async move {
+        // The tasks run only while their set is polled. So the timeout ends a period of running, and the sleep is the
+        // stall.
         while timeout(up_to(RUN_MAX_MS), &mut tasks).await.is_err() {
             let work_ms = LONG_WORK_MS.with_borrow_mut(|work| work.remove(&worker_of?));
             sleep(work_ms.map_or_else(|| up_to(STALL_MAX_MS.get()), Duration::from_millis)).await;

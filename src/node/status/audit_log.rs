@@ -48,7 +48,7 @@ impl Kind {
     }
 }
 
-/// The lines of one source since its first in the last [`WINDOW_MS`].
+/// Counts the lines of one `Source` (a user and a command), including omitted ones, for [`WINDOW_MS`] from the first.
 #[derive(Debug)]
 struct Window {
     end_ms: u64,
@@ -60,11 +60,12 @@ struct Window {
 struct Lines {
     /// Texts with their monotonic times, the newest first.
     recent: VecDeque<(u64, String)>,
-    /// Users and commands are limited in number, and so are these.
+    /// The open windows. The map is bounded, because the numbers of users and commands are.
     windows: BTreeMap<Source, Window>,
 }
 
 impl Lines {
+    /// Adds a text to those that the console shows.
     fn keep(&mut self, kind: Kind, now_ms: u64, text: String) {
         self.recent.push_front((now_ms, text));
         self.recent.truncate(match kind {
@@ -109,6 +110,7 @@ impl Lines {
     }
 }
 
+/// The state of each kind, in the order of `Kind::ALL`.
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog([Mutex<Lines>; Kind::ALL.len()]);
 

@@ -12,7 +12,9 @@ const SEATS_JOINED_MS: u64 = 10_000;
 
 #[derive(Debug)]
 enum Change {
+    /// A sentence about one node.
     Node(String),
+    /// The number of seats that have moved.
     Seats(usize),
 }
 

@@ -2,6 +2,9 @@
 //!
 //! A node that reaches no other node of its site serves local keys from its own copy. It stays ready, because it may be
 //! the site's last node. Only the load balancer can see whether it is.
+//!
+//! A *site* is a zone that serves keys with `WRITES LOCAL` by itself. The check fails if this node seems to be the one
+//! that is cut off: it has not reached its site since it started, or it has lost all its peers at once.
 
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeInfo;
@@ -23,6 +26,7 @@ pub(crate) fn check(node: &Node) -> Result<(), String> {
             .filter(|it| it.member && !it.gone)
     };
     let site = || peers().filter(|it| !it.condition.is_in_other_zone);
+    // Without local keys, or without another node in the site, there is no fresher node to prefer.
     if !routing.serves_zone || site().next().is_none() {
         return Ok(());
     }
@@ -34,9 +38,9 @@ pub(crate) fn check(node: &Node) -> Result<(), String> {
     // A node that has lost its peers one after another is more likely the survivor.
     let lost_ms = || peers().map(|it| noticed(it).since.0);
     let span = lost_ms().min().zip(lost_ms().max());
-    if span.is_some_and(|(first, last)| last - first < ONE_FAULT_MS)
-        && peers().all(|it| !it.reachable && !noticed(it).is_steadily_up(now))
-    {
+    let is_one_fault = span.is_some_and(|(first, last)| last - first < ONE_FAULT_MS);
+    // A peer stays "steadily up" until its outage has lasted a while, so a brief one does not count.
+    if is_one_fault && peers().all(|it| !it.reachable && !noticed(it).is_steadily_up(now)) {
         return Err("may be stale: all other members became unreachable at once".to_owned());
     }
     Ok(())

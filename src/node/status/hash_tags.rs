@@ -1,5 +1,8 @@
 //! Finds the key prefixes that cause many transactions across partitions, for the doctor. With a hash tag in such a
 //! prefix, those commands would run at one seat.
+//!
+//! For example, a transaction on `queue:mail:wait` and `queue:mail:active` counts for `queue:mail`. The doctor then
+//! suggests `{queue:mail}:*`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -65,6 +68,8 @@ impl FrequentPrefixes {
             count.common.truncate(shared);
             (count.samples, count.last_ms) = (count.samples + 1, now_ms);
         } else {
+            // Misra-Gries: without a free counter, the sample cancels one sample of each prefix. Only frequent ones
+            // last.
             counts.values_mut().for_each(|count| count.samples -= 1);
         }
     }

@@ -2,6 +2,17 @@
 //!
 //! No memory is set aside. A request or frame is checked again as its bytes arrive, so concurrent ones see each other's
 //! buffers, and a client that only announces a length takes no room.
+//!
+//! A value is copied several times on its way through a node. So each check multiplies its size by the number of copies
+//! that can exist at once. All checks end in `shortage`, which compares that with the machine's memory and any
+//! `ulimit`.
+//!
+//! | What needs memory | Checked by |
+//! |---|---|
+//! | A client's request, a peer's frame, or a value to store | `Headroom` |
+//! | A command's working copies | `check_copy`, `check_snapshot`, `Meter` |
+//! | A value from the disk | `wait_for_room` |
+//! | A reply | `grow_reply` |
 
 use std::time::{Duration, Instant};
 
@@ -79,11 +90,12 @@ impl Headroom<'_> {
         if bytes < CHECKED_BYTES {
             return Ok(());
         }
-        // Each margin also lets a replica with equal memory accept what its peer has accepted.
+        // In a cluster, each case demands more copies than `admit_frame`. So a replica with equal memory accepts what
+        // this node has accepted.
         let is_alone = self.node.routing().alone;
         let has_strong = self.node.keyspace.policies.load().has_strong();
         let copies = if !is_alone && (has_strong || self.node.has_only_safe_writes()) {
-            // The request is incomplete, so it may be such a write.
+            // The request has not been parsed yet, so assume that it will run as a transaction.
             TRANSACTION_COPIES + 1
         } else if self.node.is_logged() {
             // The compaction of an earlier value can overlap with this one.
@@ -215,7 +227,8 @@ struct Shortage {
     limit: u64,
 }
 
-/// Checks for room for `needed` bytes, which include `buffer`. Freed memory counts as room.
+/// The limit that `needed` more bytes would exceed, or `None` if they fit. They include `buffer`, so that does not
+/// count as used.
 fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
     let check = |needed, used, limit| {
         (used + needed > limit).then_some(Shortage {
@@ -232,7 +245,8 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
         });
         of_ulimit.or_else(|| check(needed, used_bytes(resident), machine_memory()))
     };
-    // A purge is slow, so it runs only before a refusal.
+    // Return `None` if there is room. Otherwise have the allocator release its freed pages, which is slow, and check
+    // again.
     check_all()?;
     purge();
     check_all()
@@ -245,6 +259,7 @@ fn used_bytes(occupied: u64) -> u64 {
     occupied.max(committed.unwrap_or(0))
 }
 
+/// The lower of `ulimit -d` and `ulimit -v`, if either is set.
 fn ulimit() -> Option<u64> {
     let limits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
     limits.into_iter().flatten().min()
@@ -269,8 +284,8 @@ fn fits(bytes: u64) -> bool {
     shortage(bytes + memory_limit() / MARGIN_FRACTION, &Vec::new()).is_none()
 }
 
-/// Like [`fits`], for the working copies of one request. They are many and small, and leave the address range that
-/// `ulimit` counts in pieces. So each request gets only a part.
+/// Like [`fits`], for the working copies of one request. They are many and small, and fragment the address space that
+/// `ulimit` counts. So one request may take only a fraction of that limit.
 #[cold]
 fn fits_briefly(bytes: u64) -> bool {
     const MAPPED_FRACTION: u64 = 16;
@@ -296,7 +311,8 @@ pub(in crate::node) fn wait_for_room(bytes: usize) {
 fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     /// Workers take turns, so that each sees the memory that the others have taken.
     static TURN: Mutex<Option<Refused>> = Mutex::new(None);
-    /// An EXEC asks again for each of its commands, under its locks, and a refusal takes milliseconds.
+    /// For this long, a refusal also applies to requests of the same size or more. An EXEC asks again for each of its
+    /// commands, under its locks, and a failing check takes milliseconds.
     const REFUSAL_STANDS: Duration = Duration::from_millis(100);
     struct Refused {
         capacity: usize,
@@ -316,7 +332,7 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
         *refused = Some(Refused { capacity, until });
         return false;
     }
-    // Only touched pages count as resident.
+    // Touch each page, so that the next check sees it as resident.
     for byte in buffer
         .spare_capacity_mut()
         .iter_mut()

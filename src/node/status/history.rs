@@ -44,6 +44,7 @@ impl Counters {
         counters
     }
 
+    /// Replaces each count with `with(ours, theirs)`, to add or subtract two sets of counters.
     pub(crate) fn combine(&mut self, other: &Self, with: fn(u64, u64) -> u64) {
         let each = |ours: &mut [u64], theirs: &[u64]| {
             for (ours, theirs) in ours.iter_mut().zip(theirs) {
@@ -60,7 +61,9 @@ impl Counters {
 /// The counters at the start of an interval.
 #[derive(Debug)]
 struct Reading {
+    /// The interval's nominal start on the wall clock.
     start_ms: u64,
+    /// When the reading was really taken, on the monotonic clock.
     mono_ms: u64,
     counters: Counters,
 }

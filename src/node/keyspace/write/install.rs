@@ -8,7 +8,19 @@
 //! 4. The write batch gets the changes of size, and the entry for the log and the replicas.
 //! 5. The key count, WATCH, the expiry index and the queue of tombstones are updated.
 //!
-//! `collection/finish.rs` does the same for a collection in tree form.
+//! A small collection is *packed* into its memtable entry. A large one is in *tree form*: it lives in the slab
+//! `Space::collections`, and its entry only refers to it. `collection/finish.rs` takes the same steps for those.
+//!
+//! A `Space` holds one database's keys in one partition, and a *token* is a key's hash. A Merkle leaf is an XOR of
+//! digests, so the same *toggle* adds a record and removes it. An entry has these flags:
+//!
+//! | Flag | Meaning |
+//! |---|---|
+//! | `COUNTED` | The key count includes it |
+//! | `DIRTY` | It is not yet flushed to the LSM tree |
+//! | `MINE` | Its `Author` is this node |
+//! | `COLLECTION` | It holds or refers to a collection |
+//! | `ABSENT` | It only says that the key is missing |
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::eviction::victims::Use;
@@ -23,10 +35,12 @@ use crate::store::table::entry::Splice;
 use crate::store::table::{Content, Entry, entry};
 use crate::types::{Database, Hlc, Token, WallMs};
 
-/// The source of an entry's new record.
+/// The source of an entry's new record: a full `Content`, or a `Splice` that edits the old record in place.
 pub(in crate::node) trait NewRecord {
+    /// Overwrites the record of an existing entry.
     fn replace_in(self, entry: &mut Entry);
 
+    /// Creates the entry of a key that has none, with the flags `state`.
     fn into_entry(self, key: &[u8], state: u8) -> Entry;
 }
 
@@ -121,7 +135,7 @@ impl Write<'_> {
     }
 
     /// Puts the record into the memtable. `add_to_batch` gets the new entry and the change in the key count (-1, 0 or
-    /// 1).
+    /// 1). `extra_flags` are set on the entry, besides the flags that follow from `self`.
     #[inline]
     pub(in crate::node::keyspace) fn install(
         &self,
@@ -139,12 +153,12 @@ impl Write<'_> {
         let counted = if self.live { entry::COUNTED } else { 0 };
         let dirty = if write_batch.logged { entry::DIRTY } else { 0 };
         let set = extra_flags | self.author.flag() | dirty | counted;
-        let mut change = i8::from(self.live);
-        // A search of the expiry index misses the CPU cache, so an unchanged deadline avoids it.
+        let mut count_change = i8::from(self.live);
+        // An unchanged expiry time stays in the index, because a search of that index misses the CPU cache.
         let mut keeps_expiry = false;
         if let Some(mut found) = space.table.get_mut(token, self.key, write_batch.logged) {
-            let before = found.bytes();
-            change -= i8::from(found.is(entry::COUNTED));
+            let old_bytes = found.bytes();
+            count_change -= i8::from(found.is(entry::COUNTED));
             keeps_expiry = self.live
                 && found.is(entry::COUNTED)
                 && self.expiry.is_some()
@@ -154,9 +168,11 @@ impl Write<'_> {
             }
             let was_dirty = found.is(entry::DIRTY);
             if is_tree(found) {
+                // Clients may be blocked on the collection that this record replaces.
                 let woken = &mut write_batch.invited;
                 space.waiting.wake_removed(self.key, self.hlc.wall(), woken);
                 drop_collection(space, token, self.key, write_batch);
+                // `drop_collection` has borrowed the whole space, so the entry must be looked up again.
                 let again = space.table.get_mut(token, self.key, write_batch.logged);
                 found = again.expect("the entry stays");
             } else {
@@ -165,14 +181,14 @@ impl Write<'_> {
             self.used.write(found);
             content.replace_in(found);
             space.hashes.toggle_known(token, found.record(), new);
-            let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
-            found.change_state(set, entry::ABSENT | clear & !set);
-            write_batch.table_bytes += found.bytes() as isize - before as isize;
+            let of_old_record = entry::COUNTED | entry::MINE | entry::COLLECTION;
+            found.change_state(set, entry::ABSENT | (of_old_record & !set));
+            write_batch.table_bytes += found.bytes() as isize - old_bytes as isize;
             if write_batch.logged {
-                let dirty_before = if was_dirty { before } else { 0 };
+                let dirty_before = if was_dirty { old_bytes } else { 0 };
                 write_batch.dirty_bytes += found.bytes() as isize - dirty_before as isize;
             }
-            add_to_batch(write_batch, found, change);
+            add_to_batch(write_batch, found, count_change);
         } else {
             let mut entry = content.into_entry(self.key, set);
             entry.set_used(self.used.first());
@@ -181,27 +197,28 @@ impl Write<'_> {
             if write_batch.logged {
                 write_batch.dirty_bytes += entry.bytes() as isize;
             }
-            add_to_batch(write_batch, &entry, change);
+            add_to_batch(write_batch, &entry, count_change);
             space.table.insert(token, entry);
         }
-        self.update_indexes(space, change, keeps_expiry);
+        self.update_indexes(space, count_change, keeps_expiry);
     }
 
-    /// Adds the entry's full record to the write batch.
+    /// Adds the entry's full record to the write batch. A large record is added by reference, to avoid a copy under the
+    /// lock.
     #[inline]
-    fn add_to_batch(&self, write_batch: &mut WriteBatch, entry: &Entry, change: i8) {
+    fn add_to_batch(&self, write_batch: &mut WriteBatch, entry: &Entry, count_change: i8) {
         let key_ref = self.place.in_database(self.database).with_key(self.key);
         match entry.shared().filter(|it| it.len() > AHEAD_BYTES) {
-            Some(record) => write_batch.add_shared(key_ref, record, change, self.hlc),
-            None => write_batch.add_record(key_ref, entry.record(), change, self.hlc),
+            Some(record) => write_batch.add_shared(key_ref, record, count_change, self.hlc),
+            None => write_batch.add_record(key_ref, entry.record(), count_change, self.hlc),
         }
     }
 
     /// Updates the key count, the expiry index and the queue of tombstones.
     #[inline]
-    fn update_indexes(&self, space: &mut Space, change: i8, keeps_expiry: bool) {
+    fn update_indexes(&self, space: &mut Space, count_change: i8, keeps_expiry: bool) {
         let token = self.place.token;
-        space.count_write(token, change);
+        space.count_write(token, count_change);
         if let Some(at) = self.expiry.filter(|_| self.live && !keeps_expiry) {
             space.expiring.insert((at, token));
         }
@@ -230,6 +247,7 @@ pub(in crate::node) fn drop_collection(
         space.hashes.leave(token, &gone);
         write_batch.table_bytes -= gone.settled_bytes() as isize;
         write_batch.dirty_bytes -= gone.dirty_bytes() as isize;
+        // If the LSM tree has elements of the collection, a background scan must remove them.
         space.stale |= gone.is_kept();
         if let Some(at) = gone.indexed() {
             space.expiring.remove(&(at, token));
@@ -241,6 +259,7 @@ pub(in crate::node) fn drop_collection(
 /// Takes a record's deadline out of the index before the record changes.
 #[inline]
 pub(in crate::node) fn unindex(expiring: &mut Deadlines, entry: &Entry, token: Token) {
+    // `bare_dot` recognizes the most common record, a string without a TTL, from its first bytes.
     if !expiring.is_empty()
         && entry.is(entry::COUNTED)
         && record::bare_dot(entry.record()).is_none()

@@ -1,7 +1,19 @@
 //! Partial writes of long strings: SETBIT, SETRANGE, APPEND, BITFIELD and a new TTL.
 //!
-//! They change the value in place. The write batch logs and sends them as a [`Patch`] where it can
-//! (`node/storage/wal/patches.rs`). A *hollow* record is one whose value is left out.
+//! They change the value in place. The write batch (`Locked::stage`) logs and sends them as a [`Patch`] where it can
+//! (`node/storage/wal/patches.rs`).
+//!
+//! - A *piece* is an offset in the string, and the bytes to write there.
+//! - A *patch* has the pieces that turn the *base* version (`Patch::changed`) into a new one (`Patch::made`).
+//! - A *hollow* record is one whose value is left out. An `Outline` adds the value's length.
+//! - A record is *simple* if its history is just the writes of one actor, up to the record's dot.
+//!
+//! Local writes and merges both try to work in place, and otherwise build the full value:
+//!
+//! | Change | Entry point | In place | With the full value |
+//! |---|---|---|---|
+//! | A local write | `put_pieces` | `edit` | `Locked::set` |
+//! | A peer's patch | `absorb_patch` | `merge_in_place` | `Locked::absorb` |
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -29,6 +41,7 @@ pub(in crate::node) struct Outline {
 }
 
 impl Outline {
+    /// `None` unless the record is a string with one version, which has a value and is no counter.
     pub(in crate::node) fn of(record: &[u8]) -> Option<Self> {
         let plain = record::plain(record).ok()??;
         let length = plain.version.value?.len();
@@ -42,7 +55,8 @@ impl Outline {
         self.hollow.version.dot
     }
 
-    /// What the merge of a patch leaves. `None`: it is no plain successor of this version.
+    /// The outline after the merge of a patch. `None` unless the patch is based on this version, supersedes it, is new
+    /// here and does not shorten the value.
     pub(in crate::node) fn after(&self, patch: &Patch<'_>) -> Option<Self> {
         let (mut hollow, length) = (patch.hollow().ok()?, patch.value_len());
         let follows = self.dot() == patch.changed
@@ -58,6 +72,7 @@ impl Outline {
 impl Locked<'_> {
     /// Overwrites part of a string, and extends it with zeroes if necessary.
     pub fn put_part(&mut self, key: &[u8], at: usize, part: &[u8]) -> Result<(), Refusal> {
+        // A transaction may have fetched only an excerpt of the string. Its copy of the key then holds a placeholder.
         if let Some((excerpt, expiry)) = self.string_excerpt(key) {
             excerpt.write(at, part);
             // A new version of the placeholder marks the key as written.
@@ -73,6 +88,7 @@ impl Locked<'_> {
         value: &[u8],
         part: Range<usize>,
     ) -> Result<(), Refusal> {
+        // If the range is not within the value, the whole value counts as changed.
         let piece = value
             .get(part.clone())
             .map_or((0, value), |bytes| (part.start, bytes));
@@ -81,22 +97,25 @@ impl Locked<'_> {
         })
     }
 
-    /// Merges a patch from another node. One that makes no new version only asks whether this node is a
-    /// holder (`node/transaction/bases.rs`).
+    /// Merges a patch from another node. Fails with `Unfounded` if this node lacks the base version.
     pub fn absorb_patch(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         let Incoming { place, key, .. } = *incoming;
+        // Each node numbers the actors in its own way, so convert the sender's numbers to ours.
         let translated = incoming.actor_map().encoded_patch(incoming.record)?;
         let patch = Patch::decode(&translated)?;
         if self.request_whole(key).is_pending() {
             return Ok(Absorbed::Cold);
         }
+        // A patch that makes no new version is a question: does this node hold both a prepared transaction's patch and
+        // its base (`node/transaction/bases.rs`)?
         if patch.made == patch.changed {
             let is_holder = holds_base(self, place, key, patch.changed);
             return is_holder
                 .then_some(Absorbed::Known)
                 .ok_or(NotAbsorbed::Unfounded);
         }
-        if LongString::at(self, key).apply(place, &patch).is_some() {
+        let merged = LongString::at(self, key).merge_in_place(place, &patch);
+        if merged.is_some() {
             return Ok(Absorbed::Changed { hidden: false });
         }
         let here = self.record_bytes_at(place, key).map(record::plain);
@@ -105,6 +124,7 @@ impl Locked<'_> {
             Some(here) if here.history.covers(patch.made) => return Ok(Absorbed::Known),
             _ => None,
         };
+        // `absorb` converts the actors itself, so the full record is built from the patch as it was sent.
         let whole = Patch::decode(incoming.record)?.apply(base.ok_or(NotAbsorbed::Unfounded)?);
         LongString::at(self, key).begin_part(patch.changed, &patch.pieces());
         let absorbed = self.absorb(&Incoming {
@@ -153,6 +173,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         pieces: &[Piece<'_>],
         write: impl FnOnce(&mut Locked<'a>) -> T,
     ) -> T {
+        // A patch is used only if it is less than half of a long value.
         if length >= LONG_BYTES
             && pieces.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < length / 2
             && let Some(old) = self.outline()
@@ -164,8 +185,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         done
     }
 
-    /// Writes a new version in place. Without pieces, it keeps the LWW timestamp. Returns false, and changes nothing,
-    /// if the value must be copied.
+    /// Writes a new version in place. Returns false, and changes nothing, if the caller must write the full value.
     pub(super) fn edit(&mut self, pieces: &[Piece<'_>], deadline: Deadline) -> bool {
         let Some(old) = self.outline() else {
             return false;
@@ -176,6 +196,8 @@ impl<'l, 'a> LongString<'l, 'a> {
         hollow.history.insert(mint.dot.actor, mint.interval());
         hollow.version.dot = mint.dot;
         let stays_simple = old.hollow.is_simple() && hollow.is_simple();
+        // `splice` may trim the dots below the floor (GC watermark) from a history that is not simple. The old
+        // version's dot must stay in it, to tell other owners that the version is superseded.
         if !stays_simple && self.locked.floor_covers(place, old.dot()) {
             return false;
         }
@@ -185,6 +207,8 @@ impl<'l, 'a> LongString<'l, 'a> {
             Deadline::Unset => self.locked.policy_expiry(self.key),
             Deadline::Never => None,
         };
+        // Without pieces only the TTL changes. The value then keeps its last-writer-wins timestamp, so that it cannot
+        // outrank a later value.
         if !pieces.is_empty() {
             hollow.version.stamp = self.locked.backdated.unwrap_or(mint.dot.hlc);
             if let Some(draft) = &mut self.locked.stage.command.draft {
@@ -192,13 +216,8 @@ impl<'l, 'a> LongString<'l, 'a> {
             }
         }
         let length = length_with(old.length, pieces);
-        self.splice(
-            place,
-            &old,
-            Outline { hollow, length },
-            pieces,
-            Author::ThisNode,
-        );
+        let new = Outline { hollow, length };
+        self.splice(place, &old, new, pieces, Author::ThisNode);
         true
     }
 
@@ -211,6 +230,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         pieces: &[Piece<'_>],
         author: Author,
     ) {
+        // If a prepared transaction holds a patch to the old value, save that value before it is replaced.
         self.locked
             .keep_base(place, self.key, |dot| hollow.history.covers(dot));
         let mut write = self
@@ -231,8 +251,10 @@ impl<'l, 'a> LongString<'l, 'a> {
         self.locked.stage.parts.end();
     }
 
-    /// Tells the write batch that the next record differs from the version `base` only in these pieces.
+    /// Tells the write batch that the next record differs from the version `base` only in these pieces. The caller ends
+    /// this with `parts.end()` after the write.
     fn begin_part(&mut self, base: Dot, pieces: &[Piece<'_>]) {
+        // This counts FLUSHDBs and partition releases, which remove base versions without a write.
         let resets = self.locked.keyspace.resets.load(Ordering::Acquire);
         self.locked.stage.parts.begin(base, pieces, resets);
     }
@@ -260,18 +282,21 @@ impl<'l, 'a> LongString<'l, 'a> {
     }
 
     /// Applies a translated patch in place. `None`: it needs the general merge.
-    fn apply(&mut self, place: Place, patch: &Patch<'_>) -> Option<()> {
+    fn merge_in_place(&mut self, place: Place, patch: &Patch<'_>) -> Option<()> {
         let found = self.locked.entry_at(place, self.key)?;
         let old = Outline::of(found.record())?;
         let author = Author::of(Some(found));
         let new = old.after(patch)?;
         let stays_simple = old.hollow.is_simple() && new.hollow.is_simple();
-        let is_settled = |dot| {
+        // A version below a FLUSHDB marker or the floor may be deleted although no history says so. Between two simple
+        // records of one actor the floor does not matter: the later one supersedes the earlier.
+        let needs_general_merge = |dot| {
             self.locked.is_flushed_dot(dot) || !stays_simple && self.locked.floor_covers(place, dot)
         };
-        if is_settled(patch.changed) || is_settled(patch.made) {
+        if needs_general_merge(patch.changed) || needs_general_merge(patch.made) {
             return None;
         }
+        // A peer that knows a later write of this node than the node itself may reveal that it was rolled back.
         let me = self.locked.keyspace.actor();
         let [ours, theirs] = [&old, &new].map(|it| it.hollow.history.top(me));
         self.locked.detect_rollback(place, ours, theirs);

@@ -6,6 +6,9 @@
 //!
 //! The tests `the_fast_overwrites_agree_with_the_general_one` and `the_fast_path_agrees_with_the_general_merge` compare
 //! the results.
+//!
+//! The *floor* is the partition's GC watermark: this node has seen every write at or below it. Stored histories may be
+//! *trimmed* of the dots that it covers.
 
 use super::{Author, NewVersion, Trimmer};
 use crate::node::keyspace::Place;
@@ -34,10 +37,12 @@ pub(super) fn try_overwrite_plain(
     else {
         return Ok(false);
     };
-    // `Trimmer::trimmed` requires that the replaced version is above the floor.
+    // Trimming could drop the old version's dot from the new history. Other owners would then not learn that it is
+    // superseded.
     if locked.floor_covers(place, version.dot) {
         return Ok(false);
     }
+    // The new version gets a fresh dot. It inherits the old history, and so supersedes the old version.
     let mint = locked.mint_for(place, key, &history);
     history.insert(mint.dot.actor, mint.interval());
     let version = new.with_dot(mint.dot);
@@ -63,25 +68,29 @@ pub(in crate::node::keyspace) fn merge_plain(
     let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
         return Ok(None);
     };
+    // Each node numbers the actors in its own way, so convert the sender's numbers to ours.
     let mut history = incoming.actor_map().history(&theirs.history)?;
     let dot = incoming.actor_map().dot(theirs.version.dot)?;
     let old = ours.version.dot;
     let supersedes = history.covers(old) && !ours.history.covers(dot);
-    // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a
-    // large value under the lock.
     // Expiry drops a value and keeps its dot. So the same dot is news only if their value is gone and ours is not.
-    let is_same = dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
+    let is_duplicate =
+        dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
     let is_already_seen = ours.history.covers(dot) || locked.floor_covers(place, dot);
+    // Their version was superseded here, and their history does not supersede ours.
     let is_late = is_already_seen && dot != old && !history.covers(old);
-    if is_long && (is_same || is_late) {
+    // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a large
+    // value under the lock.
+    if is_long && (is_duplicate || is_late) {
         return Ok(Some(Absorbed::Known));
     }
     // A version below the floor or a FLUSHDB marker may be deleted although no history says so. Only the general path
     // checks for that, and trims the history of such a version.
-    let is_settled = |dot| locked.floor_covers(place, dot) || locked.is_flushed_dot(dot);
-    if !supersedes || is_settled(dot) || is_settled(old) {
+    let may_be_deleted = |dot| locked.floor_covers(place, dot) || locked.is_flushed_dot(dot);
+    if !supersedes || may_be_deleted(dot) || may_be_deleted(old) {
         return Ok(None);
     }
+    // A peer that knows a later write of this node than the node itself may reveal that it was rolled back.
     let me = locked.keyspace.actor();
     locked.detect_rollback(place, ours.history.top(me), history.top(me));
     history.join(&ours.history);
@@ -93,6 +102,7 @@ pub(in crate::node::keyspace) fn merge_plain(
     Ok(Some(Absorbed::Changed { hidden: false }))
 }
 
+/// Encodes and installs a record with this one version. The version that it replaces must be above the floor.
 fn put_plain(
     locked: &mut Locked<'_>,
     place: Place,
@@ -109,6 +119,7 @@ fn put_plain(
     write.hlc = write.hlc.max(history.last());
     let history = Trimmer::at(locked, place).trimmed(history);
     let plain = Plain { history, version };
+    // A large value may have been copied before the lock was taken, with room for the record's header.
     if let Some(shared) = locked.stage.ahead.take_plain(&plain) {
         return locked.put_encoded(&write, shared);
     }

@@ -1,6 +1,13 @@
 //! Trims a record's causal history before it is stored: the partition's floor already says that old dots were seen.
 //!
 //! `collection/trim.rs` does the same for the clock of a collection.
+//!
+//! A history is a set of time intervals for each actor. The *floor* (GC watermark) has one time for each actor, up to
+//! which this node has seen all its writes. Both together cover the same dots before and after trimming:
+//!
+//! ```text
+//!  history a: 0..=40, b: 0..=90     floor a: 50, b: 50     trimmed history b: 0..=90
+//! ```
 
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
@@ -25,17 +32,21 @@ impl<'l, 'a> Trimmer<'l, 'a> {
         Self { locked, partition }
     }
 
-    /// Removes redundant history from a changed record. `seen` holds its dots before the change.
+    /// Removes redundant history from a changed record. `seen` holds its dots before the change. Those stay in the
+    /// history even below the floor, because the log and other owners must learn which of them are superseded.
     pub(in crate::node) fn trim(self, record: &mut Record, seen: &[Dot]) {
         if self.should_trim(record.history()) {
             record.trim_after(self.floor(), seen);
             self.note_trimmed(record.history());
         }
+        // A counter also keeps notes of how many of each actor's increments an overwrite had seen. The notes on retired
+        // actors, which write no more, are combined.
         if record.is_counted()
             && let Some(retired) = self.locked.retired(self.partition)
         {
             record.fold_notes(&retired);
         }
+        // A single node has every write, so it can drop the notes on increments that are gone.
         if record.is_counted()
             && let Some(settled) = self.locked.settled(self.partition)
         {
@@ -43,7 +54,8 @@ impl<'l, 'a> Trimmer<'l, 'a> {
         }
     }
 
-    /// The history to store for a plain record whose previous version was above the floor.
+    /// Like `trim`, for a string with one version. The version that it replaces must be above the floor, so that its
+    /// dot stays in the history.
     #[inline]
     pub(super) fn trimmed(self, history: History) -> History {
         if !self.should_trim(&history) {

@@ -1,11 +1,14 @@
 //! Sets the expiry time of a key: for a write that gives none, and for commands that change only the TTL.
+//!
+//! A new TTL is a write with its own dot. But the value keeps its *stamp*, the time by which last-writer-wins (LWW)
+//! ranks siblings. Otherwise an EXPIRE could win against a concurrent SET, and bring the old value back.
 
 use bytes::Bytes;
 
 use super::patch::LongString;
 use super::{NewVersion, Trimmer, dots};
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::record::Kind;
+use crate::record::{Kind, Record};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
 
@@ -30,46 +33,18 @@ impl Locked<'_> {
         if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {
             return Ok(true);
         }
+        // Any other type stores its expiry time apart from its elements.
         if let Some(kind) = self.kind(key)?.filter(|kind| *kind != Kind::String) {
             self.change(key, kind)?.set_deadline(expiry);
             return Ok(true);
         }
-        let mut record = self.record(key)?;
+        let record = self.record(key)?;
         let now = self.now;
         if self.keyspace.merge_function(key, &record, now).is_some() {
-            // The expiry time belongs to the merged value, which replaces the siblings.
-            let Some(merged) = self.peek(key)?.map(|shown| shown.value.to_vec()) else {
-                return Ok(false);
-            };
-            if record.is_counted() {
-                if self.runs_on_copies() {
-                    // An increment of 0 tells the seat the merged value, so that it resolves the siblings in the same way.
-                    self.note_increment(key);
-                }
-                self.resolve_counter(key, &merged)?;
-                if self.record(key)?.sibling_count() == 1 {
-                    return self.set_expiry(key, expiry);
-                }
-            }
-            return self
-                .overwrite(key, NewVersion::new(Some(&merged), expiry))
-                .map(|()| true);
+            return self.expire_merged_value(key, &record, expiry);
         }
         if record.sibling_count() > 1 || record.is_counted() {
-            // With siblings only the winner gets the deadline; the others keep their own.
-            let place = self.place(key);
-            let mint = self.mint_for(place, key, record.history());
-            let seen = dots(&record);
-            if !record.expire(mint, expiry, now, &self.keyspace.actors.read()) {
-                return Ok(false);
-            }
-            if record.sibling_count() > 1 {
-                // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
-                record.drop_retimed_copies(&self.keyspace.actors.read());
-            }
-            Trimmer::at(self, place).trim(&mut record, &seen);
-            self.put_record(place, key, &record, mint.dot.hlc);
-            return Ok(true);
+            return Ok(self.expire_winner(key, record, expiry));
         }
         let only = record.siblings().first();
         let Some(only) = only.filter(|version| version.is_live(now)) else {
@@ -79,11 +54,57 @@ impl Locked<'_> {
         let (value, stamp) = (only.value.clone(), Some(only.stamp));
         inject!(Wrong::ExpireIsAWrite, stamp = None);
         let length = value.as_ref().map_or(0, Bytes::len);
+        // No byte of the value changes, so a long one can be logged as an empty patch.
         LongString::at(self, key).with_part(length, &[], |locked| {
             let new = NewVersion::new(value.as_deref(), expiry);
             locked.overwrite(key, NewVersion { stamp, ..new })
         })?;
         Ok(true)
+    }
+
+    /// `set_expiry` for siblings that the policy's merge function combines. The merged value replaces them, and gets
+    /// the expiry time.
+    fn expire_merged_value(
+        &mut self,
+        key: &[u8],
+        record: &Record,
+        expiry: Option<WallMs>,
+    ) -> Result<bool, Refusal> {
+        let Some(merged) = self.peek(key)?.map(|shown| shown.value.to_vec()) else {
+            return Ok(false);
+        };
+        // A counter must keep its increments, so its siblings are resolved without an overwrite if possible.
+        if record.is_counted() {
+            if self.runs_on_copies() {
+                // In a transaction, an increment of 0 tells the seat the merged value, so that it resolves the siblings
+                // in the same way.
+                self.note_increment(key);
+            }
+            self.resolve_counter(key, &merged)?;
+            if self.record(key)?.sibling_count() == 1 {
+                // Nothing is left to merge, so this recurses only once.
+                return self.set_expiry(key, expiry);
+            }
+        }
+        self.overwrite(key, NewVersion::new(Some(&merged), expiry))?;
+        Ok(true)
+    }
+
+    /// `set_expiry` for a counter or for siblings. Only the LWW winner gets the expiry time. The others keep their own.
+    fn expire_winner(&mut self, key: &[u8], mut record: Record, expiry: Option<WallMs>) -> bool {
+        let place = self.place(key);
+        let mint = self.mint_for(place, key, record.history());
+        let seen = dots(&record);
+        if !record.expire(mint, expiry, self.now, &self.keyspace.actors.read()) {
+            return false;
+        }
+        if record.sibling_count() > 1 {
+            // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
+            record.drop_retimed_copies(&self.keyspace.actors.read());
+        }
+        Trimmer::at(self, place).trim(&mut record, &seen);
+        self.put_record(place, key, &record, mint.dot.hlc);
+        true
     }
 }
 

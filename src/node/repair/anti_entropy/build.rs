@@ -1,7 +1,15 @@
 //! Builds Merkle trees in the background.
 //!
-//! Each step hashes one page, and holds the partition's lock for microseconds. Cold records are read without the lock.
-//! They are used only if nothing was evicted meanwhile, which proves that they are still current.
+//! A tree covers the keys whose token (key hash) is below its `upto`, and writes keep that part current. Each step adds
+//! the next range of tokens, at most one page of the memtable, and holds the partition's lock for microseconds.
+//!
+//! If all keys are in memory (`Partition::complete`), `hash_page` does that. If some are *cold* (only on disk),
+//! `hash_cold` needs three phases:
+//!
+//! 1. Under the lock, choose the range.
+//! 2. Without the lock, read its records from the LSM tree.
+//! 3. Under the lock, add the range. A key that was written meanwhile is in the memtable, which takes precedence. That
+//!    holds only if nothing was evicted meanwhile. Otherwise the next step reads the range again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +38,7 @@ pub enum Hashing {
     Cold,
 }
 
-/// A cold record's token, key and digest.
+/// A cold record's token, key and digest. The digest is `None` if the record does not decode.
 type Found = (Token, Vec<u8>, Option<u64>);
 
 impl Keyspace {
@@ -53,8 +61,9 @@ impl Keyspace {
             from,
             to,
         };
-        space.hash_stretch(at, self, &[]);
-        // Callers throttle each step, so the many further databases take none while they are empty.
+        space.hash_range(at, self, &[]);
+        // There can be many databases beyond the first 16, and callers pause after each step. So this step also
+        // completes all of those that are empty.
         for database in Database::replicated(databases).filter(|it| *it > Database::INTERNAL) {
             if partition
                 .space(database)
@@ -66,7 +75,7 @@ impl Keyspace {
                     to: None,
                     ..at
                 };
-                partition.space_mut(database).hash_stretch(all, self, &[]);
+                partition.space_mut(database).hash_range(all, self, &[]);
             }
         }
         Hashing::Going
@@ -81,7 +90,8 @@ impl Keyspace {
         }
     }
 
-    /// `None`: it has only completed an empty database beyond the first 16, which does not count as a step.
+    /// Runs the three phases once. `None`: it has only completed an empty database beyond the first 16, so the caller
+    /// continues without a pause.
     fn hash_cold_page(
         &self,
         id: PartitionId,
@@ -93,7 +103,8 @@ impl Keyspace {
             let Some((database, from)) = partition.unhashed(databases) else {
                 return Some(Hashing::Built);
             };
-            // After a release, the LSM tree has stale records until the next flush.
+            // Leave this to `hash_page`. The partition may have been released to other nodes, and the LSM tree then has
+            // stale records until the next flush.
             if partition.complete {
                 return Some(Hashing::Going);
             }
@@ -115,18 +126,16 @@ impl Keyspace {
         };
         let TokenRange { database, from, .. } = at;
         let mut partition = self.lock(id);
+        // The records are stale after an eviction or a FLUSHDB, or if the build is no longer at `from`.
         let is_current = partition.evictions == evictions
             && partition.unhashed(databases) == Some((database, from))
             && Arc::ptr_eq(&flushed, &self.flushed.load());
         if is_current {
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
-            space.hash_stretch(TokenRange { to, ..at }, self, &cold);
-            if database > Database::INTERNAL
-                && to.is_none()
-                && cold.is_empty()
-                && space.table.is_empty()
-            {
+            space.hash_range(TokenRange { to, ..at }, self, &cold);
+            let is_rest_empty = to.is_none() && cold.is_empty() && space.table.is_empty();
+            if database > Database::INTERNAL && is_rest_empty {
                 return None;
             }
         }
@@ -136,16 +145,16 @@ impl Keyspace {
 
 impl Space {
     /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
-    fn hash_stretch(&mut self, at: TokenRange, keyspace: &Keyspace, cold: &[Found]) {
+    fn hash_range(&mut self, at: TokenRange, keyspace: &Keyspace, cold: &[Found]) {
         let (database, to) = (at.database, at.to);
         let (table, collections) = (&self.table, &mut self.collections);
         let tree = HashTree::new(keyspace.has_subleaves());
         let begin = || Box::new(GrowingTree::new(database, tree, &keyspace.actors));
-        let kept = self.hashes.0.get_or_insert_with(begin);
+        let growing = self.hashes.0.get_or_insert_with(begin);
         let mut resident: BTreeSet<&[u8]> = BTreeSet::new();
         let mut next = Some(at.from);
-        while let Some(at) = next.filter(|at| to.is_none_or(|to| *at < to)) {
-            let (slots, end) = table.page_sorted(at);
+        while let Some(from) = next.filter(|from| to.is_none_or(|to| *from < to)) {
+            let (slots, end) = table.page_sorted(from);
             for slot in slots {
                 // A key that is being loaded still counts as cold.
                 if to.is_some_and(|to| slot.token >= to) || slot.entry.is(entry::LOADING) {
@@ -157,10 +166,10 @@ impl Space {
                 match record::peek(slot.entry.record()) {
                     Ok(Peek::Collection(number)) => {
                         if let Some(collection) = collections.get_mut(number) {
-                            kept.enter(slot.token, collection);
+                            growing.enter(slot.token, collection);
                         }
                     }
-                    _ => kept.toggle(slot.token, slot.entry.record()),
+                    _ => growing.toggle(slot.token, slot.entry.record()),
                 }
             }
             next = end;
@@ -168,10 +177,11 @@ impl Space {
         for (token, key, digest) in cold {
             if !resident.contains(key.as_slice()) {
                 let digest = digest.unwrap_or(UNREADABLE);
-                kept.tree
+                growing
+                    .tree
                     .toggle(*token, contribution(database, *token, digest));
             }
         }
-        kept.upto = to;
+        growing.upto = to;
     }
 }

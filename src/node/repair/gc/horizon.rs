@@ -3,6 +3,11 @@
 //! A tombstone must meet every concurrent write before it is dropped. Otherwise a write that it should have outranked
 //! would win. The *horizon* is the time up to which that has happened. It stops during a *split*, while the unreachable
 //! members are enough to accept writes of their own.
+//!
+//! For example, with W = 2 one unreachable member is no split, since it cannot acknowledge a write alone. Two are.
+//!
+//! The horizon is a `Time` with two parts: a hybrid time that bounds dots, and a wall time that bounds expiry times.
+//! The *driver* (`repair/gc`) moves it once the members have confirmed that their writes have arrived.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -51,6 +56,7 @@ impl Floors {
     /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
     pub(crate) fn is_stable(&self, record: &Record, now: WallMs) -> bool {
         let Time { hlc, wall } = self.stable_until(now);
+        // A record without an expiry time passes the second test, since `None` is less than any `Some`.
         let is_stable =
             record.dots().all(|dot| dot.hlc <= hlc) && record.last_deadline() <= Some(wall);
         if !is_stable {
@@ -59,7 +65,8 @@ impl Floors {
         is_stable
     }
 
-    /// Whether a record is only the TTL of a deleted collection, and GC may drop it. A merge then does so first.
+    /// Whether a record is only the TTL of a deleted collection, and GC may drop it. A merge drops such a record before
+    /// it adds the received one.
     pub(in crate::node) fn is_stale_ttl(
         &self,
         record: &Record,
@@ -75,6 +82,7 @@ impl Floors {
 impl RoutingTable {
     /// The unreachable members that may return.
     pub(in crate::node) fn absent_members(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
+        // The first entry is this node.
         let peers = self.nodes.iter().skip(1);
         peers.filter(|it| it.linked && !it.gone && !it.reachable)
     }
@@ -93,11 +101,13 @@ impl<'n> HorizonInputs<'n> {
 
     /// Whether the unreachable members are enough to acknowledge a write. Any W nodes are, through fallbacks.
     pub(crate) fn is_split(self, routing: &RoutingTable) -> bool {
-        // Routing table 0 describes a single node even if the node belongs to a cluster.
+        // Assume a split while the members are unknown. Routing table 0 describes a single node even if the node
+        // belongs to a cluster.
         if routing.number == 0 || !routing.has_layout() {
             return true;
         }
         let policies = self.node.keyspace.policies.load();
+        // Find the least W that any write may use. A policy with `WRITES LOCAL` counts as 1.
         let least_w = if policies.has_local() {
             1
         } else {
@@ -108,6 +118,7 @@ impl<'n> HorizonInputs<'n> {
                 .fold(routing.w.min(chosen), u8::min)
         };
         let absent = routing.absent_members();
+        // The clients of an absent member may have chosen a still lower W, which it has gossiped.
         let announced = self.node.keyspace.floors.announced_ws.lock();
         let theirs = absent
             .clone()
@@ -134,6 +145,7 @@ impl<'n> HorizonInputs<'n> {
         };
         let floors = &self.node.keyspace.floors;
         floors.observe_split(self.node.mono_ms(), is_split, now.hlc);
+        // A single node has no concurrent writes to wait for.
         if routing.alone && !is_split {
             floors.horizon.lock().advance(now);
         }

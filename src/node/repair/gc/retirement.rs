@@ -1,7 +1,14 @@
 //! This node's shared state for retiring dead actors (`protocol::gc::retirement`).
 //!
-//! It holds the result of the last round, which lets counters fold the increments of retired actors together. It also
-//! answers the *census*, in which the node that runs a round asks every member which actors can still write.
+//! Each start of a node is a new actor, so histories and counters would grow with every restart. An actor is *retired*
+//! once it writes no more, and all owners have its surviving writes. A *round* proves that. It alternates anti-entropy
+//! with a *census*, in which every member names the actors whose writes can still arrive.
+//!
+//! This module has three jobs:
+//!
+//! - It answers a census, and tracks the incoming connections for that.
+//! - It collects the writes that the next round should cover by raising the *floors* (GC watermarks).
+//! - It holds the result of the last round, which lets a counter *fold* the increments of retired actors into one sum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +32,15 @@ use crate::version::{Floor, History};
 pub(crate) struct Retired {
     /// The retired actors, each with the time of the first census.
     pub(crate) actors: Arc<Floor>,
+    /// The partitions for which the result holds.
     pub(crate) partitions: Partitions,
-    /// The value of `Floors::lost` at the start of the round. The result is invalid once that count changes.
+    /// How often a partition had lost its floor when the round began. A further loss invalidates the result.
     pub(crate) lost: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Retirement {
+    /// The result of the last successful round.
     pub(crate) retired: ArcSwapOption<Retired>,
     /// For each actor, the latest write above its floor that forces a record to keep a tombstone or a long history.
     pub(crate) uncovered: Mutex<Floor>,
@@ -59,6 +68,7 @@ impl Drop for Connected<'_> {
 }
 
 impl Retirement {
+    /// Registers an incoming connection from the process `actor` of `peer`.
     pub(crate) fn connect(&self, peer: NodeId, actor: Actor) -> Connected<'_> {
         let close = Arc::new(Notify::new());
         self.connected
@@ -72,6 +82,7 @@ impl Retirement {
     pub(in crate::node) fn connected_actors(&self) -> Option<Vec<Actor>> {
         let connected = self.connected.lock();
         let (mut latest, mut are_current) = (BTreeMap::new(), true);
+        // The newest connection of each peer comes first, and shows its current actor.
         for (peer, actor, close) in connected.iter().rev() {
             if *latest.entry(*peer).or_insert(*actor) != *actor {
                 close.notify_one();
@@ -81,8 +92,8 @@ impl Retirement {
         are_current.then(|| latest.into_values().collect())
     }
 
-    /// Counts old dots that enter the records: from a backup, or from another actor's intent.
-    /// More writes of its actors may follow.
+    /// Records that old dots have entered the records, from a backup or from another actor's prepared transaction. This
+    /// fails a running round, because more writes of their actors may follow.
     pub(in crate::node) fn note_restored(&self) {
         self.restored.fetch_add(1, Relaxed);
     }
@@ -109,7 +120,7 @@ impl Retirement {
 }
 
 /// This node's answer to a census. Returns `None` if the node has lost writes, evicts keys, is still closing old
-/// connections, or cannot read a ledger now.
+/// connections, or cannot list its prepared transactions (intents) now.
 pub(crate) fn census_answer(node: &Node) -> Option<Presence> {
     let keyspace = &node.keyspace;
     if keyspace.is_forgetful() || keyspace.eviction.is_on() {
@@ -117,6 +128,7 @@ pub(crate) fn census_answer(node: &Node) -> Option<Presence> {
     }
     let retirement = &keyspace.floors.retirement;
     let mut connected = retirement.connected_actors()?;
+    // The writes of an intent arrive when it commits, even if their actor has ended.
     connected.extend(LedgerScan::of(node).actors_with_intents()?);
     let actor = keyspace.actors.lock().actor(keyspace.actor())?;
     Some(Presence {
@@ -143,10 +155,10 @@ impl Locked<'_> {
         };
         let are_all_there = routing.route(partition).keepers().all(is_staying);
         inject!(Wrong::UnreachableIsDead, are_all_there = true);
-        let holds = are_all_there
+        let may_fold = are_all_there
             && retired.lost == floors.lost()
             && retired.partitions.contains(partition)
             && routing.supports(Capability::Retirement);
-        holds.then(|| Arc::clone(&retired.actors))
+        may_fold.then(|| Arc::clone(&retired.actors))
     }
 }

@@ -1,7 +1,7 @@
 //! The queue of tombstones that await garbage collection.
 //!
-//! Each database of each partition has one, oldest first. A token is queued at most once, so repeatedly deleting a key
-//! does not grow it.
+//! Each database of each partition has one, oldest first. It holds *tokens*, the hashes of the keys. A token is queued
+//! at most once, so repeatedly deleting a key does not grow the queue.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,7 @@
 //! The part of the lag between zones that waits in hints and missed lists.
+//!
+//! A `Backlog` is the size of the writes that a peer lacks, with the time of the oldest. A missed list holds only keys,
+//! so it must be told these figures. `node/replication/zone_lag.rs` adds them up.
 
 use super::Handoff;
 use crate::protocol::missed_keys::Effect;
@@ -19,7 +22,8 @@ impl Handoff {
         hints.chain(machines.missed.backlogs()).collect()
     }
 
-    /// Starts to deliver the missed list of a reachable owner in another site.
+    /// Starts to deliver the missed list of a reachable owner in another site. Such a list arises when local writes
+    /// skip a congested link. The owner was never down, so no return triggers the delivery.
     pub(crate) fn resume_remote(&self, owner: NodeId, effects: &mut Vec<Effect>) {
         let machines = &mut *self.0.lock();
         machines.missed.resume_remote(owner, effects);

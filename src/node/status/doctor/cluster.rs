@@ -83,6 +83,7 @@ pub(super) fn peers(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// Reports a node whose clock is too far ahead or, if `ahead_ms` is negative, behind.
 fn skew(name: &str, ahead_ms: i64, found: &mut Findings) {
     if ahead_ms.unsigned_abs() > SKEW_MS {
         let by = ahead_ms.unsigned_abs() as f64 / 1_000.0;
@@ -142,7 +143,7 @@ pub(super) fn hints(facts: &Facts, found: &mut Findings) {
         found.add(catalog::HINTS_NEAR_BOUND, &facts.node, what);
     }
     for other in facts.others.iter().filter(|other| other.reachable) {
-        // Report only if the node has been back for a while, and its hints are at least as old.
+        // Report only if the node has been back for a while, and still has missed keys, or hints that are as old.
         let is_late = other.since_ms >= LATE_MS
             && (other.missed > 0 || other.oldest_hint_ms.is_some_and(|age| age >= LATE_MS));
         if is_late {
@@ -206,12 +207,14 @@ pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
         return;
     };
     let silent = change.silent.clone();
-    let what = match change.step {
+    let action = match change.step {
         Step::Acknowledge => "acknowledge it",
         Step::Transfer => "receive its partitions",
         Step::Switch => "switch its reads",
     };
     let is_late = change.still_ms >= LATE_MS;
+    // A transfer may rightly take long, and this node sees only its own. So in that step it reports only itself, and
+    // only if it is transferring nothing.
     let (whom, why) = if !silent.is_empty() {
         (silent, "it is unreachable".to_owned())
     } else if is_late && change.step != Step::Transfer {
@@ -225,7 +228,7 @@ pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
     };
     let to = change.to;
     let about = all(&whom);
-    let what = format!("The change to layout {to} is waiting for {about} to {what}: {why}.");
+    let what = format!("The change to layout {to} is waiting for {about} to {action}: {why}.");
     found.add_each(catalog::CHANGE_WAITS, &whom, &what);
 }
 
@@ -244,6 +247,7 @@ pub(super) fn layouts(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// Partitions that this node is rebuilding.
 pub(super) fn lost_data(facts: &Facts, found: &mut Findings) {
     let (lacking, owned) = (facts.ring.lacking, facts.ring.owned);
     if lacking > 0 {
@@ -272,6 +276,7 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     let n = u64::from(replicas.n);
     let members = replicas.members;
     let zones = replicas.zones;
+    // Two sites that hold half of the copies each are a deliberate layout, which `sites::layout` describes.
     if members == 1 && n > 1 {
         let what = format!("Every key has one copy: there is one member, and cluster.n is {n}.");
         found.add(catalog::ONE_MEMBER, "cluster", what);
@@ -345,6 +350,7 @@ pub(super) fn intents(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// A scheduled backup that is overdue.
 pub(super) fn backups(facts: &Facts, found: &mut Findings) {
     if let Some(due) = facts.backup_overdue {
         let what = format!("The series of backups has stopped. A complete one was due by {due}.");

@@ -1,5 +1,8 @@
 //! Gathers the facts that the doctor checks.
 //!
+//! `Facts` is plain data, copied from all parts of the node. The checks of RING DOCTOR read nothing else, so a test can
+//! trigger any finding. It is unrelated to the gossiped settings in `Node::facts`.
+//!
 //! This scans all hints, so it is meant for operators and not for frequent polling.
 
 use std::collections::BTreeSet;
@@ -37,6 +40,7 @@ pub struct Facts {
     pub replicas: Replicas,
     /// The N, R and W in effect.
     pub(crate) quorums: [u8; 3],
+    /// This node's zone, and the lag of the others.
     pub(crate) sites: Sites,
     /// Partition counts.
     pub ring: Ring,
@@ -50,14 +54,15 @@ pub struct Facts {
     pub(crate) relayed: Vec<(String, String)>,
     /// Other clusters that this node has met recently, one sentence each.
     pub second_clusters: Vec<String>,
-    /// Intents that have lost their executor, and how long the oldest has waited, in milliseconds.
+    /// The number of prepared transactions that have lost their coordinator, and the longest wait in milliseconds.
     pub orphaned_intents: (u64, u64),
-    /// The effect and the cause of each present obstacle.
+    /// The effect and the cause of each condition that now refuses or stalls requests.
     pub(crate) obstacles: Vec<(Effect, &'static str)>,
+    /// How near the node is to its memory or disk limit.
     pub(crate) storage_use: Option<StorageUse>,
     /// Policies that miss their keys, one description each.
     pub(crate) policy_mistakes: Vec<String>,
-    /// Ordinary prefixes of locks and queues, one description each.
+    /// Prefixes that are used for locks or queues but are not strong, one description each.
     pub(crate) unprotected_claims: Vec<String>,
     /// Describes a file of Redis that waits for an import.
     pub(crate) not_imported: Option<String>,
@@ -78,7 +83,7 @@ pub struct Facts {
     pub hint_bytes: (u64, u64),
     /// Tombstones in memory.
     pub dead: u64,
-    /// How long the GC horizon has been unable to move.
+    /// How long tombstone GC has waited for the concurrent writes of other members.
     pub(crate) gc_held_ms: u64,
     /// The running layout change, if any.
     pub change: Option<Change>,
@@ -334,14 +339,10 @@ fn outdated(routing: &RoutingTable) -> Vec<(String, Vec<String>)> {
 fn ring(node: &Node, routing: &RoutingTable) -> Ring {
     let quorum = usize::from(routing.r.max(routing.w));
     let up = |route: &Route| routing.owners_up(route);
-    let owned = || {
-        routing
-            .routes
-            .iter()
-            .filter(|route| !route.owners.is_empty())
-    };
+    // A node without a layout knows no owners, and must not report them as unreachable.
+    let assigned = || routing.routes.iter().filter(|it| !it.owners.is_empty());
     let count =
-        |those: &dyn Fn(&Route) -> bool| owned().filter(|route| those(route)).count() as u64;
+        |those: &dyn Fn(&Route) -> bool| assigned().filter(|route| those(route)).count() as u64;
     Ring {
         partitions: routing.routes.len() as u64,
         owned: count(&|route| route.mine),

@@ -8,7 +8,7 @@ use super::{Facts, Findings, catalog};
 use crate::node::status::obstacles::Effect;
 use crate::tls::date;
 
-/// This much unflushed log, eight ingestions' worth, is more than a burst.
+/// This much unflushed log, eight flushes' worth, is more than a burst.
 const BEHIND_BYTES: u64 = 512 << 20;
 
 /// The usage at which a limit is reported.
@@ -28,6 +28,7 @@ pub(super) fn log(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// A disk that is full, is close to its reserve, or has no room to rewrite the LSM tree.
 pub(super) fn disk(facts: &Facts, found: &mut Findings) {
     let Some(storage) = &facts.storage else {
         return;
@@ -74,6 +75,7 @@ pub(super) fn failed_reads(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// A data file of Redis that has not been imported.
 pub(super) fn redis_files(facts: &Facts, found: &mut Findings) {
     found.add_all(
         catalog::NOT_IMPORTED,
@@ -86,6 +88,7 @@ pub(super) fn jobs(facts: &Facts, found: &mut Findings) {
     found.add_all(catalog::JOB_FAILING, &facts.node, &facts.failing_jobs);
 }
 
+/// Writes that are refused or stalled now, and data that is near the limit at which they will be.
 pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
     /// Garbage can fill 90 % of `storage.max_disk` before a compaction starts.
     const NEAR_MAX_DISK_PERCENT: u64 = 95;
@@ -104,6 +107,8 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
     let used = storage.used;
     let limit = storage.limit;
     let is_on_disk = facts.storage.is_some();
+    // A node that evicts is meant to be full. `spared` then names the keys that it cannot evict, and `used` counts only
+    // those.
     if let Some(spared) = storage.spared
         && is_near(used, limit)
     {
@@ -122,6 +127,7 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
     }
 }
 
+/// A memory engine that is nearly full and cannot evict, or an eviction policy without effect.
 pub(super) fn memory(facts: &Facts, found: &mut Findings) {
     let (used, bound) = facts.machine.memory;
     if !facts.machine.evicts && is_near(used, bound) {

@@ -59,7 +59,8 @@ impl Finding {
     /// What to do about it.
     pub fn advice(&self) -> String {
         let word = ShellWord::new(&self.about).to_string();
-        // Backticks enclose commands.
+        // Backticks enclose commands, so the parts alternate between prose and commands. In a command, the name is
+        // quoted for the shell.
         let parts = self
             .ailment
             .advice
