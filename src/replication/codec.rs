@@ -19,6 +19,12 @@
 //! A frame is a header, optional *extensions* and a body. An extension is a tagged field that an older release skips.
 //! Each `put_` function appends to a buffer, and its `take_` counterpart consumes from a reader. Requests are numbered
 //! per link, and an answer carries the number of its request.
+//!
+//! `Apply` replicates writes, and `Ack` acknowledges them. `Actors` maps the actor indexes in records to IDs. `Command`
+//! forwards requests, whose arguments are called *words*, and `Answer` has their replies. `Read` asks a replica to
+//! compare a *digest*, a hash of a key's versions. A *capability* is a feature that every member must support.
+//!
+//! Optional words precede a command's own, in this order: the two of `MARKED`, `BY` and a client, `AS` and a user.
 
 pub(crate) mod epochs;
 pub(crate) mod forwarded;
@@ -60,7 +66,8 @@ pub(super) const INNER: u8 = 4;
 pub(super) const PASSED_ON: u8 = 8;
 /// Flag: the write has half the usual time to begin (see `link::request_age`). Needs the capability `link-health`.
 pub(super) const BRIEF: u8 = 16;
-/// The same flag on a read: the sender has asked a witness (see `quorum::witness`). An older node ignores it.
+/// The same bit on a read: the sender has asked a second owner, the *witness*, for its digest (`quorum::witness`). An
+/// older node ignores it.
 pub(super) const WITNESSED: u8 = BRIEF;
 /// The connection has chosen `READS AVAILABLE`. Needs the capability `available-reads`.
 pub(super) const READS_AVAILABLE: u8 = 32;
@@ -162,6 +169,7 @@ impl Words<'_> {
     /// If the first word is `name`, removes it and the next one, which it returns.
     #[inline]
     fn take_option(&mut self, name: &[u8]) -> Option<Box<[u8]>> {
+        // The keywords are short, so their length is a varint of one byte.
         let rest = self.bytes.strip_prefix(&[name.len() as u8])?;
         let mut reader = Reader::new(rest.strip_prefix(name)?);
         let value = take_bytes(&mut reader).ok()?;

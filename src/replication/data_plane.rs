@@ -9,6 +9,11 @@
 //! 4. [`DataPlane::received`] stores the peers' answers on the links, where the waiting replies find them.
 //!
 //! A write that a peer will never acknowledge goes to that peer's *missed list*, from which repair sends it later.
+//!
+//! An *operation* is one log entry for a replica. The write batch's `fanout` collects them by peer, and a *commit
+//! group* is all that the worker logs and sends together. A write is *shadowed* if a sibling with a later timestamp
+//! hides it at a replica, and is then *restamped* with a later one. Node index 0 is this node. Other files of this
+//! folder add methods to `DataPlane`, and use most of its fields.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,7 +61,8 @@ pub struct DataPlane {
     pub(super) read_batches: ReadBatches,
     /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
-    /// Keys of operations that peers refused or that `shed` skipped, for the missed lists.
+    /// Keys of operations that peers refused, or that were not sent to a slow peer (`shedding.rs`), for the missed
+    /// lists.
     pub(super) refused: Vec<Missed>,
     /// When the current pipeline batch began.
     pub(super) batch_us: u64,
@@ -68,6 +74,7 @@ pub struct DataPlane {
     pub(super) restamps: Restamps,
     /// The partitions whose presumed seat has recently refused a forwarded write.
     pub(super) refusals: Refusals,
+    /// Forwarded writes that this node may answer from its own copy (`early_replies.rs`).
     pub(super) early: EarlyReplies,
     /// Until then, a request that cannot run is rejected without retries.
     pub(super) fails_fast_until_us: u64,
@@ -79,7 +86,7 @@ pub struct DataPlane {
     pub(super) policies: Arc<Policies>,
     /// Some prefix was strong when the current pipeline batch began.
     pub(crate) has_strong: bool,
-    /// The generation of the client lease when frames last left.
+    /// The generation of the client lease when frames last left. It changes after a pause of this node (`lease.rs`).
     pub(super) lease_generation: u64,
 }
 
@@ -127,27 +134,7 @@ impl DataPlane {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
             self.early.adopt(&newest);
             self.is_free_of_intents = false;
-            for (index, node) in newest.nodes.iter().enumerate().skip(1) {
-                let to = NodeIndex(index as u16);
-                // This marks every link as used, because the new table may require abandoning its operations.
-                let link = self.link(to);
-                if !node.reachable {
-                    // A request that was sent although the peer was marked down waits for its reply.
-                    if before.is_reachable(to) {
-                        link.abandon_requests();
-                    }
-                    continue;
-                }
-                if !before.is_reachable(to) {
-                    self.fails_fast_until_us = 0;
-                    self.reads_fail_fast_until_us = 0;
-                }
-                // A network partition can end without a reconnect. The peer still needs the flush markers.
-                if !before.is_reachable(to) && self.is_up(to) {
-                    self.tell_markers(to);
-                    self.announce_messages(to);
-                }
-            }
+            self.follow_reachability(&before, &newest);
             if let Some(fanout) = &mut write_batch.fanout {
                 fanout.view = Arc::clone(&self.view);
             }
@@ -163,6 +150,28 @@ impl DataPlane {
         }
     }
 
+    /// Updates the links to the peers that have gone down or come back between two routing tables.
+    fn follow_reachability(&mut self, before: &RoutingTable, newest: &RoutingTable) {
+        for (index, node) in newest.nodes.iter().enumerate().skip(1) {
+            let to = NodeIndex(index as u16);
+            // This marks every link as used, because the new table may require abandoning its operations.
+            let link = self.link(to);
+            let was_reachable = before.is_reachable(to);
+            if was_reachable && !node.reachable {
+                // Only at the change: a request that was sent although the peer was marked down waits for its reply.
+                link.abandon_requests();
+            } else if !was_reachable && node.reachable {
+                self.fails_fast_until_us = 0;
+                self.reads_fail_fast_until_us = 0;
+                // A network partition can end without a reconnect. The peer still needs the FLUSHDB markers.
+                if self.is_up(to) {
+                    self.tell_markers(to);
+                    self.announce_messages(to);
+                }
+            }
+        }
+    }
+
     /// Copies the actors that the node has met since the last call.
     pub(super) fn refresh_actors(&mut self) {
         let keyspace = &self.node.keyspace;
@@ -173,7 +182,7 @@ impl DataPlane {
         }
     }
 
-    /// The header for outgoing frames.
+    /// The header for outgoing frames. Each encoder replaces its `kind`.
     pub(super) fn header(&self) -> Header {
         Header {
             kind: FrameKind::ACK,
@@ -355,6 +364,7 @@ impl DataPlane {
         if self.view.alone {
             return false;
         }
+        // These three change the batch, so they precede its encoding.
         self.restamp_shadowed(write_batch);
         self.shed(write_batch);
         self.note_missed(write_batch);
@@ -372,6 +382,7 @@ impl DataPlane {
                 batch.reuse(self.link(to).take_spare());
                 let stamps = stamps(&self.view, to, &ops.buffer);
                 let link = self.link(to);
+                // A receipt is the reply of a forwarded write. It travels ahead of the write's operations.
                 if !batch.receipts.is_empty() {
                     link.push_receipts(&header, batch.last, &mut batch.receipts);
                 }
@@ -457,9 +468,10 @@ impl DataPlane {
             None => Vec::new(),
         };
         if !self.refused.is_empty() {
+            // A peer may now lack the last version of a long string, so the next write of each is sent whole.
             write_batch.parts.forget();
         }
-        let fresh = missed.len();
+        let never_queued = missed.len();
         missed.append(&mut self.refused);
         for owner in &self.flush_due {
             // Abandon a disconnected peer's operations if it is unreachable or no longer dialled.
@@ -471,11 +483,9 @@ impl DataPlane {
             }
         }
         if !missed.is_empty() {
-            self.node
-                .keyspace
-                .handoff
-                .note(&routing, &missed, write_batch);
-            self.measure_missed(&missed, fresh);
+            let handoff = &self.node.keyspace.handoff;
+            handoff.note(&routing, &missed, write_batch);
+            self.measure_missed(&missed, never_queued);
         }
     }
 
@@ -486,6 +496,7 @@ impl DataPlane {
         frame: &Parsed<'_>,
         write_batch: &mut WriteBatch,
     ) -> Result<(), Malformed> {
+        // Reject a peer whose hybrid clock is too far ahead.
         if !self.node.observe(frame.header.hlc) {
             return Err(Malformed);
         }

@@ -33,10 +33,8 @@ pub(super) struct EarlyReplies {
 impl EarlyReplies {
     /// Takes the round-trip times from a new routing table.
     pub(super) fn adopt(&mut self, routing: &RoutingTable) {
-        self.has_long_links = routing
-            .nodes
-            .iter()
-            .any(|it| it.condition.timing.round_trip_ms >= LONG_MS);
+        let mut nodes = routing.nodes.iter();
+        self.has_long_links = nodes.any(|it| it.condition.timing.round_trip_ms >= LONG_MS);
     }
 }
 
@@ -59,6 +57,8 @@ impl DataPlane {
         let goes_to_peer = |copies: &Copies| copies.sent.iter().any(|(to, _)| Some(*to) == peer);
         let mut body = Vec::new();
         for item in &pending.items {
+            // The peer's copy must complete the quorum, and the peer must be the entry node and get a receipt. In a
+            // batch of forwarded requests, `asked_from` is the request's index.
             if let Waits::Written { copies, wanted } = &item.waits
                 && (wanted.w, wanted.dw) == (2, 0)
                 && copies.iter().all(goes_to_peer)

@@ -5,6 +5,9 @@
 //!
 //! The delete waits for a *grace period* after the expiry time, because an unreachable owner may have extended the TTL.
 //! For the same reason, only the seat publishes the notification of an expired key.
+//!
+//! A *split* is a network partition whose other side can acknowledge writes. A delete also needs a `RemovalQuorum`:
+//! enough peers must have just answered a ping, which shows that this node is not the one that is cut off.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,6 +45,8 @@ impl DataPlane {
         let now = node.time().certain();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
+        // During a split, collections stay longer. Expired fields may have to stay too, because they can outrank the
+        // writes of the other side.
         let (grace_for_split_ms, keeps_fields) = if self.ignores_splits() {
             (0, false)
         } else {
@@ -61,8 +66,9 @@ impl DataPlane {
             }
             if !coordinates(&self.view, due.partition) {
                 drop(locked);
-                let late = WallMs(due.since.0.saturating_add(2 * node.keyspace.grace_ms()));
-                if node.keyspace.eviction.is_on() && late <= now {
+                // A cache gives the seat two grace periods, and then drops its own copy.
+                let evict_at = WallMs(due.since.0.saturating_add(2 * node.keyspace.grace_ms()));
+                if node.keyspace.eviction.is_on() && evict_at <= now {
                     drop_overdue(&node.keyspace, write_batch, due);
                 }
                 continue;
@@ -71,8 +77,8 @@ impl DataPlane {
                 continue;
             }
             locked.stage.fan_out(true);
-            let mut outcome =
-                locked.end(due, self.grace_for(due, grace_ms).max(grace_for_split_ms));
+            let key_grace_ms = self.grace_for(due, grace_ms).max(grace_for_split_ms);
+            let mut outcome = locked.end(due, key_grace_ms);
             // The collection lives on, but some of its fields may have expired.
             if outcome == Ended::Not && !keeps_fields {
                 match locked.reclaim_fields(&due.key, share) {
@@ -116,8 +122,9 @@ impl DataPlane {
             return true;
         }
         let keyspace = &self.node.keyspace;
-        self.view.alone && (self.view.number > 0 || keyspace.grace_ms() == 0)
-            || keyspace.eviction.is_on()
+        // Routing table 0 says `alone` even on a member of a cluster. A true single node has no grace period.
+        let is_single = self.view.alone && (self.view.number > 0 || keyspace.grace_ms() == 0);
+        is_single || keyspace.eviction.is_on()
     }
 
     /// The time after its expiry at which a collection is deleted. Another zone may have extended the TTL of a local
@@ -132,6 +139,7 @@ impl DataPlane {
         let received_until_ms = zone_lag.received_until_ms.load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
         let rerouted_ms = node.transactions.rerouted_ms.load(Ordering::Relaxed);
+        // The measured lag is trusted only while every zone is reachable and no route has just changed.
         if routing.reaches_every_zone(due.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
@@ -154,7 +162,8 @@ impl DataPlane {
         let (events, routing) = (&node.keyspace.events, node.routing());
         for event in events.take() {
             let partition = node.keyspace.partition_of(&event.key);
-            // A replica that is cut off takes itself for the seat, but may have missed an extension of the TTL.
+            // A replica that is cut off takes itself for the seat, but may have missed an extension of the TTL. So for
+            // a strong key, it must also hold the epoch under which it may serve that key.
             let is_seat = routing.route(partition).seat == Some(NodeIndex::ME)
                 && (!self.expires_by_transaction(&event.key)
                     || routing.seats.strong_epoch(partition).is_some());
@@ -176,7 +185,8 @@ impl DataPlane {
     }
 }
 
-/// A seat that has stalled or was just cut off may have a successor, which may have extended the TTL.
+/// Whether enough peers have just answered to delete the key. A seat that has stalled or was just cut off may have a
+/// successor, which may have extended the TTL.
 fn has_quorum(quorum: &RemovalQuorum, keyspace: &Keyspace, key: &[u8]) -> bool {
     if is_planted(Wrong::CopiesEndThemselves) || is_planted(Wrong::StrongExpiresInPlace) {
         return true;

@@ -1,5 +1,8 @@
-//! The quorum of FLUSHDB and FLUSHALL. A flush writes every key, so it needs the strictest quorum of any key, in every
-//! partition. A majority of the members needs only one owner in place of R, unless the client has chosen its R.
+//! The quorum of FLUSHDB and FLUSHALL.
+//!
+//! A flush writes every key, so it needs the strictest quorum of any prefix's policy, in every partition. There is one
+//! exception. If the nodes that take part are a majority of the members, one owner of each partition is enough in place
+//! of R, unless the client has chosen its R.
 
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable, UNKNOWN_MEMBERS};
 use crate::node::{Policies, Policy};
@@ -29,19 +32,19 @@ impl FlushQuorum {
                 (policy.r, policy.w) = (policy.r.or(Some(1)), policy.w.or(Some(1)));
             }
             let read = ReadQuorum::for_policy(routing, session, policy);
+            let w = session.w.or(policy.w).unwrap_or(routing.w);
             Self {
+                // `READS AVAILABLE` accepts fewer answers than R.
                 r: if read.is_available { 0 } else { read.r },
-                w: session
-                    .w
-                    .or(policy.w)
-                    .unwrap_or(routing.w)
-                    .min(routing.widest),
+                // `widest` is the highest N of any live layout.
+                w: w.min(routing.widest),
                 dw: session.dw.or(policy.dw).unwrap_or(routing.dw),
                 is_strong: policy.strong,
                 is_r_chosen: session.r.is_some(),
             }
         };
         let quorums = policies.iter().map(|(_, policy)| for_policy(*policy));
+        // The empty key has the policy of all keys that match no longer prefix.
         quorums.fold(for_policy(policies.of(b"")), |one, other| Self {
             r: one.r.max(other.r),
             w: one.w.max(other.w),
@@ -70,7 +73,7 @@ impl FlushQuorum {
             // `Some`: only this many nodes can take a copy, which is fewer than W.
             let copies = route
                 .short_of(self.w)
-                .map(|(_, it)| usize::from(it).min(nodes.len()))
+                .map(|(_, possible)| usize::from(possible).min(nodes.len()))
                 .or((nodes.len() < self.w.into()).then_some(nodes.len()));
             if let Some(copies) = copies {
                 return Err(unmet("W", self.w, copies));

@@ -12,7 +12,7 @@ use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::{FrameKind, Parsed};
 
 impl DataPlane {
-    /// Shows the lease the clock in a peer's response, before anything acts on that response.
+    /// Passes the peer's clock from a response to the lease, before anything acts on that response.
     #[inline(never)]
     pub(super) fn compare_clock(&self, from: NodeIndex, frame: &Parsed<'_>) {
         let field = match frame.header.kind {
@@ -23,12 +23,13 @@ impl DataPlane {
         let shown = field.and_then(<[u8]>::first_chunk::<8>);
         if let Some(peer) = self.view.node(from) {
             let shown_us = shown.map(|it| u64::from_le_bytes(*it));
-            ClientLease(&self.node).heard(peer.id, shown_us, false);
+            let answers_probe = false;
+            ClientLease(&self.node).heard(peer.id, shown_us, answers_probe);
         }
     }
 
-    /// Expires the pending writes if the lease has lapsed since the last call. Call it before a frame gets the date
-    /// `now_us`, and before a restamp.
+    /// Expires the pending writes if the lease has lapsed since the last call. Call it before a frame's deadline is
+    /// derived from `now_us`, and before a *restamp*, which gives a write a later timestamp.
     #[inline]
     pub(super) fn follow_lease(&mut self, now_us: u64) {
         if ClientLease(&self.node).is_on() {
@@ -38,6 +39,7 @@ impl DataPlane {
 
     #[inline(never)]
     fn expire_after_lapse(&mut self, now_us: u64) {
+        // Each lapse starts a new generation.
         let generation = ClientLease(&self.node).generation(now_us);
         if std::mem::replace(&mut self.lease_generation, generation) != generation {
             self.restamps.expire();

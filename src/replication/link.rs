@@ -7,6 +7,10 @@
 //! - `outgoing`, `in_flight`: digest reads and forwarded commands. They end with their connection.
 //! - `request_age`: the deadlines of forwarded writes.
 //! - `timer`: latencies for the metrics.
+//!
+//! An *operation* is one log entry for the peer to merge. A *digest read* asks the peer to compare a hash of a key's
+//! versions. A peer's *promised epoch* names the latest seat that it has accepted for a partition. Times that end in
+//! `_us` are on this node's monotonic clock.
 
 pub(crate) mod in_flight;
 mod outgoing;
@@ -107,6 +111,7 @@ pub struct Link {
     /// The peer's read latency.
     pub(super) latency: Latency,
     pub(super) timer: timer::Timer,
+    /// Publishes the age and size of the unacknowledged operations, if the lag between zones is measured.
     pub(super) gauge: Option<Arc<LinkGauge>>,
     /// The peer was late with a read. Other replicas are asked first until it answers.
     pub(super) lags: bool,
@@ -129,9 +134,11 @@ pub struct Link {
     pub(super) commands: Requests<Answered>,
     /// The bytes of answers that have arrived since the last check of the memory.
     unchecked_bytes: usize,
+    /// The peer's monotonic clock, in which the deadlines of forwarded writes are stated.
     pub(super) clock: PeerClock,
     /// Identifies this link in request IDs. It is assigned at the first forwarded write that gets a receipt.
     pub(super) origin: Option<u64>,
+    /// The frames of commands that wait for a reading of that clock, and the limit on the next frame's due time.
     dates: outgoing::FrameTiming,
     /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
@@ -139,12 +146,13 @@ pub struct Link {
     pub(super) actors: Vec<ActorIndex>,
     /// How many of this node's actors have been sent on this connection.
     announced: usize,
-    /// The floors in the peer's answers to reads.
+    /// The GC watermarks in the peer's answers to reads. Later ones arrive as differences from these.
     pub(super) floors: SentFloors,
 }
 
 impl Link {
     /// Handles a new connection by resending all unacknowledged operations. This is safe because merges are idempotent.
+    /// `stamps` returns the seat epochs that must accompany some encoded operations.
     pub(super) fn connected(
         &mut self,
         header: &Header,
@@ -152,6 +160,7 @@ impl Link {
         stamps: impl Fn(&[u8]) -> Epochs,
     ) {
         self.up = true;
+        // The peer may have restarted before its fsync, so its earlier acknowledgements count towards no majority.
         (self.writes.abstained, self.writes.is_diskless) = (self.writes.arrived, false);
         self.scripts.clear();
         self.out.clear();

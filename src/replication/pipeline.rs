@@ -4,6 +4,16 @@
 //! The router adds an `Item` for each reply that must wait. `DataPlane::poll` calls `advance` until every item is
 //! *settled*, which means that its outcome is known. Then `assemble` rewrites the connection's output, and retries the
 //! requests that need it.
+//!
+//! A command that runs here writes its reply to the output at once, but that reply is provisional. A forwarded one
+//! leaves an empty `Span`. For example:
+//!
+//! ```text
+//!   request              output   waits for        outcome   assemble
+//!   SET a 1 (here)       +OK      W copies         Final     keeps +OK
+//!   INCR b (forwarded)            the seat         Reply     inserts the seat's reply
+//!   GET c (here)         "old"    R - 1 digests    Stale     runs the GET again
+//! ```
 
 pub(super) mod fence;
 mod forwarded;
@@ -181,6 +191,7 @@ impl PendingReplies {
 
     /// Schedules a retry of a request that could not run.
     pub fn again(&mut self, consulted: Consulted, span: Span) {
+        // The request's partitions are unknown, so it holds back all later requests.
         self.order.postpone(&[]);
         let silent = false;
         self.push(Waits::Retry { consulted, silent }, span);
@@ -310,6 +321,7 @@ impl PendingReplies {
                 {
                     return false;
                 }
+                // The items of one command share a span, and count once.
                 count += usize::from(last.replace(item.span) != Some(item.span));
             }
         }
@@ -329,7 +341,7 @@ impl PendingReplies {
 
     /// Processes the answers so far, and returns whether all replies are settled. With `timed_out`, open requests end.
     pub(super) fn advance(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
-        // The batch comes first, because its fallback adds items.
+        // The batch of reads comes first, because it adds an item for each read that it could not confirm.
         if let Some(mut reads) = self.reads.take() {
             if !reads.advance(plane, timed_out) {
                 self.reads = Some(reads);
@@ -341,8 +353,10 @@ impl PendingReplies {
         if self.settled.is_empty() {
             self.settled.reserve(self.items.len());
         }
+        // Settle the items in order, and stop at the first that must still wait.
         while let Some([item, later @ ..]) = self.items.get_mut(self.settled.len()..) {
-            // After the timeout, an item goes on waiting if a live peer still owes its answer (`overtime.rs`).
+            // `is_late`: the timeout has passed, and was not renewed. Even then, this item does not time out while a
+            // live peer still owes its answer (`overtime.rs`).
             let is_late = timed_out && !self.overtime.is_renewed();
             let timed_out =
                 is_late && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
@@ -389,6 +403,7 @@ impl PendingReplies {
                 settled = lost::mask_repeat_error(plane, settled);
             }
             if is_lost {
+                // Its error is not counted yet, because `recover` may still replace it.
                 self.lost.push(self.settled.len());
             } else if let Settled::Error(text) = &settled {
                 plane.node.stats.unmet(text);
@@ -415,7 +430,8 @@ impl PendingReplies {
         self.settled.iter().any(|one| matches!(one, Settled::Retry))
     }
 
-    /// Rewrites `output` with the final replies and empties the list. `again` retries a request and appends its reply.
+    /// Rewrites `output` with the final replies and empties the list. `error` encodes an error reply. `again` retries a
+    /// request and appends its reply.
     pub fn assemble(
         &mut self,
         output: &mut Vec<u8>,
@@ -436,12 +452,14 @@ impl PendingReplies {
             // Most forwarded replies are a status or a number.
             output.reserve(old.len() + 8 * items.len());
             let part = |range: Range<usize>| old.get(range).expect("a span is in the output");
+            // The old output is handled up to this offset. Replies without an item are copied unchanged.
             let mut from = 0;
             for (item, settled) in items.drain(..).zip(settled) {
                 let (start, to) = (item.span.from, item.span.to);
                 // The items of one request share its span, so nothing lies between them.
                 output.extend_from_slice(part(from.min(start)..start));
                 from = to;
+                // This matters only for a retry, where it means that the peer gave no usable reply.
                 let refused = matches!(item.waits, Waits::Sent(_));
                 let (silent, consulted) = match item.waits {
                     Waits::Sent(Sent { silent, .. }) | Waits::TooFewNodes { silent, .. } => {

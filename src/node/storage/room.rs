@@ -1,7 +1,10 @@
-//! Admits a long value by the free space of the disk, whatever the length of the request that makes it.
+//! Admits a long value only if the disk has room for it. A short request, such as SETRANGE, can create such a value.
 //!
-//! A group that does not fit stays in the log's backlog, and stops all writes of the node. So a write is admitted only
-//! if it leaves the reserve free once it is stored.
+//! A commit group that does not fit on the disk stops all writes of the node. So a write is admitted only if it leaves
+//! the *reserve* free, which is the free space below which the node refuses writes.
+//!
+//! The free space shows a value only once it is logged. Until then its worker holds a *claim* on the room, so that two
+//! workers cannot both be admitted to the same bytes. A worker has at most one claim, for its whole write batch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ThreadId};
@@ -16,14 +19,15 @@ use crate::node::{Node, WriteBatch};
 /// The reserve covers shorter values, even one from each of a thousand connections.
 const LONG_BYTES: usize = 32 << 10;
 
-/// The log and the tree each hold a value, and the reserve grows by as much for its compaction.
+/// A seat needs this many times a value's length: the log and the LSM tree each hold the value, and the reserve grows
+/// by as much for its compaction.
 const SEAT_COPIES: usize = 3;
 
 /// A replica asks for less, so that it takes what a seat with an equal disk has admitted.
 const REPLICA_COPIES: usize = 2;
 
 /// A claim ends after this long if its command has written nothing, or only a patch.
-const CLAIM: Duration = Duration::from_secs(2);
+const CLAIM_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Room for the value that a worker is building.
 struct Claim {
@@ -41,7 +45,7 @@ pub(super) struct LongValues {
 }
 
 impl LongValues {
-    /// Call it once the free space and the dirty bytes reflect this worker's group.
+    /// Ends this worker's claim. Call it once the free space and the dirty bytes reflect the worker's group.
     pub(super) fn end_claim(&self) {
         self.claims
             .lock()
@@ -58,12 +62,12 @@ impl DiskEngine {
         claims.retain(|it| it.worker != worker && now < it.until);
         let needed = bytes + claims.iter().map(|it| it.bytes).sum::<u64>();
         // Each SETBIT of a large bitmap comes here, so ample room costs no system call.
-        let fits = 2 * (needed + self.dirty_bytes()) < self.seen_spare.load(Ordering::Relaxed)
-            || self
-                .free_bytes()
-                .is_none_or(|free| free >= needed + self.reserve_bytes());
+        let last_seen_spare = self.seen_spare.load(Ordering::Relaxed);
+        let is_ample = 2 * (needed + self.dirty_bytes()) < last_seen_spare;
+        let leaves_reserve = |free: u64| free >= needed + self.reserve_bytes();
+        let fits = is_ample || self.free_bytes().is_none_or(leaves_reserve);
         if fits {
-            let until = now + CLAIM;
+            let until = now + CLAIM_LIFETIME;
             claims.push(Claim {
                 worker,
                 bytes,
@@ -98,13 +102,12 @@ impl DiskRoom<'_> {
         self.fits(0, SEAT_COPIES)
     }
 
+    /// Claims room for `copies` times the batch and `bytes` more. A small batch is not checked.
     #[inline]
     fn fits(self, bytes: usize, copies: usize) -> bool {
         let total = self.batched_bytes + bytes;
-        total <= LARGE_GROUP_BYTES
-            || self
-                .engine
-                .is_none_or(|it| it.claim_room((copies * total) as u64))
+        let claim = |engine: &DiskEngine| engine.claim_room((copies * total) as u64);
+        total <= LARGE_GROUP_BYTES || self.engine.is_none_or(claim)
     }
 }
 
@@ -136,21 +139,16 @@ impl Node {
     fn fits_long_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
         let fits = self.disk_room(write_batch).fits(bytes, REPLICA_COPIES);
         if !fits && let Some(durable) = &self.durable {
-            durable
-                .long_values
-                .has_refused_copy
-                .store(true, Ordering::Relaxed);
+            let has_refused = &durable.long_values.has_refused_copy;
+            has_refused.store(true, Ordering::Relaxed);
         }
         fits
     }
 
-    /// Whether [`Self::fits_copy`] has refused a value since the last call.
+    /// Whether [`Self::fits_copy`] has refused a value since the last call. The control task takes that as a sign that
+    /// this node cannot accept writes (`control/read_only.rs`).
     pub(crate) fn take_refused_copy(&self) -> bool {
-        let durable = self.durable.as_ref();
-        durable.is_some_and(|it| {
-            it.long_values
-                .has_refused_copy
-                .swap(false, Ordering::Relaxed)
-        })
+        let shared = self.durable.as_ref().map(|it| &it.long_values);
+        shared.is_some_and(|it| it.has_refused_copy.swap(false, Ordering::Relaxed))
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! They take the same steps as the threads, with random pauses between the steps. So writes, evictions and crashes
 //! happen in the middle of a flush or a load.
+//!
+//! The *flusher* writes dirty records to the LSM tree, and between flushes *sweeps* the tree for dead records. The
+//! *cache* task evicts records from the memtable, and *warms* it from disk after a start. The *loader* reads cold keys.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -50,8 +53,9 @@ impl DiskEngine {
             return;
         }
         sleep(FSYNC).await;
+        let (asked, second_is_over) = (true, false);
         if self.failure().is_none()
-            && let Err(reason) = self.sync_once(true, false)
+            && let Err(reason) = self.sync_once(asked, second_is_over)
         {
             self.fail(&reason);
         }
@@ -66,7 +70,8 @@ impl DiskEngine {
                 let result = self.flush_with_pauses().await;
                 self.flusher.answer(&result);
             }
-            // The thread's schedule leaves idle steps between flushes, even if the log always has a new floor.
+            // Sweep even right after a flush, because the real thread always has idle steps between two flushes. The
+            // condition does the work: it takes one step, and more only while the sweep is urgent.
             while self.is_log_current()
                 && !self.wants_flush()
                 && self.sweep_step() > 0
@@ -77,6 +82,8 @@ impl DiskEngine {
         }
     }
 
+    /// Collects the dirty records, ingests them into the LSM tree and ends the flush. It pauses before one random
+    /// partition, and between those phases.
     async fn flush_with_pauses(&self) -> Result<(), String> {
         let mut flush = self.begin_flush()?;
         let mut changes = Vec::new();

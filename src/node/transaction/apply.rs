@@ -5,6 +5,9 @@
 //! An *effect* is the net change of one key, as a list of operations without dots. The executor has computed it on a
 //! copy (`draft`). Here each operation goes through the ordinary write path. An increment stays an increment, so that
 //! it adds up with concurrent ones.
+//!
+//! The *executor* is the node that runs the transaction's commands. In a *dry run* (`dry_run`), the seat applies the
+//! effects to copies, to get deltas that it can store until the decision. `legacy` has the only other `Applier`.
 
 use super::select;
 use crate::datatypes::string::parse_integer;
@@ -50,7 +53,8 @@ impl Applier for Direct {
     }
 }
 
-/// See [`Applier::apply`]. Only the increments of a legacy intent have a tag.
+/// See [`Applier::apply`]. Only a legacy intent has a `tag`, with which an increment counts once even if two seats
+/// apply it.
 pub(super) fn apply(
     keys: &mut Locked<'_>,
     key: &[u8],
@@ -68,7 +72,8 @@ pub(super) fn apply(
         Operation::Patch { pieces, expiry } => {
             let deadline = Deadline::exactly(*expiry);
             let captured = keys.stage.command.captured.as_ref();
-            // A dry run's copy has no value. `patches` adds the pieces to the resulting record.
+            // A dry run's copy of a long string is hollow: it has no value. This write only makes the new version, and
+            // `patches` adds the pieces to it afterwards.
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;
             } else {
@@ -86,9 +91,9 @@ pub(super) fn apply(
         Operation::Put { kind, elements } => {
             put_with(keys, key, *kind, elements, |change| {
                 if change.collection().field_deadlines().is_some() {
-                    elements
-                        .iter()
-                        .for_each(|(name, _)| change.drop_if_expired(name));
+                    for (name, _) in elements {
+                        change.drop_if_expired(name);
+                    }
                 }
                 let elements = elements.iter();
                 change.put_all(
@@ -102,7 +107,8 @@ pub(super) fn apply(
             to,
             ..
         } => {
-            // The executor has run the merge function, which could fail here.
+            // If the key has siblings, `from` is what the policy's merge function has made of them at the executor.
+            // Reuse that result, because the function could fail here.
             keys.resolve_counter(key, from)?;
             add_to_string(keys, key, from, to, tag)?;
         }
@@ -135,7 +141,8 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Writes a version that shows what the key shows now.
+/// Gives the key a new version with the same content, so that WATCH and tracking clients notice writes that have
+/// cancelled each other. A missing key gets a tombstone.
 fn touch(keys: &mut Locked<'_>, key: &[u8]) -> Result<(), Refusal> {
     match keys.kind(key)? {
         Some(Kind::String) => {
@@ -176,6 +183,7 @@ pub(super) fn put_with(
     Ok(())
 }
 
+/// Increments a string counter by `to − from`.
 pub(super) fn add_to_string(
     keys: &mut Locked<'_>,
     key: &[u8],
@@ -207,8 +215,8 @@ fn element_sum(
     })
 }
 
-/// Writes the elements of an effect again, where they still exist. A removal takes only the versions that it has seen,
-/// so they survive an apply of that effect on another node.
+/// Revokes a pop that a failed seat may have applied: writes the effect's elements again, where they still exist. A
+/// removal takes only the versions that it has seen, so the new ones survive if that seat returns.
 pub(crate) fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusal> {
     let key = select(keys, &effect.key);
     for (kind, name) in effect.elements() {
@@ -225,7 +233,7 @@ pub(crate) fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusa
     Ok(())
 }
 
-/// `now + to − from`. It wraps, as concurrent increments do.
+/// `current + to − from`. It wraps, as concurrent increments do.
 fn sum(current: &[u8], from: &[u8], to: &[u8]) -> Result<i64, Refusal> {
     let number = |digits| parse_integer(digits).map_err(|_| Refusal::WrongType);
     Ok(number(current)?.wrapping_add(number(to)?.wrapping_sub(number(from)?)))

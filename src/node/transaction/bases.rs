@@ -10,6 +10,10 @@
 //!
 //! A seat can lack the base although no holder has lost it. So holders also save the bases of intents that stay
 //! ([`BaseUpkeep`]).
+//!
+//! An *intent* holds the prepared writes of a transaction, in the partition's *ledger*, a hidden replicated hash. For
+//! example, an intent patches version 1 of a key, and a concurrent SET arrives before the commit. The holder copies
+//! version 1 into the ledger, and then merges the SET. The seat later builds the patched value from that copy.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +37,7 @@ use crate::version::Dot;
 /// owner keeps its partition.
 const UPKEEP_MS: u64 = 1_000;
 
-/// A patch in an intent, with this node's actor indexes.
+/// A patch in an intent, which depends on its base. The dots have this node's actor indexes.
 #[derive(Debug)]
 struct Dependent {
     key: Key,
@@ -58,6 +62,7 @@ impl LedgerView<'_> {
                 && is_wanted(id, value)
                 && let Ok(Some(deltas)) = codec::decode::<Intent>(value).map(|it| it.deltas)
             {
+                // Translates a dot from the intent's actor indexes to this node's.
                 let local = |dot: Dot| {
                     let mut actors = deltas.actors.iter();
                     let (_, actor) = actors.find(|(index, _)| *index == u64::from(dot.actor.0))?;
@@ -94,7 +99,8 @@ impl LedgerView<'_> {
 }
 
 impl Locked<'_> {
-    /// Must precede any write that can replace a string. `has_seen` tests the history of the new record.
+    /// Saves the key's value if a patch still needs it. It must precede any write that can replace a string. `has_seen`
+    /// says whether the new record's history covers a dot: a record that has seen the patch needs no base.
     #[inline]
     pub(in crate::node) fn keep_base(
         &mut self,
@@ -133,6 +139,7 @@ fn save_bases(keys: &mut Locked<'_>, place: Place, key: &[u8], has_seen: &dyn Fn
         let value = record.and_then(|it| crate::record::plain(it).ok()??.version.value);
         let value = Text::from(value.expect("a base has one version, with a value"));
         change_ledger(keys, place.partition, |it| it.put(patch.field, &value));
+        // The write to the ledger has selected the internal database.
         keys.database = database;
     }
 }
@@ -184,6 +191,7 @@ fn change_ledger(
 
 /// Follows a new intent with an empty patch of each base, which only a holder acknowledges.
 pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
+    // The empty patch is no new write, so it must never get a later timestamp.
     keys.stage.set_exact(true);
     for (key, patch) in deltas.patches() {
         let name = select(keys, key);
@@ -250,18 +258,20 @@ impl BaseUpkeep {
                 continue;
             }
             let ledger = ledger_at(&keys, at);
+            let was_found = |id: TransactionId| before.contains(&id.at(at));
+            // The saved bases whose intents are gone.
             let mut leftovers = Vec::new();
             for (field, _) in ledger.entries() {
                 if let Field::Intent { id } | Field::Base { id, .. } = field {
                     self.found.insert(id.at(at));
-                    if before.contains(&id.at(at)) && ledger.intent(id).is_none() {
+                    if was_found(id) && ledger.intent(id).is_none() {
                         leftovers.push(field);
                     }
                 }
             }
-            let mut unsaved = ledger.dependents(keyspace, |id, _| before.contains(&id.at(at)));
+            let mut unsaved = ledger.dependents(keyspace, |id, _| was_found(id));
             unsaved.retain(|it| !ledger.has(it.field));
-            // Any other node may have yet to receive the intent.
+            // Only the seat knows that an intent is gone. Any other node may have yet to receive it.
             if !leftovers.is_empty() && is_seated(node, at) {
                 change_ledger(&mut keys, at, |it| it.remove(&leftovers));
             }

@@ -1,11 +1,17 @@
 //! Copies of a transaction's keys, and the draft that records what commands do to them.
 //!
-//! The write path marks what it touches in the draft. At the end each changed key becomes an effect, made from those
-//! marks and from what the copy holds by then.
+//! A *run* is one execution of the transaction's commands, on copies in a private keyspace. Its result is an *effect*
+//! for each changed key: the operations that the seat must apply to the real key.
 //!
-//! A *run* is one execution of the transaction's commands. An *effect* is what the seat must do to the real key. For
-//! example, `HSET h a 1`, `HSET h a 2` and `HDEL h b` mark the fields `a` and `b`. The effect removes `b` and puts `a =
-//! 2`.
+//! 1. `Copies::uses` installs the copy of a key at its first use.
+//! 2. The ordinary write path changes the copy, and *marks* what it touches (`Draft::mark_*`).
+//! 3. `Copies::finish` makes the effects from the marks and from what the copies hold by then.
+//!
+//! For example, `HSET h a 1`, `HSET h a 2` and `HDEL h b` mark the fields `a` and `b`. The effect removes `b` and puts
+//! `a = 2`. A command with a causal context needs the real versions, so the seat *replays* it instead.
+//!
+//! A *fingerprint* is the value that WATCH compares, so here it shows whether a copy was written. An *excerpt* is a
+//! partial copy of a large collection or a long string. `keys.stage` is the write batch, which holds the draft.
 
 mod elements;
 mod field_order;
@@ -160,7 +166,7 @@ struct Tracked {
     /// The state after the key's last effect. The next effect describes the changes since then.
     base: State,
     marks: Marks,
-    /// What a write to its stream may assume.
+    /// For a stream: what its seat allows a write to assume.
     writer: Option<Writer>,
 }
 
@@ -171,10 +177,11 @@ pub(crate) struct Draft {
     keys: BTreeMap<Key, Tracked>,
     /// The effects that were fixed before the end of the run, in order. See [`Copies::flush`].
     effects: Vec<Effect>,
+    /// Where the copies come from, and which of them the seats must still confirm.
     pub(crate) sources: Sources,
     /// Set if the run is an optimistic read, which uses the node's own keys instead of copies.
     pub(crate) read_set: Option<ReadSet>,
-    /// Commands that have run since the run became speculative.
+    /// The number of commands since the run first used data that no seat has confirmed.
     pub(crate) speculative_calls: usize,
     /// The subscribers on other nodes, by channel.
     pub(crate) audiences: BTreeMap<Text, i64>,
@@ -182,14 +189,15 @@ pub(crate) struct Draft {
     pub(crate) guessed: BTreeSet<Text>,
     /// The subscribers on this node, as the run has counted them.
     pub(crate) subscribers: BTreeMap<Audience, usize>,
-    /// `None`: the run serves no other blocked client.
+    /// The keys whose blocked clients the run has yet to serve. `None`: it serves no other client.
     pub(crate) ready: Option<ReadyKeys>,
-    /// A job of the run has the reply to a query.
+    /// A transaction of the run has the reply to a `Query`.
     pub(crate) has_queries: bool,
     /// A RANDOMKEY has used that reply.
     pub(crate) has_drawn: bool,
-    /// The replies to queries, and the first query that had none.
+    /// The replies to queries.
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
+    /// The first query without a reply. The connection runs it, and the run is then repeated.
     pub(crate) unanswered: Option<Query>,
     pub(crate) calls: Vec<Call>,
     /// A command has run that Redis refuses when memory is full.
@@ -250,9 +258,8 @@ impl Draft {
     ) {
         let marks = self.marks(database, name);
         marks.has_put |= has_put;
-        marks
-            .elements
-            .extend(elements.map(|element| ((kind, element.into()), None)));
+        let written = elements.map(|element| ((kind, Text::from(element)), None));
+        marks.elements.extend(written);
     }
 
     /// An element that has this value is about to be incremented.
@@ -345,7 +352,7 @@ impl Copies<'_, '_> {
 
     /// Installs the copy of a key that a command is about to use. True: this is its first use.
     pub(crate) fn uses(&mut self, key: Key) -> bool {
-        // A script may loop on the zeroes of a range that is not at hand.
+        // Bytes that a string excerpt lacks read as zeroes, on which a script could loop. So check at every use.
         self.draft().sources.check_string(&key);
         let is_first = !self.draft().keys.contains_key(&key);
         if is_first {
@@ -374,7 +381,8 @@ impl Copies<'_, '_> {
             let name = select(keys, key);
             let before = keys.fingerprint(name);
             let is_extended = draft.sources.extend(keys, key).is_some();
-            // An excerpt that becomes complete gets the replica's clock, which is no write.
+            // An excerpt that becomes complete gets the replica's clock, and so a new fingerprint. That is no write, so
+            // the saved fingerprints that matched before must match again.
             if let Some(tracked) = draft.keys.get_mut(key) {
                 let all = [
                     &mut tracked.loaded,
@@ -394,6 +402,7 @@ impl Copies<'_, '_> {
     fn unrecorded<T>(&mut self, change: impl FnOnce(&mut Draft, &mut Locked<'_>) -> T) -> T {
         let keys = &mut *self.0;
         let (database, writes) = (keys.database, keys.stage.writes);
+        // Without a draft in the batch, the write path marks nothing.
         let mut draft = keys.stage.command.draft.take().unwrap_or_default();
         let before = keys.stage.table_bytes;
         let result = change(&mut draft, keys);
@@ -437,10 +446,8 @@ impl Copies<'_, '_> {
     /// The keys of a database that the run has used, or would find missing.
     pub(crate) fn known(&mut self, database: Database) -> BTreeMap<Text, KnownKey> {
         self.unrecorded(|draft, keys| {
-            let missing = draft
-                .sources
-                .missing_keys()
-                .filter(|it| it.database == database);
+            let missing = draft.sources.missing_keys();
+            let missing = missing.filter(|it| it.database == database);
             let mut known: BTreeMap<_, _> = missing
                 .map(|it| (it.name.clone(), KnownKey::default()))
                 .collect();
@@ -458,7 +465,7 @@ impl Copies<'_, '_> {
         let Some(mut tracked) = self.draft().keys.remove(key) else {
             return;
         };
-        // A run that flushes has the record of the key, or does not count.
+        // No string excerpt is passed: a run that flushes has the key's whole record, or else it is repeated.
         let may_touch = self.draft().may_touch;
         let effect = effect_of(self.0, key, &mut tracked, None, may_touch);
         let draft = self.draft();
@@ -536,7 +543,8 @@ fn effect_of(
     })
 }
 
-/// Whether the observers of a key notice an operation, whatever the key holds.
+/// Whether WATCH and tracking clients notice an operation, whatever the key holds. A put into a set may repeat a
+/// member. With `has_put`, a removal may name an element that only this transaction had added.
 fn is_surely_visible(operation: &Operation, has_put: bool) -> bool {
     match operation {
         Operation::Put { kind, .. } => !matches!(kind, Kind::Set | Kind::SortedSet),
@@ -575,6 +583,7 @@ fn net_operations(
             let expiry = state.expiry;
             vec![Operation::Set { value, expiry }]
         }
+        // The copy of a long string is only a placeholder. The excerpt has the written bytes.
         Some(value) if excerpt.is_some() && *value == *StringExcerpt::PLACEHOLDER => {
             let pieces = excerpt.map(StringExcerpt::pieces).unwrap_or_default();
             vec![Operation::Patch {
@@ -585,6 +594,7 @@ fn net_operations(
         _ if !state.exists && (marks.is_replaced || marks.elements.is_empty()) => {
             vec![Operation::Delete]
         }
+        // A collection or a string counter, which changes element by element.
         string => {
             let deletes = marks.is_replaced && before.exists;
             let mut operations: Vec<Operation> =

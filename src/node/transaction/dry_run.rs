@@ -6,6 +6,10 @@
 //!
 //! A seat does this when it prepares a transaction. It stores the deltas as an *intent*, and `merge` applies them after
 //! the decision. They have their dots already, so any seat can apply them, and more than once, with the same result.
+//!
+//! An *effect* is the change of one key as operations without dots. The caller calls `DryRun::begin`, applies the
+//! effects, and calls `DryRun::finish`. A `Space` is the memtable of one database in one partition, and `keys.stage` is
+//! the write batch. The copy of a long string is *hollow*: it lacks the value, which `finish` accounts for (`patches`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +88,7 @@ pub(crate) struct DryRun {
     /// This and the following fields trade places with those of the partition and the write batch. They hold the real
     /// values during the run.
     spaces: Vec<(Database, Space)>,
+    /// Whether all keys are in memory. It is true for the copies, so that the run never asks the disk for a key.
     is_complete: bool,
     is_replicating: bool,
     /// The write batch's changes to the table bytes and the dirty bytes.
@@ -103,7 +108,8 @@ impl DryRun {
         let now = keys.now;
         let mut spaces = Vec::<(Database, Space)>::with_capacity(1);
         let mut captured = Box::<Captured>::default();
-        // Only a key with a replayed command has several effects. That command needs all of the key, so it goes first.
+        // A key is copied for its first effect only. It has several if the seat replays a command such as PUTCTX on it.
+        // That command needs all of the key, so the replays go first.
         let replays = effects.iter().filter(|it| it.replays());
         for effect in replays.chain(effects) {
             let database = effect.key.database;
@@ -185,7 +191,7 @@ impl DryRun {
 /// Copies what an effect needs of its key, unless `copies` has the key already.
 fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured: &mut Captured) {
     let name = select(keys, &effect.key);
-    // This also lets the copy of any long string share its record.
+    // `share` makes the record of a long string reference-counted, so even a copy that is not hollow is cheap.
     let hollowed = LongString::at(keys, name)
         .share()
         .and_then(|(base, value)| Hollowed::of(effect, base, value));
@@ -195,10 +201,11 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         return;
     };
     let state = found.state() & !entry::DIRTY;
-    let holding =
+    let entry_with =
         |bytes: &[u8]| Entry::new(name, state, bytes.len(), |to| to.copy_from_slice(bytes));
     let copy = if let Some(tree) = keys.tree_at(place, name) {
-        // In these cases the write depends on elements that it does not name.
+        // The write depends on elements that it does not name if it is a replayed command, if the key also has a
+        // conflicting string, if all fields have expired, or if some elements outlive the key's TTL.
         let needs_all = effect.replays()
             || !tree.has_elements_alone()
             || tree.has_only_expired_fields(keys.now)
@@ -208,17 +215,18 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         } else {
             tree.extract(&effect.elements())
         };
+        // A large collection lives beside the memtable, whose entry holds only its number.
         let number = copies.collections.add(Box::new(copy));
-        holding(&record::collection_mark(number))
+        entry_with(&record::collection_mark(number))
     } else if let Some(hollowed) = hollowed {
-        let copy = holding(&hollowed.record());
+        let copy = entry_with(&hollowed.record());
         captured.hollowed.insert(effect.key.clone(), hollowed);
         copy
     } else if let Some(shared) = found.shared() {
         let content = Content::<fn(&mut [u8])>::Shared(shared.clone());
         Entry::holding(name, state, content)
     } else {
-        holding(found.record())
+        entry_with(found.record())
     };
     copies.table.insert(place.token, copy);
 }

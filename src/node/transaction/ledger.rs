@@ -9,6 +9,9 @@
 //! - The saved *bases* of patches (`bases`).
 //!
 //! [`LedgerView`] reads it, and [`Ledger`] writes it.
+//!
+//! An intent or a record is *spent* once its writes are merged and replicated, so that only its removal remains. An
+//! entry that cannot be read is not absent: `blocks` assumes that it locks every key.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -67,11 +70,12 @@ pub(crate) enum LedgerView<'p> {
     Cold,
     /// It has entries, but loading them has failed.
     Unreadable,
+    /// It is in memory. `TermState` is this node's own note of the entries that it has merged.
     Here(&'p Collection, &'p TermState),
 }
 
 impl<'p> LedgerView<'p> {
-    /// A quick test that needs no lookup.
+    /// Whether the internal database has a key, which needs no lookup.
     #[inline]
     pub(super) fn may_have_entries(partition: &Partition) -> bool {
         let space = partition.space(Database::INTERNAL);
@@ -177,6 +181,7 @@ impl<'p> LedgerView<'p> {
         }
     }
 
+    /// The locks of all intents, and of all records that are no stubs.
     fn locks(self) -> Result<BTreeSet<LockId>, Malformed> {
         let mut locks = BTreeSet::new();
         for entry in self.decoded() {
@@ -187,7 +192,7 @@ impl<'p> LedgerView<'p> {
                 }
             }
         }
-        // A flush needs no key to stay.
+        // This is the lock of a FLUSHDB, which needs no key to stay.
         locks.remove(&LockId::PARTITION);
         Ok(locks)
     }
@@ -234,12 +239,10 @@ impl<'l, 'a> Ledger<'l, 'a> {
         self.keys.request_whole(name)
     }
 
-    /// See [`TermState::count_merge`].
+    /// Counts a merge, and returns whether the partition is busy with commits. See [`TermState::count_merge`].
     pub(crate) fn count_merge(self, now: MonoMs) -> bool {
-        self.keys
-            .partition_mut(self.partition)
-            .term
-            .count_merge(now)
+        let partition = self.keys.partition_mut(self.partition);
+        partition.term.count_merge(now)
     }
 
     pub(crate) fn put(self, field: Field, value: &impl Wire) -> Result<(), Refusal> {
@@ -291,6 +294,7 @@ impl<'l, 'a> Ledger<'l, 'a> {
         let name = self.select();
         let mut record = self.keys.record(name)?;
         let place = self.keys.place(name);
+        // The fields keep their versions. Only the history grows, by the floor and one new dot.
         let mint = self.keys.mint_for(place, name, record.history());
         record.know(&self.keys.floor_at(self.partition));
         record.cover(mint);

@@ -7,6 +7,10 @@
 //!
 //! An apply cannot see the writes on the other side of a network partition. So its versions get new dots, but rank at
 //! the time of the prepare, below every write that followed the transaction.
+//!
+//! An *intent* is a prepared transaction's stored writes. Its *effects* are operations without dots, so each apply
+//! assigns its own. A key is *opened* if commands may use it although its intent is undecided. A version's *rank*, or
+//! `stamp`, is the timestamp with which it competes under last-writer-wins (LWW). It is normally the time of its dot.
 
 mod unconfirmed;
 
@@ -139,6 +143,7 @@ impl LegacyApplier {
                 to,
                 ..
             } => add_to_string(keys, key, from, to, tag),
+            // A later TTL stays. So does the key's TTL if the transaction has not changed it.
             Operation::Expire { is_changed, .. }
                 if !is_changed || self.has_later_expiry(keys, key)? =>
             {
@@ -153,7 +158,7 @@ impl LegacyApplier {
         }
     }
 
-    /// Has a hash field got a TTL after the prepare, or with `by_value`, a value?
+    /// Whether a hash field was written after the prepare: its value if `by_value` is set, and otherwise its TTL.
     fn has_later_field(
         &self,
         keys: &mut Locked<'_>,
@@ -220,12 +225,8 @@ impl LegacyApplier {
 
     /// Whether this element was written after the prepare.
     fn is_newer(&self, element: Option<&Element>) -> bool {
-        element.is_some_and(|element| {
-            element
-                .versions()
-                .iter()
-                .any(|it| self.follows(it, it.stamp))
-        })
+        let is_later = |version: &Version| self.follows(version, version.stamp);
+        element.is_some_and(|element| element.versions().iter().any(is_later))
     }
 }
 

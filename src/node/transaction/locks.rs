@@ -7,6 +7,11 @@
 //!
 //! Conflicts follow *wound-wait*: an older request takes the locks of a younger transaction that has not pinned them,
 //! and a younger one waits. Locks have a *lease*, so those of a failed executor end by themselves.
+//!
+//! An *intent* holds the prepared writes of a transaction, and the *ledger* is the replicated hash that stores it. An
+//! intent whose transaction holds no lease here is an *orphan*, which the recovery task resolves. A *plain command* is
+//! no transaction: it waits in the same queues, but takes no lock. An `Owner` is a request with its age, and a `Branch`
+//! is the part of a transaction in one partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +66,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Locks {
     states: Box<[Mutex<State>]>,
-    /// Whether each table has holders. Commands read only this while no transaction runs, and it stays in the CPU cache.
+    /// Whether each table has holders. Commands read only this while no transaction runs, and the CPU caches it.
     busy: Box<[AtomicBool]>,
 }
 
@@ -131,10 +136,8 @@ impl Locks {
     /// Drops the locks of an earlier epoch, because another seat may have used their keys since.
     pub(crate) fn enter_epoch(&self, partition: PartitionId, epoch: Epoch) {
         self.with(partition, |state| {
-            let has_changed = state
-                .epoch
-                .replace(epoch)
-                .is_some_and(|before| before != epoch);
+            let before = state.epoch.replace(epoch);
+            let has_changed = before.is_some_and(|before| before != epoch);
             inject!(Wrong::StrongLocksOutliveEpoch, has_changed = false);
             if has_changed {
                 state.table.clear();
@@ -164,7 +167,8 @@ impl Locks {
         self.with(partition, |state| state.table.is_locked(&scope, now))
     }
 
-    /// See [`LockTable::retain`].
+    /// Makes a transaction's locks outlast its commit, until `end_retention` or the end of their lease. Its keyspace
+    /// events are then published before those of the next writer. See [`LockTable::retain`].
     pub(crate) fn retain(&self, partition: PartitionId, owner: Owner, until: MonoMs) {
         self.with(partition, |state| state.table.retain(owner, until));
     }
@@ -208,6 +212,7 @@ pub(crate) struct Ticket {
     /// A transaction's ticket names keys in one partition. A plain command's may name several, or whole partitions.
     wanted: Vec<(PartitionId, Scope)>,
     signal: Arc<Signal>,
+    /// When the ticket was made, for the statistics.
     since_us: u64,
     /// It has entered a queue, so its drop must leave the queues.
     has_waited: AtomicBool,
@@ -357,10 +362,8 @@ impl Drop for Ticket {
         let transactions = &self.node.transactions;
         for (partition, _) in &self.wanted {
             transactions.locks.with(*partition, |state| {
-                state
-                    .table
-                    .leave(self.owner)
-                    .for_each(|signal| signal.raise());
+                let waiters = state.table.leave(self.owner);
+                waiters.for_each(|signal| signal.raise());
             });
         }
         let waited_us = self.node.mono_us().saturating_sub(self.since_us);

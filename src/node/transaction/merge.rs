@@ -2,6 +2,14 @@
 //!
 //! They take the path of any replicated write. So a second merge changes nothing, on whichever node it happens, and a
 //! late one is a concurrent write.
+//!
+//! An *intent* holds the *deltas* of a prepared transaction: its writes, with their dots. The node that assigned those
+//! dots has a *reservation* of them, which keeps its GC floor below them. `merge_deltas` has four steps:
+//!
+//! 1. Translate the deltas to this node's actor indexes.
+//! 2. Merge all of them locally. A cold key or an error ends the call here, before anything is sent.
+//! 3. End the reservation, and queue the expiry events that the prepare has found.
+//! 4. Queue the deltas for the replicas, as one atomic batch.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +35,7 @@ pub(crate) enum Unmerged {
     Cold(BTreeSet<Key>),
     #[error("ERR a committed transaction cannot be applied: {0}")]
     Damaged(#[from] NotAbsorbed),
+    /// A new actor could not be written to the commit log. This is the error reply.
     #[error("{0}")]
     Unlogged(&'static str),
 }
@@ -55,6 +64,7 @@ pub(crate) fn merge_deltas(
         Ok(())
     });
     keys.stage.set_replicating(was_replicating);
+    // `merge_write` has emptied the patches that leave nothing to send.
     deltas.writes.retain(|write| !write.bytes.is_empty());
     merged?;
     if !cold.is_empty() {
@@ -77,9 +87,10 @@ pub(crate) fn merge_deltas(
         let events = &node.keyspace.events;
         events.note(event.kind, event.database, &event.key);
     }
-    // As after any local write, the next one may extend its interval, unless a later write may have been dropped.
+    // `MINE` lets a key's next write claim to have seen all earlier dots of this actor. That is true if this process
+    // has assigned these dots, and the partition has since dropped no record that could hold a later one.
     let is_mine = reservation.is_some_and(|it| held.last_dropped <= Some(it.prepared));
-    // A restamp would give a write a second dot.
+    // A write that a sibling hides at a replica is normally written again. That would give these a second dot.
     keys.stage.set_exact(true);
     for write in &deltas.writes {
         replicate(keys, write, is_mine);
@@ -88,10 +99,12 @@ pub(crate) fn merge_deltas(
     Ok(())
 }
 
-/// Rewrites the deltas with this node's actor indexes. Returns a table that maps each of those indexes to itself.
+/// Rewrites the deltas with this node's actor indexes. A merge expects a translation table, so this returns one that
+/// maps each of those indexes to itself.
 fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerged> {
     let (mut table, mut is_local, mut highest) = (Vec::new(), true, 0);
     for (index, actor) in &mut deltas.actors {
+        // The indexes must ascend.
         if !(table.len() as u64..=ACTOR_INDEX_MAX).contains(index) {
             return Err(NotAbsorbed::from(CodecError::NotCanonical).into());
         }
@@ -141,7 +154,8 @@ fn merge_write(
         record: &write.bytes,
         actors,
     };
-    // Without the locks, a client may have removed the member that this write adds again.
+    // A silent write changed nothing visible at the prepare, like SADD of an existing member, so WATCH must not notice
+    // it. That holds only under the locks: without them, a client may have removed the member since.
     let before = (write.is_silent && is_isolated).then(|| BeforeWrite::of(keys, key));
     let absorbed = if write.is_patch() {
         keys.absorb_patch(&incoming)?
@@ -161,7 +175,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     let key = select(keys, &write.key);
     let (place, database) = (keys.place(key), keys.database);
     let space = keys.partition_mut(place.partition).space_mut(database);
-    // The transaction may have created the key and deleted it again.
+    // The transaction may have created the key and deleted it again, which must fail a WATCH of the missing key.
     space.fail_missing_watch(place.token);
     if is_mine
         && let Some(found) = space.table.get_mut(place.token, key, false)

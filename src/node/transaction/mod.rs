@@ -20,6 +20,9 @@
 //! | `term` | writes the terms and records of the commit in one round |
 //! | `undecided_expiry` | finds the expired keys whose TTL a prepared transaction may extend |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
+//!
+//! The *executor* is the client's node. It runs the commands on copies, which yields an *effect* for each changed key.
+//! The key's seat turns the effect into *deltas* with dots, and stores them as an *intent* until the commit is decided.
 
 mod apply;
 mod bases;
@@ -128,7 +131,7 @@ impl Transactions {
         }
     }
 
-    /// Whether this node's claims must meet every majority.
+    /// Whether this node's claim to a seat must overlap every majority of the owners, as strong keys require.
     pub(crate) fn needs_majorities(&self, keyspace: &Keyspace) -> bool {
         keyspace.policies.load().has_strong() || self.has_refused_strong.load(Relaxed)
     }
@@ -136,7 +139,8 @@ impl Transactions {
 
 /// The age of a request that begins now. Hybrid time keeps a node with a fast clock from losing every conflict.
 pub(crate) fn age(node: &Node) -> Hlc {
-    // Microseconds in the counter's bits order the requests of one millisecond.
+    // The 16 low bits of a hybrid time are a counter. The microseconds, scaled by 64 to fill those bits, order the
+    // requests of one millisecond.
     let micros = node.clock.wall_micros();
     let wall = Hlc(Hlc::from_wall(WallMs(micros / 1_000)).0 + micros % 1_000 * 64);
     wall.max(node.keyspace.clock.last())
@@ -172,7 +176,8 @@ pub(crate) fn select<'k>(keys: &mut Locked<'_>, key: &'k Key) -> &'k [u8] {
 impl Node {
     /// Whether `client.safe_writes = "all"` is in full force: at the seat too, and for MSET, DEL and large writes.
     pub(crate) fn has_only_safe_writes(&self) -> bool {
-        self.config.load().client.safe_writes.covers(false) && {
+        let is_consumer = false;
+        self.config.load().client.safe_writes.covers(is_consumer) && {
             let routing = self.routing();
             !routing.alone && routing.supports(Capability::OneRound)
         }

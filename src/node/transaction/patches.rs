@@ -3,6 +3,12 @@
 //! The dry run writes a *hollow* copy, which lacks the value. The result becomes a [`Patch`] if every node that gets
 //! the intent has been sent the *base*, the version that it changes. Otherwise it becomes a whole record.
 //! [`bases`](super::bases) keeps the base while the intent exists.
+//!
+//! An *intent* stores the writes of a prepared transaction, and the *dry run* computes them on copies. A patch has only
+//! the changed *pieces*, each an offset with bytes. It names the dot of its base (`changed`) and its own (`made`). An
+//! `Outline` is a string with one version, without its bytes.
+//!
+//! `Hollowed` makes the write at the prepare. After the commit, `resolve` checks that the patch can still be applied.
 
 use bytes::Bytes;
 
@@ -32,6 +38,7 @@ pub(super) struct Hollowed {
 }
 
 impl Hollowed {
+    /// `None`: the effect is no patch, so the dry run needs an ordinary copy.
     pub(super) fn of(effect: &Effect, base: Outline, value: Bytes) -> Option<Self> {
         let [Operation::Patch { pieces, .. }] = effect.operations.as_slice() else {
             return None;
@@ -86,19 +93,21 @@ fn replicas_have(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
     keys.stage.fanout.as_ref().is_none_or(|fanout| {
         let location = place.in_database(keys.database);
         let mut targets = fanout.view.route(place.partition).targets.iter();
-        targets.all(|it| it.stands_for.is_none())
-            && keys
-                .stage
-                .parts
-                .has_sent(location, version, fanout.view.number)
+        let uses_fallback = targets.any(|it| it.stands_for.is_some());
+        let parts = &keys.stage.parts;
+        !uses_fallback && parts.has_sent(location, version, fanout.view.number)
     })
 }
 
 /// Replaces a committed patch with a whole record, unless this node and its replicas have exactly its base. The key
-/// must be loaded. Fails if a holder has yet to deliver the base.
+/// must be loaded. The first case that applies decides:
 ///
-/// If the patch is merged already, or a flush has removed its base, that record is this node's own. It is empty if the
-/// key has none.
+/// | This node has | The write becomes |
+/// |---|---|
+/// | Only the base, which it has sent to the replicas | The same patch |
+/// | The base in the key, or saved in the ledger | The whole patched record |
+/// | Merged the patch already, or flushed the base | Its own record, or no bytes if it has none |
+/// | None of these | An error, until another owner delivers the base |
 pub(super) fn resolve(
     keys: &mut Locked<'_>,
     branch: Branch,

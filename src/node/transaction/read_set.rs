@@ -3,6 +3,10 @@
 //! The reader and the confirming owner compute the same checksum over each key's version and the epoch that they have
 //! promised for its partition. The node that an epoch names also checks that it is seated, and that the key is
 //! unlocked. `docs/internals/transactions.md` has the safety argument.
+//!
+//! An *optimistic read* is a read-only transaction that runs without transaction locks, and is validated afterwards.
+//! Equal checksums show that the seat still had each version, unlocked, after the run had ended. So a run that has seen
+//! one write of a transaction has seen all of them. A *promise* is the latest seat epoch that a node has accepted.
 
 use std::hash::Hasher as _;
 
@@ -72,6 +76,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct ReadSet {
     entries: Vec<Entry>,
+    /// The names of all entries, concatenated.
     names: Vec<u8>,
     /// The earliest deadline of a key that the run saw alive.
     expiry: Option<WallMs>,
@@ -85,7 +90,8 @@ impl ReadSet {
         let place = keys.place(name);
         let summary = summarize(keys, place, name)?;
         if summary.may_expire {
-            // A version does not show that a key or a field has expired.
+            // A version does not show that a key or a field has expired. So field TTLs rule the read out, and the key's
+            // own deadline is kept for `has_expired`.
             let collection = keys.tree_at(place, name);
             if collection.is_some_and(|it| it.field_deadlines().is_some()) {
                 return None;
@@ -147,6 +153,7 @@ impl Checksum {
         let mut checksum = Self::default();
         let now = MonoMs(node.mono_ms());
         let may_be_cold = node.may_be_cold();
+        // The locked partition and its promise, which consecutive keys share.
         let mut held: Option<(PartitionId, Epoch)> = None;
         while !reader.is_empty() {
             let key = ReadKey::decode(&mut reader, node.keyspace.partition_count())?;
@@ -194,7 +201,7 @@ fn summarize(keys: &Locked<'_>, place: Place, name: &[u8]) -> Option<Summary> {
     let actors = keys.keyspace().actors.read();
     let (last_write, may_expire) = match record::peek(bytes).ok()? {
         Peek::Packed => return packed_summary(bytes, actors.entries()),
-        // A write replaces the dot, and a delete leaves one.
+        // The digest of a plain string never repeats, because each write or delete gives it a new dot.
         Peek::Simple(simple) => (Hlc(0), simple.expiry.is_some()),
         Peek::General => (record::decode(bytes).ok()?.last(), true),
         Peek::Collection(_) => (keys.tree_at(place, name)?.clock().last(), true),
@@ -213,6 +220,7 @@ fn lock_and_vote(node: &Node, keys: &mut Locked<'_>, partition: PartitionId) -> 
     let routing = node.routing();
     let promise = routing.seats.promised(partition);
     let is_owner = routing.route(partition).mine && node.rebuild_state().may_vote();
+    // A seat is fenced once no commit of an earlier seat can still turn up (`term`).
     let serves = || {
         routing.seats.strong_epoch(partition) == Some(promise)
             && is_fenced(keys, partition, promise)

@@ -2,6 +2,11 @@
 //!
 //! The replica may lag behind the seat, and it takes no transaction locks. So whatever a run reads here counts only if
 //! the seat, under the key's lock, reports [the same versions](Snapshot::has_same_versions).
+//!
+//! The *executor* is the node that runs a transaction's commands, and a *run* is one execution of them, on copies.
+//! `copy` supplies a key at its first use. For a large collection that is only an *excerpt*, with few or no elements.
+//! When a command needs more, a `Lack` describes the missing part, and `items` or `whole` supplies it. The replica can
+//! change in between, so those check that the collection still has the same *digest*, a hash of its versions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -28,15 +33,17 @@ use crate::version::ActorTable;
 /// The first range of a list or a sorted set has this many elements. Each further range doubles the copy.
 const FIRST_CELLS: usize = 4;
 
-/// A worker forgets all [`Writers`] when it has this many. A new one may copy the others, so they must be small.
+/// A worker forgets all [`Writers`] when it has this many. The map is copied on write, so it must stay small.
 const WRITERS_MAX: usize = 128;
 const WRITER_KEY_BYTES_MAX: usize = 256;
 
 /// A key's data, in the form that is cheapest to install. It names actors by [`Replica::actors`].
 #[derive(Debug)]
 pub(super) enum LocalCopy {
+    /// A small collection, already decoded.
     Packed(Box<Collection>),
     Record(Record),
+    /// A missing key, a long string or an excerpt, in the form in which a seat would send it.
     Encoded(Content),
 }
 
@@ -45,13 +52,14 @@ pub(super) enum LocalCopy {
 pub(crate) struct Replica {
     keyspace: Arc<Keyspace>,
     routing: Arc<RoutingTable>,
-    /// The actors that the node knew when the attempt began. Reads fail once it knows more.
+    /// The actors that the node knew when the attempt began. Reads fail once it knows more, because a copy could then
+    /// name an actor that this table lacks.
     pub(super) actors: ActorTable,
     writers: Writers,
 }
 
-/// What the seats have last said about some streams. Only a seat knows which run it may continue, so a run without
-/// locks guesses that nothing has changed.
+/// What the seats have last said about some streams. Only a seat knows which series of entries it may continue, so a
+/// run without locks guesses that nothing has changed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Writers(Arc<BTreeMap<Key, Writer>>);
 
@@ -92,11 +100,11 @@ impl Replica {
     /// Whether a read of the key is likely to succeed.
     pub(crate) fn has(&self, key: &Key) -> bool {
         if self.keyspace.may_be_cold.load(Relaxed) {
+            // This only tests that the key is in memory, so the time does not matter.
             self.read(key, WallMs(0), |_| Some(())).is_some()
         } else {
-            self.routing
-                .route(self.keyspace.partition_of(&key.name))
-                .mine
+            let partition = self.keyspace.partition_of(&key.name);
+            self.routing.route(partition).mine
         }
     }
 
@@ -133,6 +141,7 @@ impl Replica {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
             let mut snapshot = copy_key(keys, name, &self.parts(), StreamExcerpt::Split).ok()?;
+            // For a stream, predict the seat's answer from its last one.
             if let Content::Digest {
                 writer: Some(writer),
                 ..
@@ -168,7 +177,8 @@ impl Replica {
             collection_digest(keys, &key.name).filter(|current| *current == digest)?;
             let collection = keys.shown_collection(&key.name).ok()??;
             let kind = collection.kinds().next()?;
-            // The usual minimum saves disk reads and round trips. Neither is needed here.
+            // A range normally asks for at least `LEAST_CELLS` elements, to save disk reads and round trips. Neither
+            // occurs here, so such a range shrinks to the size of the copy so far.
             let least = copied.clamp(FIRST_CELLS, LEAST_CELLS);
             match &mut lack {
                 Lack::Stretch(range) if range.cells == LEAST_CELLS && kind == Kind::List => {

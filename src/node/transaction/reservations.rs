@@ -10,6 +10,11 @@
 //! members have delivered their writes to this node.
 //!
 //! Reservations are not stored. A restarted node is a new actor, and only retirement raises the old actor's floor.
+//!
+//! An *intent* holds the writes (*deltas*) of a prepared transaction, in the partition's *ledger*. The *floor* claims
+//! that a node has seen all dots up to some time, so a dot below it that no record has counts as deleted. A write's
+//! *interval* is the range of its actor's dots that it adds to the key's history, normally all since the previous one.
+//! A *run* is one actor's consecutive increments of a counter, or entries of a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,9 +92,8 @@ impl Reservations {
 
     /// Ends the reservation of a transaction that will never commit.
     pub(crate) fn cancel(keys: &mut Locked<'_>, branch: Branch) {
-        keys.partition_mut(branch.partition)
-            .reservations
-            .take(branch.id);
+        let partition = keys.partition_mut(branch.partition);
+        partition.reservations.take(branch.id);
     }
 }
 
@@ -105,6 +109,7 @@ impl<'l, 'a> ReservedDots<'l, 'a> {
         Self { keys, place }
     }
 
+    /// The key's latest reserved dot.
     #[inline]
     pub(in crate::node) fn last(&self) -> Option<Hlc> {
         let (database, token) = (self.keys.database, self.place.token);
@@ -182,6 +187,7 @@ impl<'n> LedgerScan<'n> {
                     if matches!(field, Field::Intent { .. }) {
                         actors.push(codec::decode::<Intent>(value).map(|it| it.actor));
                     } else if matches!(field, Field::Record { .. }) {
+                        // A commit record counts as an intent for as long as it has its writes.
                         let record = codec::decode::<CommitRecord>(value);
                         actors.extend(record.map(|it| it.writes.map(|it| it.actor)).transpose());
                     }

@@ -11,6 +11,10 @@
 //!
 //! A [`Lack`] describes some elements of a collection, by their names or as a range. If a run needs more than its
 //! excerpt has, the executor asks again with one more lack.
+//!
+//! A *run* is one execution of the commands. A *cell* is one element, and a *stretch* is a range of them. A small
+//! collection is *packed* into its record, and a large one is a *tree*. Every copy comes with the key's *fingerprint*,
+//! with which the seat later checks that the key is unchanged.
 
 use super::select;
 use super::string_excerpt::EXCERPT_BYTES_MIN;
@@ -45,6 +49,7 @@ pub(crate) enum CopyError {
     Cold,
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The copy does not fit in memory. This is the error reply.
     #[error("{0}")]
     NoRoom(String),
 }
@@ -95,6 +100,7 @@ pub(super) fn copy_key(
     } else if matches!(parts, Parts::Digest | Parts::Outline)
         && let Some(digest) = collection_digest(keys, name)
     {
+        // Only a stream has a writer, which says what a write to it may assume.
         let writer = keys.stream_writer(name);
         Content::Digest { digest, writer }
     } else {
@@ -166,6 +172,7 @@ impl Extent {
         let Some(collection) = keys.shown_collection(name)? else {
             return Ok(Self::Whole);
         };
+        // Add the ends that commands usually need. The result is `None` if the whole record is the better choice.
         let worth_dividing = divisible_kind(collection).and_then(|kind| match kind {
             Kind::Stream => {
                 lacks.push(Lack::Stretch(front(kind, STREAM_FRONT_CELLS)));
@@ -240,8 +247,9 @@ pub(super) fn check_parts(collection: &Collection, lacks: &[Lack]) -> Result<(),
     check_snapshot(collection.bytes() / resident * cells.min(resident)).map_err(CopyError::NoRoom)
 }
 
-/// Returns the collection's type if an excerpt can replace it in a run. Small collections are excluded: an excerpt
-/// shows neither the packed encoding nor the insertion order of a small hash.
+/// Returns the collection's type if an excerpt can replace it in a run. It must have elements of one type only, and no
+/// conflicting string. Small collections are excluded: an excerpt shows neither the packed encoding nor the insertion
+/// order of a small hash.
 fn divisible_kind(collection: &Collection) -> Option<Kind> {
     collection.kinds().next().filter(|kind| {
         let count = collection.count(*kind);

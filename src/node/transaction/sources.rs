@@ -5,9 +5,13 @@
 //! | the key's content | that content | always |
 //! | a digest | the local replica | if the replica has that digest |
 //! | parts of a long string | the local replica, or else those parts | if it has lacked no byte |
-//! | nothing yet | the local replica; without one the key is assumed to be missing | if the seat later confirms the guess |
+//! | nothing yet | the local replica; without one the key is assumed to be missing | if the seat confirms the guess |
 //!
 //! A run that cannot count continues all the same, to find the other keys that the next run will need.
+//!
+//! A *run* is one execution of the commands. It *counts* if its result may be committed, and is repeated otherwise.
+//! `copies` is its private keyspace. A *digest* is a hash of a collection's versions. An *excerpt* is a partial copy,
+//! and a `Lack` describes the part that a command has missed in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -130,6 +134,7 @@ impl Sources {
             self.put(copies, key, &snapshot.content, snapshot.fingerprint);
             return snapshot.content.writer();
         }
+        // The second and fourth rows. `seen` is what a seat with the replica's versions would have sent.
         let replica = self.replica.as_ref();
         let copy = replica.and_then(|replica| {
             let copy = replica.copy(key, copies.now)?;
@@ -144,6 +149,7 @@ impl Sources {
         match copy {
             LocalCopy::Packed(packed) => {
                 let write = CollectionWrite::new(copies, place, name, Hlc(0), Author::Others);
+                // Copies are neither logged nor replicated, so the delta can be empty.
                 copies.store_collection(write, (None, packed), Shape::Delta(&[]));
             }
             LocalCopy::Record(record) => {
@@ -170,7 +176,9 @@ impl Sources {
     pub(super) fn extend(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<()> {
         let (local, name) = (self.local.get_mut(key)?, select(copies, key));
         let lack = copies.wanted(name)?.clone();
-        if local.lacked.replace(lack.clone()).as_ref() == Some(&lack) {
+        let previous = local.lacked.replace(lack.clone());
+        if previous.as_ref() == Some(&lack) {
+            // The replica's last answer has not helped, so asking again would loop.
             return None;
         }
         let copied = copies.partly(name)?.len_here();
@@ -205,6 +213,7 @@ impl Sources {
                 self.count(content.bytes());
                 self.strings
                     .insert(key.clone(), StringExcerpt::new(*length as usize, stored));
+                // The bytes stay in `strings`. The keyspace only needs to show that the key exists, and its TTL.
                 let placeholder = NewVersion::new(Some(StringExcerpt::PLACEHOLDER), *expiry);
                 copies.overwrite(name, placeholder)
             }
@@ -225,7 +234,8 @@ impl Sources {
     }
 }
 
-/// Stores a portable record. A large collection is built straight from the bytes if they allow it.
+/// Stores a portable record, which lists the IDs of its actors. A large collection is built straight from the bytes if
+/// they allow it.
 fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
     let keyspace = copies.keyspace();
     let actors = &keyspace.actors;

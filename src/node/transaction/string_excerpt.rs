@@ -2,6 +2,8 @@
 //!
 //! The keyspace of the copies holds only a placeholder with the key's TTL. A read of bytes that are not at hand returns
 //! zeroes, and the run does not count. The next run gets those bytes from the seat.
+//!
+//! A *run* is one execution of the transaction's commands. One that does not count is discarded and repeated.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,7 +44,8 @@ pub(crate) struct StringExcerpt {
 }
 
 impl StringExcerpt {
-    /// Like any long string, it is no number, and OBJECT ENCODING calls it `raw`.
+    /// The value that stands for the string in the keyspace of the copies. Like any long string, it is no number, and
+    /// OBJECT ENCODING calls it `raw`.
     pub(in crate::node) const PLACEHOLDER: &'static [u8] = &[b'?'; 64];
 
     pub(super) fn new(len: usize, stored: Sparse<Bytes>) -> Self {
@@ -76,6 +79,7 @@ impl StringExcerpt {
         out
     }
 
+    /// The whole value with the run's writes. As with `read`, missing bytes are zeroes and are noted in `lacked`.
     pub(in crate::node) fn whole(&mut self) -> &[u8] {
         if self.written.is_empty() && self.is_complete() {
             return self.stored.get(&0).map(|it| &it[..]).unwrap_or_default();
@@ -116,7 +120,7 @@ impl StringExcerpt {
     }
 }
 
-/// No piece that begins before the returned offset reaches `at`.
+/// The offset of the last piece that begins at or before `at`, or else `at`. No earlier piece reaches `at`.
 fn first_near<T>(pieces: &Sparse<T>, at: usize) -> usize {
     pieces
         .range(..=at)
@@ -137,9 +141,8 @@ fn copy_overlap(from_at: usize, from: &[u8], to_at: usize, to: &mut [u8]) -> usi
     let (_, from) = from.split_at(to_at.saturating_sub(from_at).min(from.len()));
     let (_, to) = to.split_at_mut(from_at.saturating_sub(to_at).min(to.len()));
     let count = from.len().min(to.len());
-    to.split_at_mut(count)
-        .0
-        .copy_from_slice(from.split_at(count).0);
+    let (to, _) = to.split_at_mut(count);
+    to.copy_from_slice(from.split_at(count).0);
     count
 }
 

@@ -9,6 +9,11 @@
 //!    stub when the executor no longer needs it.
 //! 4. A new seat *adopts* the records that it finds, and then *seals*: it removes the earlier terms. A record that
 //!    turns up later is void, so the seat is *fenced* and may serve.
+//!
+//! The *ledger* is a hidden, replicated hash, and an *epoch* orders the successive seats of a partition. A write is
+//! *durable* once a majority of the owners has it under the same epoch. The caller waits for that between the steps.
+//! The *executor* is the client's node, and an *attempt* is one try to commit. If it misses the answer, it asks the
+//! seat: a stub means "committed", and no entry at a fenced seat means "aborted".
 
 use std::collections::BTreeSet;
 
@@ -31,7 +36,8 @@ use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 pub(crate) struct Attempts(Mutex<BTreeSet<TransactionId>>);
 
 impl Attempts {
-    /// Names a new attempt. It gets its number under the lock, so a later attempt cannot miss it.
+    /// Names a new attempt. It gets its number under the lock, so every list that has a later attempt also has this
+    /// one, unless it has ended.
     pub(crate) fn begin(&self, node: &Node, since: Hlc) -> Owner {
         let mut all = self.0.lock();
         let owner = new_owner(node, since);
@@ -66,6 +72,7 @@ impl Partition {
         }
         let ledger = LedgerView::of(keyspace, id, self);
         let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
+        // While it is sealing, this node has removed the earlier terms, but that is not durable yet.
         !(self.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
     }
 }
@@ -99,7 +106,8 @@ impl<'a> Term<'_, 'a> {
         }
     }
 
-    /// Whether this node may end the term of an epoch. A node that is alone has no successor.
+    /// Whether this node may end the term of an epoch, which must be an earlier one. A node that is alone has no
+    /// successor, so it may end any but its own.
     fn follows(&self, epoch: Epoch) -> bool {
         epoch < self.epoch || epoch != self.epoch && self.node.routing().alone
     }
@@ -113,6 +121,7 @@ impl<'a> Term<'_, 'a> {
             self.state().is_open(epoch) || self.view().entries().any(|(it, _)| it == own);
         inject!(Wrong::TermIsWrittenAgain, is_written = false);
         if !is_written {
+            // Only the presence of the field matters.
             self.ledger().put(own, &true)?;
         }
         // This also carries the removal of a term that was closed in this epoch.
@@ -120,7 +129,8 @@ impl<'a> Term<'_, 'a> {
         Ok(self.state().begin_opening(epoch, now))
     }
 
-    /// Writes a record. The same write removes the stubs and the spent records of the attempts that have ended.
+    /// Writes a record. The same write removes the stubs of the attempts that have ended, and their *spent* records,
+    /// whose deltas are durable.
     pub(crate) fn record(
         &mut self,
         id: TransactionId,
@@ -179,7 +189,7 @@ impl<'a> Term<'_, 'a> {
         Ok(())
     }
 
-    /// Writes all live records and stubs again under this epoch, and returns them.
+    /// Writes all records and stubs whose term still exists again under this epoch, and returns them.
     pub(crate) fn adopt(&mut self) -> Result<Vec<(TransactionId, CommitRecord)>, Refusal> {
         let entries: Vec<_> = self.view().entries().collect();
         let live = adoptable(&entries, |it| it == self.epoch || self.follows(it));
@@ -219,6 +229,7 @@ impl<'a> Term<'_, 'a> {
         let mut old = self.stubs(|id| ended.contains(&id));
         let now = MonoMs(self.node.mono_ms());
         let own = Field::Term { epoch: self.epoch };
+        // Any remaining record, stub or other term keeps this term open, because a record is void without its term.
         let stays = |(field, _): (Field, _)| {
             field.term().is_some() && field != own && !old.contains(&field)
         };

@@ -38,7 +38,9 @@ impl UndecidedExpiry {
                 let locks = &node.transactions.locks;
                 let is_leased = locks.is_leased(id, key, MonoMs(node.mono_ms()));
                 let space = partition.space(database);
-                // Any cold key may have expired. Only the seat waits for those, because it has just had them in memory.
+                // `looks_expired` is `None` for a key that is not in memory. Unless the partition is `complete` in
+                // memory, that key may be on disk and expired. Only the seat waits then, because it has just had the
+                // key.
                 let is_undecided = space
                     .and_then(|it| it.looks_expired(keyspace, key.token, now))
                     .unwrap_or(is_leased && !partition.complete);

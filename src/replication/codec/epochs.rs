@@ -16,12 +16,16 @@
 //!   read-answer            1    promises: for each item in order, hlc (varint), node (16 bytes)
 //!                          2    unheard: count, numbers of items that the sender lacks, and may have lost
 //!                          4    locked: count, numbers of items whose keys a transaction has locked
+//!                          6    digests: see `DIGESTS`
 //!
 //!   entries = count (varint), count × (partition (varint), hlc (varint), node (16 bytes))
 //! ```
 //!
 //! An *epoch* identifies one claim to a partition's seat. A replica's *promise* is the latest epoch that it has
 //! accepted. A *stamp* is the writer's epoch, and a *notice* tells the writer that the replica has promised another.
+//!
+//! An operation is *shadowed* if a sibling with a later timestamp hides it. Each kind of frame has its own tags, so
+//! several constants share a value.
 
 use super::{Malformed, finish, put_numbers};
 use crate::protocol::seat::{Epoch, MAX_PARTITIONS};

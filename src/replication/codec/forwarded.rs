@@ -2,6 +2,10 @@
 //!
 //! The client's node, or *entry node*, forwards a command with the session state that it needs, so the receiver keeps
 //! no state for each client. `route/forward.rs` builds the request, and `server/forwarded.rs` runs it.
+//!
+//! A write must begin within a window after its frame was *due* to arrive (`link/request_age.rs`). Its *receipt* is a
+//! copy of its reply that the seat sends to the replicas, in case the seat fails. A read may have a *witness*: a second
+//! owner, whose digest the entry node compares with the seat's.
 
 use super::framing::{put_extended, put_frame};
 use super::{CommandItem, Malformed, Outcome};
@@ -72,7 +76,8 @@ impl ForwardedRequest {
     }
 }
 
-/// Encodes the replies to forwarded commands. `None` means that this node is not the seat and did not run the command.
+/// Encodes the replies to forwarded commands, each with its request's number. `None` means that this node is not the
+/// seat and did not run the command.
 pub fn put_answers(plane: &DataPlane, replies: &[(u64, Option<&[u8]>)], out: &mut Vec<u8>) {
     put_answers_with_digests(plane, replies, &[], out);
 }
@@ -124,10 +129,8 @@ pub(in crate::replication) fn take_commands(
     requests: &mut Vec<ForwardedRequest>,
 ) -> Result<(), Malformed> {
     let since_us = clock_of(frame)?.map_or(now_us, |due_us| due_us.min(now_us));
-    let origin = frame
-        .extensions
-        .get(codec::ORIGIN)
-        .and_then(<[u8]>::first_chunk::<8>);
+    let origin = frame.extensions.get(codec::ORIGIN);
+    let origin = origin.and_then(<[u8]>::first_chunk::<8>);
     let origin = origin.map(|origin| u64::from_le_bytes(*origin));
     let mut reader = Reader::new(frame.body);
     let (first, count) = (reader.varint()?, reader.varint()?);
@@ -146,6 +149,7 @@ pub(in crate::replication) fn take_commands(
         // A write of local keys gets no receipt, and so needs no ID.
         let origin = origin.filter(|_| !has_local_keys);
         requests.push(ForwardedRequest {
+            // A command on its second hop brings its first ID. Any other is named by this link and its number.
             id: id.or(origin.map(|origin| RequestId { origin, number })),
             has_local_keys,
             repeat: repeat.map(Box::new),
@@ -157,6 +161,7 @@ pub(in crate::replication) fn take_commands(
             is_brief: item.flags & codec::BRIEF != 0,
             protocol: item.protocol & !(codec::LOCAL_KEYS | codec::LOCAL_SESSION),
             database: item.database,
+            // On the wire, 0 means the default. DW is sent plus one, because a client may ask for 0.
             quorum: Quorum {
                 writes: (item.protocol & codec::LOCAL_SESSION != 0).then_some(Writes::Local),
                 r: (item.r > 0).then_some(item.r),

@@ -2,6 +2,9 @@
 //!
 //! A group is split between operations. The writes of one command in a partition are an *atomic batch*, and stay in one
 //! frame so that the replica merges them together. Whatever still exceeds a frame is sent in chunks.
+//!
+//! `SharedEntries` holds a group's entries in `buffer`, but its large records by reference. So ranges are offsets in
+//! that buffer, and `bytes_in` gives their real size.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -32,7 +35,7 @@ pub(in crate::replication) const UNIT_BYTES: usize = 16 << 20;
 /// What the frames of a group carry beside its operations.
 #[derive(Clone, Copy)]
 pub(in crate::replication) struct Marks<'a> {
-    /// The epochs that the peer has not promised yet.
+    /// The sender's seat epochs that the peer has not accepted yet.
     pub(in crate::replication) stamps: &'a Epochs,
     /// A write waits for the peer's fsync.
     pub(in crate::replication) wants_disk: bool,
@@ -61,6 +64,7 @@ pub(in crate::replication) fn encode_apply(
         (false, false) => &[(STAMPS, &field)],
         (false, true) => &[(STAMPS, &field), (DISK, &[])],
     };
+    // Emits one frame with the operations `first..=last`, which lie in `range`.
     let mut encode = |first: u64, last: u64, range: Range<usize>| {
         let put_numbers = |out: &mut Vec<u8>| {
             put_varint(out, first);
@@ -84,18 +88,20 @@ pub(in crate::replication) fn encode_apply(
         return encode(first, last, 0..end);
     }
     let mut entries = Entries::new(&ops.buffer);
-    // The frame that is being filled begins at byte `from`, with operation `start`.
+    // The frame that is being filled begins at byte `from`, with operation `start`. Each turn looks at operation
+    // `number`, which lies in `before..after`.
     let (mut from, mut number, mut start) = (0, first, first);
     loop {
         let before = end - entries.left();
-        let is_united = entries.next_flags() & UNITED != 0;
-        let room = if is_united {
+        let continues_batch = entries.next_flags() & UNITED != 0;
+        let room = if continues_batch {
             UNIT_BYTES
         } else {
             FRAME_OPS_BYTES
         };
         let more = entries.next().is_some();
         let after = end - entries.left();
+        // End the frame before an operation that does not fit, or after the last one. No frame is empty.
         if (!more || ops.bytes_in(from..after) > room) && number > start {
             encode(start, number - 1, from..before);
             (from, start) = (before, number);

@@ -1,7 +1,7 @@
 //! The request with which a batch of reads asks an owner to confirm Merkle leaves (see `quorum::read_batch`).
 //!
-//! It travels as one digest read, with the leaves in the place of the key. The answer has a bit for each confirmed leaf
-//! in the place of a witness's digest.
+//! A *leaf* is a hash over a range of keys, so an equal leaf confirms each key in it. The request reuses the format of
+//! a digest read: its `key` field holds the leaves, and the answer's digest field has one bit for each confirmed leaf.
 
 use super::{Malformed, Purpose, ReadItem};
 use crate::node::Place;
@@ -10,6 +10,7 @@ use crate::types::{Database, PartitionId, Token};
 /// The most leaves in a request, which is the number of bits in its answer.
 pub(crate) const LEAVES_MAX: usize = u64::BITS as usize;
 
+/// Partition (2 bytes), database (1), token (8) and hash (8), little-endian.
 const LEAF_BYTES: usize = 19;
 
 /// A key's location, and the hash of the leaf that covers it.
@@ -46,7 +47,7 @@ impl Leaf {
     }
 }
 
-/// The request for these encoded leaves.
+/// The request for these encoded leaves. Its place, database and digest are unused.
 pub(crate) fn request(leaves: &[u8]) -> ReadItem<'_> {
     ReadItem {
         place: Place {

@@ -3,6 +3,9 @@
 //! An *operation* is one entry of the coordinator's commit log, sent unchanged to a replica. Operations are numbered
 //! per link, and an acknowledgement covers all up to a number. Records name their writers (*actors*) by an index that
 //! is valid only on the sender, so each connection carries the sender's table of actors first.
+//!
+//! An *epoch* identifies one claim to a partition's seat, and a replica has *promised* the latest one that it accepted.
+//! An operation with the flag `PASSED_ON` is no new write: it carries existing data, as a repair does.
 
 use smallvec::SmallVec;
 
@@ -79,7 +82,8 @@ pub(in crate::replication) fn record_entry(entry: &[u8]) -> Option<(KeyRef<'_>, 
     Some((named, named.place(), record))
 }
 
-/// Maps a peer's actor indexes to this node's. New actors are persisted before any record uses them.
+/// Handles a frame of actors. `known` maps the peer's actor indexes to this node's, and the frame must leave no gap in
+/// it. New actors are persisted before any record uses them.
 pub(in crate::replication) fn learn_actors(
     node: &Node,
     known: &mut Vec<ActorIndex>,
@@ -190,6 +194,7 @@ pub(in crate::replication) fn stamps(routing: &RoutingTable, to: NodeIndex, ops:
         let Some((KeyRef { partition, .. }, _)) = key_entry(&entry) else {
             continue;
         };
+        // Only new writes need the seat's epoch, once for each partition.
         if entry.flags & PASSED_ON == 0
             && stamps.iter().all(|(other, _)| *other != partition)
             && let Some(epoch) = routing.seats.stamp(partition, known.id)
@@ -208,6 +213,7 @@ pub(in crate::replication) fn list_missed(
     groups: &[SharedEntries],
     noted: &mut Vec<Missed>,
 ) {
+    // A large record is held apart from its entry, and `omitted_bytes` is its length.
     for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::placeholders) {
         let mut note = |owner, (named, payload): (KeyRef<'_>, Payload<'_>)| {
             let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
@@ -232,7 +238,8 @@ pub(in crate::replication) fn list_missed(
             && let Some(owner) = routing.index_of(NodeId(u128::from_le_bytes(*owner)))
             && let Some(write) = key_entry_of(bytes)
         {
-            // The fallback never stored this hint, so the owner has missed the write.
+            // A hint is the owner's node ID and a log entry. The fallback never stored it, so that owner has missed the
+            // write.
             note(owner, write);
         }
     }

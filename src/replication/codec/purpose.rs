@@ -1,5 +1,14 @@
-//! What an item of a read frame asks for. One byte holds both the purpose and a database up to the internal one. A
-//! later database follows in a byte of its own.
+//! What an item of a read frame asks for.
+//!
+//! One byte holds both the purpose and a database up to 16, the internal one. A higher database follows in a byte of
+//! its own.
+//!
+//! ```text
+//!             databases 0 to 15   database 16   database in the next byte
+//!   Compare   0x00 to 0x0F        0x10          0x20
+//!   Vote      0x80 to 0x8F                      0xA0
+//!   Witness   0xC0 to 0xCF                      0xE0
+//! ```
 
 use crate::types::Database;
 use crate::version::wire::{Reader, WireError};
@@ -10,7 +19,7 @@ const DATABASE_BITS: u8 = 0x3F;
 /// In those bits: the database is in the next byte.
 const FOLLOWS: u8 = 0x20;
 
-/// Release 0.3.0 takes `Witness` and `Leaves` for invalid votes, and denies them.
+/// What the sender wants in the answer. Release 0.3.0 takes `Witness` and `Leaves` for invalid votes, and denies them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The replica's record, if its digest differs.

@@ -1,6 +1,11 @@
 //! Wire format of a forwarded command's options, and of a forwarded EXEC.
 //!
 //! An EXEC is sent as one list of arguments: the watched keys, then the queued commands.
+//!
+//! ```text
+//!   number of watched keys, then for each: database, key, fingerprint
+//!   for each command: number of arguments, arguments
+//! ```
 
 use super::{CommandItem, INNER, READS_AVAILABLE, READS_STRICT, Words};
 use crate::resp::Protocol;
@@ -31,7 +36,8 @@ pub(in crate::replication) fn quorum_of(session: &Session) -> Quorum {
     session.quorum_once.unwrap_or(session.quorum)
 }
 
-/// Builds the options of a forwarded command from its session.
+/// Builds the options of a forwarded command from its session. On the wire 0 means the default, so DW is sent plus one,
+/// and a timeout is at least 1.
 pub(in crate::replication) fn item(session: &Session, flags: u8) -> CommandItem<'static> {
     let quorum = quorum_of(session);
     let reads = match quorum.reads {

@@ -45,6 +45,8 @@ impl SentFloors {
         self.by_partition.get(&partition).unwrap_or(&self.last)
     }
 
+    /// Makes a floor the base of later ones. Both ends call it in the same order. Equal floors in a row share their
+    /// memory.
     fn keep(&mut self, partition: PartitionId, floor: Arc<Floor>) {
         if floor != self.last {
             self.last = floor;

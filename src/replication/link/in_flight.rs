@@ -4,6 +4,16 @@
 //!
 //! A forwarded write has a *hold*: the time during which the peer may still begin it. Its client gets no error before
 //! the hold ends (see `request_age`).
+//!
+//! A request is *pending* from `add` until `flush` puts it into a frame. Its slot changes as follows:
+//!
+//! ```text
+//!   Waiting ─► Answered    the answer has arrived
+//!           ─► Unsent      the link broke while it was pending, or the peer has declined it
+//!           ─► Lost        the link broke after it was sent
+//!           ─► Abandoned   the same for a write, which keeps its hold and can still become Answered
+//!   any     ─► Taken       by `take` or `forget`
+//! ```
 
 use std::collections::VecDeque;
 
@@ -128,12 +138,13 @@ impl Requests<Answered> {
         });
         let mut replies: Vec<_> = replies.collect();
         let lengths = replies.iter().map(|it| it.len());
-        // The longest was admitted as a frame.
+        // The longest reply does not count, because it has passed the memory check for its frame.
         let bytes = lengths.clone().sum::<usize>() - lengths.max().unwrap_or(0);
         if Gathered::fits(bytes) {
             return;
         }
-        // Other clients share the link, so spare the shorter replies. Make room for several frames.
+        // Other clients share the link, so spare the shorter replies. Drop a quarter of the bytes, which makes room for
+        // several more frames. An error takes the place of each dropped reply.
         let (average, mut dropped) = (bytes / replies.len(), 0);
         for newest in replies.iter_mut().rev().filter(|it| it.len() >= average) {
             dropped += newest.len();
@@ -343,10 +354,8 @@ impl<T> Requests<T> {
         if self.pending_count > 0 && number >= self.pending_first {
             return None;
         }
-        let frame = self
-            .timed_frames
-            .iter()
-            .find(|it| it.last_request >= number);
+        let mut frames = self.timed_frames.iter();
+        let frame = frames.find(|it| it.last_request >= number);
         let first = self.last + 1 - self.slots.len() as u64;
         Some(frame.map_or((0, 0), |frame| {
             let backlog = (frame.last_request + 1).saturating_sub(first);

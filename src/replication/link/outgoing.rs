@@ -5,6 +5,9 @@
 //!
 //! Commands wait on this node in three cases: the peer's clock is still unknown, the link is *stalled* because the peer
 //! is silent, or the connection is *draining* before it is replaced. A command that has not left can still be rerouted.
+//!
+//! The peer may begin a write only within a *window* after the date. The write's *hold* lasts a little longer, and
+//! until it ends this node does not report an unknown outcome. The link's *origin* and a number identify a request.
 
 use std::rc::Rc;
 
@@ -105,6 +108,7 @@ impl Link {
         self.commands.hold_last(|bytes| {
             let is_brief = item.flags & codec::BRIEF != 0;
             let window_us = begin_window_us(item.timeout_ms, bytes, is_brief);
+            // The window must close by the deadline, so the frame must be due one window before it.
             if let Some(latest_us) = deadline_us.map(|at| at.saturating_sub(window_us)) {
                 *due_by_us = Some(due_by_us.map_or(latest_us, |by| by.min(latest_us)));
             }
@@ -179,14 +183,11 @@ impl Link {
         // The frame queues behind the operations in flight, so their size delays it too.
         let bytes = self.unacknowledged_bytes() + self.commands.pending_bytes();
         let due_us = now_us + travel_ms(bytes) * 1_000;
-        let due_us = self
-            .dates
-            .due_by_us
-            .take()
-            .map_or(due_us, |by| by.min(due_us));
-        let has_write = self
-            .commands
-            .start_holds(due_us + self.clock.drift_us(due_us));
+        let due_by_us = self.dates.due_by_us.take();
+        let due_us = due_by_us.map_or(due_us, |by| by.min(due_us));
+        // If the clocks have drifted, the peer's window closes later than intended. The holds must cover that.
+        let holds_from_us = due_us + self.clock.drift_us(due_us);
+        let has_write = self.commands.start_holds(holds_from_us);
         let clock = self.clock.estimate(due_us).map(u64::to_le_bytes);
         let is_probing = !self.dates.undated.is_empty();
         if is_probing || has_write && clock.is_none() {
@@ -252,6 +253,7 @@ impl Link {
         if self.dates.undated.is_empty() {
             self.commands.lose_all();
         } else {
+            // The commands that waited for the clock have never left, so they can be rerouted.
             self.commands.lose_before(self.dates.first_undated);
         }
         self.replaced();

@@ -8,8 +8,11 @@
 //!
 //! The rules need no synchronized clocks. Each answer carries the seat's monotonic clock. Each frame of commands
 //! carries the sender's estimate of that clock at the time the frame is due. An answer takes time to arrive, so the
-//! estimate is behind, and a write can only seem later than it is. Both clocks must run at the same rate to within 0.1
-//! %.
+//! estimate is behind, and a write can only seem later than it is. Both clocks must run at the same rate to within
+//! 0.1 %.
+//!
+//! For example, with a timeout of 1,000 ms, the seat may begin a small write for 750 ms. The forwarding node withholds
+//! `NOQUORUM` for about 812 ms.
 
 use crate::peer::Parsed;
 use crate::replication::codec::Malformed;
@@ -32,6 +35,7 @@ const DRIFT_PARTS: u64 = 1_000;
 /// seat that is only slow refuses it, and the forwarding node sends it again with the full window.
 pub(crate) fn begin_window_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> u64 {
     let timeout_ms = if is_brief { timeout_ms / 2 } else { timeout_ms };
+    // Three quarters of a millisecond are 750 microseconds.
     timeout_ms
         .saturating_add(travel_ms(bytes))
         .saturating_mul(750)
@@ -40,6 +44,7 @@ pub(crate) fn begin_window_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> 
 /// The time for which the forwarding node withholds `NOQUORUM`: the window plus a sixteenth of the timeout, which
 /// separates the timestamps of the old write and of a retry. Other commands of the pipeline can retry in the rest.
 pub(crate) fn hold_us(timeout_ms: u64, bytes: usize, is_brief: bool) -> u64 {
+    // A twelfth of three quarters is a sixteenth.
     let margin_us = begin_window_us(timeout_ms, bytes, false) / 12;
     begin_window_us(timeout_ms, bytes, is_brief).saturating_add(margin_us)
 }
@@ -78,6 +83,7 @@ impl PeerClock {
 
     /// Records a reading. A delay makes the clock seem behind, so the least delayed reading is kept.
     pub(in crate::replication) fn record(&mut self, shown_us: Option<u64>, now_us: u64) {
+        // `None` is less than any `Some`. So any reading replaces an expired one, and a missing one changes nothing.
         if shown_us > self.estimate(now_us) {
             self.0 = shown_us.map(|shown_us| (shown_us, now_us));
         }

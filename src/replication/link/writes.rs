@@ -7,6 +7,10 @@
 //! - *Refused*: the peer has not merged it, for example because its disk is full.
 //! - *Shadowed*: a sibling with a later timestamp hides it there (`quorum/restamp.rs`).
 //! - *Given up*: this node has stopped sending it, and has left it to repair.
+//!
+//! A shadowed write is *restamped*: it is written again with a later timestamp. A strong write needs a *majority* of
+//! durable copies instead of W, and a peer that may have lost data *abstains* from that. The *gauge* reports how far
+//! the peer lags behind, without the bytes of repairs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -60,7 +64,8 @@ pub(super) struct Writes {
     /// No operation up to this number counts towards a majority: the peer has abstained, or may have restarted between
     /// its acknowledgement and its fsync.
     pub(super) abstained: u64,
-    /// The highest acknowledgement that has arrived, even if it is still held.
+    /// The highest acknowledgement that has arrived. It is ahead of `committed` while that acknowledgement waits for
+    /// the seat state machine (`quorum/acks.rs`).
     pub(super) arrived: u64,
     /// The peer has no disk. It notices every restart as a loss of data, so its copies need no fsync.
     pub(super) is_diskless: bool,
@@ -85,6 +90,7 @@ impl Writes {
             Some((_, end)) if *end + 1 == first => *end = last,
             _ => self.given_up.push_back((first, last)),
         }
+        // A forgotten range must not look acknowledged, so `void` rises past it.
         while self.given_up.len() > GIVEN_UP_KEPT
             && let Some((_, last)) = self.given_up.pop_front()
         {
@@ -181,6 +187,7 @@ impl Link {
         writes.synced = writes.synced.max(ack.synced);
         writes.refused.extend(&ack.refused);
         writes.refused.extend(&ack.shadowed);
+        // Copy the refused and shadowed entries out before their groups are dropped below.
         let find = |number: &u64| {
             let mut groups = writes.retained.iter();
             let group = groups.find(|group| (group.first..=group.last).contains(number))?;

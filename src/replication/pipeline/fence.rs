@@ -3,6 +3,9 @@
 //! Commands in different partitions run concurrently, with two exceptions. A push waits for earlier writes, because a
 //! consumer that pops a job's ID expects the job's data to exist. And every command waits for an earlier conditional
 //! write, because `SET NX` may take a lock for what follows. Writes of one partition reach their seat in order anyway.
+//!
+//! For example, with each key in its own partition, `HSET job ...` must end before `LPUSH a id` begins. But in a
+//! *series* of one command, such as `LPUSH a id` and `LPUSH b id`, the second does not wait for the first.
 
 use crate::commands::{Command, Dependence, Group, is_script, queued};
 use crate::resp::Argv;
@@ -32,6 +35,7 @@ impl Role {
     pub(in crate::replication) fn of(command: &Command, argv: Argv<'_>) -> Self {
         let kind = match command.spec.group {
             _ if !command.write => Kind::Read,
+            // `denyoom` marks the commands that can add data.
             Group::List | Group::SortedSet | Group::Stream if command.denyoom => {
                 Kind::Push(command.number)
             }
@@ -87,9 +91,12 @@ impl Extent {
 pub(in crate::replication) struct Fence {
     has_reads: bool,
     writes: Extent,
+    /// The partitions of the conditional writes, and of EXECs with WATCH.
     conditions: Extent,
-    /// The kind of the last write, and the partitions written before the current series of writes of that kind.
-    run: (Kind, Extent),
+    /// The kind of the last write, and so of the current series.
+    series: Kind,
+    /// The partitions that were written before that series.
+    before_series: Extent,
 }
 
 impl Fence {
@@ -103,14 +110,14 @@ impl Fence {
         is_strict: bool,
     ) -> bool {
         // A series of the same command is a bulk load, so its pushes wait only for the writes before the series.
-        let before_run = if self.run.0 == role.kind {
-            self.run.1
+        let before_series = if self.series == role.kind {
+            self.before_series
         } else {
             self.writes
         };
+        let may_push = matches!(role.kind, Kind::Push(_) | Kind::Program);
         if self.conditions.may_be_overtaken_in(partitions)
-            || matches!(role.kind, Kind::Push(_) | Kind::Program)
-                && before_run.may_be_overtaken_in(partitions)
+            || may_push && before_series.may_be_overtaken_in(partitions)
             || is_strict && (self.has_reads || self.writes.may_be_overtaken_in(partitions))
         {
             return false;
@@ -118,7 +125,7 @@ impl Fence {
         if role.kind == Kind::Read {
             self.has_reads = true;
         } else {
-            self.run = (role.kind, before_run);
+            (self.series, self.before_series) = (role.kind, before_series);
             self.writes.add(partitions);
         }
         if role.is_conditional {

@@ -8,6 +8,10 @@
 //! | A write is lost | An unknown outcome, which `lost.rs` may still resolve |
 //!
 //! Once the time is up, an error takes the place of each retry.
+//!
+//! A request is *lost* if it was sent and no answer will come. A *witness* is a second owner that this node asks for
+//! its *digest*, a hash of the key's versions, to confirm the seat's reply. A *receipt* is the copy of a write's reply
+//! that the seat sends to the other owners.
 
 use smallvec::SmallVec;
 
@@ -58,6 +62,7 @@ impl Sent {
         is_lost: &mut bool,
     ) -> Option<Settled> {
         let (write, partitions) = (self.write, &self.partitions);
+        // Nothing times out while a large frame is still arriving from the peer.
         let mut timed_out = timed_out && !plane.is_growing(self.to);
         let needed = self.needed_witness(plane);
         if !timed_out && needed.is_some_and(|it| it.keep_waiting(plane)) {
@@ -65,24 +70,25 @@ impl Sent {
         }
         let answer = plane.take_answer(self.to, self.number, timed_out);
         if matches!(answer, Status::Answered(Answered::NotSeat | Answered::Busy)) {
+            // A peer that refuses a request after a long wait has used up its time, so the retry may get more.
             overtime.note_refusal(plane);
             timed_out &= !overtime.is_renewed();
         }
         let witness = self.witness.filter(|_| !matches!(answer, Status::Waiting));
-        let witnessed = witness.and_then(|it| it.finish(plane));
+        let witness_digest = witness.and_then(|it| it.finish(plane));
         Some(match answer {
             Status::Waiting => return None,
             Status::Answered(Answered::Unconfirmed { reply, digest }) => {
-                inject!(Wrong::WitnessIsIgnored, witnessed = Some(digest));
-                if witnessed == Some(digest) {
+                inject!(Wrong::WitnessIsIgnored, witness_digest = Some(digest));
+                if witness_digest == Some(digest) {
                     Settled::Reply(reply)
                 } else {
                     Settled::Stale
                 }
             }
             Status::Answered(Answered::Reply(reply)) => {
-                let is_short = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
-                if !write && is_short() && self.try_reroute_read(plane, order, timed_out) {
+                let lacks_quorum = || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
+                if !write && lacks_quorum() && self.try_reroute_read(plane, order, timed_out) {
                     return Some(Settled::Retry);
                 }
                 Settled::Reply(reply)
@@ -91,6 +97,8 @@ impl Sent {
                 Settled::Error(SEAT_CHANGING.into())
             }
             Status::Answered(Answered::NotSeat) => {
+                // Remember that the peer is not the seat. A plain read or a command on local keys does not show that,
+                // because it need not have gone to the partition's seat.
                 if let Some(first) = partitions.first().filter(|_| write || is_exec)
                     && !order.is_in_zone(*first)
                 {
@@ -101,6 +109,7 @@ impl Sent {
                 }
                 Settled::Retry
             }
+            // A request for one particular node has no other route.
             Status::Unsent if partitions.is_empty() && !timed_out => Settled::Unsent,
             Status::Unsent | Status::Answered(Answered::Busy) if !timed_out => Settled::Retry,
             Status::Unsent => Settled::Error(UNREACHABLE.into()),
@@ -165,6 +174,7 @@ impl PendingReplies {
             && item.asked.unit.is_some();
         let is_last = item.span.asked_to == asked_to;
         let is_refused = match settled {
+            // An EXEC that has run replies with an array. `*-1` is the null array of a failed WATCH.
             Settled::Reply(reply) => !reply.starts_with(b"*") || reply.starts_with(b"*-"),
             Settled::Error(_) => true,
             Settled::Final | Settled::Stale | Settled::Retry | Settled::Unsent => false,

@@ -1,8 +1,12 @@
 //! Recovers the replies of *lost writes*: forwarded writes that the seat never answered.
 //!
-//! The seat sends a *receipt*, which holds the reply, to the other owners with each forwarded write. If the answer is
-//! lost, the entry node (`server/retry.rs`) takes `lost_writes`, asks the owners about them, and gives the
-//! findings to `PendingReplies::recover`. See `protocol::receipts`.
+//! 1. The *entry node*, which has the client's connection, keeps a `Tracer` for each write that it forwards.
+//! 2. The seat sends a *receipt*, which holds the reply, to the other owners with the write (`issue_receipt`).
+//! 3. If the answer is lost, the write gets a provisional `NOQUORUM`, and its index joins `PendingReplies::lost`.
+//! 4. The entry node (`server/retry.rs`) takes `lost_writes`, and asks the owners for a `Finding` about each.
+//! 5. `recover` replaces the error with the receipt's reply, or with a *repeat*: a second run of the write.
+//!
+//! `protocol::receipts` judges the owners' reports.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -66,6 +70,7 @@ impl DataPlane {
         })
     }
 
+    /// Assigns the link its *origin*, which together with a request's number forms the request ID.
     #[cold]
     fn name_link(&mut self, to: NodeIndex) -> u64 {
         let receipts = &self.node.replication.receipts;
@@ -96,12 +101,14 @@ impl PendingReplies {
         let (Some(item), Some(fanout)) = (self.items.last(), &mut write_batch.fanout) else {
             return;
         };
-        let (Waits::Written { copies, wanted }, true) =
-            (&item.waits, item.span.asked_from == index)
-        else {
-            return;
+        let (copies, wanted) = match &item.waits {
+            Waits::Written { copies, wanted } if item.span.asked_from == index => (copies, wanted),
+            // This request waits for no copies. The last item may belong to an earlier one.
+            _ => return,
         };
-        // Receipts cannot confirm an fsync, a published message or the quorum of a second layout.
+        // Receipts cannot confirm an fsync, a published message or the quorum of a second layout. If the reply waits
+        // for one of those, the receipt has `NO_REPLY` in place of W. It then only shows that the write ran, which
+        // rules out a repeat.
         let is_final = wanted.dw == 0
             && self.pushes.is_empty()
             && self.registering.is_none()
@@ -109,7 +116,7 @@ impl PendingReplies {
         let w = if is_final { wanted.w } else { NO_REPLY };
         for (to, last) in copies.iter().flat_map(|one| &one.sent) {
             let batch = fanout.batch(*to);
-            // One receipt for each node, however many partitions it gets.
+            // A node is listed once for each partition. Only its last operation gets the receipt.
             if batch.last == *last {
                 Receipt { id, w, reply }.encode(&mut batch.receipts);
             }
@@ -121,7 +128,8 @@ impl PendingReplies {
         !self.lost.is_empty()
     }
 
-    /// The lost writes of a settled batch, in order.
+    /// The lost writes of a settled batch: one for each index in `self.lost`, in that order. The filters drop nothing,
+    /// because only a forwarded write with a tracer is listed there.
     pub(crate) fn lost_writes(&self) -> Vec<LostWrite> {
         let items = self.lost.iter().filter_map(|index| self.items.get(*index));
         let lost = items.filter_map(|item| match &item.waits {
@@ -135,8 +143,10 @@ impl PendingReplies {
         lost.collect()
     }
 
-    /// Replaces the error of each lost write with its reply or a retry, if its finding allows that. `may_repeat` says
-    /// whether a request is safe to run twice. Its last argument is whether the seat has crashed.
+    /// Replaces the error of each lost write with its reply or a retry, if its finding allows that.
+    ///
+    /// `findings` has one entry for each of `lost_writes`, in the same order. `may_repeat` says whether a request is
+    /// safe to run twice. Its last argument is whether the seat has crashed.
     pub(crate) fn recover(
         &mut self,
         plane: &DataPlane,
@@ -145,21 +155,23 @@ impl PendingReplies {
     ) {
         debug_assert_eq!(findings.len(), self.lost.len());
         let stats = &plane.node.stats;
-        // The partitions in which a later write of the pipeline has run, or may have reached an owner.
+        // The partitions in which a later request of the pipeline has run, or may have.
         let mut overtaken: BTreeSet<PartitionId> = BTreeSet::new();
         let all = self.items.iter_mut().zip(&mut self.settled).enumerate();
-        // Newest first, because a repeat must not run after a later write of its partition.
+        // Newest first, because a repeat must not run after a later request of its partition.
         for (index, (item, settled)) in all.rev() {
             let Waits::Sent(sent) = &item.waits else {
                 continue;
             };
-            let finding = self
-                .lost
-                .pop_if(|lost| *lost == index)
-                .and_then(|_| findings.pop());
+            // `self.lost` ascends and lines up with `findings`, so both are consumed from the back.
+            let lost = self.lost.pop_if(|lost| *lost == index);
+            let finding = lost.and_then(|_| findings.pop());
             // Invariant 9: only a finding lets a lost write run again.
             debug_assert!(finding.is_none() || sent.write && matches!(settled, Settled::Error(_)));
             let is_untraced = matches!(finding, Some(Finding::Untraced { .. }));
+            // A write is repeated at most once.
+            let is_first_run = item.asked.repeat.is_none();
+            let keeps_order = !sent.partitions.iter().any(|at| overtaken.contains(at));
             match finding {
                 Some(Finding::Reply(reply)) => {
                     stats.peers.recovered.fetch_add(1, Relaxed);
@@ -168,8 +180,8 @@ impl PendingReplies {
                 Some(Finding::Untraced {
                     has_crashed,
                     repeat,
-                }) if item.asked.repeat.is_none()
-                    && !sent.partitions.iter().any(|at| overtaken.contains(at))
+                }) if is_first_run
+                    && keeps_order
                     && may_repeat(item.span, &item.asked, has_crashed) =>
                 {
                     stats.peers.repeated.fetch_add(1, Relaxed);
@@ -178,9 +190,10 @@ impl PendingReplies {
                 Some(_) => stats.unmet(&plane.unknown_outcome()),
                 None => {}
             }
-            if matches!(settled, Settled::Reply(_))
-                || sent.write && !is_untraced && *settled != Settled::Retry
-            {
+            // A write without a reply may still have reached an owner, unless none has a trace of it or it runs again.
+            let has_run = matches!(settled, Settled::Reply(_));
+            let may_have_written = sent.write && !is_untraced && *settled != Settled::Retry;
+            if has_run || may_have_written {
                 overtaken.extend(&sent.partitions);
             }
         }

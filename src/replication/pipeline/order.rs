@@ -6,6 +6,12 @@
 //! The router records here what each request has done, and asks before it starts the next. Three things could change
 //! the order: a request takes another route than an earlier one, an earlier one is *postponed* or *refused* and so runs
 //! later, or an earlier read turns out to be stale and runs again.
+//!
+//! For example, `SET k 1` and `GET k` go to a peer that refuses the SET, because it is no longer the seat, but answers
+//! the GET. That reply lacks the write, so `adjust_forwarded` discards it, and both run again in order.
+//!
+//! A *request number* counts the commands on one link, from 1. The commands of a partition all take one link, so their
+//! numbers give their order. A `Token` is the hash of a key.
 
 use std::collections::BTreeSet;
 
@@ -34,9 +40,11 @@ struct Followed {
 pub(crate) struct Order {
     /// Keys whose reads other owners have yet to confirm.
     reads: SmallVec<[Token; 16]>,
-    /// Their partitions, one bit for each. Partitions that are 256 apart share a bit.
+    /// Their partitions, as a set of 256 bits. Partitions that are 256 apart share a bit, so a test can err only
+    /// towards "may be reading".
     read_partitions: [u64; 4],
-    /// A write has run here behind those reads, but its reply waits for no replica or in another batch.
+    /// A write has run here after those reads, and has no item among the pending replies: it waits for no replica, or
+    /// in another batch.
     pub(super) has_unlisted_write: bool,
     /// A read of a strong key waits for votes.
     pub(in crate::replication) awaits_votes: bool,
@@ -198,9 +206,11 @@ impl Order {
                 self.refuse(partitions);
                 Settled::Retry
             }
+            // Any other write may have run, so its outcome stands.
             settled if write => settled,
             Settled::Reply(_) if self.has_refused(partitions) => Settled::Retry,
-            // The reads after it keep their replies, because they could see the later write.
+            // This read runs again although a later write was forwarded. It does not take the reads after it along,
+            // because on a second run they could see that write.
             Settled::Retry if self.is_overtaken(number, partitions) => Settled::Retry,
             settled => self.adjust_read(partitions.iter().copied(), settled),
         }

@@ -7,6 +7,9 @@
 //!
 //! There are two extensions. In *overtime*, a request keeps waiting for an answer that a live peer owes. A *renewal*
 //! gives the retries one more timeout, because the wait has used up theirs.
+//!
+//! For example, a forwarded SET with a timeout of 1 s waits 5 s behind a script at its seat, which is overtime. The
+//! seat then refuses it as too old, and a renewal gives this node another second to send it again.
 
 use std::time::{Duration, Instant};
 
@@ -35,13 +38,16 @@ pub(super) struct Overtime {
     /// The extended deadline for retries: one timeout after an awaited peer was last seen busy. That peer may refuse
     /// the writes that queued behind its work, and they need time to run again.
     retry_until: Option<Instant>,
+    /// `None` before the first poll.
     wait: Option<Wait>,
 }
 
 /// The times of the current wait.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
+    /// The time of the first poll.
     began: Instant,
+    /// The time of the latest poll.
     now: Instant,
     deadline: Instant,
 }
@@ -71,17 +77,18 @@ impl Overtime {
     /// has only missed its time to begin, and gets time for a retry.
     #[cold]
     pub(super) fn note_refusal(&mut self, plane: &DataPlane) {
-        // The shortest time to begin is three eighths of the timeout.
+        // A write has at least three eighths of the timeout to begin, so a quarter includes all that missed that time.
         let long = Duration::from_millis(plane.view.request_timeout_ms / 4);
         if self.wait.is_some_and(|wait| wait.now >= wait.began + long) {
             self.renew(plane);
         }
     }
 
-    /// Decides about a request that could not run again yet. Its first run would have waited for a flush or a pause
-    /// without a limit, so that time should not fail a retry.
+    /// Decides about a request that could not run again yet. While this node holds writes back, for CLIENT PAUSE, a
+    /// snapshot or the flusher, a first run would wait without a limit. So that time does not fail a retry either.
     pub(super) fn await_retry(&mut self, plane: &DataPlane, timed_out: bool) -> Settled {
-        if plane.node.holds(true, false) {
+        let (is_write, publishes) = (true, false);
+        if plane.node.holds(is_write, publishes) {
             self.renew(plane);
         }
         if timed_out && !self.is_renewed() {
@@ -99,6 +106,7 @@ impl Overtime {
         timed_out: bool,
     ) -> Option<Settled> {
         let is_free = ticket.poll_free();
+        // A running transaction will release its locks. An orphan has lost its executor, so it earns no more time.
         if !ticket.has_met_orphan() {
             self.renew(plane);
         }
@@ -155,6 +163,7 @@ impl PendingReplies {
         if !overtime.is_running {
             return true;
         }
+        // A peer that is still up after its link was silent for so long answers probes, so its worker is busy.
         let is_busy = |to| {
             let since_us = plane.link_of(to).and_then(|link| link.silent_since_us);
             since_us.is_some_and(|since_us| plane.node.mono_us() > since_us + DOWN_AFTER_MS * 1_000)
@@ -175,9 +184,8 @@ impl Waits {
         is_meant: impl Fn(NodeIndex) -> bool,
     ) -> bool {
         let live = |to| {
-            plane
-                .link_of(to)
-                .filter(|_| plane.is_up(to) && is_meant(to))
+            let link = plane.link_of(to);
+            link.filter(|_| plane.is_up(to) && is_meant(to))
         };
         let owes_read = |(to, number)| live(to).is_some_and(|it| it.reads.is_waiting(number));
         let owes_ack = |(to, number)| live(to).is_some_and(|it| !it.has_ended(number));

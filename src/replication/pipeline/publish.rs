@@ -5,6 +5,10 @@
 //!
 //! A message is *registered* once a quorum of peers knows of it. A node whose subscribers have missed it can then find
 //! that out even if this node fails. If that is required, no write is acknowledged before its messages are registered.
+//!
+//! A *push* is the request that carries a message to one peer, and is identified by that peer and its number on the
+//! link. It is awaited either in `pushes` or as an item of the batch, so `lacks_registration` counts the answers of
+//! both.
 
 use smallvec::SmallVec;
 
@@ -26,7 +30,8 @@ pub(super) struct Registering {
 }
 
 impl Registering {
-    /// A peer that has handled a push counts its receivers.
+    /// Whether this answer counts towards the quorum. A peer that has handled a push replies with an integer, its
+    /// number of receivers.
     fn counts(&self, request: (NodeIndex, u64), reply: &[u8]) -> bool {
         reply.starts_with(b":") && self.requests.contains(&request)
     }
@@ -77,10 +82,8 @@ impl PendingReplies {
     /// Whether every recipient has answered or gone.
     pub(super) fn advance_pushes(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
         while let Some((to, number)) = self.pushes.pop() {
-            match (
-                plane.take_answer(to, number, timed_out),
-                &mut self.registering,
-            ) {
+            let answer = plane.take_answer(to, number, timed_out);
+            match (answer, &mut self.registering) {
                 (Status::Waiting, _) => {
                     self.pushes.push((to, number));
                     return false;
@@ -102,6 +105,7 @@ impl PendingReplies {
         }
         self.order.note_unlisted_write();
         let is_its = |item: &mut Item| item.span.asked_from == asked_from;
+        // In the new batch it is the only request, so its reply begins at offset 0.
         let item = self.items.pop_if(is_its).map(|item| Item {
             span: Span {
                 from: 0,

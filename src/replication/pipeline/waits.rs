@@ -1,4 +1,7 @@
 //! `Waits`: what one reply of a pipeline waits for.
+//!
+//! The router attaches one to each request that it cannot answer yet, and `PendingReplies::advance` polls it until the
+//! outcome is known. Some variants wait for nothing, and only keep the request's place among the replies.
 
 use std::sync::Arc;
 
@@ -32,6 +35,7 @@ pub(crate) enum Waits {
     Consult(ReadBeforeWrite),
     /// Nothing: the request is retried once the reads before it have finished.
     Retry {
+        /// The reads from other owners that were already made for this write.
         consulted: Consulted,
         /// The client wants no reply (CLIENT REPLY OFF or SKIP).
         silent: bool,

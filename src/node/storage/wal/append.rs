@@ -3,6 +3,9 @@
 //! A *group* is all that one worker has written since its last commit. It is appended under the log's lock, together
 //! with its changes to the key counts, and fsynced outside that lock. On a full disk it waits in the log's *backlog*,
 //! and is not acknowledged. Any other error fails the node.
+//!
+//! The log numbers its groups with a *sequence*. `LogError::Full` carries one too: a group in the backlog already has
+//! its place in the order, and is written when there is room.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -66,11 +69,13 @@ impl DiskEngine {
         }
     }
 
-    /// Appends a group in one write, or in pieces if it is large enough to delay other workers.
+    /// Appends a group in one write, or in pieces if it is large enough to delay other workers. Returns its sequence.
     fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
+        // The batch holds large records by reference. They are spliced into its `log` bytes here.
         let omitted = write_batch.take_omitted();
         let bytes = write_batch.log.len() + omitted.bytes();
-        let mut sequence = None;
+        let mut last_piece = None;
+        // All pieces must be in one log segment, so rotation is locked out meanwhile.
         if bytes > LARGE_GROUP_BYTES
             && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
         {
@@ -79,11 +84,11 @@ impl DiskEngine {
                 // The group takes effect with its last piece.
                 let is_last = pieces.peek().is_none();
                 let changes = if is_last { &*write_batch.changes } else { &[] };
-                sequence = Some(self.append_group(1, &piece, changes)?);
+                last_piece = Some(self.append_group(1, &piece, changes)?);
             }
         }
-        let (sequence, is_written) = match sequence {
-            Some(sequence) => sequence,
+        let (sequence, is_written) = match last_piece {
+            Some(appended) => appended,
             None => self.append_group(
                 write_batch.entries,
                 &omitted.joined(&write_batch.log),
@@ -93,10 +98,8 @@ impl DiskEngine {
         self.appended.fetch_max(sequence, Ordering::AcqRel);
         self.flusher.note_appended(bytes);
         // A fast writer could fill a small disk between two of the checks that run every second.
-        let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed);
-        if unwatched + bytes as u64 > self.reserve_bytes / 16
-            || unwatched + bytes as u64 > self.disk_limit.check_bytes()
-        {
+        let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
+        if unwatched > self.reserve_bytes / 16 || unwatched > self.disk_limit.check_bytes() {
             self.unwatched.store(0, Ordering::Relaxed);
             self.watch_disk();
             self.long_values.end_claim();
@@ -106,7 +109,8 @@ impl DiskEngine {
             .ok_or(LogError::Full(sequence))
     }
 
-    /// The time of the next group, from which a start resumes. The caller holds the log's lock, so it never falls.
+    /// The timestamp for the next group, from which the clock resumes after a restart. The caller holds the log's lock,
+    /// so the timestamps never fall along the log.
     pub(super) fn group_time(&self) -> WallMs {
         self.keyspace.clock.last().wall()
     }
@@ -127,6 +131,7 @@ impl DiskEngine {
         if !is_written {
             self.begin_stall();
         }
+        // The FLUSHDB markers void the changes that precede them.
         let flushed = self.keyspace.flushed.load();
         let counts = &mut writer.counts;
         counts.add(changes, &flushed, self.keyspace.actor());
@@ -170,7 +175,8 @@ impl DiskEngine {
     }
 
     /// Logs the markers of FLUSHDB or FLUSHALL. The caller holds all partition locks, so the markers precede any new
-    /// write. `left` counts the keys that survive in memory, and puts the counts of their partitions in doubt.
+    /// write. `left` gives the number of keys that survive in memory, by partition and database. The counts of those
+    /// partitions start from that number, and are marked for a recount.
     pub fn log_flush(
         &self,
         databases: &[Database],

@@ -6,6 +6,10 @@
 //!
 //! Invariant: a change is added to the batch under the same lock as it is applied to the memtable. From then until its
 //! group is logged, the batch's counter is odd.
+//!
+//! A *group* is what a batch holds between two commits. The counter goes 0 (empty), 1 (first group open), 2 (logged), 3
+//! (second group open), and so on. A `Moment` notes the odd counters, and is logged once each of them has changed. A
+//! *floor* is a GC watermark, which claims that this node has every write up to some time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +22,8 @@ use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
 use crate::types::{Hlc, PartitionId};
 
-/// The group counter of one write batch. It is odd while a group is open.
+/// The group counter of one write batch. It is odd while a group is open. Only that batch writes it, so a separate load
+/// and store cannot race.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Groups(Arc<AtomicU64>);
 
@@ -45,12 +50,12 @@ pub(in crate::node) struct WriteBatches(Mutex<(Vec<Groups>, u64)>);
 impl WriteBatches {
     /// Registers a new write batch, and removes the counters of dropped ones.
     fn join(&self) -> Groups {
-        let (all, gone) = &mut *self.0.lock();
+        let (all, dropped_groups) = &mut *self.0.lock();
         // Keep the counter of a batch that was dropped with an open group, which will never be logged.
         all.retain(|groups| {
             let number = groups.0.load(Ordering::Acquire);
             let is_needed = Arc::strong_count(&groups.0) > 1 || number % 2 == 1;
-            *gone += if is_needed { 0 } else { number / 2 };
+            *dropped_groups += if is_needed { 0 } else { number / 2 };
             is_needed
         });
         let groups = Groups::default();
@@ -60,8 +65,8 @@ impl WriteBatches {
 
     /// The total number of groups, and the open ones.
     fn under_way(&self) -> (u64, Vec<(Groups, u64)>) {
-        let (all, gone) = &*self.0.lock();
-        let (mut sum, mut under_way) = (*gone, Vec::new());
+        let (all, dropped_groups) = &*self.0.lock();
+        let (mut sum, mut under_way) = (*dropped_groups, Vec::new());
         for groups in all {
             let number = groups.0.load(Ordering::Acquire);
             sum += number.div_ceil(2);
@@ -73,7 +78,8 @@ impl WriteBatches {
     }
 }
 
-/// For each partition with reserved dots, a time that precedes them.
+/// For each partition, a time that precedes its *reserved* dots, if it has any. A prepared transaction has assigned
+/// those dots but not merged them yet, so the floor must stay below them.
 pub(in crate::node) type FloorLimits = BTreeMap<PartitionId, Hlc>;
 
 /// A point in time, with the groups that were still open then.

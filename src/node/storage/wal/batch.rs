@@ -11,6 +11,10 @@
 //!
 //! The batch is filled under partition locks and has no lock of its own. A *pass* (pipeline batch) is one run over the
 //! buffered requests of a connection. One group commit covers the passes of all ready connections.
+//!
+//! A write is logged as a full *record*, as a *delta* with the changed elements of a collection, or as a *patch* with
+//! the changed bytes of a long string. A *dry run* computes the writes of a transaction without applying them, and
+//! `command.captured` is set while it lasts. The *intent* stores those writes until the transaction is decided.
 
 use bytes::Bytes;
 
@@ -89,7 +93,8 @@ pub struct WriteBatch {
     pub parts: Parts,
     pub(in crate::node) scratch: Scratch,
 
-    // The rest is no part of the group. The public fields belong to `command`, but were released here.
+    // The remaining fields are state of the running command, and are not committed. The public ones are not inside
+    // `command` only because they are part of the released API.
     pub(crate) command: CommandState,
     /// Large values that the running command copied before it took its locks.
     pub ahead: Ahead,
@@ -132,7 +137,7 @@ impl WriteBatch {
         }
     }
 
-    /// The draft of a batch that belongs to a transaction's copies.
+    /// The write set of a transaction whose commands run on copies of their keys, with this batch.
     pub(crate) fn draft(&mut self) -> &mut Draft {
         self.command.draft.get_or_insert_default()
     }
@@ -224,8 +229,9 @@ impl WriteBatch {
     #[cold]
     fn try_add_patch(&mut self, key: KeyRef<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
         let fanout = self.fanout.as_mut().filter(|fanout| fanout.on);
-        let sent = fanout.as_ref().map(|fanout| fanout.view.number);
-        let Some(Patched { bytes, is_sent }) = self.parts.note(key.location(), record, sent) else {
+        let table = fanout.as_ref().map(|fanout| fanout.view.number);
+        let patched = self.parts.note(key.location(), record, table);
+        let Some(Patched { bytes, is_sent }) = patched else {
             return false;
         };
         match fanout {
@@ -298,7 +304,8 @@ impl WriteBatch {
         fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.on, on))
     }
 
-    /// Sets whether the missed lists deliver the following writes. Returns the previous setting.
+    /// Sets whether the following writes are only noted in the owners' missed lists, from which repair sends them
+    /// later. Returns the previous setting.
     pub(in crate::node) fn set_deferring(&mut self, on: bool) -> bool {
         let fanout = self.fanout.as_mut();
         fanout.is_some_and(|fanout| std::mem::replace(&mut fanout.defers, on))
@@ -319,7 +326,8 @@ impl WriteBatch {
         }
     }
 
-    /// Sets whether the following writes have an explicit context, so that they must not be restamped.
+    /// Sets whether the following writes must keep their versions, as those with an explicit context must. Other writes
+    /// are *restamped*: they get a later timestamp if a sibling hides them at a replica.
     pub(in crate::node) fn set_exact(&mut self, exact: bool) {
         if let Some(fanout) = &mut self.fanout {
             fanout.exact = exact;
@@ -401,7 +409,7 @@ impl WriteBatch {
         waiting.max(dirty) > PASS_BYTES
     }
 
-    /// Is there something to commit?
+    /// Whether there is nothing to log.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.entries == 0

@@ -68,8 +68,8 @@ impl Node {
             .is_none_or(DiskEngine::is_log_current)
     }
 
-    /// FLUSHDB, FLUSHALL: `None` is every database. All partitions stay locked until the marker is
-    /// in the log.
+    /// Runs FLUSHDB, or FLUSHALL if `database` is `None`. All partitions stay locked until the log has the *marker*,
+    /// the version vector at or below which all writes count as deleted.
     pub fn flush(
         &self,
         locked: &mut Locked<'_>,
@@ -79,7 +79,8 @@ impl Node {
             Some(one) => vec![one],
             None => Database::selectable(self.config.load().client.databases).collect(),
         };
-        locked.flush(&databases, true);
+        let raises_markers = true;
+        locked.flush(&databases, raises_markers);
         if let Some(durable) = &self.durable {
             durable.log_flush(&databases, &[]).map_err(|_| LOG_FAILED)?;
         }
@@ -92,7 +93,8 @@ impl Node {
         durable.is_some_and(|durable| durable.fsyncs_each_group())
     }
 
-    /// Waits until this node has fsynced everything written so far.
+    /// Waits until this node has fsynced everything written so far, and returns whether it has. Without a log it never
+    /// has.
     pub async fn fsynced(&self, timeout: Option<Duration>) -> bool {
         match &self.durable {
             Some(durable) => durable.fsynced(timeout).await,

@@ -3,6 +3,10 @@
 //! The receiver must have the base version. That holds if the same worker batched it: a worker's log entries are
 //! ordered, and so are its messages under one routing table. An owner that lacks the base anyway refuses the patch, and
 //! later gets the full record as a missed write.
+//!
+//! A patch holds the changed bytes, and its *base* is the version to which they apply. A write such as SETRANGE calls
+//! `begin`, adds its record to the write batch, which calls `note`, and then calls `end`. So the first SETRANGE of a
+//! key logs the full record, and the next one on the same worker logs a patch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -43,7 +47,7 @@ pub struct Parts {
 /// A patch that can replace the full record in the log.
 pub(super) struct Patched {
     pub(super) bytes: Vec<u8>,
-    /// It can be sent to the other owners too.
+    /// The other owners were sent the base, so they can get the patch too.
     pub(super) is_sent: bool,
 }
 
@@ -56,16 +60,16 @@ impl Parts {
         record: &[u8],
         sent: Option<u64>,
     ) -> Option<Patched> {
+        // Only a string with a single version can be patched.
         let new = record::plain(record).ok()??;
         let (version, value) = (new.version.dot, new.version.value?);
         if self.known.len() == KNOWN_MAX && !self.known.contains_key(&location) {
-            // Tokens are hashes, so the next key is a random one.
+            // Evict the next key in order, wrapping around. Keys are ordered by a hash, so that is a random choice.
             let (&victim, _) = self.known.range(location..).chain(&self.known).next()?;
             self.known.remove(&victim);
         }
-        let before = self
-            .known
-            .insert(location, BatchedVersion { version, sent })?;
+        let batched = BatchedVersion { version, sent };
+        let before = self.known.insert(location, batched)?;
         let changed = self.changed.take().filter(|it| it.base == before.version)?;
         let pieces: SmallVec<[Piece<'_>; 1]> = changed
             .ranges

@@ -6,6 +6,13 @@
 //!
 //! The sync thread also handles the `everysec` fsync, segment rotation, the clock's lease, the high-water mark and the
 //! check of free space.
+//!
+//! - The *lease* is a logged ceiling for the hybrid clock. The clock stays below it, so a restart reuses no time.
+//! - The *high-water mark* is a file that says how far the log was fsynced. It reveals a truncated log.
+//! - The *backlog* holds the groups that a full disk has not taken yet.
+//! - `synced` is a watch channel with the sequence number of the last durable group, or `FAILED`.
+//!
+//! Locks are taken in the order `rotating`, `syncing` (held during an fsync), `writer` (the log's lock).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +30,9 @@ use crate::store::log::{LogError, Synced};
 use crate::types::Hlc;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Publishing this sequence number only wakes the waiters, because `synced` never falls.
+const NO_PROGRESS: u64 = 0;
 
 /// Decides whether a worker leaves its fsync to the sync thread.
 #[derive(Debug, Default)]
@@ -62,7 +72,7 @@ impl DiskEngine {
         }
         // Workers that wait for this thread fsync by themselves now.
         self.delegation.has_thread.store(false, Ordering::Release);
-        self.publish_synced(0);
+        self.publish_synced(NO_PROGRESS);
     }
 
     /// Runs the sync thread's periodic work, for a node without threads.
@@ -98,6 +108,7 @@ impl DiskEngine {
         if asked || periodic {
             let synced = self.sync_now()?;
             if second_is_over {
+                // The mark never falls, so 0 leaves its other half, the last flushed segment, as it is.
                 match self.high_water.lock().record(synced, 0) {
                     // A copy-on-write file system needs room to overwrite. The mark may lag.
                     Err(error) if is_out_of_room(&error) => {}
@@ -149,10 +160,12 @@ impl DiskEngine {
         result
     }
 
-    /// The caller must publish the result after it releases the lock, so that waiters retry.
+    /// Fsyncs under the `syncing` lock, unless all groups are durable already. The caller must publish the result after
+    /// it releases the lock, so that waiters retry.
     fn sync_holding(&self, _guard: &MutexGuard<'_, ()>) -> Result<Synced, String> {
         let handle = self.writer.lock().log.sync_handle();
-        if handle_is_current(*self.synced.borrow(), handle.synced().sequence) {
+        let durable = *self.synced.borrow();
+        if durable != FAILED && durable >= handle.synced().sequence {
             return Ok(handle.synced());
         }
         let started: Instant = self.clock.now();
@@ -181,8 +194,8 @@ impl DiskEngine {
         self.lease_for(ceiling, Hlc(0));
     }
 
-    /// Like [`Self::lease`], to follow a peer's `time`. On a full disk, the clock reaches that time before writes
-    /// resume.
+    /// Like [`Self::lease`], so that the clock can advance to a peer's `time`. A full disk cannot take the lease, so
+    /// `unleased` remembers the time, and the clock reaches it before writes resume.
     pub(crate) fn lease_for(&self, ceiling: Hlc, time: Hlc) {
         let mut unleased = self.stall.unleased.lock();
         *unleased = time.max(*unleased);
@@ -214,11 +227,11 @@ impl DiskEngine {
         self.try_rotate(capture).map_err(|error| {
             let reason = error.to_string();
             match error {
-                LogError::Full(_) => self.publish_synced(0),
+                LogError::Full(_) => self.publish_synced(NO_PROGRESS),
                 LogError::Io(_) => {
                     tracing::warn!(reason, "failed to start a new log segment; will retry");
                     // Wake workers that found the fsync lock taken.
-                    self.publish_synced(0);
+                    self.publish_synced(NO_PROGRESS);
                 }
                 _ => self.fail(&reason),
             }
@@ -301,8 +314,4 @@ impl DiskEngine {
             }
         }
     }
-}
-
-fn handle_is_current(synced: u64, wanted: u64) -> bool {
-    synced != FAILED && synced >= wanted
 }

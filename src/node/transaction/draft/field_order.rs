@@ -1,7 +1,16 @@
 //! Makes the seat list a hash's fields in the same order as the copy.
 //!
-//! A field has two times (`record/collection/memory/order.rs`). It is listed by that of its creation, and a TTL moves it
+//! A field has two times (`record/collection/memory/order.rs`). It is listed by its creation time, and a TTL moves it
 //! to that of its value. The seat assigns its own times, so an effect must repeat both kinds of event in their order.
+//!
+//! The *copy* is the hash on which a transaction's commands have run, and the *effect* is the list of operations that
+//! repeats their net result at the seat. The final values alone would lose the order in these cases:
+//!
+//! | Commands | The effect adds |
+//! |---|---|
+//! | Remove a field and set it again | A removal, so that the put creates the field anew |
+//! | Give a field a TTL and clear it again | A distant TTL, which moves the field and is cleared later |
+//! | Create `a`, create `b`, overwrite `a` | A *placeholder*: an empty `a` before `b` |
 
 use super::Marks;
 use crate::protocol::transaction::effect::{Operation, Text};
@@ -31,19 +40,22 @@ impl FieldOrder<'_> {
     /// The operations that must precede the writes, for fields that would otherwise keep their old places.
     pub(super) fn moves(self, marks: &Marks) -> Vec<Operation> {
         let (mut moves, mut names) = (Vec::new(), Vec::new());
+        // These fields were removed, or their TTL has changed. One that is gone or still has a TTL needs no move,
+        // because its own operation does that at the seat.
         for name in marks.displaced.union(&marks.retimed) {
             let field = self.hash.element(Kind::Hash, name);
             let Some(field) = field.filter(|it| it.deadline().is_none()) else {
                 continue;
             };
             if field.created() <= self.since {
-                // It has had a TTL meanwhile.
+                // The field is older than the effect, so it was never removed. It has had a TTL meanwhile.
                 moves.push(Operation::ExpireField {
                     name: name.clone(),
                     value: None,
                     at: Some(FIELD_DEADLINE_MAX),
                 });
             } else if marks.is_put(name) {
+                // The effect has created the field, and the seat may still have an older one of that name.
                 names.push(name.clone());
             }
         }
@@ -60,6 +72,7 @@ impl FieldOrder<'_> {
         let mut timed = Vec::with_capacity(writes.len());
         for write in writes {
             let field = self.hash.element(write.kind, &write.name);
+            // A removed element gets the time 0.
             let (created, written) = field
                 .map(|it| (it.created(), it.value_time()))
                 .unwrap_or_default();
@@ -77,6 +90,7 @@ impl FieldOrder<'_> {
         timed.cold_sort_by_key(|(at, _)| *at);
         let mut sorted: Vec<Write> = Vec::with_capacity(timed.len());
         for (_, write) in timed {
+            // A placeholder directly before its own write is needless.
             sorted.pop_if(|last| last.is_placeholder && last.name == write.name);
             sorted.push(write);
         }

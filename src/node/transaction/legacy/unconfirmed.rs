@@ -3,6 +3,9 @@
 //! While an intent is listed, later increments keep its tag (`record/counter/intent_tag.rs`). It is listed from
 //! the apply until that write has W under the seat's epoch. If the write fails, it stays. It also stays if a
 //! fallback may have counted for an owner that has the intent: that owner can become the seat without the write.
+//!
+//! A *legacy intent* holds a prepared transaction's operations without dots, so a second apply would repeat its
+//! increments. Each therefore leaves a *tag* in its counter, and a reader that finds two equal tags counts only one.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +34,7 @@ impl Unconfirmed {
         all.push_front(intent);
     }
 
+    /// Removes an intent that no later seat can apply again.
     pub(crate) fn confirm(&self, intent: IntentId) {
         let all = &mut *self.intents.lock();
         if let Some(place) = all.iter().position(|one| *one == intent) {
