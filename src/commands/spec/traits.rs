@@ -30,10 +30,6 @@ pub enum Trait {
     Patterns,
     /// Its channels are shard channels, which cluster clients route like keys.
     Sharded,
-    /// It counts the subscribers of channels.
-    CountsSubscribers,
-    /// It counts those of shard channels.
-    CountsShardSubscribers,
     /// Is held by CLIENT PAUSE WRITE although it only reads.
     PausedAsWrite,
     /// Dispatch counts its source keys in `keyspace_hits` and `keyspace_misses`. Other reads count their own.
@@ -118,4 +114,8 @@ pub enum Trait {
     ChangesSubscriptions,
     /// Can end the wait of a blocked consumer, although it only [writes groups](Self::WritesGroups).
     WakesConsumers,
+    /// It counts the subscribers of channels.
+    CountsSubscribers,
+    /// It counts those of shard channels.
+    CountsShardSubscribers,
 }
