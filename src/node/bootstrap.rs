@@ -75,13 +75,12 @@ pub enum BootError {
 impl Node {
     /// Opens or creates the data of a one-node cluster, for tests and for nodes without peers.
     pub fn open(config: Config, clock: Clock) -> Result<Arc<Self>, BootError> {
-        let founds = config.storage.engine == Engine::Memory
-            || !Identity::is_in(Path::new(&config.node.data_dir));
+        let directory = Path::new(&config.node.data_dir);
+        // Look for the identity file before `Identity::of` creates it.
+        let founds = config.storage.engine == Engine::Memory || !Identity::is_in(directory);
         let identity = match config.storage.engine {
             Engine::Memory => Identity::random(config.cluster.partitions),
-            Engine::Fjall => {
-                Identity::of(Path::new(&config.node.data_dir), config.cluster.partitions)?
-            }
+            Engine::Fjall => Identity::of(directory, config.cluster.partitions)?,
         };
         let part = Part {
             founds,
@@ -215,8 +214,8 @@ impl Node {
         }
         let policies = policies_of(&config);
         node.apply(config);
-        let has_none = node.keyspace.policies.load().is_empty();
-        if founds && has_none && !policies.is_empty() {
+        let has_stored_policies = !node.keyspace.policies.load().is_empty();
+        if founds && !has_stored_policies && !policies.is_empty() {
             // Only the first node uses its configured policies. A joining node learns the cluster's.
             node.keyspace.policies.store(Arc::new(policies));
             node.keep_policies().map_err(BootError::Policies)?;
@@ -227,11 +226,8 @@ impl Node {
 
 /// Forty random hexadecimal digits, as in Redis.
 fn new_run_id() -> String {
-    format!(
-        "{:032x}{:08x}",
-        rng::random_u128(),
-        rng::random_u64() as u32
-    )
+    let (high, low) = (rng::random_u128(), rng::random_u64() as u32);
+    format!("{high:032x}{low:08x}")
 }
 
 impl DurableConfig {
@@ -265,8 +261,9 @@ fn open_or_salvage(
 ) -> Result<(Arc<Keyspace>, Arc<DiskEngine>), OpenError> {
     // Verify the LSM tree first, if the last run had read errors.
     let mut storage = storage::read_through(&config.directory, storage)?;
-    let config = as_marked(config);
+    let config = with_current_loss_marker(config);
     let open = || storage::open_with(config.clone(), clock.clone(), at_start, storage.clone());
+    // A read error may be transient, so this retries before anything is set aside.
     match storage::open_patiently(open) {
         Err(error) if error.is_damage() => {
             tracing::error!(%error, "this node's data is damaged; keeping the intact part");
@@ -275,21 +272,21 @@ fn open_or_salvage(
             if matches!(error, OpenError::Tree(..)) && storage::salvage(directory, &storage)? {
                 storage = storage::adopt(directory, storage)?;
             }
-            if let Some(mended) = storage::mend(directory, &storage)? {
-                mended
-                    .to_string()
-                    .lines()
-                    .for_each(|line| tracing::warn!("{line}"));
+            if let Some(report) = storage::mend(directory, &storage)? {
+                for line in report.to_string().lines() {
+                    tracing::warn!("{line}");
+                }
             }
             tracing::warn!("the rest will be rebuilt from the other owners; see RING AAE");
-            storage::open_with(as_marked(config), clock.clone(), at_start, storage)
+            let config = with_current_loss_marker(config);
+            storage::open_with(config, clock.clone(), at_start, storage)
         }
         opened => opened,
     }
 }
 
 /// Rereads the loss marker, which salvage may have written since `config` was built.
-fn as_marked(config: DurableConfig) -> DurableConfig {
+fn with_current_loss_marker(config: DurableConfig) -> DurableConfig {
     DurableConfig {
         whole: !RebuildState::is_marked(&config.directory),
         ..config
@@ -337,6 +334,7 @@ fn in_memory(identity: &Identity, clock: &Clock, at_start: ClockAtStart) -> Arc<
         actors,
         clock_from,
         ceiling: lease_above(clock_from),
+        // Nothing survives a restart, so there is no earlier clock ceiling, no floor and no cold key.
         leased: Hlc(0),
         floor: Floor::default(),
         complete: true,

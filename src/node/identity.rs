@@ -108,7 +108,7 @@ impl Identity {
         }
     }
 
-    /// Is there an identity in a data directory?
+    /// Whether a data directory has an identity file. An unreadable one counts, so the node is not taken for a new one.
     pub fn is_in(directory: &Path) -> bool {
         !matches!(files::read(&directory.join(FILE)), Ok(None))
     }

@@ -167,7 +167,9 @@ pub struct Node {
     pub(crate) users: clients::users::Users,
     /// The rate limiter for failed AUTH attempts.
     pub guesses: Guesses,
+    /// What decides whether a client stays on this node or is sent to another.
     pub(crate) steering: clients::Steering,
+    /// The subscribers and blocked clients that a transaction's commit depends on.
     pub(crate) observers: clients::Observers,
     /// Clients that left while their writes were held.
     pub(crate) departures: clients::departures::Departures,

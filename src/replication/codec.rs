@@ -77,9 +77,9 @@ pub(super) const READS_STRICT: u8 = 64;
 /// A forwarded command, borrowed from its frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandItem<'a> {
-    /// Any of the flags above.
+    /// Any of the flags above, and `MARKED`.
     pub(super) flags: u8,
-    /// The client's RESP version: 2 or 3.
+    /// The client's RESP version, 2 or 3. The high bits may carry `LOCAL_KEYS` and `LOCAL_SESSION`.
     pub(crate) protocol: u8,
     pub(super) database: Database,
     /// `r` and `w` are the quorums that the connection requested. 0 means the default.
@@ -251,6 +251,7 @@ pub(super) fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
     }
 }
 
+/// Encodes consecutive rows of the actor table, from the index `first` on.
 pub(super) fn put_actors(out: &mut Vec<u8>, first: usize, actors: &[Actor]) {
     put_numbers(out, &[first as u64, actors.len() as u64]);
     for actor in actors {
@@ -304,6 +305,7 @@ pub(super) fn take_read<'a>(
     })
 }
 
+/// Encodes a command with the arguments `words`. `item.words` is ignored.
 pub(super) fn put_command<'k>(
     out: &mut Vec<u8>,
     item: &CommandItem<'_>,
@@ -335,6 +337,7 @@ pub(super) fn take_command<'a>(body: &mut &'a [u8]) -> Result<CommandItem<'a>, M
     let mut reader = Reader::new(rest);
     let (timeout_ms, count) = (reader.varint()?, reader.varint()?);
     let bytes = reader.rest();
+    // Skip over the words, to check their lengths and to find the end of the item.
     for _ in 0..count {
         take_bytes(&mut reader)?;
     }
@@ -381,6 +384,7 @@ pub(super) fn take_answer<'a>(
 
 #[inline]
 pub(super) fn put_digest_reply(out: &mut Vec<u8>, number: u64, reply: DigestReply) {
+    // The two low bits hold the reply.
     put_varint(out, number << 2 | reply as u64);
 }
 

@@ -64,9 +64,10 @@ pub struct DataPlane {
     /// Keys of operations that peers refused, or that were not sent to a slow peer (`shedding.rs`), for the missed
     /// lists.
     pub(super) refused: Vec<Missed>,
-    /// When the current pipeline batch began.
+    /// The time on the monotonic clock at which the current pipeline batch began.
     pub(super) batch_us: u64,
-    /// New requests are queued, so the worker must start another commit group to send them.
+    /// New requests are queued, so the worker must start another commit group to send them. The worker takes the flag
+    /// through `wakeups.rs`.
     pub(super) wants_group: bool,
     /// Acknowledgements that wait for the seat state machine (see `quorum::acks`), in order of arrival.
     pub(super) held_acks: Vec<HeldAck>,
@@ -76,7 +77,8 @@ pub struct DataPlane {
     pub(super) refusals: Refusals,
     /// Forwarded writes that this node may answer from its own copy (`early_replies.rs`).
     pub(super) early: EarlyReplies,
-    /// Until then, a request that cannot run is rejected without retries.
+    /// Until then, a request that cannot run is rejected without retries. `route/postpone.rs` sets it, and the return
+    /// of any peer clears it.
     pub(super) fails_fast_until_us: u64,
     /// The same for a read that finds too few copies. It is separate, so that a high R costs no write its retries.
     pub(super) reads_fail_fast_until_us: u64,
@@ -140,6 +142,7 @@ impl DataPlane {
             }
         }
         if !self.view.alone {
+            // A node that has lost some of its own writes needs a new actor before it writes again.
             self.node.renew_actor();
             // The worker's first routing table may already be a cluster's, and its writes must be replicated too.
             write_batch
@@ -152,6 +155,7 @@ impl DataPlane {
 
     /// Updates the links to the peers that have gone down or come back between two routing tables.
     fn follow_reachability(&mut self, before: &RoutingTable, newest: &RoutingTable) {
+        // Node 0 is this node.
         for (index, node) in newest.nodes.iter().enumerate().skip(1) {
             let to = NodeIndex(index as u16);
             // This marks every link as used, because the new table may require abandoning its operations.
@@ -163,7 +167,8 @@ impl DataPlane {
             } else if !was_reachable && node.reachable {
                 self.fails_fast_until_us = 0;
                 self.reads_fail_fast_until_us = 0;
-                // A network partition can end without a reconnect. The peer still needs the FLUSHDB markers.
+                // A network partition can end without a reconnect. The peer must still learn of the flushes and the
+                // published messages that it has missed.
                 if self.is_up(to) {
                     self.tell_markers(to);
                     self.announce_messages(to);
@@ -292,6 +297,7 @@ impl DataPlane {
             return true;
         };
         let is_idle = self.link_of(to).is_none_or(Link::is_idle);
+        // `linked` means that the peer is in a layout that receives writes. An unreachable peer will not answer.
         !known.linked && (is_idle || !known.reachable)
     }
 
@@ -313,6 +319,7 @@ impl DataPlane {
     pub(super) fn is_full(&self, to: NodeIndex) -> bool {
         let (link, limit) = (self.link_of(to), self.in_flight_bytes_max);
         link.is_some_and(|link| {
+            // Long messages are exempt except on a bulk worker. Their size takes a scan, so it is tested last.
             link.is_full(limit) && (self.is_bulk || link.is_full(limit + link.long_message_bytes()))
         })
     }
@@ -331,6 +338,7 @@ impl DataPlane {
     pub fn connected(&mut self, to: NodeIndex) {
         self.refresh_actors();
         let header = self.header();
+        // The actors are moved out and back, because `link` borrows all of `self`.
         let actors = std::mem::take(&mut self.actors);
         let routing = Arc::clone(&self.view);
         self.link(to)
@@ -364,40 +372,49 @@ impl DataPlane {
         if self.view.alone {
             return false;
         }
-        // These three change the batch, so they precede its encoding.
+        // These three change the batch, so they precede its encoding. `shed` drops the operations for a slow peer, and
+        // `note_missed` then lists their keys.
         self.restamp_shadowed(write_batch);
         self.shed(write_batch);
         self.note_missed(write_batch);
         let header = self.header();
+        self.push_operations(&header, write_batch);
+        self.flush_links(&header)
+    }
+
+    /// Moves each peer's operations from the write batch to its link, which encodes and retains them.
+    fn push_operations(&mut self, header: &Header, write_batch: &mut WriteBatch) {
         self.refresh_actors();
         let actors = std::mem::take(&mut self.actors);
         let wants_disk = std::mem::take(&mut self.wants_disk);
         let restamp_until_us = self.restamps.take_deadline();
         if let Some(fanout) = &mut write_batch.fanout {
+            // `filled` lists the peers that have operations. It is put back empty, to keep its memory.
             let mut filled = std::mem::take(&mut fanout.filled);
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
                 let repair_bytes = batch.repair_bytes;
                 let (count, ops) = batch.take_shared();
                 batch.reuse(self.link(to).take_spare());
+                // The stamps are this node's seat epochs that the peer has not accepted yet.
                 let stamps = stamps(&self.view, to, &ops.buffer);
                 let link = self.link(to);
                 // A receipt is the reply of a forwarded write. It travels ahead of the write's operations.
                 if !batch.receipts.is_empty() {
-                    link.push_receipts(&header, batch.last, &mut batch.receipts);
+                    link.push_receipts(header, batch.last, &mut batch.receipts);
                 }
                 let marks = Marks {
                     stamps: &stamps,
                     wants_disk,
                 };
-                link.push_ops(&header, &actors, marks, batch.last, count, ops);
+                link.push_ops(header, &actors, marks, batch.last, count, ops);
                 link.limit_restamps(restamp_until_us);
+                // Repairs do not count towards the lag between zones.
                 link.discount(repair_bytes);
             }
             fanout.filled = filled;
         }
         self.actors = actors;
-        self.flush_links(&header)
     }
 
     /// Whether a commit group would log, send or measure anything. After most answers it would not.
@@ -471,6 +488,7 @@ impl DataPlane {
             // A peer may now lack the last version of a long string, so the next write of each is sent whole.
             write_batch.parts.forget();
         }
+        // The lag of these first entries begins now. That of the following ones began on their links.
         let never_queued = missed.len();
         missed.append(&mut self.refused);
         for owner in &self.flush_due {
@@ -522,6 +540,7 @@ impl DataPlane {
                 self.handle_ack(from, ack);
             }
             FrameKind::ANSWER => {
+                // This stores the replies, and returns the writes that the seat has only logged so far.
                 for id in self.link(from).take_answers(frame, now_us)? {
                     self.early.logged.push((from, id));
                 }

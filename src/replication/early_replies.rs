@@ -58,7 +58,8 @@ impl DataPlane {
         let mut body = Vec::new();
         for item in &pending.items {
             // The peer's copy must complete the quorum, and the peer must be the entry node and get a receipt. In a
-            // batch of forwarded requests, `asked_from` is the request's index.
+            // batch of forwarded requests, `asked_from` is the request's index. A request gets a receipt if it has an
+            // ID, and comes from its entry node unless it was `passed_on`.
             if let Waits::Written { copies, wanted } = &item.waits
                 && (wanted.w, wanted.dw) == (2, 0)
                 && copies.iter().all(goes_to_peer)
@@ -89,6 +90,7 @@ impl DataPlane {
                 self.link(seat)
                     .store_answer(id.number, Answered::Reply(reply.into_vec().into()));
             }
+            // The write stays listed until it has ended, through this reply or in any other way.
             self.link(seat).commands.is_waiting(id.number)
         });
         self.early.logged = logged;

@@ -42,6 +42,7 @@ impl DataPlane {
     pub fn end(&mut self, write_batch: &mut WriteBatch, overdue: &[Overdue], grace_ms: u64) -> u64 {
         self.refresh(write_batch);
         let node = Arc::clone(&self.node);
+        // Only time that has certainly passed counts, because a clock that is ahead would delete live keys.
         let now = node.time().certain();
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
@@ -76,6 +77,7 @@ impl DataPlane {
             if !has_quorum(&quorum, &node.keyspace, &due.key) {
                 continue;
             }
+            // Replicate the following changes like a command's writes.
             locked.stage.fan_out(true);
             let key_grace_ms = self.grace_for(due, grace_ms).max(grace_for_split_ms);
             let mut outcome = locked.end(due, key_grace_ms);
@@ -105,6 +107,7 @@ impl DataPlane {
     /// Whether [`Self::end`] can remove one of these keys only after a round of pings.
     pub(crate) fn needs_contact_for(&self, overdue: &[Overdue]) -> bool {
         let (node, keyspace) = (&self.node, &self.node.keyspace);
+        // Pings help only if this node is no quorum by itself, and would be one with the peers that it can reach.
         let alone = RemovalQuorum::alone(node);
         let reachable = RemovalQuorum::reachable(node);
         overdue.iter().any(|due| {
@@ -122,7 +125,8 @@ impl DataPlane {
             return true;
         }
         let keyspace = &self.node.keyspace;
-        // Routing table 0 says `alone` even on a member of a cluster. A true single node has no grace period.
+        // The initial routing table, number 0, says `alone` even on a member of a cluster. Until the next one, a true
+        // single node is recognized by having no grace period.
         let is_single = self.view.alone && (self.view.number > 0 || keyspace.grace_ms() == 0);
         is_single || keyspace.eviction.is_on()
     }
@@ -135,6 +139,7 @@ impl DataPlane {
             return grace_ms;
         }
         let zone_lag = &node.replication.zone_lag;
+        // Ask for a new measurement of the time up to which the other zones' writes have arrived. Later calls use it.
         zone_lag.wants_arrivals.notify_one();
         let received_until_ms = zone_lag.received_until_ms.load(Ordering::Relaxed);
         let lag_ms = node.clock.wall().0.saturating_sub(received_until_ms);
@@ -143,6 +148,7 @@ impl DataPlane {
         if routing.reaches_every_zone(due.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
+            // The longest outage that tombstone GC allows for.
             RETENTION_MS
         }
     }
@@ -171,13 +177,16 @@ impl DataPlane {
                 continue;
             }
             for message in events.messages(event.kind, event.database, &event.key) {
-                let published = Bus(&node).publish(message.argv(), false);
+                let is_sharded = false;
+                let published = Bus(&node).publish(message.argv(), is_sharded);
                 if let Some(push) = published.and_then(|it| it.push) {
+                    // No client waits for a notification, so no peer's answer is awaited.
                     self.push_message(&push, None, |_, _| {});
                 }
                 has_published = true;
             }
         }
+        // The queue has dropped events. Subscribers are closed rather than left with a silent gap.
         if events.take_overflow() {
             Bus(&node).report_loss();
         }

@@ -70,13 +70,12 @@ impl FlushQuorum {
             if self.is_strong && !routing.is_majority(id, nodes.iter().copied()) {
                 return Err(NO_MAJORITY.to_owned());
             }
-            // `Some`: only this many nodes can take a copy, which is fewer than W.
-            let copies = route
-                .short_of(self.w)
-                .map(|(_, possible)| usize::from(possible).min(nodes.len()))
-                .or((nodes.len() < self.w.into()).then_some(nodes.len()));
-            if let Some(copies) = copies {
-                return Err(unmet("W", self.w, copies));
+            // Both the partition's reachable replicas and the nodes that take part must be enough for W.
+            if let Some((_, possible)) = route.short_of(self.w) {
+                return Err(unmet("W", self.w, usize::from(possible).min(nodes.len())));
+            }
+            if nodes.len() < usize::from(self.w) {
+                return Err(unmet("W", self.w, nodes.len()));
             }
             let owners = route.owners.iter().filter(|it| nodes.contains(it)).count();
             if owners < r.into() {

@@ -94,6 +94,7 @@ pub(crate) struct Shadowed {
 /// The state of one worker's connection to one peer.
 #[derive(Debug, Default)]
 pub struct Link {
+    // The connection and its output.
     /// The connection is established.
     pub(crate) up: bool,
     /// The next flush visits this link. See `DataPlane::link`.
@@ -104,8 +105,12 @@ pub struct Link {
     pub(crate) long: LongFrames,
     /// Bytes that the driver has taken but not yet written, including those of abandoned requests.
     pub unwritten: Rc<Cell<usize>>,
+
+    // Replicated writes and digest reads.
     writes: Writes,
     pub(super) reads: Requests<ReplicaAnswer>,
+    /// A pending read needs the peer's promised epoch. `consult` sets this, and `flush` takes it.
+    consulting: bool,
     /// Read answers that wait for a key to load from this node's disk.
     pub(super) late: Vec<DeferredAnswer>,
     /// The peer's read latency.
@@ -113,6 +118,8 @@ pub struct Link {
     pub(super) timer: timer::Timer,
     /// Publishes the age and size of the unacknowledged operations, if the lag between zones is measured.
     pub(super) gauge: Option<Arc<LinkGauge>>,
+
+    // Signs of a slow or impaired peer, which steer new requests.
     /// The peer was late with a read. Other replicas are asked first until it answers.
     pub(super) lags: bool,
     /// When the first request left since the last frame arrived, in microseconds.
@@ -129,8 +136,8 @@ pub struct Link {
     pub(super) lacks_quorum_until_us: u64,
     /// The peer has refused a command. Until this time, writes get the full window to begin instead of the brief one.
     pub(super) refused_until_us: u64,
-    /// A pending read needs the peer's promised epoch.
-    consulting: bool,
+
+    // Forwarded commands.
     pub(super) commands: Requests<Answered>,
     /// The bytes of answers that have arrived since the last check of the memory.
     unchecked_bytes: usize,
@@ -140,6 +147,8 @@ pub struct Link {
     pub(super) origin: Option<u64>,
     /// The frames of commands that wait for a reading of that clock, and the limit on the next frame's due time.
     dates: outgoing::FrameTiming,
+
+    // What this connection has carried, and need not carry again.
     /// Scripts sent on this connection, each with this node's count of script flushes at the time.
     pub(super) scripts: BTreeSet<(u64, Name)>,
     /// Our index of each of the peer's actors.
@@ -162,6 +171,7 @@ impl Link {
         self.up = true;
         // The peer may have restarted before its fsync, so its earlier acknowledgements count towards no majority.
         (self.writes.abstained, self.writes.is_diskless) = (self.writes.arrived, false);
+        // Scripts, actors and floors are sent once for each connection, so both ends start afresh.
         self.scripts.clear();
         self.out.clear();
         self.long.take();

@@ -48,7 +48,8 @@ pub struct Span {
     pub from: usize,
     /// The byte after the last.
     pub to: usize,
-    /// First byte of the request in the input.
+    /// First byte of the request in the input. A batch without input, such as one of forwarded requests, stores the
+    /// request's index here.
     pub asked_from: usize,
     /// The byte after it.
     pub asked_to: usize,
@@ -108,6 +109,21 @@ pub(crate) struct Item {
     pub(super) span: Span,
     pub(super) asked: SavedSession,
     pub(super) waits: Waits,
+}
+
+impl Item {
+    /// Whether the client wants no reply (CLIENT REPLY OFF or SKIP).
+    #[inline]
+    fn is_silent(&self) -> bool {
+        match self.waits {
+            Waits::Sent(Sent { silent, .. })
+            | Waits::TooFewNodes { silent, .. }
+            | Waits::Retry { silent, .. } => silent,
+            Waits::Replied(_) => false,
+            // Every command that runs here replies, unless the client wants none.
+            _ => self.span.from == self.span.to,
+        }
+    }
 }
 
 /// Whether one of the later requests of a batch has written on this node.
@@ -315,10 +331,8 @@ impl PendingReplies {
         let (mut count, mut last) = (0, None);
         for item in &self.items {
             if let Waits::Written { copies, wanted } = &item.waits {
-                if !copies
-                    .iter()
-                    .all(|one| one.is_met_by_others(plane, *wanted))
-                {
+                let mut copies = copies.iter();
+                if !copies.all(|one| one.is_met_by_others(plane, *wanted)) {
                     return false;
                 }
                 // The items of one command share a span, and count once.
@@ -358,9 +372,11 @@ impl PendingReplies {
             // `is_late`: the timeout has passed, and was not renewed. Even then, this item does not time out while a
             // live peer still owes its answer (`overtime.rs`).
             let is_late = timed_out && !self.overtime.is_renewed();
-            let timed_out =
-                is_late && !(self.overtime.is_running && item.waits.is_owed_by(plane, |_| true));
+            let is_owed = || self.overtime.is_running && item.waits.is_owed_by(plane, |_| true);
+            let timed_out = is_late && !is_owed();
             let mut is_lost = false;
+            // `None` means that the item still waits. The `adjust_*` calls make a read run again if an earlier request
+            // of its partition does (`order.rs`).
             let settled = match &mut item.waits {
                 Waits::Written { copies, wanted } => {
                     settle_write(plane, copies, *wanted, timed_out)
@@ -381,6 +397,7 @@ impl PendingReplies {
                 Waits::Replied(reply) => Some(Settled::Reply(std::mem::take(reply).into())),
                 Waits::Retry { .. } => Some(self.overtime.await_retry(plane, timed_out)),
                 Waits::TooFewNodes { error, .. } if timed_out => {
+                    // Waiting did not help, so the next such requests are rejected at once.
                     plane.fail_fast();
                     Some(Settled::Error(std::mem::take(error)))
                 }
@@ -399,6 +416,7 @@ impl PendingReplies {
             let Some(mut settled) = settled else {
                 return false;
             };
+            // This was the second run of a lost write, so no error may claim that nothing was written.
             if item.asked.repeat.is_some() {
                 settled = lost::mask_repeat_error(plane, settled);
             }
@@ -417,6 +435,7 @@ impl PendingReplies {
     pub(crate) fn failures_and_nulls(&self) -> impl Iterator<Item = (Span, &[u8])> {
         let items = self.items.iter().zip(&self.settled);
         items.filter_map(|(item, settled)| match settled {
+            // In RESP, `-` begins an error, `_` a null, and `*-` a null array.
             Settled::Reply(reply) if matches!(**reply, [b'-' | b'_', ..] | [b'*', b'-', ..]) => {
                 Some((item.span, &**reply))
             }
@@ -461,17 +480,15 @@ impl PendingReplies {
                 from = to;
                 // This matters only for a retry, where it means that the peer gave no usable reply.
                 let refused = matches!(item.waits, Waits::Sent(_));
-                let (silent, consulted) = match item.waits {
-                    Waits::Sent(Sent { silent, .. }) | Waits::TooFewNodes { silent, .. } => {
-                        (silent, Consulted::default())
-                    }
-                    Waits::Retry { consulted, silent } => (silent, consulted),
-                    Waits::Replied(_) => (false, Consulted::default()),
-                    // Every command that runs here replies, unless the client wants none.
-                    _ => (start == to, Consulted::default()),
+                let silent = item.is_silent();
+                let consulted = match item.waits {
+                    Waits::Retry { consulted, .. } => consulted,
+                    _ => Consulted::default(),
                 };
                 let asked = item.asked;
-                let state = |compared| RetryState {
+                // A stale read has been compared with this node's copy, unless it was forwarded.
+                let compared = matches!(settled, Settled::Stale) && !refused;
+                let state = || RetryState {
                     compared,
                     refused,
                     consulted,
@@ -480,10 +497,10 @@ impl PendingReplies {
                 };
                 match settled {
                     Settled::Final => output.extend_from_slice(part(start..to)),
-                    Settled::Retry | Settled::Unsent => again(item.span, state(false), output),
-                    // Rerun a silent command too, because it may now have something to write. A forwarded read has
-                    // compared nothing with this node's copy.
-                    Settled::Stale => again(item.span, state(!refused), output),
+                    // Rerun a silent command too, because it may now have something to write.
+                    Settled::Retry | Settled::Unsent | Settled::Stale => {
+                        again(item.span, state(), output);
+                    }
                     _ if silent => {}
                     Settled::Reply(reply) => append_reply(output, &reply),
                     Settled::Error(text) => error(&text, output),
@@ -500,6 +517,7 @@ impl PendingReplies {
         /// About 1 MiB for each worker.
         const LISTS_MAX: usize = 48;
         debug_assert!(self.items.is_empty());
+        // A list without memory saves nothing, and a long one would hold too much.
         if (1..=2 * MANY).contains(&self.items.capacity()) && plane.spare_lists.len() < LISTS_MAX {
             plane.spare_lists.push(self.items);
         }

@@ -79,11 +79,13 @@ impl DataPlane {
             // The read was abandoned.
             return true;
         }
-        let compared =
+        let merged =
             self.merge_and_repair(from, &late.entry, &late.actors, &late.floor, write_batch);
-        // The entry was validated on arrival.
-        let Some(compared) = compared.unwrap_or(Some(Compared::Behind)) else {
-            return false;
+        let compared = match merged {
+            Ok(Some(compared)) => compared,
+            Ok(None) => return false,
+            // This cannot happen, because the entry was validated on arrival.
+            Err(Malformed) => Compared::Behind,
         };
         let answer = ReplicaAnswer {
             compared,
@@ -112,13 +114,12 @@ impl DataPlane {
         let mut promises = promises.into_iter();
         let uncounted = field(UNHEARD).map_or(Ok(Vec::new()), take_number_list)?;
         let locked = field(LOCKED).map_or(Ok(Vec::new()), take_number_list)?;
-        let mut floors = match frame.extensions.get(FLOORS) {
-            Some(field) => take_floors(field, &self.link(from).actors)?,
-            None => Vec::new(),
-        };
-        if let Some(field) = frame.extensions.get(FLOOR_CHANGES) {
-            let link = self.link(from);
-            floors.extend(link.floors.take(field, &link.actors)?);
+        // Short floors arrive in full, and long ones as changes to earlier ones.
+        let link = self.link(from);
+        let mut floors =
+            field(FLOORS).map_or(Ok(Vec::new()), |it| take_floors(it, &link.actors))?;
+        if let Some(changes) = field(FLOOR_CHANGES) {
+            floors.extend(link.floors.take(changes, &link.actors)?);
         }
         let floor_of = |number: u64| {
             let floor = floors.iter().find(|(of, _)| *of == number);
@@ -144,7 +145,8 @@ impl DataPlane {
                 DigestReply::Nothing | DigestReply::Differs => {
                     let entry = codec::take_bytes(&mut reader)?;
                     if !self.node.fits_copy(entry.len(), write_batch) {
-                        // This node cannot learn the value, so the answer must not confirm its own copy.
+                        // This node's disk has no room for the value, so the answer must not confirm its own copy.
+                        // `Epoch::NONE` withdraws the replica's promise too.
                         (answer.counts, answer.promised) = (false, Some(Epoch::NONE));
                         self.link(from).store_read_answer(number, answer);
                         continue;
@@ -154,6 +156,7 @@ impl DataPlane {
                     let compared =
                         self.merge_and_repair(from, entry, actors, floor, write_batch)?;
                     let Some(compared) = compared else {
+                        // The request stays open. The driver loads the key, and then calls `answer_late`.
                         let (named, ..) = record_entry(entry).ok_or(Malformed)?;
                         let late = DeferredAnswer {
                             number,
@@ -179,6 +182,12 @@ impl DataPlane {
             last_answered = number;
             self.link(from).store_read_answer(number, answer);
         }
+        self.record_read_latency(from, last_answered);
+        Ok(())
+    }
+
+    /// Takes a sample for the hedge delay and the metrics, if the answers up to this number complete a frame of reads.
+    fn record_read_latency(&mut self, from: NodeIndex, last_answered: u64) {
         let now_us = self.node.mono_us();
         let link = self.link(from);
         if let Some(sent_us) = link.reads.stop_timing(last_answered) {
@@ -186,7 +195,6 @@ impl DataPlane {
             link.latency.record(took_us);
             link.timer.latencies.reads.record(took_us * 1_000, 1);
         }
-        Ok(())
     }
 
     /// Applies the flushes that this node has missed.
@@ -231,9 +239,8 @@ impl DataPlane {
         floor: &Floor,
         write_batch: &mut WriteBatch,
     ) -> Result<Option<Compared>, Malformed> {
-        let Some((named, place, record)) = record_entry(entry) else {
-            return Err(Malformed);
-        };
+        // An empty `record` means that the replica has none.
+        let (named, place, record) = record_entry(entry).ok_or(Malformed)?;
         let node = &self.node;
         let now = node.clock.wall();
         // A large value is copied before the lock is taken.
@@ -243,9 +250,11 @@ impl DataPlane {
             locked.stage.ahead.clear();
             return Ok(None);
         }
-        let own_digest = locked.digest_at(place, named.key, &self.actors);
-        if record.is_empty() && own_digest == Some(0) && !node.keyspace.flushed.load().is_empty() {
-            // The copy that produced the reply has gone since, perhaps in a flush that preceded the read.
+        // A key without versions has the digest 0.
+        let was_missing_here = locked.digest_at(place, named.key, &self.actors) == Some(0);
+        if record.is_empty() && was_missing_here && !node.keyspace.flushed.load().is_empty() {
+            // The digests differed, yet neither side has a record now. So the copy that produced the reply has gone,
+            // perhaps in a FLUSHDB that preceded the read and has only just arrived.
             return Ok(Some(Compared::Grown));
         }
         let incoming = Incoming {
@@ -260,10 +269,10 @@ impl DataPlane {
         // The replica has no record, and its floor proves that the local version was deleted.
         let is_refuted = record.is_empty() && matches!(absorbed, Ok(Absorbed::Changed { .. }));
         let is_known = matches!(absorbed, Ok(Absorbed::Known));
-        // The replica needs a repair if this node may hold a version that its record lacks. A digest of 0 means none.
+        // The replica needs a repair if this node may hold a version that its record lacks.
         let is_behind = match absorbed {
             Ok(Absorbed::Known) => true,
-            Ok(Absorbed::Changed { .. }) => own_digest != Some(0) && !is_refuted,
+            Ok(Absorbed::Changed { .. }) => !was_missing_here && !is_refuted,
             // The replica has no record, and its floor cannot prove any local version deleted.
             Ok(Absorbed::Cold)
                 if record.is_empty() && !SyncView(&locked).may_judge(place, named.key, floor) =>
@@ -276,7 +285,8 @@ impl DataPlane {
                 return Ok(Some(Compared::Behind));
             }
         };
-        // A pipeline can read one stale key many times. Anti-entropy makes up for a repair that is left out.
+        // A pipeline can read one stale key many times, so repairs stop once the write batch holds half the memory
+        // allowed for replies. Anti-entropy makes up for a repair that is left out.
         if is_behind
             && locked.stage.waiting_bytes() < gathered_bytes_max() / 2
             && let Some(record) = locked.copy_against(&incoming)

@@ -90,9 +90,11 @@ pub struct Served {
     observed: Observed,
     /// The peer waits for this node's fsync.
     wants_disk: bool,
-    /// The peer has asked for an fsync on this connection, as every strong write does.
+    /// The peer has asked for an fsync on this connection, as every strong write does. From then on, acknowledgements
+    /// carry the `majority_flags`.
     has_wanted_disk: bool,
-    /// An operation has changed nothing, so its log entry may still be in another worker's write batch.
+    /// An operation has changed nothing, so its log entry may still be in another worker's write batch. The driver
+    /// takes the flag. If strong keys exist, it then persists all workers' batches before it reports an fsync.
     pub(crate) has_duplicate: bool,
 
     // What waits for keys from the disk.
@@ -124,6 +126,7 @@ impl Served {
         requests: &mut Vec<ForwardedRequest>,
     ) -> Result<(), Malformed> {
         let node = Arc::clone(&plane.node);
+        // Reject a peer whose hybrid clock is too far ahead.
         if !node.observe(frame.header.hlc) {
             return Err(Malformed);
         }
@@ -193,6 +196,7 @@ impl Served {
             self.handle_entry(node, &entry, bytes, numbers, write_batch, now)?;
             number += 1 + followers;
         }
+        // The frame must hold exactly as many operations as it has announced.
         if number != end {
             return Err(Malformed);
         }
@@ -236,6 +240,7 @@ impl Served {
                 let group = &mut self.receipts.group;
                 group.add_key(named.database, named.key);
                 if is_atomic_batch {
+                    // The first key was added above. Only the keys matter here, not the numbers or the stamp.
                     for one in Operation::all(bytes, 0, None).skip(1) {
                         group.add_key(one.named.database, one.named.key);
                     }
@@ -293,8 +298,9 @@ impl Served {
             return;
         }
         self.acknowledged = number;
-        // The flags are read before the notices. A rebuilt node renews its promises before it votes again, so an
-        // acknowledgement that does not abstain has notices from the renewed promises.
+        // The flags are read before the notices. A node that has lost data abstains until it has relearned its
+        // promises. In the other order, that could end in between, and the peer would count a vote that lacks its
+        // notice.
         let flags = self.has_wanted_disk.then(|| majority_flags(&plane.node));
         let peer = self.peer.unwrap_or(NodeId(0));
         let ack = Acknowledged {
@@ -305,7 +311,7 @@ impl Served {
             notices: self.observed.notices(&plane.node, peer),
         };
         self.acknowledge_receipts(plane, &ack);
-        let flags = flags.into_iter().flatten().flatten();
+        let flags = flags.unwrap_or_default().into_iter().flatten();
         let uptime = uptime_for_lease(&plane.node, &ack);
         put_flagged_ack(&plane.header(), &mut self.out, &ack, flags, uptime.as_ref());
     }

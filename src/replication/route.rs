@@ -39,7 +39,7 @@ use smallvec::SmallVec;
 use self::locate::Consistency;
 use self::path::{Chooser, Path, Request};
 use self::read_batch::Batching;
-use self::state::{Attempt, Batch, CommandState, Declined, Hop, Origin};
+use self::state::{Attempt, Batch, CommandState, Declined, FULL_TIMEOUT, Hop, Origin};
 use super::codec::transaction::quorum_of;
 use super::pipeline::Waits;
 use super::pipeline::fence::{Fence, Role};
@@ -80,7 +80,7 @@ impl<'a> Router<'a> {
             pending,
             batch: Batch::default(),
             hop: Hop {
-                left_ms: u64::MAX,
+                left_ms: FULL_TIMEOUT,
                 ..Hop::default()
             },
             attempt: Attempt::default(),
@@ -128,8 +128,10 @@ impl<'a> Router<'a> {
     #[inline]
     pub(super) fn begin(&mut self, session: &Session, request: &Request<'_>) -> Path {
         (self.command.database, self.command.quorum) = (session.database, Some(quorum_of(session)));
+        // Only a plain read can be confirmed together with others (`read_batch.rs`). `waits` marks a blocking command.
         self.command.may_batch = self.batch.batching != Batching::Off
             && matches!(request, Request::Command(it, _) if !it.write && !it.waits && !is_script(it));
+        // A ticket is a place in the queue for a transaction's locks. One that has timed out is given up here.
         let ticket = &mut self.attempt.ticket;
         let chooser = Chooser {
             has_timed_out: ticket.take_if(|it| it.has_timed_out()).is_some(),
@@ -205,11 +207,13 @@ impl<'a> Router<'a> {
     #[inline]
     fn push(&mut self, waits: Waits) {
         self.command.unplaced += 1;
+        // Reuse the list of an earlier batch, to save an allocation.
         if self.pending.items.capacity() == 0 {
             self.pending.items = self.plane.spare_lists.pop().unwrap_or_default();
         }
         let (database, once) = (self.command.database, self.command.quorum);
-        // The node that has the client enforces its timeout.
+        // A reply may wait beyond the default timeout, but not beyond one that the client has set. Only the client's
+        // node enforces that.
         if self.hop.is_from_peer() || once.is_none_or(|quorum| quorum.timeout_ms.is_none()) {
             self.pending.allow_overtime();
         }
@@ -218,6 +222,7 @@ impl<'a> Router<'a> {
             once,
             ..SavedSession::default()
         };
+        // `place` fills in the span once the command has run.
         self.pending
             .push_with_session(waits, Span::default(), asked);
     }
@@ -234,6 +239,7 @@ impl<'a> Router<'a> {
             Request::Command(command, argv) => Role::of(command, argv),
             Request::Exec => Role::of_exec(session, self.command.places.write),
         };
+        // With nothing pending, the fence starts afresh, and the setting need not be loaded yet.
         if self.pending.is_empty() {
             self.batch.fence = Fence::default();
         } else if self.batch.is_strict.is_none() {
@@ -270,6 +276,7 @@ impl Elsewhere for Router<'_> {
         let (all, mut checked);
         let named: &mut dyn Iterator<Item = (Database, &[u8])> = if self.plane.needs_majorities() {
             all = named.collect::<SmallVec<[_; 4]>>();
+            // A key has become strong since the write was routed.
             if self.must_reroute(&all) {
                 return Before::Again;
             }
@@ -278,8 +285,10 @@ impl Elsewhere for Router<'_> {
         } else {
             named
         };
+        let is_write = true;
+        // A repeat is the second run of a write whose seat failed before it answered.
         match self.attempt.repeat {
-            None if self.command.places.is_in_zone() => self.check_zone_seat(keys, named, true),
+            None if self.command.places.is_in_zone() => self.check_zone_seat(keys, named, is_write),
             None => self.admit_write(keys, named),
             Some(repeat) => self.admit_repeat(keys, named, repeat),
         }
@@ -291,15 +300,16 @@ impl Elsewhere for Router<'_> {
         named: &mut dyn Iterator<Item = (Database, &[u8])>,
     ) -> Before {
         if self.command.places.is_in_zone() {
-            return self.check_zone_seat(keys, named, false);
+            let is_write = false;
+            return self.check_zone_seat(keys, named, is_write);
         }
         self.command.unread.clear();
         if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
             return Before::Run;
         }
         let named: Vec<_> = named.collect();
-        // The key was unlocked when this read first ran. Its stored value was therefore current at some time during the
-        // read, even if the key is locked now.
+        // The second run of a read of one key need not wait. The key was unlocked at the first run, so its stored value
+        // was current at some time during the read. Several keys could show half a transaction.
         if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {
             return Before::Run;
         }
@@ -320,6 +330,7 @@ impl Elsewhere for Router<'_> {
     }
 
     fn keep(&mut self, queue: Queue, watched: Vec<Watched>) {
+        // Only an EXEC that waits for other nodes may have to run again.
         if self.command.unplaced > 0 {
             self.pending.save_exec(queue, watched);
         }
@@ -343,7 +354,7 @@ impl Elsewhere for Router<'_> {
         let mut names = SmallVec::<[&[u8]; 16]>::new();
         read.for_each(|name| names.push(name));
         if !self.join_batch(keys, &names) {
-            self.await_quorum(session, keys, &mut names.iter().copied(), false);
+            self.await_quorum(session, keys, &mut names.iter().copied(), wrote);
         }
     }
 }

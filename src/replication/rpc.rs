@@ -128,6 +128,7 @@ fn serve(
         },
         Request::Hashes(rows) => {
             Hashes::reply(&HashList(node.hashes(&rows)), out);
+            // The size of the reply goes into the repair statistics.
             let bytes = bulk(out.written_from(0)).map_or(0, <[u8]>::len);
             node.repairs.compared_bytes.fetch_add(bytes as u64, Relaxed);
         }
@@ -155,7 +156,7 @@ fn serve(
     None
 }
 
-/// The keys of these partitions. `None`: this node does not know their number yet.
+/// Counts the keys of these partitions in the selected database. `None`: this node does not know their number yet.
 fn count(locked: &mut Locked<'_>, bitmap: &[u8]) -> Option<i64> {
     let (database, mut keys, mut is_exact) = (locked.database, 0, true);
     let (keyspace, now) = (locked.keyspace(), locked.now);
@@ -215,6 +216,7 @@ fn take_marker(reader: &mut Reader<'_>) -> Result<Marker, Malformed> {
     Ok(marker)
 }
 
+/// Encodes a member's answer to the first round of a flush. `take_fixed` has the format.
 fn put_fixed(fixed: &Fixed) -> Vec<u8> {
     let mut out = Vec::new();
     put_marker(&mut out, &fixed.named);

@@ -50,6 +50,7 @@ impl Consistency {
         };
         for prefix in schema.prefixes() {
             strictest.is_local &= policies.are_local(prefix, quorum.writes);
+            // The keys under a prefix have its policy, or that of a longer prefix.
             let longer = policies.iter().filter(|(it, _)| it.starts_with(prefix));
             for policy in longer.map(|(_, it)| *it).chain([policies.of(prefix)]) {
                 let r = quorum.r.or(policy.r).unwrap_or(routing.r);
@@ -168,13 +169,12 @@ impl Round {
             |node: &NodeIndex| self.is_up(*node) && route.keepers().any(|it| it == *node);
         let seat = route.seat.filter(is_candidate).or_else(|| owners().next());
         // The owners that it takes to seat a node (W, and N − W + 1) and to confirm its result (R).
-        let needed = consistency
-            .r
-            .max(routing.w)
-            .max(routing.overlapping_reads());
+        let to_seat = routing.w.max(routing.overlapping_reads());
+        let needed = to_seat.max(consistency.r);
         let authority = if routing.alone || self.concessions.skips_seats {
             Authority::Owner
         } else if consistency.is_local {
+            // A zone's seat matters only where this zone has several owners up, whose copies could differ.
             let is_near = seat.is_some_and(|it| !routing.condition(it).is_in_other_zone);
             if is_near && owners().count() > 1 {
                 Authority::ZoneSeat
@@ -184,6 +184,7 @@ impl Round {
         } else if consistency.is_strong {
             Authority::StrongSeat
         } else if consistency.accepts_any_owner(routing) && owners().count() < needed.into() {
+            // No seat could be confirmed now, and the query accepts a stale result.
             Authority::Owner
         } else {
             Authority::Seat
@@ -199,6 +200,7 @@ impl Round {
         }
     }
 
+    /// The seat according to the latest promise that a witness has reported.
     fn promised_seat(&self, partition: PartitionId) -> Option<NodeIndex> {
         let promises = &self.parts.get(usize::from(partition.0))?.promises;
         let latest = promises.iter().map(|(_, epoch)| *epoch).max()?;
@@ -229,6 +231,7 @@ impl Round {
                 }
             }
         }
+        // A node that is only a witness does not need the query.
         for task in tasks.values_mut().filter(|it| it.searched.is_empty()) {
             task.query = None;
         }
@@ -282,11 +285,10 @@ impl Round {
             let is_awaited = match (part.searcher, part.epoch) {
                 (_, Some(epoch)) if self.is_confirmed(partition, part, epoch) => continue,
                 // It has been searched, and lacks witnesses.
-                (_, Some(_)) => self
-                    .routing
-                    .route(partition)
-                    .keepers()
-                    .any(|it| self.awaits(it)),
+                (_, Some(_)) => {
+                    let mut witnesses = self.routing.route(partition).keepers();
+                    witnesses.any(|it| self.awaits(it))
+                }
                 // The searcher has not reported yet, or has failed.
                 (Some(searcher), None) if !self.incomplete.contains(&searcher) => {
                     self.awaits(searcher)
@@ -316,10 +318,7 @@ impl Round {
             return true;
         }
         let witnesses = || {
-            let agreeing = part
-                .promises
-                .iter()
-                .filter(|(_, promise)| *promise <= epoch);
+            let agreeing = part.promises.iter().filter(|(_, it)| *it <= epoch);
             agreeing.map(|(node, _)| *node)
         };
         let owners = &self.routing.route(partition).owners;

@@ -19,12 +19,15 @@ impl DataPlane {
         let Some(fanout) = &mut write_batch.fanout else {
             return;
         };
+        // `filled` lists the replicas for which this group has operations.
         let Some(place) = fanout.filled.iter().position(|to| self.is_shed(*to)) else {
             return;
         };
         let to = fanout.filled.remove(place);
         let batch = fanout.batch(to);
         let (count, ops) = batch.take_shared();
+        // The receipts must not arrive without their writes. The link still uses up the operations' numbers, and marks
+        // them as given up, so that no quorum counts them.
         batch.receipts.clear();
         self.link(to).skip_ops(batch.last, count);
         list_missed(to, &Arc::clone(&self.view), &[ops], &mut self.refused);

@@ -21,17 +21,17 @@ impl DataPlane {
         // Without the capability, round trips are unknown.
         let is_measured = self.view.supports(Capability::LinkHealth);
         let (now_us, mut has_changed) = (self.node.mono_us(), false);
+        // Index 0 is this node.
         for to in (1..self.links().len()).map(|index| NodeIndex(index as u16)) {
             let Some(link) = self.link_of(to) else {
                 continue;
             };
             let timing = self.view.condition(to).timing;
-            // The answer to a forwarded write takes two round trips.
+            // The answer to a forwarded write takes two round trips, and the third is a margin.
             let from_ms = STALLED_AFTER_MS + 3 * timing.round_trip_ms;
             let until_ms = DOWN_AFTER_MS + timing.grace_ms() + VERDICT_MS;
-            let silent_ms = link
-                .silent_since_us
-                .map_or(0, |since| now_us.saturating_sub(since) / 1_000);
+            let since_us = link.silent_since_us.unwrap_or(now_us);
+            let silent_ms = now_us.saturating_sub(since_us) / 1_000;
             let is_stalled = is_measured && link.up && (from_ms..until_ms).contains(&silent_ms);
             if is_stalled != link.is_stalled {
                 let header = self.header();

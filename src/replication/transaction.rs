@@ -228,35 +228,17 @@ impl Participant {
         } = step_context;
         let (node, routing) = (Arc::clone(&plane.node), Arc::clone(&plane.view));
         let mut router = Router::new(plane, pending);
-        // A `Record` step checks its deadline itself, after its dry run.
-        let proposes = matches!(self.step, Step::Record { .. }) && !self.written.may_commit();
-        router.set_deadline(self.deadline_us.filter(|_| !proposes));
+        // A proposal checks its deadline itself, after it has assigned its timestamps.
+        router.set_deadline(self.deadline_us.filter(|_| !self.proposes()));
         self.confirmation.is_pending = false;
+        // While this is on, each change is also queued for the replicas.
         write_batch.fan_out(true);
-        let refusal = self.admit(&node, &routing, &router, write_batch, terms);
-        let tried = refusal.unwrap_or_else(|| {
+        let early_result = self.admit(&node, &routing, &router, write_batch, terms);
+        let tried = early_result.unwrap_or_else(|| {
             let mut room = ReplayRoom::default();
+            // The database is a placeholder: `select` sets it for each key.
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
-            let takes_key_locks = matches!(
-                self.step,
-                Step::Lock { .. }
-                    | Step::LockAndPrepare { .. }
-                    | Step::LockPartition
-                    | Step::Survey { .. }
-            );
-            if proposes || takes_key_locks {
-                // A first step does not block the worker while a long script holds the partition.
-                keys.lock_unless_stuck(self.partition)
-                    .map_err(|_| Wait::Hold)?;
-            } else {
-                // A later step must not time out, because its transaction holds locks.
-                keys.lock_at(self.partition);
-            }
-            // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
-            let decides = proposes || matches!(self.step, Step::Decide { .. });
-            if decides && node.is_paused_for_snapshot() {
-                return Err(Wait::Hold);
-            }
+            self.lock_mutex(&node, &mut keys)?;
             let intent = match self.intent_to_apply(&mut keys, terms) {
                 Ok(intent) => intent,
                 Err(error) => return Ok(Answer::refused(&Refusal::from(error))),
@@ -269,6 +251,7 @@ impl Participant {
             {
                 return Ok(Answer::refused(NO_OWNER));
             }
+            // A commit record that has been written can no longer be refused.
             if !self.written.may_commit()
                 && let Err(error) = room::check(&node, &mut keys, &self.step)
             {
@@ -297,7 +280,38 @@ impl Participant {
         }
     }
 
-    /// Returns the step's result if it ends or must wait before it touches its keys.
+    /// Whether this is a `Record` step that has yet to write its commit record.
+    fn proposes(&self) -> bool {
+        matches!(self.step, Step::Record { .. }) && !self.written.may_commit()
+    }
+
+    /// Takes the partition's mutex, unless the step must wait for a long script or for a snapshot.
+    fn lock_mutex(&self, node: &Node, keys: &mut Locked<'_>) -> Result<(), Wait> {
+        let takes_key_locks = matches!(
+            self.step,
+            Step::Lock { .. }
+                | Step::LockAndPrepare { .. }
+                | Step::LockPartition
+                | Step::Survey { .. }
+        );
+        if self.proposes() || takes_key_locks {
+            // A first step does not block the worker while a long script holds the partition.
+            keys.lock_unless_stuck(self.partition)
+                .map_err(|_| Wait::Hold)?;
+        } else {
+            // A later step must not time out, because its transaction holds locks.
+            keys.lock_at(self.partition);
+        }
+        // Checked under the lock, so that a snapshot finds every decision that precedes its pause.
+        let decides = self.proposes() || matches!(self.step, Step::Decide { .. });
+        if decides && node.is_paused_for_snapshot() {
+            return Err(Wait::Hold);
+        }
+        Ok(())
+    }
+
+    /// Makes the checks that need no partition lock. `None` lets the step run. Otherwise it ends with that answer
+    /// (`Ok`), or must wait (`Err`).
     fn admit(
         &mut self,
         node: &Node,
@@ -320,8 +334,8 @@ impl Participant {
         }
         if routing.route(self.partition).seat != Some(NodeIndex::ME) {
             if terms.is_sloppy {
-                // Recovery would leave the keys locked for a second. So the executor must have the next seat remove
-                // the intent.
+                // Withdraw the success of a merge whose intent is still stored, so that the executor has the next seat
+                // remove it. Recovery would do that too, but would leave the keys locked for a second.
                 self.merged = None;
             }
             return Some(Ok(Answer::retry(SEAT_MOVING)));
@@ -329,8 +343,24 @@ impl Participant {
         if self.deadline_us.is_some_and(|at| at < node.mono_us()) {
             return Some(Ok(Answer::retry(BEGAN_LATE)));
         }
-        // Steps that only read always pass. New writes wait during a pause (`holds`), and need W reachable nodes and
-        // room. Steps that finish a transaction only need a node that takes writes.
+        self.refusal(node, router, write_batch, terms).transpose()
+    }
+
+    /// The answer that ends the step, if this node or its replicas cannot take its writes.
+    fn refusal(
+        &self,
+        node: &Node,
+        router: &Router<'_>,
+        write_batch: &mut WriteBatch,
+        terms: &Terms,
+    ) -> Result<Option<Answer>, Wait> {
+        // Whether writes wait for a pause or for the disk. Strong ones go on for longer at the disk limit.
+        let (write, publishes) = (true, false);
+        let is_held =
+            || node.holds(write, publishes) && (!terms.is_strong || node.holds_strong_writes());
+        let lacks_replicas = || router.precheck_step(self.partition, terms.w);
+        // Steps that only read always pass. New writes may be held, and need W reachable nodes and room. Steps that
+        // finish a transaction only need a node that takes writes.
         let refusal = match &self.step {
             Step::Lock { .. }
             | Step::LockPartition
@@ -339,6 +369,7 @@ impl Participant {
             | Step::Retain
             | Step::Release
             | Step::Inquire { .. } => None,
+            // It has written its commit record and must finish, or it only reads.
             Step::Record { proposal }
                 if self.written.may_commit() || proposal.writes.effects.is_empty() =>
             {
@@ -346,6 +377,7 @@ impl Participant {
             }
             // The seat will move, because this node takes no writes.
             _ if node.refuses_writes() && !keeps_seat_for_deletes(node, self.partition) => {
+                // Ask about an empty write that may add data, only to get the text of the error.
                 let error = node.may_write(true, 0, write_batch).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
@@ -354,9 +386,9 @@ impl Participant {
             | Step::Prepare { .. }
             | Step::LockAndPrepare { .. }
             | Step::Record { .. }
-                if node.holds(true, false) && (!terms.is_strong || node.holds_strong_writes()) =>
+                if is_held() =>
             {
-                return Some(Err(Wait::Hold));
+                return Err(Wait::Hold);
             }
             Step::Commit { writes }
             | Step::Pop { writes, .. }
@@ -366,21 +398,18 @@ impl Participant {
                 proposal: Proposal { writes, .. },
             } => {
                 let length = writes.effects.iter().map(Effect::bytes).sum();
-                let refused = router
-                    .precheck_step(self.partition, terms.w)
-                    .map(|error| Answer::refused(&error));
-                refused.or_else(|| {
-                    node.may_write(writes.denyoom, length, write_batch)
-                        .err()
-                        .map(Answer::refused)
-                })
+                if let Some(error) = lacks_replicas() {
+                    return Ok(Some(Answer::refused(&error)));
+                }
+                let room = node.may_write(writes.denyoom, length, write_batch);
+                room.err().map(Answer::refused)
             }
-            Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => router
-                .precheck_step(self.partition, terms.w)
-                .map(|error| Answer::refused(&error)),
+            Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => {
+                lacks_replicas().map(|error| Answer::refused(&error))
+            }
             Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
         };
-        refusal.map(Ok)
+        Ok(refusal)
     }
 
     /// The intent of a step that resolves a commit. A missing intent counts as applied, so one that cannot be read is
@@ -487,11 +516,10 @@ impl Participant {
             }
             return;
         }
-        // The step has waited for reads, and runs again if they have succeeded.
-        if self.has_asked_replicas
-            && !self.releases
-            && matches!(self.step, Step::Resolve { .. } | Step::Revoke { .. })
-        {
+        // The step has waited for reads, and runs again if they have succeeded. The run that then writes sets
+        // `releases`, and is handled below.
+        let reads_first = matches!(self.step, Step::Resolve { .. } | Step::Revoke { .. });
+        if reads_first && self.has_asked_replicas && !self.releases {
             if matches!(settled, Settled::Error(_) | Settled::Retry) {
                 self.answer = Some(Answer::retry(UNANSWERED));
             }
@@ -503,8 +531,10 @@ impl Participant {
         let reads = matches!(self.step, Step::Validate { .. });
         match settled {
             Settled::Final | Settled::Reply(_) => {}
+            // A read that misses its quorum has changed nothing. A write that misses it may still take effect.
             Settled::Error(error) if reads => self.answer = Some(Answer::Refused { error }),
             Settled::Error(_) => self.answer = Some(Answer::Unreplicated),
+            // Read repair has changed this node's copy, so the step runs again on that.
             Settled::Stale => (self.answer, self.has_asked_replicas) = (None, true),
             Settled::Retry | Settled::Unsent => self.answer = None,
         }
@@ -512,10 +542,8 @@ impl Participant {
 
     /// Withdraws the answer if this node has lost its tenure or its log, and ends the step or begins its next stage.
     fn finalize(&mut self, node: &Node, routing: &RoutingTable, terms: &Terms, is_logged: bool) {
-        let has_kept_tenure = self
-            .tenure
-            .take()
-            .is_none_or(|it| it.holds(routing, self.partition));
+        let tenure = self.tenure.take();
+        let has_kept_tenure = tenure.is_none_or(|it| it.holds(routing, self.partition));
         inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
         let writes = !matches!(
             self.step,
@@ -530,12 +558,12 @@ impl Participant {
         {
             apply.confirm(node, routing, self.partition);
         }
+        // `Resolve` and `Record` have several stages. These calls clear the answer if another stage follows.
         self.settle_awaited(node, terms);
         self.settle_written();
         if std::mem::take(&mut self.releases) {
-            node.transactions
-                .locks
-                .release(terms.branch(self.partition));
+            let locks = &node.transactions.locks;
+            locks.release(terms.branch(self.partition));
         }
     }
 
@@ -552,6 +580,8 @@ impl Participant {
     /// The final answer. A step that has none by now has written nothing.
     pub(crate) fn into_answer(self) -> (PartitionId, Answer) {
         debug_assert!(!self.written.may_commit(), "`end_record` comes first");
+        // A step with a ticket still waits for a key: for the recovery of an abandoned intent, or for a live
+        // transaction. Any other step waits for replicas or for this node.
         let error = match &self.ticket {
             Some(ticket) if ticket.has_met_orphan() => CONTENDED,
             Some(_) => HELD,

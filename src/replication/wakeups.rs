@@ -58,10 +58,9 @@ impl Waiting {
                 hedges_from_us: reads.next_hedge_us(plane),
             };
         }
-        let open = pending
-            .items
-            .get(pending.settled.len())
-            .map(|item| &item.waits);
+        let first_unsettled = pending.items.get(pending.settled.len());
+        let open = first_unsettled.map(|item| &item.waits);
+        // A lock's ticket wakes the task itself. `subscribe` returns true if its signal has come already.
         if matches!(open, Some(Waits::Lock(ticket)) if ticket.subscribe(&waker)) {
             waker.wake_by_ref();
         }
@@ -182,7 +181,9 @@ impl DataPlane {
     }
 
     fn wake_those(&mut self, is_meant: impl Fn(&Self, &Waiting) -> bool) {
+        // This may complete forwarded writes from this node's own copy (`early_replies.rs`), so it comes first.
         self.answer_early();
+        // The list is taken out, because `is_meant` borrows all of `self`.
         let mut waiting = std::mem::take(&mut self.waiting);
         let plane = &*self;
         waiting.retain(|one| {
@@ -204,6 +205,7 @@ impl DataPlane {
         };
         match awaited {
             Awaited::Anything => true,
+            // An abandoned write is *held* while the peer may still begin it. Its client gets no error before then.
             Awaited::Answer(to, number) => self.link_of(*to).is_none_or(|link| {
                 !link.commands.is_waiting(*number) && !self.is_held(*to, *number)
             }),
@@ -230,12 +232,11 @@ impl DataPlane {
 
     /// Counts the nodes that have these operations. A node that has fsynced them counts twice.
     fn count_acks(&self, sent: &[(NodeIndex, u64)]) -> usize {
-        let has = |synced| {
-            let those = sent.iter();
-            those
-                .filter(|(to, number)| self.has(*to, *number, synced))
-                .count()
+        let count = |synced| {
+            let holders = sent.iter().filter(|(to, it)| self.has(*to, *it, synced));
+            holders.count()
         };
-        has(false) + has(true)
+        let (committed, fsynced) = (count(false), count(true));
+        committed + fsynced
     }
 }

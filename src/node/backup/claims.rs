@@ -41,9 +41,9 @@ impl CopyState {
     /// Whether this copy has seen the version `dot` of a key, and no longer holds it.
     fn claims(&self, key: &Key, dot: &GlobalDot) -> bool {
         let (actor, hlc) = dot;
-        let is_known = self.floor.get(actor).is_some_and(|known| hlc <= known);
-        let is_dead = |live: &BTreeSet<GlobalDot>| !live.contains(dot);
-        is_known && self.versions.get(key).is_none_or(is_dead)
+        let has_seen = self.floor.get(actor).is_some_and(|known| hlc <= known);
+        let holds = self.versions.get(key).is_some_and(|it| it.contains(dot));
+        has_seen && !holds
     }
 }
 
@@ -81,6 +81,7 @@ impl Claims {
         if let Ok(floor) = Portable::parse(floor)
             && !self.current.has_unreadable
         {
+            // The floor arrives as a history. Each actor's interval ends at that actor's floor.
             let known = floor.decoded.history().iter();
             let known = known.map(|(actor, known)| Dot::new(actor, known.to));
             self.current.floor = known.filter_map(|dot| floor.name(dot)).collect();

@@ -28,11 +28,13 @@ pub(super) struct Elements {
     rank: usize,
     /// The number of elements that the tree has yet to supply.
     stored: u64,
+    /// The key's history, which grows to cover each dot that is read. The last piece takes it.
     history: History,
 }
 
 /// An upper bound on the encoded size of a cell.
 pub(super) fn cell_bytes(cell: &Cell) -> usize {
+    // A version gets this much for its metadata, and as much again for each entry of a counter's `seen` list.
     const VERSION_BYTES: usize = 64;
     let versions = cell.versions.iter();
     let versions = versions.map(|it| {
@@ -47,6 +49,7 @@ impl Elements {
         Self {
             kinds: collection.kinds().collect(),
             rank: 0,
+            // `len_here` counts only the loaded elements.
             stored: (collection.len() - collection.len_here()) as u64,
             history: collection.clock().clone(),
             collection,
@@ -55,6 +58,7 @@ impl Elements {
 
     /// Starts on a collection of which only the header has been read from the tree.
     pub(super) fn stored(head: Head, key: ElementKey) -> Self {
+        // A small collection is packed into its header, and has no cells in the LSM tree.
         let counts = head.counts.iter().filter(|_| head.has_cells());
         let stored = counts.map(|(_, count)| *count).sum();
         Self {
@@ -83,7 +87,8 @@ impl Elements {
             cells.extend(next);
         }
         if is_last {
-            // The GC scan removes elements that a FLUSHDB has deleted, without updating the header's count.
+            // Fewer cells than the header counts mean damage, except after a FLUSHDB. The GC scan removes the elements
+            // that it has deleted, without updating that count.
             if self.stored > 0 && marker.is_empty() {
                 return Err(
                     "collection elements are missing from the LSM tree; see `dynamo check`"
@@ -130,6 +135,7 @@ impl Elements {
 
     /// The next cell of this collection in `tree`. It never moves past the next key's record.
     fn next_stored(&mut self, tree: &mut Peekable<Pairs>) -> Result<Option<Cell>, String> {
+        // A cell's name is its key's name followed by a `rest`. So an entry without one begins the next key.
         let is_next_key = |pair: &Result<Pair, TreeError>| {
             pair.as_ref()
                 .is_ok_and(|(name, _)| parse_record_key(name).is_some_and(|it| it.rest.is_empty()))

@@ -89,7 +89,7 @@ struct FrozenSpace {
     stored: Option<(Position, Bytes)>,
 }
 
-/// The unread part of a partition.
+/// The unread part of a partition. `floor` is its floor at the freeze, which `Elements` adds to histories.
 pub(super) struct Frozen {
     id: PartitionId,
     context: Arc<Context>,
@@ -108,10 +108,12 @@ impl Frozen {
         partition: &mut Partition,
         context: Arc<Context>,
     ) -> Self {
-        // The tree's records of a released partition are stale.
+        // A partition that has moved away is released (`given_up`). The LSM tree keeps stale records of it until the
+        // next flush, so only the memtable may be read.
         let is_stale = partition.given_up.is_some();
         let mut spaces = VecDeque::new();
         let count = node.config.load().client.databases;
+        // The first 16 databases (`CLASSIC_COUNT`) are read even if the setting is lower.
         for database in Database::selectable(count.max(Database::CLASSIC_COUNT)) {
             // A complete partition has no keys that are only on disk, so an empty memtable means an empty database.
             let in_memory = partition.space(database);
@@ -185,9 +187,10 @@ impl Frozen {
                 }
                 Some((position, Image::Record(bytes))) if Head::is(&bytes) => {
                     let head = Head::decode(&bytes).map_err(|_| UNDECODABLE)?;
-                    if marker.is_empty() || !head.is_flushed(marker) {
-                        self.collection =
-                            Some((position, Elements::stored(head, *keyspace.element_key())));
+                    let is_flushed = !marker.is_empty() && head.is_flushed(marker);
+                    if !is_flushed {
+                        let elements = Elements::stored(head, *keyspace.element_key());
+                        self.collection = Some((position, elements));
                     }
                 }
                 Some((position, Image::Record(bytes))) => {
@@ -221,6 +224,7 @@ impl FrozenSpace {
 
     /// The next key of the images or of the tree. An image hides the tree's record.
     fn next(&mut self, budget: &Budget) -> Result<Option<(Position, Image)>, String> {
+        // Look ahead to the LSM tree's next key. This skips any cells of the previous key that were not needed.
         while self.stored.is_none()
             && let Some(pair) = self.tree.next()
         {
@@ -229,19 +233,18 @@ impl FrozenSpace {
         }
         // The tree's key is next if it precedes the first image. Otherwise that image is.
         let first = self.images.keys().next();
-        if let Some((position, bytes)) = self
-            .stored
-            .take_if(|it| first.is_none_or(|first| it.0 < *first))
-        {
+        let is_next = |position: &Position| first.is_none_or(|first| position < first);
+        if let Some((position, bytes)) = self.stored.take_if(|(position, _)| is_next(position)) {
             return Ok(Some((position, Image::Record(bytes))));
         }
-        let Some((position, (image, bytes))) = self.images.pop_first() else {
+        let Some((position, (image, charged))) = self.images.pop_first() else {
             return Ok(None);
         };
-        budget.refund(bytes);
-        // The unloaded elements of a partial collection follow its header in the tree, so that must be there.
-        let image = match (image, self.stored.take_if(|it| it.0 == position)) {
+        budget.refund(charged);
+        let same_key_in_tree = self.stored.take_if(|(stored, _)| *stored == position);
+        let image = match (image, same_key_in_tree) {
             (Image::Stored, Some((_, bytes))) => Image::Record(bytes),
+            // The unloaded elements of a partial collection follow its header in the tree, so that must be there.
             (Image::Collection(it), None) if it.is_partial() => return Err(UNDECODABLE.to_owned()),
             (image, _) => image,
         };

@@ -60,14 +60,14 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         actors: &[ActorIndex],
     ) -> Result<Restored, String> {
         debug_assert!(!self.keys.runs_on_copies(), "a merge into a copy is lost");
-        let place = self.place;
-        let key = self.key;
+        let (place, key) = (self.place, self.key);
         let Some(saved) = self.admit(portable)? else {
             return Ok(Restored::Known);
         };
         let unchanged = self.why_unchanged(&saved);
+        // The digest tells a change of the versions from one of only the history.
         let before = self.digest();
-        // Restored versions keep their dots, even if a sibling shadows them.
+        // An exact write is never restamped. So restored versions keep their dots, even if a sibling shadows them.
         self.keys.stage.set_exact(true);
         let absorbed = if self.is_addition(&saved.record) {
             let (history, cells) = saved.record.into_parts();
@@ -101,12 +101,14 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         let mut ours = self.record()?;
         let (keys, before) = (&*self.keys, ours.dots().collect::<Vec<_>>());
         let floor = keys.floor_at(self.place.partition);
-        let left = keys
-            .keyspace
-            .flushed_by(keys.database, |marker| saved.record.unflushed(marker));
+        let without_flushed = |marker: &Floor| saved.record.unflushed(marker);
+        let Some(theirs) = keys.keyspace.flushed_by(keys.database, without_flushed) else {
+            return Ok(unchanged);
+        };
+        // A backup has no floor of its own.
+        let has_changed = ours.absorb(&floor, theirs, Floor::NONE, keys.now);
         // This is the rule of `merge`, applied to a copy: a live record must change the key's versions.
-        let is_taken = left.is_some_and(|left| ours.absorb(&floor, left, Floor::NONE, keys.now))
-            && (!saved.is_live || ours.dots().ne(before));
+        let is_taken = has_changed && (!saved.is_live || ours.dots().ne(before));
         Ok(if is_taken { Restored::Taken } else { unchanged })
     }
 
@@ -129,15 +131,13 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         // A partly loaded collection needs only the record's own elements, if the record can remove no others.
         if self.keys.partly(key).is_some()
             && let Ok(portable) = Portable::parse(saved)
-            && (appends
-                || self
-                    .localize(&portable)
-                    .is_ok_and(|it| self.is_addition(&it.record)))
         {
-            let cells = portable.decoded.cells().iter();
-            return self
-                .keys
-                .request_cells(key, cells.map(|cell| (cell.kind, &*cell.element)));
+            let only_adds = |saved: Saved| self.is_addition(&saved.record);
+            if appends || self.localize(&portable).is_ok_and(only_adds) {
+                let cells = portable.decoded.cells().iter();
+                let elements = cells.map(|cell| (cell.kind, &*cell.element));
+                return self.keys.request_cells(key, elements);
+            }
         }
         self.keys.request_whole(key)
     }
@@ -167,6 +167,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
     /// Whether the key is a large collection that has seen none of the record's history. The record then removes
     /// nothing, so no replica needs to load or visit the other elements.
     fn is_addition(&self, theirs: &Record) -> bool {
+        // `tree_at` finds only a large collection, not a packed one. Its `clock` is its history.
         self.keys.tree_at(self.place, self.key).is_some_and(|ours| {
             let mut seen = ours.clock().clone();
             seen.join_floor(&self.keys.floor_at(self.place.partition));
@@ -177,7 +178,8 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
     /// Whether the record has expired, and clients have since created the key without seeing it. A merge would apply
     /// the old TTL to their data.
     fn would_expire_later_writes(&mut self, saved: &Saved) -> Result<bool, String> {
-        if saved.is_live || !saved.record.has_value() {
+        let has_expired = !saved.is_live && saved.record.has_value();
+        if !has_expired {
             return Ok(false);
         }
         let theirs = saved.record.history();
@@ -189,7 +191,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         Ok(is_later(self.record()?.history()))
     }
 
-    /// The result of a merge that leaves the key as it is.
+    /// The result of a merge that leaves the key as it is. Call it before the merge, which may give the key a record.
     fn why_unchanged(&self, saved: &Saved) -> Restored {
         let keys = &*self.keys;
         let covers = |marker: &Floor| saved.record.dots().any(|dot| marker.covers(dot));

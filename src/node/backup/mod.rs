@@ -171,6 +171,7 @@ impl Node {
             Ask::Hints => {
                 self.backups.check_room()?;
                 Open {
+                    // Hints have no seat and are never rebuilt.
                     vouches: true,
                     lacks: false,
                     reading: Some(Reading::of_hints(self)),

@@ -113,27 +113,29 @@ impl Space {
         if is_planted(Wrong::SnapshotReadsLiveData) {
             return;
         }
-        if !self.snapshots.0.is_empty() {
+        if self.snapshots.are_open() {
             self.for_each_snapshot(|it, space| it.preserve(space, token, key));
         }
     }
 
     /// Makes the open snapshots independent of the memtable at once. Call this before removing all keys.
     pub(in crate::node) fn seal_snapshots(&mut self) {
+        // There is no limit on the number of pages.
         self.for_each_snapshot(|it, space| it.seal(space, usize::MAX));
     }
 
     /// One step of [`Self::seal_snapshots`]. Returns true once all are sealed, so that the space may be flushed.
     pub(in crate::node) fn continue_sealing(&mut self) -> bool {
-        if !self.snapshots.0.is_empty() {
+        if self.snapshots.are_open() {
             self.for_each_snapshot(|it, space| it.seal(space, SEAL_PAGES));
         }
-        self.snapshots.0.is_empty()
+        !self.snapshots.are_open()
     }
 
     /// Calls `act` on each open snapshot, and detaches those that need no more images.
     #[cold]
     fn for_each_snapshot(&mut self, act: impl Fn(&mut Preimages, &mut Self)) {
+        // The list leaves the space meanwhile, because `act` borrows the whole space.
         let mut all = std::mem::take(&mut self.snapshots.0);
         all.retain(|weak| {
             weak.upgrade().is_some_and(|shared| {
@@ -178,6 +180,12 @@ impl Preimages {
         }
     }
 
+    /// A test for the entries whose current state the LSM tree lacks. Without a disk, that is every entry.
+    fn unflushed_test(&self) -> impl Fn(&Entry) -> bool + use<> {
+        let is_flushed = self.durable.as_ref().map(|durable| durable.flushed_test());
+        move |found| !is_flushed.as_ref().is_some_and(|test| test(found))
+    }
+
     /// Saves the image of a key that is about to change, unless the key has been copied or preserved before.
     fn preserve(&mut self, space: &mut Space, token: Token, key: &[u8]) {
         // The snapshot has failed, so release its memory. The reader reports the error.
@@ -193,9 +201,8 @@ impl Preimages {
             return;
         }
         // A flushed or missing entry needs no copy. Its image only keeps the new value from being copied later.
-        let is_stored = self.durable.as_ref().map(|durable| durable.flushed_test());
-        let found = space.table.get(token, key);
-        let found = found.filter(|found| !is_stored.as_ref().is_some_and(|is| is(found)));
+        let is_unflushed = self.unflushed_test();
+        let found = space.table.get(token, key).filter(|it| is_unflushed(it));
         let bytes = IMAGE_BYTES + key.len() + found.map_or(0, |found| found.record().len());
         let image = found.map_or(Image::Stored, |found| {
             image_of(found, &mut space.collections)
@@ -215,24 +222,24 @@ impl Preimages {
     /// Copies the records that only the memtable has, from the next unread pages. After the last page, opens a snapshot
     /// of the LSM tree.
     fn seal(&mut self, space: &mut Space, pages: usize) {
-        // Read the flush epoch before opening the tree, because a running flush may end in between.
-        let is_stored = self.durable.as_ref().map(|durable| durable.flushed_test());
+        // Build the test before opening the LSM tree. Otherwise a running flush could end in between, and its records
+        // would be neither copied nor in the tree's snapshot.
+        let is_unflushed = self.unflushed_test();
         for _ in 0..pages {
             let Some(from) = self.next else {
                 return;
             };
             for slot in space.table.page(from) {
-                if !is_stored.as_ref().is_some_and(|is| is(&slot.entry)) {
+                if is_unflushed(&slot.entry) {
                     self.copy(slot.token, &slot.entry, &mut space.collections);
                 }
             }
             self.next = space.table.page_end(from);
             if self.next.is_none() {
-                let all = token_range(self.partition, self.database, Token(0), Token(u64::MAX));
-                self.tree = self
-                    .durable
-                    .as_ref()
-                    .map(|it| it.tree().pairs(&all.0, &all.1));
+                let (start, end) =
+                    token_range(self.partition, self.database, Token(0), Token(u64::MAX));
+                let durable = self.durable.as_ref();
+                self.tree = durable.map(|it| it.tree().pairs(&start, &end));
             }
         }
     }
@@ -261,7 +268,8 @@ impl Preimages {
                 self.copy(slot.token, &slot.entry, &mut space.collections);
             }
         }
-        // Writers may have saved images beyond the copied keys. Those wait, to keep the key order.
+        // Writers may have saved images beyond the copied keys. Those wait, to keep the key order. The empty key sorts
+        // first among the keys of a token.
         let end = self.next.map(|next| self.position(next, b""));
         let later = end.map(|end| self.images.split_off(&end));
         let images = std::mem::replace(&mut self.images, later.unwrap_or_default());
@@ -271,12 +279,14 @@ impl Preimages {
 
 /// The image of a memtable entry. A large collection shares its elements with the image until they change.
 fn image_of(found: &Entry, collections: &mut Collections) -> Image {
+    // Two kinds of entry are placeholders: for a key that is being read from disk, and for one known to be missing.
     if found.is(entry::LOADING) {
         return Image::Stored;
     }
     if found.is(entry::ABSENT) {
         return Image::Missing;
     }
+    // The entry of a large collection holds only its number in `collections`.
     if let Ok(Peek::Collection(number)) = record::peek(found.record())
         && let Some(collection) = collections.get_mut(number)
     {

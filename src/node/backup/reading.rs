@@ -45,7 +45,8 @@ impl Reading {
     /// A snapshot of the hints, which may hold the only reachable copy of an acknowledged write.
     pub(super) fn of_hints(node: &Node) -> Self {
         let mut hints = node.keyspace.handoff.records();
-        // An unresolved transaction was never acknowledged, and means nothing to another cluster.
+        // The internal database holds transaction ledgers. An unresolved transaction was never acknowledged, and means
+        // nothing to another cluster.
         hints.retain(|(database, ..)| *database != Database::INTERNAL);
         Self::Hints(hints.into_iter(), Context::of(&node.keyspace))
     }
@@ -69,12 +70,8 @@ impl Reading {
             Self::Partition(frozen, _) => {
                 // Without a size limit, a collection comes in one piece.
                 if let Some(whole) = frozen.next(keyspace, usize::MAX)? {
-                    append_saved(
-                        out,
-                        whole.position.database,
-                        &whole.position.key,
-                        &whole.record,
-                    );
+                    let position = &whole.position;
+                    append_saved(out, position.database, &position.key, &whole.record);
                     return Ok(true);
                 }
             }

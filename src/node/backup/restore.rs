@@ -113,6 +113,7 @@ impl<'n> Restorer<'n> {
             .map_err(|refusal| refusal.to_string())?;
         for element in elements {
             let (name, value) = (element.element(), element.value());
+            // Only a hash field can have a TTL of its own. One that has expired is left out.
             if kind != Kind::Hash {
                 change.put(name, value.clone());
             } else if element.deadline().is_none_or(|at| at > now) {
@@ -136,13 +137,14 @@ impl<'n> Restorer<'n> {
             // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
             let _ = self.node.time().advance_to(copy.latest());
         }
+        // The scratch keyspace holds only this key, so its real database does not matter.
         let copies: Vec<_> = copies
             .into_iter()
             .map(|copy| (Database(0), key, copy))
             .collect();
         // The scratch keyspace gets the real policies only if the key has a merge function.
-        let merges = keys.keyspace().policies.load().function_for(key).is_some();
-        let (policies, now) = (merges.then_some(keys.keyspace()), keys.now);
+        let has_function = keys.keyspace().policies.load().function_for(key).is_some();
+        let (policies, now) = (has_function.then_some(keys.keyspace()), keys.now);
         in_scratch(policies, now, &copies, |scratch| {
             copy_visible(keys, key, scratch)
         })
@@ -154,6 +156,7 @@ impl<'n> Restorer<'n> {
         let cells = portable.decoded.cells();
         let fields = cells.iter().filter(|cell| cell.kind == Kind::Hash);
         let mut versions = fields.flat_map(|cell| &cell.versions);
+        // A version whose `stamp` differs from its dot's time has changed only a TTL, and kept the value's stamp.
         if versions.any(|it| it.expires(Kind::Hash).is_some() || it.stamp != it.dot.hlc) {
             self.node.routing().require(Capability::FieldExpiry)?;
         }
@@ -197,7 +200,8 @@ pub(crate) fn with_scratch<T>(
     Ok(in_scratch(Some(real), now, &copies, read))
 }
 
-/// Merges records into a scratch keyspace, and calls `read` on it.
+/// Merges records into a scratch keyspace, and calls `read` on it. Each copy is a database, a key and its record. The
+/// scratch keyspace adopts the policies of the keyspace `policies`, or has none.
 fn in_scratch<T>(
     policies: Option<&Keyspace>,
     now: WallMs,
@@ -211,18 +215,16 @@ fn in_scratch<T>(
     };
     let indexes: Vec<Vec<ActorIndex>> = copies.iter().map(|(.., copy)| indexes(copy)).collect();
     // Nothing of this keyspace is stored or sent, so its own actor and its hash keys are arbitrary.
-    let own = table.intern(crate::types::Actor(crate::env::rng::random_u64()));
+    let (actor, _) = table.intern(crate::types::Actor(crate::env::rng::random_u64()));
+    let latest = copies.iter().map(|(.., copy)| copy.latest()).max();
     let keyspace = Keyspace::new(Founding {
         partitions: 1,
         token_key: [0; 16],
         context_key: [0; 16],
-        actor: own.0,
+        actor,
         actors: table,
-        clock_from: copies
-            .iter()
-            .map(|(.., copy)| copy.latest())
-            .max()
-            .unwrap_or_default(),
+        clock_from: latest.unwrap_or_default(),
+        // The clock never reaches this ceiling, and no earlier incarnation has leased any time.
         ceiling: Hlc(u64::MAX >> 1),
         leased: Hlc(0),
         floor: Floor::default(),
@@ -266,8 +268,8 @@ fn copy_visible(
     // The key shows siblings, a collection or a single string. A counter's versions are read as their sum.
     if siblings.len() > 1 && !record.is_counted() {
         put_siblings(keys, key, siblings, &scratch.keyspace().actors.lock())?;
-    } else if let Some(whole) = scratch.whole(key)? {
-        keys.put_all(key, whole)?;
+    } else if let Some(collection) = scratch.whole(key)? {
+        keys.put_all(key, collection)?;
     } else if let Some(shown) = scratch.get(key)? {
         keys.set(key, shown.value, Deadline::exactly(shown.expiry))?;
     } else {

@@ -76,6 +76,7 @@ impl SavedKey {
     pub(crate) fn supersede(&mut self, earlier: &Self) -> Result<(), NotPortable> {
         let mut actors = ActorTable::default();
         let past = earlier.history(&mut actors)?;
+        // The history goes into an extra piece without cells. A deleted key has no piece yet, and always gets one.
         if self.records.is_empty() || !self.history(&mut actors)?.includes(&past) {
             let past = Record::from_parts(past, Vec::new());
             self.records.push(encode(&past, &actors)?.into());
@@ -90,7 +91,8 @@ impl SavedKey {
             records: Vec::new(),
             is_changed: true,
         };
-        deleted.supersede(&self).map(|()| deleted)
+        deleted.supersede(&self)?;
+        Ok(deleted)
     }
 }
 
@@ -229,42 +231,47 @@ impl SavedValue {
     pub(crate) fn merge_slices(self, limit: usize) -> Result<Vec<Vec<u8>>, NotPortable> {
         let (mut history, mut cells) = self.record.into_parts();
         // Take the singletons' dots out of the history, or an earlier slice would count as deleting them.
-        let single: Vec<Cell> = cells.extract_if(.., |cell| is_single(cell.kind)).collect();
-        let mut last = History::default();
-        for version in single.iter().flat_map(|cell| &cell.versions) {
+        let singletons: Vec<Cell> = cells.extract_if(.., |cell| is_single(cell.kind)).collect();
+        let mut singleton_dots = History::default();
+        for version in singletons.iter().flat_map(|cell| &cell.versions) {
             history.subtract([version.dot]);
-            last.insert_dot(version.dot);
+            singleton_dots.insert_dot(version.dot);
         }
-        // Give each version a cell of its own, so that each cell belongs to one period.
-        let mut siblings = Vec::new();
-        for cell in &mut cells {
-            for version in cell.versions.drain(1..) {
-                siblings.push(Cell {
-                    kind: cell.kind,
-                    element: cell.element.clone(),
-                    versions: [version].into(),
-                });
-            }
-        }
-        cells.append(&mut siblings);
+        // Each cell must belong to one period.
+        split_siblings(&mut cells);
         cells.sort_unstable_by_key(time_of);
         // Each period ends where the next begins, so together they have the whole history.
         let (mut slices, mut from) = (Vec::new(), Hlc(0));
         let mut periods = chunks(&cells, limit).peekable();
         while let Some(cells) = periods.next() {
-            let next = periods
-                .peek()
-                .and_then(|next| next.first())
-                .map_or(Hlc(u64::MAX), time_of);
-            let period = history_between(&history, from, next);
+            // The last period has no end.
+            let next_cell = periods.peek().and_then(|next| next.first());
+            let end = next_cell.map_or(Hlc(u64::MAX), time_of);
+            let period = history_between(&history, from, end);
             slices.push(encode(&record_of(period, cells.to_vec()), &self.actors)?);
-            from = next;
+            from = end;
         }
-        if !single.is_empty() {
-            slices.push(encode(&Record::from_parts(last, single), &self.actors)?);
+        if !singletons.is_empty() {
+            let last = Record::from_parts(singleton_dots, singletons);
+            slices.push(encode(&last, &self.actors)?);
         }
         Ok(slices)
     }
+}
+
+/// Gives each version a cell of its own. `record_of` joins them again.
+fn split_siblings(cells: &mut Vec<Cell>) {
+    let mut siblings = Vec::new();
+    for cell in cells.iter_mut() {
+        for version in cell.versions.drain(1..) {
+            siblings.push(Cell {
+                kind: cell.kind,
+                element: cell.element.clone(),
+                versions: [version].into(),
+            });
+        }
+    }
+    cells.append(&mut siblings);
 }
 
 /// The part of a history in `start..end`.
@@ -286,7 +293,8 @@ fn time_of(cell: &Cell) -> Hlc {
         .map_or(Hlc(0), |version| version.dot.hlc)
 }
 
-/// Splits cells into groups of at most `limit` bytes if possible. Adjacent cells with the same timestamp stay together.
+/// Splits cells into groups of at most `limit` bytes if possible. Adjacent cells with the same timestamp stay together,
+/// because a period of `merge_slices` cannot end between them.
 fn chunks(cells: &[Cell], limit: usize) -> impl Iterator<Item = &[Cell]> {
     let mut bytes = 0;
     cells.chunk_by(move |cell, next| {
@@ -307,6 +315,7 @@ fn record_of(mut history: History, mut cells: Vec<Cell>) -> Record {
             history.insert_dot(version.dot);
         }
     }
+    // Join the cells of each element into one.
     cells.sort_by(|a, b| (a.kind, &a.element).cmp(&(b.kind, &b.element)));
     cells.dedup_by(|next, first| {
         let is_same = (next.kind, &next.element) == (first.kind, &first.element);

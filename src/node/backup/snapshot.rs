@@ -147,6 +147,7 @@ impl ClusterSnapshots {
             pieces.push(piece);
         }
         let has_more = bytes >= PAGE_BYTES;
+        // Put the partition back, unless the snapshot was released or cancelled during the read.
         if has_more
             && let Some(open) = all.lock().get_mut(&id)
             && !open.is_cancelled
@@ -159,7 +160,7 @@ impl ClusterSnapshots {
 
     fn end_pause(&self, id: u64) {
         let mut paused_by = self.paused_by.lock();
-        if paused_by.take_if(|it| it.0 == id).is_some() {
+        if paused_by.take_if(|(snapshot, _)| *snapshot == id).is_some() {
             self.paused_until.store(0, Ordering::SeqCst);
         }
     }
@@ -210,6 +211,7 @@ impl<'n> SnapshotSteps<'n> {
             Step::Pause { lease_ms } => self.pause_for(lease_ms).await,
             Step::Freeze { decided } => self.freeze_after(decided.into_iter().collect()).await,
             Step::Resume => {
+                // Check first, because the check needs the pause. It ends even if the check fails.
                 let seats = self.paused_seats();
                 snapshots.end_pause(id);
                 seats.map(|_| Answer::Done)
@@ -239,10 +241,10 @@ impl<'n> SnapshotSteps<'n> {
     fn paused_seats(self) -> Result<Vec<PartitionId>, String> {
         let paused_by = self.node.snapshots.paused_by.lock();
         let lasts = has_pause_lease(self.node) || self.node.routing().alone;
-        let (_, seats) = paused_by
-            .as_ref()
-            .filter(|it| it.0 == self.id && lasts)
-            .ok_or(TOO_SLOW)?;
+        let seats = match &*paused_by {
+            Some((id, seats)) if *id == self.id && lasts => seats,
+            _ => return Err(TOO_SLOW.to_owned()),
+        };
         if *seats != authoritative_seats(self.node) {
             return Err("a seat has moved".to_owned());
         }
@@ -255,11 +257,10 @@ impl<'n> SnapshotSteps<'n> {
         let kept = self.node.keyspace.handoff.kept();
         let mut up = routing.nodes.iter().filter(|it| it.reachable && !it.gone);
         if let Some(owner) = up.find(|it| kept.get(&it.id).is_some_and(|kept| kept.hints > 0)) {
-            return Err(format!(
-                "hints for {} have not been delivered yet",
-                owner.name
-            ));
+            let name = &owner.name;
+            return Err(format!("hints for {name} have not been delivered yet"));
         }
+        // Only one snapshot can pause the node at a time.
         let is_full = self.node.snapshots.count() >= READINGS_MAX;
         let mut paused_by = self.node.snapshots.paused_by.lock();
         if is_full || has_pause_lease(self.node) {
@@ -298,7 +299,8 @@ impl<'n> SnapshotSteps<'n> {
                     return Err("the transaction records of a partition cannot be read".to_owned());
                 }
                 if !matches!(ledger, LedgerView::Cold) {
-                    // Intents and decisions belong to no term, so they always pass.
+                    // A *term* groups the commit records of one seat. Intents and decisions have none, so they always
+                    // pass. An entry of a term passes only while its writes are not merged here.
                     let open = ledger.entries().filter(|(field, value)| {
                         field.term().is_none() || ledger.unapplied(*field, value).is_some()
                     });
@@ -320,8 +322,13 @@ impl<'n> SnapshotSteps<'n> {
             if is_planted(Wrong::SnapshotIgnoresIntents) {
                 return false;
             }
-            matches!(field, Field::Intent { id } if decided.contains(id))
-                || matches!(field, Field::Record { .. })
+            match field {
+                // An undecided intent is applied nowhere during the pause, so the snapshot omits it everywhere.
+                Field::Intent { id } => decided.contains(id),
+                // A commit record needs no decision, so its transaction may have committed already.
+                Field::Record { .. } => true,
+                _ => false,
+            }
         };
         for partition in &seats {
             while self.ledger_fields(*partition).await?.iter().any(is_awaited) {

@@ -37,6 +37,7 @@ struct Failures {
 }
 
 impl Failures {
+    /// Whether the last `WINDOW_MS` had fewer than `TRIES` failures. That holds if the oldest slot is outside it.
     fn may_try(&self, now: WallMs) -> bool {
         let oldest = self.at_ms.get(self.next).copied().unwrap_or_default();
         // A wall clock that stepped back locks nobody out.

@@ -118,6 +118,7 @@ impl BlockedCall {
         let state = self.state.lock();
         match (&state.stage, &state.words) {
             (Stage::Served(_), _) => Offer::Served,
+            // A claimed call stays on offer, because its claim may end without a reply.
             (Stage::Waiting | Stage::Claimed, Some(words)) if state.is_offered => {
                 Offer::Open(words.clone())
             }
@@ -141,7 +142,9 @@ impl BlockedCall {
             return None;
         }
         state.stage = Stage::Claimed;
-        // The key's next writer can get its lock before this claim ends, and must then wait for it.
+        // Store the resolved IDs now, not at the commit. The key's next writer can get its lock before this claim ends.
+        // It must then find the call on offer, so that it waits for the claim. `Claim::drop` undoes this if the commit
+        // fails.
         if let Service::Resolved(words) = &service {
             state.words = Some(words.clone());
         }
@@ -273,8 +276,9 @@ impl BlockedCalls {
     /// Sets whether other clients' transactions may serve a call.
     pub(crate) fn set_offered(&self, call: &BlockedCall, is_offered: bool) {
         let was_offered = std::mem::replace(&mut call.state.lock().is_offered, is_offered);
-        self.arrivals
-            .fetch_add(u64::from(is_offered && !was_offered), SeqCst);
+        if is_offered && !was_offered {
+            self.arrivals.fetch_add(1, SeqCst);
+        }
     }
 
     /// Ends a call, and returns its result if a transaction has served it.
@@ -288,10 +292,9 @@ impl BlockedCalls {
                 }
             }
         }
-        match call
-            .when_unclaimed(|stage| std::mem::replace(stage, Stage::Withdrawn))
-            .await
-        {
+        // A running transaction may still hold the call. Withdrawing it makes that transaction's `claim` fail.
+        let withdraw = |stage: &mut Stage| std::mem::replace(stage, Stage::Withdrawn);
+        match call.when_unclaimed(withdraw).await {
             Stage::Served(result) => Some(result),
             Stage::Waiting | Stage::Claimed | Stage::Withdrawn => None,
         }
@@ -327,6 +330,7 @@ impl BlockedCalls {
                 .get(key)
                 .is_some_and(|it| it.range(earlier).any(|(_, other)| is_blocked(other)))
         };
+        // A call that is not offered must not overtake the client of another node that is ahead of it.
         !client.keys.iter().all(is_behind) && call.state.lock().is_offered
     }
 

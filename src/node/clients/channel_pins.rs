@@ -52,9 +52,8 @@ struct LeasedNames {
 
 /// Whether a subscription to one of `names`, as a channel or as a pattern, gets a message of these channels.
 fn matches_any(names: &BTreeSet<Text>, channels: &BTreeSet<Text>) -> bool {
-    let mut patterns = names
-        .iter()
-        .filter(|it| it.iter().any(|byte| b"*?[\\".contains(byte)));
+    let has_wildcard = |name: &Text| name.iter().any(|byte| b"*?[\\".contains(byte));
+    let mut patterns = names.iter().filter(|it| has_wildcard(it));
     !names.is_disjoint(channels)
         || patterns.any(|pattern| channels.iter().any(|it| glob::matches(pattern, it)))
 }

@@ -101,6 +101,7 @@ impl State {
         library: Option<&Library>,
     ) -> Result<Vec<FactUpdate>, String> {
         let mut updates = encode_facts(name, library)?;
+        // The first fact counts as part 0, so the number of updates is that of the first unused part.
         let later_parts = (updates.len()..).map(|number| part_name(name, number));
         let stale_parts = later_parts.take_while(|part| self.used_names.contains(part));
         updates.extend(stale_parts.map(|part| (part, Bytes::new())));
@@ -179,16 +180,19 @@ impl Functions {
     /// Applies the libraries that have changed in gossip.
     pub(crate) fn learn(&self, facts: &Facts) {
         let (state, mut has_changed) = (&mut *self.state.lock(), false);
-        for (fact_name, fact) in facts
-            .iter()
-            .filter(|(name, _)| Namespace::of(name) == Namespace::Functions)
-        {
+        for (fact_name, fact) in facts.iter() {
+            if Namespace::of(fact_name) != Namespace::Functions {
+                continue;
+            }
             state.used_names.insert(fact_name.clone());
             let text = String::from_utf8_lossy(fact_name);
-            let name = text.strip_prefix(HEAD_PREFIX);
-            let Some(name) = name.filter(|name| state.applied.get(*name) != Some(fact)) else {
+            // A further part is read only together with its library's first fact.
+            let Some(name) = text.strip_prefix(HEAD_PREFIX) else {
                 continue;
             };
+            if state.applied.get(name) == Some(fact) {
+                continue;
+            }
             // An incomplete library is not marked as applied, so the next call tries it again.
             if fact.value.is_empty() {
                 state.libraries.remove(name);
@@ -218,17 +222,15 @@ impl Functions {
                     library_id,
                     id: digest(&[&library_id, function.name.as_bytes()].concat()),
                 };
-                all.insert(
-                    function.name.to_ascii_lowercase().into_bytes(),
-                    Arc::new(callable),
-                );
+                let name = function.name.to_ascii_lowercase().into_bytes();
+                all.insert(name, Arc::new(callable));
             }
         }
         self.callable.store(Arc::new(all));
     }
 }
 
-/// A raw digest, so that it never equals the hexadecimal name of a script.
+/// A SHA-1 digest in raw bytes, padded with zeros. So it never equals the hexadecimal name of a script.
 fn digest(bytes: &[u8]) -> Name {
     let mut id = [0; 40];
     id.iter_mut()
@@ -277,6 +279,7 @@ fn assemble(name: &str, head: &[u8], facts: &Facts) -> Option<Library> {
     for number in 1..=usize::from(*parts) {
         bytes.extend_from_slice(facts.get(&part_name(name, number))?);
     }
+    // The checksum differs while some part is still that of another version of the library.
     decode(&bytes).filter(|_| crc32fast::hash(&bytes).to_le_bytes() == [*a, *b, *c, *d])
 }
 
@@ -290,10 +293,9 @@ fn encode(library: &Library) -> Vec<u8> {
     for function in &library.functions {
         put(&mut out, function.name.as_bytes());
         out.extend([function.flags, function.description.is_some().into()]);
-        function
-            .description
-            .iter()
-            .for_each(|text| put(&mut out, text));
+        if let Some(description) = &function.description {
+            put(&mut out, description);
+        }
     }
     out
 }

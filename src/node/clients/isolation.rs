@@ -64,13 +64,13 @@ pub(crate) fn serves_zone(routing: &RoutingTable, policies: &Policies) -> bool {
         .iter()
         .filter(|(_, it)| it.writes == Some(Writes::Local));
     let mut quorums = local.map(|(_, it)| (it.r.unwrap_or(routing.r), it.w.unwrap_or(routing.w)));
+    // A quorum shrinks to the number of owners in the zone, but a partition without any cannot be served.
+    let is_met = |quorum: u8, route: &Route| {
+        let needed = usize::from(quorum).min(route.owners.len()).max(1);
+        routing.owners_up(route) >= needed
+    };
     routing.has_sites()
-        && quorums.any(|(r, w)| {
-            routing.zone_routes().all(|route| {
-                let needed = usize::from(r.max(w)).min(route.owners.len());
-                routing.owners_up(route) >= needed.max(1)
-            })
-        })
+        && quorums.any(|(r, w)| routing.zone_routes().all(|it| is_met(r.max(w), it)))
 }
 
 /// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
@@ -84,7 +84,8 @@ pub(crate) fn is_cut_off(routing: &RoutingTable) -> bool {
     let up = members.clone().filter(|it| it.reachable).count();
     let down = members.count() - up;
     let lacks_quorum = |route: &Route| {
-        routing.owners_up(route) < usize::from(routing.r) || route.short_of(routing.w).is_some()
+        let cannot_read = routing.owners_up(route) < usize::from(routing.r);
+        cannot_read || route.short_of(routing.w).is_some()
     };
     if down > up {
         return routing.routes.iter().any(lacks_quorum);
@@ -119,7 +120,7 @@ pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault>
     }
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
     let fault = match isolation.fault(rerouted_ms, node.mono_ms())? {
-        // The routing table is newer than the last observation.
+        // A cut that has not been observed yet looks like a failover, but the routing table shows it already.
         Fault::Failover if is_cut_off(&node.routing()) => Fault::Own,
         fault => fault,
     };
@@ -141,6 +142,7 @@ pub(crate) struct Isolation {
     sentinel_hosts: Mutex<BTreeSet<IpAddr>>,
     /// The hosts that have queried this node since its last report to the other members.
     news: Mutex<BTreeSet<IpAddr>>,
+    /// The first observation of the present cut.
     cut_off_since_ms: Mutex<Option<u64>>,
     /// The node was cut off at the last observation.
     is_cut_off: AtomicBool,
@@ -177,7 +179,8 @@ impl Isolation {
         std::mem::take(&mut *self.news.lock())
     }
 
-    /// Whether a command that lacks its quorum ends this client's connection, on the ordinary ports.
+    /// Whether a command that lacks its quorum ends this client's connection, on the ordinary ports. That applies to a
+    /// load balancer's client in any cut, and to a Sentinel client once the cut is lasting.
     #[inline]
     pub(crate) fn disconnects(&self, client: &ClientHandle) -> bool {
         self.is_cut_off.load(Relaxed)
@@ -199,7 +202,8 @@ impl Isolation {
     /// When the present cut began, or the stall or cut from which the node has just returned.
     pub(super) fn outage_began_ms(&self, now_ms: u64) -> Option<u64> {
         let began_ms = self.outage_began_ms.load(Relaxed);
-        let is_recent = began_ms > 0 && now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS;
+        let is_recent = began_ms > 0 && self.is_in_aftermath(now_ms);
+        // In order: the present cut, a stall that `observe` has not seen yet, and an outage that it has recorded.
         let cut_off_since_ms = *self.cut_off_since_ms.lock();
         cut_off_since_ms
             .or(self.long_stall_began_ms(now_ms))
@@ -233,9 +237,14 @@ impl Isolation {
         now_ms >= self.observed_ms.load(Relaxed) + STALL_MS
     }
 
+    /// Whether this node was found cut off or stalled within the last `AFTERMATH_MS`.
+    fn is_in_aftermath(&self, now_ms: u64) -> bool {
+        now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS
+    }
+
     /// The fault whose aftermath includes `now_ms`. `rerouted_ms` is when a seat last moved, or a peer went up or down.
     fn fault(&self, rerouted_ms: u64, now_ms: u64) -> Option<Fault> {
-        if self.has_stalled(now_ms) || now_ms < self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
+        if self.has_stalled(now_ms) || self.is_in_aftermath(now_ms) {
             return Some(Fault::Own);
         }
         (now_ms < rerouted_ms + AFTERMATH_MS).then_some(Fault::Failover)
@@ -254,7 +263,7 @@ impl Isolation {
         // Look for a stall before `observed_ms` is overwritten. An earlier outage is forgotten after its aftermath.
         if let Some(began_ms) = self.long_stall_began_ms(now_ms) {
             self.outage_began_ms.store(began_ms, Relaxed);
-        } else if now_ms >= self.own_fault_ms.load(Relaxed) + AFTERMATH_MS {
+        } else if !self.is_in_aftermath(now_ms) {
             self.outage_began_ms.store(0, Relaxed);
         }
         if is_cut_off || self.has_stalled(now_ms) {
@@ -274,12 +283,14 @@ impl Isolation {
         if let Some(began_ms) = since_ms.filter(|_| is_lasting) {
             self.outage_began_ms.store(began_ms, Relaxed);
         }
-        !self.is_lasting.swap(is_lasting, Relaxed) && is_lasting
+        let was_lasting = self.is_lasting.swap(is_lasting, Relaxed);
+        is_lasting && !was_lasting
     }
 }
 
 /// Runs periodically. A node that is cut off disconnects subscribers and blocked clients, which would wait forever.
-/// Publishers go with them, or an application's request to catch up would be lost here.
+/// Publishers go with them. A subscriber that has moved may publish a request to catch up, which no other node would
+/// hear if it were sent here.
 pub(crate) fn watch_isolation(node: &Node) {
     let isolation = &node.steering.isolation;
     let closes = node.config.load().client.closes_when_cut_off;

@@ -54,7 +54,7 @@ impl ClientLease<'_> {
         self.is_on() && self.0.steering.isolation.closes_silently(client)
     }
 
-    /// Whether a request of this client may begin or run again.
+    /// Whether a request of this client may begin or run again. `applies_to` is tested last, because it takes a lock.
     #[inline]
     pub(crate) fn covers(self, client: &ClientHandle) -> bool {
         !self.is_on()
@@ -74,6 +74,7 @@ impl ClientLease<'_> {
 
     /// Gives a new connection its generation.
     pub(crate) fn admit(self, client: &ClientHandle) {
+        // Read the generation first, because that may find a stall and begin a quarantine.
         let generation = self.generation(self.0.mono_us());
         let is_doubtful = self.0.steering.client_lease.is_in_quarantine.load(Acquire);
         let generation = if is_doubtful {
@@ -99,9 +100,11 @@ impl ClientLease<'_> {
         }
         self.observe();
         let generation = state.generation.load(Acquire);
-        if !state.is_in_quarantine.load(Acquire)
-            && state.swept.swap(generation, Relaxed) != generation
-        {
+        if state.is_in_quarantine.load(Acquire) {
+            return;
+        }
+        // Sweep once for each generation.
+        if state.swept.swap(generation, Relaxed) != generation {
             let clients = node.clients.all();
             let lapsed = clients.iter().filter(|client| !self.covers(client));
             lapsed.for_each(|client| client.kill());
@@ -113,11 +116,11 @@ impl ClientLease<'_> {
         self.update(|lease, now_us| lease.observe(self.health(now_us), now_us));
     }
 
+    /// How a load balancer sees this node. In a brief cut, it still passes the balancer's health checks.
     fn health(self, now_us: u64) -> Health {
         let is_cut_off = is_cut_off(&self.0.routing());
-        if is_cut_off && self.0.steering.isolation.is_lasting()
-            || self.0.stats.waits_for_disk(now_us)
-        {
+        let is_lasting_cut = is_cut_off && self.0.steering.isolation.is_lasting();
+        if is_lasting_cut || self.0.stats.waits_for_disk(now_us) {
             Health::Failing
         } else if is_cut_off {
             Health::CutOff
@@ -132,8 +135,10 @@ impl ClientLease<'_> {
         self.update(|lease, now_us| {
             lease.heard(now_us);
             if let Some(shown_us) = shown_us {
+                // If the peer's clock has gained on this node's, the latter has stood still.
                 lease.compare(peer, shown_us, now_us);
                 if answers_probe {
+                    // Keep the peer's time for `calibrate`.
                     lease.answered(peer, shown_us);
                 }
             }

@@ -116,12 +116,11 @@ impl Subscribers for Bus<'_> {
     }
 
     fn close(&mut self, node: NodeId, gap: Gap) {
+        // The channels of the missing messages are unknown, so only subscribers with none but node-local ones stay.
         let clients = self.0.pubsub.close_subscribers(is_node_local);
         if clients > 0 {
-            self.0
-                .messages
-                .closed_subscribers
-                .fetch_add(clients, Relaxed);
+            let closed = &self.0.messages.closed_subscribers;
+            closed.fetch_add(clients, Relaxed);
             let routing = self.0.routing();
             let known = routing.nodes.iter().find(|it| it.id == node);
             let node = known.map_or_else(|| node.to_string(), |it| it.name.clone());
@@ -156,7 +155,7 @@ impl Bus<'_> {
                 push: None,
             });
         }
-        // Peers of an older release cannot read the backlog.
+        // Peers of an older release cannot read the backlog, and get a plain command. The entry records which did.
         let older = peers.filter(|it| it.linked && !has_backlog(it));
         let older = older.map(|it| it.id).collect();
         let message = Message {
@@ -165,6 +164,8 @@ impl Bus<'_> {
             payload: payload.into(),
         };
         let (delivered, push) = self.with(|state, now_us, to| {
+            // Every inbox delivers the messages that this node has seen before the new one. That keeps the order of a
+            // client that publishes through several nodes.
             let after = state.inbox.take_dependencies();
             let push = state.backlog.append(message, after, older, now_us)?;
             state.registration.renew(None, now_us);
@@ -183,6 +184,7 @@ impl Bus<'_> {
         self.with(|State { backlog, inbox, .. }, now_us, to| {
             // A skipped number is a gap that no peer can fill.
             backlog.skip(now_us);
+            // The peers find the gap by polling. This node's inbox is told directly.
             inbox.lost(&backlog.read(None, now_us), to);
         });
     }
@@ -194,7 +196,8 @@ impl Bus<'_> {
             return;
         }
         // A write of ordinary keys can become visible after the subscribers have reconnected, so it leaves a debt.
-        if !self.report_unpublished(keys) {
+        let is_strong = self.report_unpublished(keys);
+        if !is_strong {
             *self.0.messages.debt.lock() = Some(Debt::new(self.0.mono_ms()));
         }
     }
@@ -206,6 +209,8 @@ impl Bus<'_> {
         let policies = self.0.keyspace.policies.load();
         let mut keys = keys.into_iter().peekable();
         let is_strong = keys.peek().is_some() && keys.all(|key| policies.is_strong(key));
+        // After this node's own outage, it is therefore enough to close the older subscriptions. The peers learn the
+        // time of the write from the registration, so that must be in use.
         if is_strong
             && let Some(began_ms) = self.0.steering.isolation.outage_began_ms(self.0.mono_ms())
             && self.registration_quorum(&self.0.routing()) > 0
@@ -224,18 +229,19 @@ impl Bus<'_> {
         let begin_within_us = self.0.routing().request_timeout_ms * 1_000 * 3 / 4;
         self.with(|state, now_us, to| {
             let registration = &mut state.registration;
+            // The write was sent when the last transaction or the outage began, whichever was later.
             let sent_us = registration.transaction_us.max(outage_began_ms * 1_000);
             let doubt_us = now_us.min(sent_us + begin_within_us);
             registration.doubt_us = registration.doubt_us.max(Some(doubt_us));
-            state
-                .inbox
-                .doubted(self.0.id, now_us - doubt_us, now_us, to);
+            let age_us = now_us - doubt_us;
+            state.inbox.doubted(self.0.id, age_us, now_us, to);
         });
     }
 
     /// How many peers must know of a message before this node acknowledges it. With this node, they are at least half
     /// of the members that hold data. It is 0 if a smaller group may serve clients.
     pub(crate) fn registration_quorum(self, routing: &RoutingTable) -> u8 {
+        // A smaller group serves clients if a node that is cut off keeps them, with W = 1, or with local writes.
         let is_on = self.0.steering.isolation.closes()
             && routing.supports(Capability::Registration)
             && routing.w > 1
@@ -244,9 +250,10 @@ impl Bus<'_> {
             return 0;
         }
         let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
-        let owners = members
-            .count()
-            .min(routing.routes.len() * usize::from(routing.n));
+        // With few partitions, some members own none.
+        let copies = routing.routes.len() * usize::from(routing.n);
+        let owners = members.count().min(copies);
+        // This is half of the owners, rounded up, minus this node: 1 of 3 or 4 owners, and 2 of 5.
         u8::try_from(owners.saturating_sub(1) / 2).unwrap_or(u8::MAX)
     }
 
@@ -284,11 +291,10 @@ impl Bus<'_> {
     /// Closes the subscribers again once a write in doubt may have become visible. Call it periodically.
     pub(crate) fn settle_debt(self) {
         let (node, mut debt) = (self.0, self.0.messages.debt.lock());
+        // A change of routes can reveal the write, so the debt is due again after each.
         let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-        if debt
-            .as_mut()
-            .is_some_and(|it| it.is_due(rerouted_ms, node.mono_ms()))
-        {
+        let is_due = |debt: &mut Debt| debt.is_due(rerouted_ms, node.mono_ms());
+        if debt.as_mut().is_some_and(is_due) {
             self.report_loss();
             let routing = node.routing();
             // The debt stays while an unreachable node may hold the write.
@@ -311,7 +317,8 @@ impl Bus<'_> {
             .receivers(&message.channel, message.is_sharded)
     }
 
-    /// Whether a message of this node has counted the receivers of such a channel, but has yet to reach them.
+    /// Whether the inbox holds back a message of this node on a channel for which `is_heard` is true. PUBLISH has
+    /// counted its receivers already, so they must not change their subscriptions yet.
     pub(crate) fn owes_message(self, is_heard: impl Fn(&[u8]) -> bool) -> bool {
         self.with(|state, _, _| state.inbox.own_held().any(|it| is_heard(&it.channel)))
     }
@@ -319,6 +326,7 @@ impl Bus<'_> {
     /// Call this after adding a subscription, and before the client gets its confirmation.
     pub(crate) fn subscribed(self) {
         self.with(|state, now_us, _| {
+            // Polling starts with the first subscriber of a channel that is not node-local.
             if !state.inbox.is_listening() && self.0.pubsub.has_subscribers(is_node_local) {
                 state.inbox.listen(&self.peers(), now_us);
                 self.0.messages.subscribed.notify_one();
@@ -336,6 +344,7 @@ impl Bus<'_> {
             let peers = self.peers();
             inbox.tick(&peers, now_us, to);
             if self.0.config.load().client.closes_when_cut_off {
+                // A balancer moves the publishers of a failed peer, and their unacknowledged messages are lost.
                 inbox.close_for_moves(&peers, to);
             }
             let polled = peers.iter().filter(|it| it.is_polled);
@@ -346,12 +355,14 @@ impl Bus<'_> {
     /// What the inbox needs to know about each other node.
     pub(crate) fn peers(self) -> Vec<Peer> {
         let routing = self.0.routing();
+        // Skip this node, which is the first.
         let others = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let is_long_unheard = |index| {
             let (_, heard_us) = self.0.heartbeats().last_contact(index);
             heard_us + SILENT_US <= self.0.mono_us()
         };
         let registration_quorum = self.registration_quorum(&routing);
+        // With a succession of seats, all clients use one node. Otherwise they spread over the peers too.
         let shares_clients = one_address::succession(&routing).is_none();
         let peer = |(index, known): (NodeIndex, &NodeInfo)| Peer {
             id: known.id,

@@ -93,6 +93,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
         queue.remove(&self.position);
+        // Only the first place may publish, so only its task is woken.
         if let Some(waker) = queue.values_mut().next().and_then(Option::take) {
             waker.wake();
         }

@@ -26,11 +26,12 @@ const HOLD_MS: u64 = 2_000;
 
 /// The owners in the order in which they would be the seat. `None`: clients should spread over all nodes.
 pub(crate) fn succession(routing: &RoutingTable) -> Option<&[NodeId]> {
-    let is_one = routing.routes.len() == 1
+    // A site that serves alone keeps its own clients.
+    let has_one_address = routing.routes.len() == 1
         && !routing.alone
         && !routing.serves_zone
         && routing.supports(Capability::StickySeat);
-    is_one.then(|| routing.seats.order(ONLY_PARTITION))
+    has_one_address.then(|| routing.seats.order(ONLY_PARTITION))
 }
 
 fn is_reachable(routing: &RoutingTable, id: NodeId) -> bool {
@@ -51,6 +52,7 @@ enum Seat {
 }
 
 fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
+    // In a cut or after a stall, the routing table may name a seat that the others have replaced.
     if succession(routing).is_none()
         || is_cut_off(routing)
         || node.heartbeats().has_stalled(node.mono_us())
@@ -60,6 +62,7 @@ fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
     // The *promise* is the latest claim to the seat that this node has seen. A seat counts only if it made that claim.
     let promised = routing.seats.promised(ONLY_PARTITION).node;
     match routing.seats.standing(ONLY_PARTITION) {
+        // An unseated node coordinates too. It only has yet to catch up.
         Standing::Seated { .. } | Standing::Unseated { .. } if promised == node.id => Seat::Here,
         Standing::Elsewhere { seat } if seat == promised && is_reachable(routing, seat) => {
             Seat::Elsewhere
@@ -108,7 +111,7 @@ impl State {
         }
         match (seat, now_ms - self.since_ms) {
             (Seat::Here, _) | (Seat::Vacant, HOLD_MS..) => self.chosen_in = Some(generation),
-            // A lapse of the lease has closed those connections already.
+            // If the generation has changed since, the client lease has closed those connections already.
             (Seat::Elsewhere, MOVED_MS..) => return self.chosen_in.take() == Some(generation),
             (Seat::Elsewhere | Seat::Vacant | Seat::Unknown, _) => {}
         }

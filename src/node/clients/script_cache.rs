@@ -53,6 +53,7 @@ impl Scripts {
             return;
         }
         let cache = &mut *self.cache.write();
+        // Another thread may have added the script since the test above, which took only the read lock.
         if cache.texts.insert(name, text.into()).is_none() {
             cache.evictable.push_back(name);
         }
@@ -92,7 +93,7 @@ impl Scripts {
     /// The number of cached scripts, and their size in bytes.
     pub fn size(&self) -> (usize, usize) {
         let cache = self.cache.read();
-        let bytes = cache.texts.values().map(|text| text.len() + 40);
+        let bytes = cache.texts.values().map(|it| it.len() + size_of::<Name>());
         (cache.texts.len(), bytes.sum())
     }
 }

@@ -39,16 +39,15 @@ impl<'a> Sentinels<'a> {
         let (host, port) = self.address(known);
         // A node with a TLS port also uses TLS on its replica port.
         let is_suitable = self.has_tls || known.tls_address.is_empty();
-        (
-            host,
-            known.replica_port.filter(|_| is_suitable).unwrap_or(port),
-        )
+        let replica_port = known.replica_port.filter(|_| is_suitable);
+        (host, replica_port.unwrap_or(port))
     }
 
     /// A member's address for these clients. It is empty if the member has no port of their kind.
     fn address_text(self, known: &'a NodeInfo) -> &'a str {
         match self.has_tls {
             true => &known.tls_address,
+            // A member without a plain port gives its TLS address as both.
             false if known.client_address == known.tls_address => "",
             false => &known.client_address,
         }
@@ -68,7 +67,8 @@ impl<'a> Sentinels<'a> {
     /// A node that is cut off names the members that it cannot reach, because some clients ask only one sentinel.
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
         let is_cut_off = is_cut_off(self.routing);
-        let mut ranked: Vec<_> = self.all().filter(|it| it.reachable != is_cut_off).collect();
+        let is_usable = |reachable: bool| if is_cut_off { !reachable } else { reachable };
+        let mut ranked: Vec<_> = self.all().filter(|it| is_usable(it.reachable)).collect();
         // With one partition, these are the seat and its successors. Otherwise there are none, and the hash decides.
         let owners = succession(self.routing).unwrap_or_default();
         ranked.cold_sort_by_key(|known| {
@@ -79,10 +79,12 @@ impl<'a> Sentinels<'a> {
             (
                 is_unfit,
                 self.is_remote(known),
+                // A member that is no owner follows all owners.
                 rank.unwrap_or(usize::MAX),
                 hasher.hash(name.as_bytes()),
             )
         });
+        // If the master is in this site, its replicas are too.
         if ranked.first().is_some_and(|it| !self.is_remote(it)) {
             ranked.retain(|it| !self.is_remote(it));
         }
@@ -116,27 +118,22 @@ impl<'a> Sentinels<'a> {
         let ((old_host, old_port), (new_host, new_port)) = (self.address(old), self.address(new));
         let mut events = Vec::new();
         if old.id != new.id {
-            events.push((
-                SWITCH,
-                format!("{name} {old_host} {old_port} {new_host} {new_port}"),
-            ));
+            let message = format!("{name} {old_host} {old_port} {new_host} {new_port}");
+            events.push((SWITCH, message));
         }
+        let describe = |replica: &'a NodeInfo| {
+            let (host, port) = self.replica_address(replica);
+            format!("slave {host}:{port} {host} {port} @ {name} {new_host} {new_port}")
+        };
+        let lacks = |list: &[&NodeInfo], known: &NodeInfo| list.iter().all(|it| it.id != known.id);
         // An old replica is down if it is no longer listed at all. A replica is up if it was no replica before.
-        for (channel, these, except) in [
-            (REPLICA_DOWN, old_replicas, next),
-            (REPLICA_UP, replicas, old_replicas),
-        ] {
-            for known in these
-                .iter()
-                .filter(|it| except.iter().all(|other| other.id != it.id))
-            {
-                let (host, port) = self.replica_address(known);
-                events.push((
-                    channel,
-                    format!("slave {host}:{port} {host} {port} @ {name} {new_host} {new_port}"),
-                ));
-            }
-        }
+        let down = old_replicas.iter().copied().filter(|it| lacks(next, it));
+        let up = replicas
+            .iter()
+            .copied()
+            .filter(|it| lacks(old_replicas, it));
+        events.extend(down.map(|it| (REPLICA_DOWN, describe(it))));
+        events.extend(up.map(|it| (REPLICA_UP, describe(it))));
         events
     }
 }
@@ -145,6 +142,7 @@ impl<'a> Sentinels<'a> {
 /// `client.sentinel_names`, or else this node. Returns `None` for clients of other ports.
 pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(String, u16)> {
     let (config, port) = (node.config.load(), client.local.port());
+    // A `replica_port` of 0 means that there is none, and must not match a client without a port.
     if port == 0 || port != config.client.replica_port {
         return None;
     }
@@ -161,10 +159,8 @@ pub(crate) fn reported_master(node: &Node, client: &ClientHandle) -> Option<(Str
 
 /// Tells this node's subscribers of each master and replica that has changed.
 pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &RoutingTable) {
-    if CHANNELS
-        .iter()
-        .all(|it| node.pubsub.audience(it.as_bytes()) == 0)
-    {
+    let has_audience = |channel: &str| node.pubsub.audience(channel.as_bytes()) > 0;
+    if !CHANNELS.into_iter().any(has_audience) {
         return;
     }
     let config = node.config.load();

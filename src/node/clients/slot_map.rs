@@ -66,23 +66,20 @@ impl<'a> SlotMap<'a> {
         let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
         // Ignore the seats while they are all gathered on one node. Some tools refuse a cluster with one primary.
         let seat = seat.filter(|_| self.0.gathered_on.is_none() || self.0.serves_zone);
-        let rank = |owner: &NodeIndex| {
-            let known = self.0.node(*owner);
-            known.map(|it| {
-                (
-                    it.condition.is_read_only,
-                    it.rests(),
-                    it.condition.impairment.is_some(),
-                )
-            })
+        // The least rank wins, so a read-only owner comes last. An owner *rests* while it is drained or warming up.
+        let rank = |it: &NodeInfo| {
+            let is_impaired = it.condition.impairment.is_some();
+            (it.condition.is_read_only, it.rests(), is_impaired)
         };
         let owners = route.owners.iter().copied().filter(|it| self.serves(*it));
-        let found = seat.or_else(|| owners.min_by_key(rank));
-        found.unwrap_or_else(|| {
-            let others = self.nodes().filter(|(_, known)| known.reachable);
-            let first = others.min_by_key(|(_, known)| (!known.member, known.id));
-            first.map_or(NodeIndex::ME, |(index, _)| index)
-        })
+        let best_owner = || owners.min_by_key(|it| self.0.node(*it).map(rank));
+        if let Some(primary) = seat.or_else(best_owner) {
+            return primary;
+        }
+        // No owner serves. Prefer a member, and then the least ID, so that all nodes name the same one.
+        let others = self.nodes().filter(|(_, known)| known.reachable);
+        let first = others.min_by_key(|(_, known)| (!known.member, known.id));
+        first.map_or(NodeIndex::ME, |(index, _)| index)
     }
 
     /// The likely primary on the other side of a network partition.
@@ -104,6 +101,7 @@ impl<'a> SlotMap<'a> {
             let mut replicas: Vec<_> = owners
                 .filter(|owner| *owner != primary && self.serves(*owner))
                 .collect();
+            // Sort them, so that neighbouring partitions with the same nodes join into one range.
             replicas.cold_sort_by_key(|index| self.0.node(*index).map(|known| known.id));
             let (first, last) = (number * width, number * width + (width - 1));
             match ranges.last_mut() {

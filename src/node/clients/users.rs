@@ -95,8 +95,7 @@ impl Users {
         if are_needed {
             self.needs_checks.fetch_or(SEARCH_LIMITS, Release);
         } else {
-            // This clears `SEARCH_LIMITS`, the only other bit.
-            self.needs_checks.fetch_and(RULES, Release);
+            self.needs_checks.fetch_and(!SEARCH_LIMITS, Release);
         }
     }
 
@@ -179,11 +178,13 @@ impl Users {
     fn update(&self, name: &str, history: &History, catalog: &Catalog) {
         let current = history.current(catalog);
         if name == DEFAULT {
+            // The default user always has an account. Without rules, it is locked.
             let user = current.unwrap_or_else(|| User::locked(name));
             return self.default.set_user(user);
         }
         let mut accounts = self.accounts.lock();
-        // A user that was deleted and created again gets a new account, so that its old connections close.
+        // An *incarnation* is one lifetime of a user. A user that was deleted and created again has a new one, and gets
+        // a new account, so that its old connections close.
         match (accounts.get(name), current.zip(history.incarnation())) {
             (Some(account), Some((user, incarnation))) if account.incarnation == incarnation => {
                 account.set_user(user);
@@ -230,6 +231,7 @@ pub(crate) fn check_limits(users: Vec<User>) -> Result<(), String> {
     let now = Clock::System.wall_micros();
     users.into_iter().try_for_each(|user| {
         let name = user.name.clone();
+        // The version is only measured, so any node ID will do.
         check_size(&name, &History::default().next(NodeId(0), now, Some(user)))
     })
 }
@@ -339,11 +341,12 @@ impl UserEdit<'_> {
             return;
         }
         let users = &self.node.users;
+        // From now on, a keyspace notification reaches only the subscribers that may see its key.
         self.node.pubsub.enforce_users(&users.default);
-        for (name, history) in changed
-            .iter()
-            .filter_map(|it| self.histories.get_key_value(it))
-        {
+        for name in changed {
+            let Some(history) = self.histories.get(name) else {
+                continue;
+            };
             if history.has_conflict() {
                 tracing::warn!(
                     user = name,
@@ -353,6 +356,7 @@ impl UserEdit<'_> {
             }
             users.update(name, history, self.catalog);
         }
+        // These follow the accounts, so a connection that sees the new generation also sees the new rules.
         users.needs_checks.fetch_or(RULES, Release);
         users.generation.fetch_add(1, Release);
         for handle in self.node.clients.all() {

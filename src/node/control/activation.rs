@@ -169,26 +169,22 @@ pub(crate) fn activation_report(node: &Node, task: Option<Task>) -> Report {
     // Read the versions before `is_unsaved`, which the control task sets before it applies a fact. So an unsaved
     // version is never reported without that obstacle.
     let versions = activation.versions();
-    let mut members: Vec<_> = routing
-        .nodes
-        .iter()
-        .filter(|it| !it.gone)
-        .map(|it| it.id)
-        .collect();
+    let present = routing.nodes.iter().filter(|it| !it.gone);
+    let mut members: Vec<_> = present.map(|it| it.id).collect();
     members.cold_sort();
+    let is_unsaved = node.facts.is_unsaved();
+    // During a change, writes already go to a newer layout than the one that reads use.
+    let is_changing_layout = !routing.has_layout() || routing.layout != routing.written;
+    let is_rebuilding = !node.rebuild_state().lacking(&routing).is_empty();
+    // The old connection of a restarted peer may still deliver writes. This call also tells it to close.
+    let has_old_link = node.keyspace.floors.retirement.connected_actors().is_none();
     let obstacles = [
         (node.durable.is_none(), "has no disk"),
-        (node.facts.is_unsaved(), "cannot save the cluster's state"),
+        (is_unsaved, "cannot save the cluster's state"),
+        (is_changing_layout, "is changing its layout"),
+        (is_rebuilding, "is rebuilding"),
         (
-            !routing.has_layout() || routing.layout != routing.written,
-            "is changing its layout",
-        ),
-        (
-            !node.rebuild_state().lacking(&routing).is_empty(),
-            "is rebuilding",
-        ),
-        (
-            node.keyspace.floors.retirement.connected_actors().is_none(),
+            has_old_link,
             "is still connected to a process that has ended",
         ),
     ];

@@ -19,7 +19,7 @@ pub use crate::released_paths::heartbeats::*;
 /// The number of slots, which exceeds the size of any cluster.
 const NODES: usize = 4_096;
 
-/// The contact times and incarnations of one peer. In each atomic, 0 means "none yet".
+/// The contact times and incarnations of one peer. In each atomic, 0 means "none yet", so a contact time is at least 1.
 #[derive(Debug, Default)]
 struct PeerContact {
     /// The time of the oldest unanswered request, if it is later than `heard_us`, the time of the last reply.
@@ -49,7 +49,7 @@ impl PeerContact {
 #[derive(Debug)]
 pub struct Heartbeats {
     all: Box<[PeerContact]>,
-    /// When the control task is overdue.
+    /// When the control task is overdue. That is never (`u64::MAX`) until it sets its first deadline.
     due_us: AtomicU64,
 }
 
@@ -100,8 +100,8 @@ impl Heartbeats {
             let mut former = contact.former.lock();
             let before = contact.entry.swap(actor.0, Ordering::AcqRel);
             // Follow the entry only if its previous actor is the current one. Otherwise a handshake may be ahead of it.
-            let is_present = before != 0 && contact.actor.load(Ordering::Acquire) == before;
-            if is_present && before != actor.0 {
+            let was_current = before != 0 && contact.actor.load(Ordering::Acquire) == before;
+            if was_current && before != actor.0 {
                 contact.begin(actor, &mut former);
             }
         }
@@ -109,11 +109,8 @@ impl Heartbeats {
 
     /// The actor in a peer's gossiped member entry, once it has started.
     pub(crate) fn announced(&self, peer: NodeIndex) -> Option<Actor> {
-        let actor = self
-            .all
-            .get(usize::from(peer.0))?
-            .entry
-            .load(Ordering::Acquire);
+        let contact = self.all.get(usize::from(peer.0))?;
+        let actor = contact.entry.load(Ordering::Acquire);
         (actor != 0).then_some(Actor(actor))
     }
 

@@ -34,15 +34,13 @@ pub(crate) struct BackupTimes {
 impl LastBackup {
     pub(super) fn learn(&self, facts: &Facts) {
         let time = |name| {
-            str::from_utf8(facts.get(name)?)
-                .ok()?
-                .parse()
-                .ok()
-                .map(WallMs)
+            let text = str::from_utf8(facts.get(name)?).ok()?;
+            text.parse().ok().map(WallMs)
         };
         *self.0.lock() = BackupTimes {
             last: time(TIME),
             due: time(DUE),
+            // Unlike `get`, `register` also finds a fact with an empty value.
             is_job_known: facts.register(DUE).is_some(),
         };
     }

@@ -116,8 +116,10 @@ impl PolicyRules {
     /// Checks that every node is reachable and in the layout, or has been removed. Activating a strong policy needs
     /// all.
     pub(crate) fn require_all_members(&self) -> Result<(), String> {
-        let is_absent = |it: &&NodeInfo| !(it.gone || it.reachable && it.linked);
-        let Some(it) = self.routing.nodes.iter().find(is_absent) else {
+        // A `linked` node is in a layout that receives writes.
+        let is_present = |it: &NodeInfo| it.reachable && it.linked;
+        let mut expected = self.routing.nodes.iter().filter(|it| !it.gone);
+        let Some(it) = expected.find(|it| !is_present(it)) else {
             return Ok(());
         };
         let name = &it.name;
@@ -150,8 +152,8 @@ impl PolicyRules {
     pub(crate) fn check_settings(&self, next: &Config) -> Result<(), String> {
         let (policies, before) = (&self.policies, &self.config);
         for (prefix, policy) in policies.iter() {
-            if let (None, Some(problem)) =
-                (contradiction(policy, before), contradiction(policy, next))
+            if contradiction(policy, before).is_none()
+                && let Some(problem) = contradiction(policy, next)
             {
                 let prefix = Printable::new(prefix);
                 return Err(format!(
@@ -174,17 +176,16 @@ impl PolicyRules {
             return Ok(());
         }
         let zones: BTreeSet<&str> = layout.members().iter().map(|it| &*it.zone).collect();
-        let lacks_owner = |zone: &&str| {
-            (0..layout.partitions()).any(|id| {
-                let mut owners = layout
-                    .owners(PartitionId(id))
-                    .filter_map(|it| layout.member(it));
-                owners.all(|it| *it.zone != **zone)
-            })
-        };
-        zones
-            .into_iter()
-            .find(lacks_owner)
-            .map_or(Ok(()), |zone| Err(no_owner_error(zone)))
+        for zone in zones {
+            let has_owner = |partition| {
+                let owners = layout.owners(PartitionId(partition));
+                let mut members = owners.filter_map(|it| layout.member(it));
+                members.any(|it| *it.zone == *zone)
+            };
+            if !(0..layout.partitions()).all(has_owner) {
+                return Err(no_owner_error(zone));
+            }
+        }
+        Ok(())
     }
 }

@@ -36,6 +36,7 @@ pub struct SeatEvents {
     /// The last ticket that the published routing table reflects.
     published_ticket: AtomicU64,
     wake: Notify,
+    /// The control task runs the zone's seat machine even without a local policy. This is never reset.
     is_zone_wanted: AtomicBool,
 }
 
@@ -97,6 +98,7 @@ impl SeatEvents {
         if self.is_published(queue.last_ticket) {
             return (inputs, queue.last_ticket);
         }
+        // The machine takes a peer's promises as one message, with the partitions grouped by epoch.
         let mut promises_by_peer: BTreeMap<NodeId, BTreeMap<Epoch, Partitions>> = BTreeMap::new();
         for ((from, partition), epoch) in std::mem::take(&mut queue.promised) {
             let promises = promises_by_peer.entry(from).or_default();

@@ -125,7 +125,8 @@ impl Facts {
     }
 
     fn enqueue_both(&self, facts: Vec<FactUpdate>, stamped: Vec<StampedUpdate>) -> Option<u64> {
-        if facts.is_empty() && stamped.is_empty() || !self.has_consumer.load(Ordering::Acquire) {
+        let is_empty = facts.is_empty() && stamped.is_empty();
+        if is_empty || !self.has_consumer.load(Ordering::Acquire) {
             return None;
         }
         let mut queue = self.queue.lock();
@@ -204,10 +205,8 @@ const DOCUMENTS: &str = "cluster.documents";
 
 /// The cluster's number of databases, once this node has heard it.
 pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
-    from_utf8(facts.get(DATABASES.as_bytes())?)
-        .ok()?
-        .parse()
-        .ok()
+    let text = from_utf8(facts.get(DATABASES.as_bytes())?).ok()?;
+    text.parse().ok()
 }
 
 /// The facts that a new member begins with: the strong policies, `cluster.documents`, and a number of databases above
@@ -215,10 +214,9 @@ pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
 pub(crate) fn joining_facts(
     facts: &membership::Facts,
 ) -> impl Iterator<Item = (&Bytes, &membership::Fact)> {
-    let has_many = database_count(facts) > Some(Database::CLASSIC_COUNT);
-    let settings = facts
-        .iter()
-        .filter(move |(name, _)| has_many && **name == DATABASES || **name == DOCUMENTS);
+    let has_many = database_count(facts).is_some_and(|count| count > Database::CLASSIC_COUNT);
+    let is_needed = move |name: &Bytes| *name == DOCUMENTS || (has_many && *name == DATABASES);
+    let settings = facts.iter().filter(move |(name, _)| is_needed(name));
     settings.chain(strong_facts(facts))
 }
 
@@ -239,7 +237,8 @@ fn policy_fact(prefix: &[u8], text: String) -> FactUpdate {
 impl Node {
     /// Whether clients see documents and their commands: `cluster.documents` is on, and no known member is too old.
     ///
-    /// A member that this node has yet to learn about does not count, because Dapr asks once and keeps the answer.
+    /// A member that this node has yet to learn about does not count. Some clients, such as Dapr, ask for JSON support
+    /// once and keep the answer.
     pub(crate) fn has_documents(&self) -> bool {
         self.config.load().cluster.documents && !self.routing().has_older(Capability::Documents)
     }
@@ -285,6 +284,7 @@ impl Node {
 
     /// The strong prefixes in this node's file for which the cluster has never had a policy.
     pub(crate) fn ignored_strong_prefixes(&self) -> Vec<String> {
+        // Until the cluster's settings have arrived, every prefix would seem to be ignored.
         if !self.facts.is_compared.load(Ordering::Acquire) {
             return Vec::new();
         }
@@ -324,7 +324,7 @@ impl Node {
         settings.chain(facts).collect()
     }
 
-    /// Applies the cluster's settings and policies. The first call warns about local configuration that differs.
+    /// Applies the cluster's settings and policies, and publishes `summary`, which is the hash of `facts`.
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
         let staged = membership::staged(facts).len() as u64;
         self.facts.staged.store(staged, Ordering::Relaxed);
@@ -347,6 +347,7 @@ impl Node {
             policies_in(facts, &current)
         };
         *self.facts.policies.lock() = policy_facts;
+        // Warn once, when the cluster's settings first arrive. After that, `before` no longer shows this node's file.
         if has_settings(facts) && !self.facts.is_compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
             for prefix in self.ignored_strong_prefixes() {
@@ -408,6 +409,7 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
         let text = String::from_utf8_lossy(value);
         let conflict = held.get(prefix).unwrap_or_default().conflict;
         policies.set_text(prefix, &text, conflict);
+        // Parsing drops unknown options, so a policy that had some prints differently.
         let policy = policies.text(prefix);
         if policy != text {
             tracing::warn!(?name, %text, %policy, "a policy has options that this version does not support");
@@ -418,10 +420,11 @@ fn policies_in(facts: &membership::Facts, held: &Policies) -> Policies {
 
 /// Logs both values wherever the local configuration differs from the cluster's.
 fn warn_of_differences(file: &Config, cluster: &Config, policies: &Policies) {
-    let shipped = Config::default();
+    // A setting with its default value was probably not configured, and gets no warning.
+    let defaults = Config::default();
     for setting in shared_settings() {
         let (asked, held) = (setting.get(file), setting.get(cluster));
-        if asked != held && asked != setting.get(&shipped) {
+        if asked != held && asked != setting.get(&defaults) {
             let remedy = if setting.mutable {
                 "use CONFIG SET to change it on all nodes"
             } else {

@@ -99,6 +99,7 @@ impl DerefMut for LockedActors<'_> {
 impl Drop for LockedActors<'_> {
     fn drop(&mut self) {
         if self.is_changed {
+            // The table goes first, so that `count` never exceeds what a later `read` finds.
             self.shared.table.store(Arc::clone(&self.table));
             self.shared.len.store(self.table.len(), Ordering::Release);
         }

@@ -132,6 +132,7 @@ struct Queue {
 
 impl Queue {
     /// Adds a client at the end, or renews its position.
+    /// Either way the entry is new, so the client no longer counts as woken. The caller sets its `group` and `wake`.
     fn join(&mut self, kind: Kind, waiter: Waiter, renewed_at: Option<WallMs>) -> &mut QueueEntry {
         let next = self.entries.last_key_value();
         let next = next.map_or(0, |(last, _)| last + 1);
@@ -150,6 +151,7 @@ impl Queue {
 
     /// Wakes the plain readers of a stream, and the first cohort of each group. `None`: the stream is gone.
     fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, woken: &mut Vec<Waiter>) {
+        // By consumer group: its first cohort, and whether one of its clients has ignored a wake-up.
         let mut cohorts = BTreeMap::<_, Cohort>::new();
         let mut stalled = BTreeSet::new();
         let entries = self.entries.values_mut();
@@ -159,15 +161,16 @@ impl Queue {
                 if entry.is_unresponsive(now) {
                     stalled.insert(group);
                 }
-                let is_due = match cohorts.entry(group) {
+                let is_in_cohort = match cohorts.entry(group) {
                     Entry::Occupied(mut cohort) => cohort.get_mut().try_admit(entry),
                     Entry::Vacant(first) => {
-                        let entries = || stream.map_or(0, |it| it.undelivered(group));
-                        first.insert(Cohort::led_by(entry, entries));
+                        let undelivered = || stream.map_or(0, |it| it.undelivered(group));
+                        first.insert(Cohort::led_by(entry, undelivered));
                         true
                     }
                 };
-                if !is_due && !stalled.contains(group) {
+                let is_due = is_in_cohort || stalled.contains(group);
+                if !is_due {
                     continue;
                 }
             }
@@ -267,7 +270,7 @@ impl Waiting {
         queue.join(kind, waiter, renewed_at)
     }
 
-    /// Removes a client. Returns its entry only if other clients remain in the queue.
+    /// Removes a client. Returns its entry only if other clients remain, because the caller needs it only to wake them.
     fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<QueueEntry> {
         let queue = self.0.get_mut(key)?;
         let left = queue.leave(waiter)?;
@@ -290,6 +293,7 @@ impl Waiting {
     ) {
         let queue = self.0.get_mut(key).into_iter();
         let entries = queue.flat_map(|it| it.entries.values_mut());
+        // A client that has ignored its wake-up keeps its position, but no longer holds up those behind it.
         let mut candidates = entries
             .filter(|entry| entry.kind == kind && entry.group.as_deref() == group)
             .filter(|entry| !entry.is_unresponsive(now));
@@ -297,6 +301,7 @@ impl Waiting {
             return;
         };
         let mut cohort = Cohort::led_by(first, || elements);
+        // `take` ends the search through a long queue as soon as the cohort is full.
         let others = candidates
             .take(cohort.room)
             .take_while(|entry| cohort.try_admit(entry));
@@ -323,12 +328,14 @@ impl Waiting {
 impl Keyspace {
     /// Removes the clients of other nodes that have stopped renewing their positions.
     pub fn forget_silent_waiters(&self, now: WallMs) {
-        self.remove_waiters(now, &[]);
+        let no_nodes_down = &[];
+        self.remove_waiters(now, no_nodes_down);
     }
 
     /// Also removes the clients of these unreachable nodes, which would hold up the clients behind them.
     pub(crate) fn remove_waiters(&self, now: WallMs, down: &[NodeId]) {
         for id in self.partition_ids() {
+            // A partition that a long script holds is left to a later call.
             let Ok(mut partition) = self.lock_unless_busy(id) else {
                 continue;
             };
@@ -360,7 +367,8 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
     ) {
         let key = self.key;
         let renewed_at = (stay == Stay::WhileRenewed).then_some(self.locked.now);
-        // The first client of a queue makes an attempt, and then joins again. Until then, a cohort could overtake it.
+        // The first client of a new queue tries its command once more, and then joins again. Until then it is woken
+        // alone, because the other clients of a cohort could overtake that attempt.
         let is_attempting = kind != Kind::Stream && !self.waiting().has_waiters(key);
         let entry = self.waiting().join(key, kind, waiter, renewed_at);
         entry.group = group;
@@ -399,8 +407,10 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         // The index is ordered by node. If both its ends are of the waiter's node, all are, and no search is needed.
         let mut nodes = queue.positions.keys().map(|(it, _)| it.node);
         let ends = [nodes.next(), nodes.next_back()];
-        let has_others = ends.into_iter().flatten().any(|it| it != waiter.node);
-        let position = queue.positions.get(&(waiter, kind)).filter(|_| has_others);
+        if ends.into_iter().flatten().all(|it| it == waiter.node) {
+            return false;
+        }
+        let position = queue.positions.get(&(waiter, kind));
         let Some((position, own)) = position.and_then(|it| queue.entries.get_key_value(it)) else {
             return false;
         };
@@ -426,10 +436,12 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             Some(group) => Stream(it).undelivered(group),
             None => it.count(kind),
         });
-        // An evicted key may have elements, and the woken client will load it. Only a consumer's own read can tell
-        // whether its group has more entries, or has been destroyed.
-        if group.is_some() || elements.is_some() || self.locked.request_header(key).is_pending() {
+        // Only a consumer's own read can tell whether its group has more entries, or has been destroyed.
+        let may_get_reply = group.is_some() || elements.is_some();
+        // A cold key may have elements too, and the woken client will load it.
+        if may_get_reply || self.locked.request_header(key).is_pending() {
             let now = self.locked.now;
+            // An unknown count wakes one client, because a cohort always has its first.
             let elements = elements.unwrap_or(0);
             let mut next = Vec::new();
             self.waiting()
@@ -455,6 +467,7 @@ pub(in crate::node) fn wake_flushed(locked: &mut Locked<'_>, database: Database)
     locked.for_each_partition(|_, partition| {
         let spaces = partition.spaces_mut().filter(|(it, _)| *it == database);
         for queue in spaces.flat_map(|(_, space)| space.waiting.0.values_mut()) {
+            // Forget the signal, so that the key's next change wakes its readers whatever signal it has.
             queue.signal = None;
             queue.wake_readers(None, now, &mut woken);
         }

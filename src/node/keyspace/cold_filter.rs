@@ -2,7 +2,7 @@
 //!
 //! A ready filter contains every key that is in the LSM tree and not in the memtable. So a key that is in neither the
 //! memtable nor the filter does not exist. Two things keep that true: an eviction adds its key under the partition's
-//! lock, and a filter of a partition that already has cold keys is ready only after a scan of the tree
+//! lock, and a filter of a partition that already has cold keys is ready only after a scan of the LSM tree
 //! (`node/storage/load/filter_scan.rs`).
 //!
 //! A key is *cold* if it is only on disk. The filter is a list of Bloom filters, so it cannot remove keys, and its
@@ -38,6 +38,7 @@ pub(in crate::node) struct Budget<'a> {
 struct Layer {
     bloom: Bloom,
     capacity: u64,
+    /// The budget's counter, to which the layer returns its bytes when it is dropped.
     used: Arc<AtomicU64>,
 }
 
@@ -79,15 +80,16 @@ enum State {
 pub(in crate::node) struct ColdFilter {
     state: State,
     layers: Vec<Layer>,
-    /// The number of keys added, and the total capacity of the layers.
+    /// The number of keys added.
     len: u64,
+    /// The value of `len` at which the last layer is full.
     capacity: u64,
     /// Lookups in the LSM tree that found nothing since the last scan, or `SCAN_REQUESTED`.
     misses: u64,
 }
 
 impl ColdFilter {
-    /// The filter of a partition that has no cold keys.
+    /// The filter of a partition that has no cold keys. Unlike the default, it rules out every key.
     pub(in crate::node) fn empty() -> Self {
         Self {
             state: State::Ready,
@@ -158,6 +160,7 @@ impl ColdFilter {
         is_due
     }
 
+    /// Adds a layer for `capacity` more keys. Returns false if it does not fit the budget.
     fn grow(&mut self, capacity: u64, budget: Budget<'_>) -> bool {
         let Some(layer) = Layer::new(capacity, budget) else {
             return false;

@@ -93,6 +93,7 @@ impl Events {
         self.has_overflowed.swap(false, Relaxed)
     }
 
+    /// Empties the queue, and resets its size.
     pub(crate) fn take(&self) -> Vec<Event> {
         std::mem::take(&mut *self.queue.lock()).0
     }
@@ -106,6 +107,7 @@ impl Events {
     ) -> Vec<OwnedArgv> {
         let (class, name) = kind;
         let name = name.as_bytes();
+        // A keyspace channel is named after the key and carries the event. A keyevent channel is the reverse.
         let forms = [('K', "keyspace", key, name), ('E', "keyevent", name, key)];
         let wanted = forms
             .into_iter()
@@ -135,7 +137,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Queues the events of an unreaped key that a transaction is about to replace.
+    /// Queues the expiry events of a key that a transaction is about to replace, if housekeeping has not done so yet.
     pub(crate) fn note_expiry(&mut self, key: &[u8]) {
         if !self.keyspace.events.is_on() || !self.is_unreaped(key) {
             return;
@@ -153,6 +155,7 @@ impl Locked<'_> {
     pub(crate) fn is_unreaped(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
         let found = self.entry_at(place, key);
+        // An expired key stays in the key count until it is reaped.
         found.is_some_and(|it| it.is(entry::COUNTED)) && self.exists(key) == Ok(false)
     }
 

@@ -47,10 +47,11 @@ const TRIES: usize = 16;
 /// The approximate size of a tombstone.
 const DEAD_BYTES: u64 = 100;
 
-/// Tombstones may take about this fraction of the limit. They accumulate while a member is down, and would otherwise
+/// Tombstones may take about `limit / DEAD_SHARE` bytes. They accumulate while a member is down, and would otherwise
 /// displace all values.
 const DEAD_SHARE: u64 = 4;
 
+/// A key that a search may choose as its victim.
 struct Candidate {
     /// The eviction priority. The candidate with the highest value is evicted.
     idle: u64,
@@ -63,9 +64,9 @@ struct Candidate {
 
 impl Candidate {
     fn of(idle: u64, id: PartitionId, database: Database, space: &Space, slot: &Slot) -> Self {
-        let elements = space
-            .standing_for(&slot.entry)
-            .map_or(0, Collection::settled_bytes);
+        // The elements of a large collection are stored outside its entry.
+        let collection = space.standing_for(&slot.entry);
+        let elements = collection.map_or(0, Collection::settled_bytes);
         Self {
             idle,
             id,
@@ -80,8 +81,8 @@ impl Candidate {
 /// The bytes that count against the limit, with those that this worker has not yet published.
 #[inline]
 pub(in crate::node) fn used_bytes(keyspace: &Keyspace, write_batch: &WriteBatch) -> u64 {
-    (keyspace.sums.table_bytes.load(Ordering::Relaxed) + write_batch.table_bytes as i64).max(0)
-        as u64
+    let published = keyspace.sums.table_bytes.load(Ordering::Relaxed);
+    (published + write_batch.table_bytes as i64).max(0) as u64
 }
 
 impl Keyspace {
@@ -117,16 +118,17 @@ pub fn evict_until(
 ) -> Room {
     let (bound, most) = limits;
     let policy = keyspace.eviction.policy();
-    let (mut evicted, mut failures, mut is_crowded) = (0, 0, false);
+    let (mut evicted, mut failures, mut tombstones_first) = (0, 0, false);
     loop {
         if used_bytes(keyspace, write_batch) <= bound {
             return Room::Enough;
         }
-        if failures > TRIES && keyspace.long_scripts.any_holder().is_some() {
-            // The script may hold all candidates.
+        let has_searched_all = failures > TRIES;
+        if has_searched_all && keyspace.long_scripts.any_holder().is_some() {
+            // The search skips the partitions that a long script has locked, and those may hold all candidates.
             return Room::Growing;
         }
-        if policy == EvictionPolicy::NoEviction || failures > TRIES {
+        if policy == EvictionPolicy::NoEviction || has_searched_all {
             return Room::Full;
         }
         if evicted == most {
@@ -135,17 +137,16 @@ pub fn evict_until(
         let breadth = Breadth::after(failures);
         // Tombstones go first once they crowd out the values.
         let dead = keyspace.sums.dead.load(Ordering::Relaxed);
-        is_crowded |= dead.saturating_mul(DEAD_BYTES) > bound / DEAD_SHARE;
-        if is_crowded && forget_oldest(keyspace, write_batch, sampler, Breadth::Somewhere)
-            || evict_one(keyspace, write_batch, sampler, breadth)
-        {
+        tombstones_first |= dead.saturating_mul(DEAD_BYTES) > bound / DEAD_SHARE;
+        let has_dropped_tombstone =
+            tombstones_first && forget_oldest(keyspace, write_batch, sampler, Breadth::Somewhere);
+        if has_dropped_tombstone || evict_one(keyspace, write_batch, sampler, breadth) {
             (evicted, failures) = (evicted + 1, 0);
         } else if breadth == Breadth::Everywhere
             && forget_oldest(keyspace, write_batch, sampler, breadth)
         {
-            // No live key can be evicted, so drop tombstones instead of refusing the write. `is_crowded` makes the next
-            // iterations try them first.
-            (evicted, failures, is_crowded) = (evicted + 1, 0, true);
+            // No live key can be evicted, so go on dropping tombstones instead of refusing the write.
+            (evicted, failures, tombstones_first) = (evicted + 1, 0, true);
         } else {
             failures += 1;
         }
@@ -185,9 +186,10 @@ fn forget_oldest(
         Breadth::Everywhere => usize::from(partitions),
     };
     let ids = (first..partitions).chain(0..first).map(PartitionId);
-    // The tombstone may have any age, and none is kept for an unreachable member.
+    // Without an outage, no tombstone is kept for an unreachable member.
+    let (any_age, no_outage) = (Hlc(u64::MAX), None);
     ids.take(asked)
-        .any(|id| forget_first(keyspace, write_batch, id, Hlc(u64::MAX), None))
+        .any(|id| forget_first(keyspace, write_batch, id, any_age, no_outage))
 }
 
 /// Finds a victim and drops it. Returns false if it finds none, or the victim has gone since.
@@ -248,14 +250,14 @@ impl<'k> Search<'k> {
         };
         let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
         let spaces = partition.spaces();
+        // The internal database holds the state of transactions, which is never evicted.
         for (database, space) in spaces.filter(|(it, _)| *it != Database::INTERNAL) {
             let mut offer = |idle, slot: &Slot| {
                 let withholds = |it: &Withheld| it.contains(self.keyspace, id, slot.entry.key());
                 let token = slot.token;
-                if !prepared.contains(&LockId { database, token })
-                    && self.best.as_ref().is_none_or(|best| idle > best.idle)
-                    && !self.withheld.as_ref().is_some_and(withholds)
-                {
+                let is_prepared = prepared.contains(&LockId { database, token });
+                let is_idlest = self.best.as_ref().is_none_or(|best| idle > best.idle);
+                if is_idlest && !is_prepared && !self.withheld.as_ref().is_some_and(withholds) {
                     self.best = Some(Candidate::of(idle, id, database, space, slot));
                 }
             };
@@ -286,14 +288,12 @@ fn sample_space(
     offer: &mut impl FnMut(u64, &Slot),
 ) {
     let volatile = keyspace.eviction.policy().only_volatile();
-    if space.keys == 0 || volatile && space.expiring.is_empty() {
+    if space.keys == 0 || (volatile && space.expiring.is_empty()) {
         return;
     }
-    let page: Vec<_> = space
-        .table
-        .sample_page(sampler.bits())
-        .filter(|slot| is_candidate(slot))
-        .collect();
+    let slots = space.table.sample_page(sampler.bits());
+    let page: Vec<_> = slots.filter(|slot| is_candidate(slot)).collect();
+    // Returns whether the policy accepts the key.
     let mut try_offer = |slot: &Slot, sampler: &mut Sampler| {
         rate(keyspace, space, slot, sampler)
             .map(|idle| offer(idle, slot))
@@ -351,7 +351,7 @@ pub fn drop_overdue(keyspace: &Keyspace, write_batch: &mut WriteBatch, overdue: 
     let token = key_ref.token;
     let space = partition.space_mut(overdue.database);
     if space.recheck_if_overdue(token, &overdue.key, overdue.since) != Some(overdue.since) {
-        // It was written since.
+        // It no longer has the expiry time that was reported, so it was written since.
         return;
     }
     let found = space.table.get(token, &overdue.key);
@@ -383,30 +383,7 @@ fn drop_key(
     unindex(&mut space.expiring, &gone, token);
     space.change_count(token, -1);
     write_batch.table_bytes -= gone.bytes() as isize;
-    // Take the key out of the Merkle tree (`hashes`), free its collection, and find the time of its latest write.
-    let last = if let Ok(Peek::Collection(number)) = record::peek(gone.record()) {
-        let collection = space.collections.remove(number);
-        collection.map_or(Hlc(0), |collection| {
-            space.hashes.leave(token, &collection);
-            write_batch.table_bytes -= collection.settled_bytes() as isize;
-            if let Some(at) = collection.indexed() {
-                space.expiring.remove(&(at, token));
-            }
-            let ends = collection.clock().iter().map(|(_, interval)| interval.to);
-            let last = ends.max().unwrap_or_default();
-            free_collection(collection);
-            last
-        })
-    } else {
-        space.hashes.toggle(token, gone.record());
-        match space.collections.of(gone.record(), keyspace.element_key()) {
-            Some(packed) => packed.clock().last(),
-            None => record::decode(gone.record())
-                .ok()
-                .and_then(|decoded| decoded.dots().map(|dot| dot.hlc).max())
-                .unwrap_or(Hlc(0)),
-        }
-    };
+    let last = release_value(keyspace, space, write_batch, token, gone.record());
     // A later write of this key must not claim the dots up to here, because this node no longer knows them.
     partition.last_dropped = Some(partition.last_dropped.map_or(last, |at| at.max(last)));
     if write_batch.fanout.is_some() {
@@ -414,12 +391,44 @@ fn drop_key(
         partition.floor = std::sync::Arc::default();
         keyspace.floors.lose();
     }
+    // Tell the subscribers, the clients that cache the key, and those that block on it.
     keyspace.events.note(EVICTED, database, key);
     write_batch.notices.removed(database, key);
     let waiting = &mut partition.space_mut(database).waiting;
     waiting.wake_removed(key, keyspace.clock.last().wall(), &mut write_batch.invited);
     keyspace.sums.evicted_keys.fetch_add(1, Ordering::Relaxed);
     true
+}
+
+/// Takes a dropped record out of the Merkle tree (`hashes`), and frees the large collection that it may refer to.
+/// Returns the time of its latest write, or 0 if it is unreadable.
+fn release_value(
+    keyspace: &Keyspace,
+    space: &mut Space,
+    write_batch: &mut WriteBatch,
+    token: Token,
+    bytes: &[u8],
+) -> Hlc {
+    let Ok(Peek::Collection(number)) = record::peek(bytes) else {
+        space.hashes.toggle(token, bytes);
+        if let Some(packed) = space.collections.of(bytes, keyspace.element_key()) {
+            return packed.clock().last();
+        }
+        let decoded = record::decode(bytes).unwrap_or_default();
+        return decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
+    };
+    let Some(collection) = space.collections.remove(number) else {
+        return Hlc(0);
+    };
+    space.hashes.leave(token, &collection);
+    write_batch.table_bytes -= collection.settled_bytes() as isize;
+    if let Some(at) = collection.indexed() {
+        space.expiring.remove(&(at, token));
+    }
+    let ends = collection.clock().iter().map(|(_, interval)| interval.to);
+    let last = ends.max().unwrap_or_default();
+    free_collection(collection);
+    last
 }
 
 #[cfg(test)]

@@ -50,9 +50,8 @@ pub fn reap_due(
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
-    reap_due_except(keyspace, write_batch, now, budget, overdue, &|_| {
-        BTreeSet::new()
-    })
+    let postpone_none = |_: PartitionId| BTreeSet::new();
+    reap_due_except(keyspace, write_batch, now, budget, overdue, &postpone_none)
 }
 
 /// Like [`reap_due`], but while notifications are on, it leaves the `postponed` keys of each partition to a later call.
@@ -79,6 +78,7 @@ pub(crate) fn reap_due_except(
         };
         // A prepared transaction may extend the TTL of its keys.
         let mut prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
+        // Skip the postponed keys in the same way. Any other scope includes them already.
         if let Scope::Keys(keys) = &mut prepared
             && keyspace.events.is_on()
         {
@@ -143,17 +143,18 @@ impl ExpiryPass<'_> {
             // `hidden` keeps expired collections out of DBSIZE. The check below adds this one again if it is still
             // expired.
             space.hidden.remove(&token);
-            // Notices are invalidations for tracking clients. Those after this mark can be withdrawn.
+            // Notices invalidate the keys that clients cache. Those after this mark are withdrawn if the seat sends
+            // them.
             let mark = self.write_batch.notices.mark();
             for key in space.table.keys_of(token) {
                 if let Some(since) = space.recheck_if_overdue(token, &key, self.now) {
+                    // An expired collection. Only its seat may delete it, so it is hidden and checked again later.
                     space.hide_if_expired(self.keyspace, token, &key, self.now);
-                    // The collection is rechecked until the seat deletes it. Notify clients only the first time.
-                    if since == due {
+                    let is_first_check = since == due;
+                    if is_first_check {
                         self.write_batch.notices.removed(database, &key);
-                        space
-                            .waiting
-                            .wake_removed(&key, self.now, &mut self.write_batch.invited);
+                        let to_wake = &mut self.write_batch.invited;
+                        space.waiting.wake_removed(&key, self.now, to_wake);
                     }
                     self.overdue.push(Overdue {
                         partition: id,
@@ -162,6 +163,7 @@ impl ExpiryPass<'_> {
                         since,
                     });
                 } else {
+                    // A string, or a key that is not due, which `reap` leaves alone.
                     let at = KeyLocation::new(id, database, token).with_key(&key);
                     let is_gone = reap(self.keyspace, space, self.write_batch, at, self.now);
                     self.reaped += usize::from(is_gone);
@@ -198,15 +200,14 @@ impl ExpiryPass<'_> {
         }
     }
 
-    /// Whether only the key's seat, which is another node, must report this expiry to tracking clients.
+    /// Whether only the key's seat, which is another node, must report this expiry to tracking clients. A replica must
+    /// report it too if it may have shown the key after the seat's report.
     fn is_left_to_seat(&self, id: PartitionId, token: Token, expiry: WallMs) -> bool {
         let tracking = &self.keyspace.tracking;
-        let fanout = self
-            .write_batch
-            .fanout
-            .as_ref()
-            .filter(|_| tracking.is_on());
-        let seat = fanout.and_then(|it| it.view.route(id).seat);
+        let seat = match &self.write_batch.fanout {
+            Some(fanout) if tracking.is_on() => fanout.view.route(id).seat,
+            _ => None,
+        };
         seat.is_some_and(|it| it != NodeIndex::ME) && !tracking.may_have_shown(token, expiry)
     }
 }
@@ -249,6 +250,7 @@ fn reap(
     if !found.is(entry::COUNTED) || found.is(entry::LOADING | entry::ABSENT) {
         return false;
     }
+    // These are the two forms of a string. A collection is never reaped.
     let Ok(Peek::Simple(_) | Peek::General) = record::peek(found.record()) else {
         return false;
     };
@@ -276,19 +278,20 @@ fn reap(
     if write_batch.logged {
         write_batch.dirty_bytes += after - if was_dirty { before } else { 0 };
     }
-    // The third argument is the change of the key count.
-    write_batch.add_record(at, &encoded, -i8::from(is_gone), keyspace.clock.last());
+    let count_change = -i8::from(is_gone);
+    write_batch.add_record(at, &encoded, count_change, keyspace.clock.last());
     if is_gone {
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.change_count(at.token, -1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         // In a cluster, queue it by its expiry time, so that all owners drop it together.
-        let ended = decoded
-            .last_deadline()
-            .filter(|_| write_batch.fanout.is_some());
-        let since = ended.map_or(last, |at| last.max(Hlc::from_wall(at)));
+        let since = match decoded.last_deadline() {
+            Some(expiry) if write_batch.fanout.is_some() => last.max(Hlc::from_wall(expiry)),
+            _ => last,
+        };
         space.dead.push(since, at.token);
     } else if let Some(next) = decoded.last_expiry() {
+        // A sibling lives on, and expires later.
         space.expiring.insert((next, at.token));
     }
     is_gone
@@ -300,6 +303,7 @@ pub fn count_dead(keyspace: &Keyspace) {
     let (mut queued, mut pinned, mut pinned_bytes) = (0, 0, 0);
     for id in keyspace.partition_ids() {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
+            // A long script holds the partition. Keep the old totals, because partial ones would be too low.
             return;
         };
         for (_, space) in partition.spaces_mut() {
@@ -335,7 +339,8 @@ pub fn forget(
         };
         let rule = pass.rule_for(id, &partition);
         let due_until = pass.due_until(&partition);
-        // A tombstone that must stay is examined again when the floor reaches the current time.
+        // A tombstone that must stay is examined again when the floor reaches the current time. That must be after
+        // `due_until`, or this loop would pop it again.
         let retry_at = keyspace.clock.last().max(due_until.next());
         for (database, space) in partition.spaces_mut() {
             while examined < budget
@@ -356,10 +361,8 @@ pub fn forget(
             break;
         }
     }
-    keyspace
-        .sums
-        .forgotten
-        .fetch_add(forgotten, Ordering::Relaxed);
+    let total = &keyspace.sums.forgotten;
+    total.fetch_add(forgotten, Ordering::Relaxed);
     examined
 }
 
@@ -429,6 +432,7 @@ pub(super) fn forget_one(
     let Some(found) = space.table.get(token, key) else {
         return Fate::Alive;
     };
+    // Any of these flags rules out a tombstone: the key has a value, or the entry has no record.
     if found.is(entry::COUNTED | entry::ABSENT | entry::LOADING) {
         return Fate::Alive;
     }
@@ -448,15 +452,17 @@ pub(super) fn forget_one(
         !gone.is(entry::COLLECTION),
         "GC has dropped a collection with elements"
     );
+    // Tell the simulator, and take the record out of the Merkle tree.
     copies::collected(key_ref, &decoded);
     space.hashes.toggle(token, gone.record());
     write_batch.table_bytes -= gone.bytes() as isize;
     if write_batch.logged {
+        // Log the drop, so that a replay does not bring the tombstone back.
         write_batch.add_collected(key_ref, &decoded);
-        // The marker makes the flusher delete the key from the tree, and is removed afterwards.
         if gone.is(entry::DIRTY) {
             write_batch.dirty_bytes -= gone.bytes() as isize;
         }
+        // The marker makes the flusher delete the key from the LSM tree, and is removed afterwards.
         let marker = Entry::marker(key, entry::ABSENT | entry::DIRTY);
         write_batch.table_bytes += marker.bytes() as isize;
         write_batch.dirty_bytes += marker.bytes() as isize;

@@ -2,8 +2,8 @@
 //!
 //! Each database has a *marker*, which is a version vector. Dots at or below it are dead wherever they turn up: in
 //! memory, on disk, in a late operation or on a returning replica. Each member first reports its latest
-//! timestamps, and then all members receive the joined vector. A transaction keeps commands out in between
-//! (`docs/internals/flushes.md`).
+//! timestamps, and then all members receive the joined vector. A transaction keeps commands out in between,
+//! because a write that read a key then would store the old content above the marker (`docs/internals/flushes.md`).
 //!
 //! Invariants: a marker only grows. It never changes whether a dot above it is live or removed.
 //!
@@ -34,7 +34,7 @@ use crate::node::storage::wal::commit::LOG_FAILED;
 use crate::node::{Locked, Node, Policies};
 use crate::protocol::transaction::flush::{Bounds, Flush};
 use crate::record::{self, Collection, Record};
-use crate::store::table::{Slot, entry};
+use crate::store::table::{Entry, Slot, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, Hlc, PartitionId, Token};
 use crate::version::Floor;
@@ -45,7 +45,8 @@ use reclaim::Emptied;
 pub struct Fixed {
     /// The member's own clock, and the last time received from each peer's current incarnation.
     pub named: Vec<(Actor, Hlc)>,
-    /// All other known actors, such as earlier incarnations.
+    /// All other known actors, such as earlier incarnations. Each has the member's own clock, which is above all that
+    /// the member has received from it.
     pub others: Vec<(Actor, Hlc)>,
 }
 
@@ -86,7 +87,9 @@ pub(crate) fn marker_of(all: &[Bounds], policies: &Policies) -> Marker {
         others: it.others.clone(),
     });
     let mut marker = joined(&fixed.collect::<Vec<_>>());
-    if policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong) {
+    // The empty key has the policy of all keys that match no longer prefix.
+    let are_all_strong = policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong);
+    if are_all_strong {
         // All keys are strong, so one time serves for all actors. A later write needs a majority, which gives it a
         // later time.
         let last = marker.iter().map(|(_, at)| *at).max().unwrap_or_default();
@@ -120,20 +123,19 @@ impl Node {
     pub fn fix(&self, locked: &mut Locked<'_>) -> Fixed {
         locked.lock_all();
         let last = self.keyspace.clock.last();
+        // `reported_for` reads this in the second round, to detect writes that have arrived in between.
         self.keyspace.fixed_at.store(last.0, Ordering::Relaxed);
         let actors = self.keyspace.actors.lock();
         let routing = self.routing();
+        // Index 0 is this node. The time 0 means that nothing has been received from the peer.
         let peers = (1..routing.nodes.len() as u16)
             .filter_map(|it| self.heartbeats().incarnation(NodeIndex(it)))
             .filter(|(_, hlc)| *hlc > Hlc(0));
-        let me = actors
-            .actor(self.keyspace.actor())
-            .map(|actor| (actor, last));
-        let named: Vec<_> = me.into_iter().chain(peers).collect();
-        let others = actors
-            .entries()
-            .iter()
-            .filter(|actor| named.iter().all(|(known, _)| known != *actor));
+        let me = actors.actor(self.keyspace.actor());
+        let own = me.map(|actor| (actor, last));
+        let named: Vec<_> = own.into_iter().chain(peers).collect();
+        let all = actors.entries().iter();
+        let others = all.filter(|actor| named.iter().all(|(known, _)| known != *actor));
         let others = others.map(|actor| (*actor, last)).collect();
         Fixed { named, others }
     }
@@ -162,17 +164,18 @@ impl Node {
             }
             wanted.push((*database, floor));
         }
-        let is_new = |wanted: &(Database, Floor)| {
+        let is_new = |(database, marker): &(Database, Floor)| {
             let known = self.keyspace.flushed.load();
-            let before = known.get(usize::from(wanted.0.0)).unwrap_or(Floor::NONE);
+            let before = known.get(usize::from(database.0)).unwrap_or(Floor::NONE);
             let mut after = before.clone();
-            after.join(&wanted.1);
+            after.join(marker);
             after != *before
         };
         if wanted.iter().any(is_new) {
             locked.lock_all();
         } else {
-            // Another worker may still be applying them. It holds all locks until they are in the log.
+            // Another worker may still be applying them. It holds all locks until they are in the log, so taking any
+            // one lock waits for that.
             locked.lock_at(PartitionId(0));
         }
         // Check again under the lock, because another worker may have applied them meanwhile.
@@ -208,7 +211,7 @@ impl Node {
 
 impl Locked<'_> {
     /// The flush of a single node: empties databases with all partitions locked. If `marks`, raises their markers, so
-    /// that earlier writes in the tree, the log, an old copy or a backup stay deleted.
+    /// that earlier writes in the LSM tree, the log, an old copy or a backup stay deleted.
     pub fn flush(&mut self, databases: &[Database], marks: bool) {
         if self.is_unlocked() {
             self.lock_all();
@@ -254,6 +257,8 @@ pub(in crate::node) fn flush_below(
     locked: &mut Locked<'_>,
     markers: &[(Database, Floor)],
 ) -> Survivors {
+    // Keys vanish here without a write. `resets` tells the code that logs string patches that their bases may be gone,
+    // and `publish_all` invalidates the clients' caches.
     locked.keyspace().resets.fetch_add(1, Ordering::Release);
     locked.keyspace().tracking.publish_all();
     let mut flushed = locked.keyspace().flushed.load().as_ref().clone();
@@ -264,22 +269,22 @@ pub(in crate::node) fn flush_below(
     let flushed = Arc::new(flushed);
     locked.keyspace().flushed.store(Arc::clone(&flushed));
     observer::tell(|| Happened::Flushed);
-    let before = locked.database;
+    let selected_database = locked.database;
     let (mut left, mut gone) = (Survivors::new(), Vec::new());
     let mut dropped_whole = Emptied::of(locked.keyspace());
     for (database, _) in markers {
         locked.database = *database;
         let marker = flushed.get(usize::from(database.0)).unwrap_or(Floor::NONE);
-        let all_below = all_below(locked.keyspace(), marker);
+        let covered_until = covered_until(locked.keyspace(), marker);
         let reported = reported_for(locked.keyspace(), marker);
         for id in locked.keyspace().partition_ids() {
             let space = locked.partition_mut(id).space_mut(*database);
-            if all_below.is_some_and(|at| space.newest <= at) {
+            if covered_until.is_some_and(|at| space.newest <= at) {
+                // The marker covers even the newest write, so nothing survives.
                 dropped_whole.add(space.empty());
                 continue;
             }
-            // A write has arrived since this node reported its time. It may survive on disk, where only a recount finds
-            // it.
+            // A write may have arrived since this node reported its time, and would survive.
             let is_late = reported.is_none_or(|at| space.newest > at);
             let keys = flush_partition(locked, id, marker, &mut gone);
             let partition = locked.partition_mut(id);
@@ -287,7 +292,9 @@ pub(in crate::node) fn flush_below(
                 let has_cold_keys = !partition.complete;
                 let space = partition.space_mut(*database);
                 let has_doubtful = || space.collections.iter().any(Collection::is_doubtful);
-                if is_late && has_cold_keys || has_doubtful() {
+                // `keys` lacks any survivors that are only on disk, and includes the partly loaded collections, which
+                // may turn out to be empty (*doubtful*). In both cases the keys must be counted again.
+                if (is_late && has_cold_keys) || has_doubtful() {
                     space.begin_recount();
                 }
                 left.push((id, *database, keys));
@@ -296,7 +303,7 @@ pub(in crate::node) fn flush_below(
     }
     free(gone);
     dropped_whole.dispose();
-    locked.database = before;
+    locked.database = selected_database;
     locked.stage.writes += 1;
     let kept: u64 = left.iter().map(|(.., keys)| keys).sum();
     tracing::info!(kept, databases = markers.len(), "flushed");
@@ -304,8 +311,8 @@ pub(in crate::node) fn flush_below(
 }
 
 /// The time up to which the marker covers every actor. A memtable without later writes is dropped without a scan,
-/// which would take half a second per million keys.
-fn all_below(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
+/// which would take half a second per million keys. `None`: data from before this start may be later.
+fn covered_until(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
     let actors = keyspace.actors.lock().len();
     let actors = (0..actors).map(|actor| ActorIndex(actor as u32));
     let covered = actors.map(|actor| marker.get(actor).unwrap_or_default());
@@ -314,9 +321,11 @@ fn all_below(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
 }
 
 /// The time that this node has reported for the marker, which then covers the writes that the node had received.
+/// `None`: it has made no report since its start, or the marker does not include its last one.
 fn reported_for(keyspace: &Keyspace, marker: &Floor) -> Option<Hlc> {
     let at = Hlc(keyspace.fixed_at.load(Ordering::Relaxed));
-    (at >= keyspace.began && marker.get(keyspace.actor()) >= Some(at)).then_some(at)
+    let is_included = marker.get(keyspace.actor()).is_some_and(|own| own >= at);
+    (at >= keyspace.began && is_included).then_some(at)
 }
 
 /// Applies the marker to one database of one partition, and returns the number of surviving keys. The old memtable is
@@ -350,10 +359,8 @@ fn flush_partition(
         if slot.entry.is(entry::ABSENT | entry::LOADING) {
             continue;
         }
-        if let Some(mut collection) = emptied
-            .collections
-            .remove_of(slot.entry.record(), &element_key)
-        {
+        let encoded = slot.entry.record();
+        if let Some(mut collection) = emptied.collections.remove_of(encoded, &element_key) {
             bytes += collection.settled_bytes() as isize;
             dirty += collection.dirty_bytes() as isize;
             stale |= collection.is_kept();
@@ -363,22 +370,22 @@ fn flush_partition(
                 free_collection(collection);
                 keep(slot, past);
             } else if collection.is_partial() {
+                // Its elements on disk cannot be checked now. This makes its next use load and strip all of it.
                 collection.doubt();
                 partial.push((slot.token, slot.entry.key().into(), collection));
             } else {
                 collection.strip(marker, &actors);
                 keep(slot, collection.record());
             }
-        } else if let Some(left) = record::unflushed(slot.entry.record(), marker)
+        } else if let Some(left) = record::unflushed(encoded, marker)
             && let Ok(left) = record::decode(&left)
         {
             keep(slot, left);
         }
     }
-    // A partly loaded collection returns as it is. It is marked as doubtful, so its next use loads and strips all of
-    // it.
-    for (token, key, mut collection) in partial {
-        let Some(mut entry) = emptied.table.remove(token, &key) else {
+    // A partly loaded collection returns as it is, so its sizes have not left after all.
+    for (token, key, collection) in partial {
+        let Some(entry) = emptied.table.remove(token, &key) else {
             continue;
         };
         let size = entry.bytes() as isize;
@@ -386,21 +393,34 @@ fn flush_partition(
         dirty -= collection.dirty_bytes() as isize;
         dirty -= if entry.is(entry::DIRTY) { size } else { 0 };
         let space = locked.partition_mut(id).space_mut(database);
-        if let Some(at) = collection.indexed() {
-            space.expiring.insert((at, token));
-        }
-        space.field_checks.loaded(token, &mut collection);
-        let mark = record::collection_mark(space.collections.add(collection));
-        entry.set_record(mark.len(), |to| to.copy_from_slice(&mark));
-        space.keys += 1;
-        space.table.insert(token, entry);
+        put_back(space, token, entry, collection);
     }
     gone.push(emptied);
     locked.stage.table_bytes -= bytes;
     locked.stage.dirty_bytes -= dirty;
-    // Survivors are stored like writes, so they are logged again after the marker.
+    rewrite(locked, id, &survivors);
+    let space = locked.partition_mut(id).space_mut(database);
+    space.stale |= stale;
+    space.keys
+}
+
+/// Moves a large collection into the new memtable. Its entry holds only its index in `collections`, which changes.
+fn put_back(space: &mut Space, token: Token, mut entry: Entry, mut collection: Box<Collection>) {
+    if let Some(at) = collection.indexed() {
+        space.expiring.insert((at, token));
+    }
+    space.field_checks.loaded(token, &mut collection);
+    let mark = record::collection_mark(space.collections.add(collection));
+    entry.set_record(mark.len(), |to| to.copy_from_slice(&mark));
+    space.keys += 1;
+    space.table.insert(token, entry);
+}
+
+/// Stores survivors like writes, so that they are logged again after the marker. They are not replicated, because each
+/// owner applies the marker itself.
+fn rewrite(locked: &mut Locked<'_>, id: PartitionId, survivors: &[(Token, Box<[u8]>, Record)]) {
     let was_replicating = locked.stage.set_replicating(false);
-    for (token, key, record) in &survivors {
+    for (token, key, record) in survivors {
         let place = Place {
             partition: id,
             token: *token,
@@ -409,13 +429,8 @@ fn flush_partition(
     }
     locked.stage.set_replicating(was_replicating);
     // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
-    locked
-        .stage
-        .changes
-        .retain(|change| change.partition != id || change.database != database);
-    let space = locked.partition_mut(id).space_mut(database);
-    space.stale |= stale;
-    space.keys
+    let (counts, database) = (&mut locked.stage.changes, locked.database);
+    counts.retain(|change| change.partition != id || change.database != database);
 }
 
 #[cfg(test)]

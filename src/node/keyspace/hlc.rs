@@ -62,9 +62,11 @@ const PINNED_MS: u64 = 5;
 
 /// Timestamps of a command that must rank as of the moment at which it locked its partitions.
 ///
-/// The clock moves on while a long script runs or while the thread is paused. The command then counts up from its last
-/// timestamp instead. Such a timestamp can repeat one from another partition. It is still the greatest that this node
-/// has assigned in the locked partitions, and causal histories, hash trees and watermarks never span partitions.
+/// The clock moves on while a long script runs or while the thread is paused. If the command followed it, its writes
+/// could outrank those that other nodes have made meanwhile. So after `PINNED_MS` it counts up from its last timestamp.
+///
+/// Such a timestamp can repeat one from another partition. That is harmless, because causal histories, Merkle trees and
+/// floors never span partitions. In the locked ones, it is still the greatest that this node has assigned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pinned {
     /// The command's latest timestamp.
@@ -117,6 +119,7 @@ impl HybridClock {
         let OwnCacheLine(shared) = &self.last;
         let mut last = shared.load(Relaxed);
         loop {
+            // This is the wall time, capped at `limit`, or `last + 1` if that is greater.
             let next = next_hlc(Hlc(last), wall, limit);
             match shared.compare_exchange_weak(last, next.0, Relaxed, Relaxed) {
                 Ok(_) => return next,
@@ -171,6 +174,7 @@ impl Node {
     #[inline]
     #[must_use]
     pub fn observe(&self, remote: Hlc) -> bool {
+        // A time within the lease is accepted as it is. Only a later one is checked for skew.
         self.keyspace.clock.observe(remote) || self.time().observe_beyond_lease(remote)
     }
 

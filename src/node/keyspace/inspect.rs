@@ -11,7 +11,7 @@
 use super::collection::views::SetView;
 use super::locked::{Access, Locked, Refusal};
 use crate::datatypes::encoding::Encoding;
-use crate::record::{self, Kind, Peek, Version};
+use crate::record::{self, Kind, Peek};
 use crate::types::WallMs;
 use crate::version::Dot;
 
@@ -27,7 +27,7 @@ const HAS_RECORD: u64 = 2;
 /// Whether two fingerprints show that the key was neither written nor expired in between. Collecting its tombstone is
 /// no change.
 pub fn is_as_it_was(then: u64, now: u64) -> bool {
-    then == now || (then & LIVE == 0 && now == MISSING)
+    then == now || (!is_live(then) && now == MISSING)
 }
 
 /// Whether an exact fingerprint is that of a key with a value.
@@ -35,14 +35,21 @@ pub(super) fn is_live(fingerprint: u64) -> bool {
     fingerprint & LIVE != 0
 }
 
-/// A ticket for a missing key (`missing_watches.rs`). Like the fingerprint of a value, it matches only itself.
+/// A random stand-in for the fingerprint of a watched key that is missing (`missing_watches.rs`). It has `LIVE`, so
+/// that `is_as_it_was` matches it only with itself.
 pub(super) fn new_ticket(random: u64) -> u64 {
     random | LIVE
 }
 
 /// Whether two fingerprints show that the key has expired in between, and was not written.
 pub(crate) fn has_only_expired(then: u64, now: u64) -> bool {
-    then & LIVE != 0 && now != MISSING && now == then & !LIVE
+    is_live(then) && now != MISSING && now == then & !LIVE
+}
+
+/// Makes a fingerprint by replacing the lowest bits of a hash with the flags.
+fn with_flags(hash: u64, has_value: bool) -> u64 {
+    let live = if has_value { LIVE } else { 0 };
+    (hash & !LIVE) | HAS_RECORD | live
 }
 
 impl Locked<'_> {
@@ -130,10 +137,11 @@ impl Locked<'_> {
     /// A hash of the state of a key, for [`is_as_it_was`]. Creating a key and deleting it again changes it.
     pub(crate) fn exact_fingerprint(&mut self, key: &[u8]) -> u64 {
         let versions = self.fingerprint_of_versions(key);
-        if versions == MISSING || versions & LIVE != 0 {
+        if versions == MISSING || is_live(versions) {
             return versions;
         }
         // An emptied collection leaves no version, so only its history shows the writes.
+        // It is a `General` record without a string cell. A deleted string has a version, which is hashed already.
         let bytes = self.record_bytes(key);
         let general = bytes.filter(|it| matches!(record::peek(it), Ok(Peek::General)));
         match general.map(record::decode) {
@@ -145,7 +153,8 @@ impl Locked<'_> {
         }
     }
 
-    /// A hash of all versions of a key, including tombstones. Legacy intents store it, so it must not change.
+    /// A hash of all versions of a key, including tombstones. The prepared transactions of older releases store it, so
+    /// the formula must not change.
     pub(crate) fn fingerprint_of_versions(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let (now, keyspace) = (self.now, self.keyspace);
@@ -153,7 +162,7 @@ impl Locked<'_> {
             return MISSING;
         };
         if let Ok(Peek::Collection(_) | Peek::Packed) = record::peek(bytes) {
-            return self.fingerprint_of(key);
+            return self.fingerprint_of_collection(key);
         }
         let actors = keyspace.actors.read();
         let mut hasher = siphasher::sip::SipHasher13::new();
@@ -166,32 +175,26 @@ impl Locked<'_> {
         // A record with a single version needs no full decoding.
         let only = match record::peek(bytes) {
             Ok(Peek::Simple(simple)) => Some(simple),
-            _ => record::plain(bytes)
-                .ok()
-                .flatten()
-                .map(|plain| plain.version),
+            _ => record::plain(bytes).ok().flatten().map(|it| it.version),
         };
         let live = if let Some(simple) = only {
             simple.dots().for_each(|dot| note(&dot));
             simple.value.is_some() && simple.expiry.is_none_or(|at| now < at)
         } else {
             let Ok(decoded) = record::decode(bytes) else {
+                // A damaged record has a fixed fingerprint, which differs from all hashed ones and from `MISSING`.
                 return LIVE;
             };
-            decoded
-                .cells()
-                .iter()
-                .flat_map(|cell| &cell.versions)
-                .for_each(|v: &Version| {
-                    note(&v.dot);
-                });
+            for version in decoded.cells().iter().flat_map(|cell| &cell.versions) {
+                note(&version.dot);
+            }
             !decoded.is_dead(now)
         };
-        (hasher.finish() | HAS_RECORD) & !LIVE | if live { LIVE } else { 0 }
+        with_flags(hasher.finish(), live)
     }
 
-    /// The fingerprint of a collection. Every write adds a dot, so hashing the clock is enough.
-    fn fingerprint_of(&mut self, key: &[u8]) -> u64 {
+    /// The fingerprint of a collection. Every write adds a dot, so hashing its causal history (`clock`) is enough.
+    fn fingerprint_of_collection(&mut self, key: &[u8]) -> u64 {
         use std::hash::Hasher as _;
         let place = self.place(key);
         let Some(collection) = self.collection_at(place, key) else {
@@ -205,11 +208,10 @@ impl Locked<'_> {
         }
         let shown = collection.shown_kind(self.now, || actors.clone());
         if shown.is_some() && collection.has_expired(self.now, || actors.clone()) {
-            // The key lives on, but has lost elements.
+            // Elements that the TTL did not cover keep the key alive. The others are gone, so the hash must change.
             hasher.write_u8(1);
         }
-        let live = if shown.is_some() { LIVE } else { 0 };
-        (hasher.finish() | HAS_RECORD) & !LIVE | live
+        with_flags(hasher.finish(), shown.is_some())
     }
 
     /// Returns the key's idle seconds and its access frequency, for OBJECT IDLETIME and FREQ. Both decode the same
@@ -257,13 +259,14 @@ impl Locked<'_> {
 
     /// The bytes that a key takes in memory, including its collection, for MEMORY USAGE.
     pub fn memory(&mut self, key: &[u8]) -> Option<usize> {
+        // A transaction's copy of a long string is stored outside the memtable.
         if let Some((excerpt, _)) = self.string_excerpt(key) {
             return Some(key.len() + excerpt.len() + crate::store::table::entry::SLOT_BYTES);
         }
         let place = self.place(key);
         let space = self.partition(place.partition).space(self.database)?;
         let found = space.table.get(place.token, key)?;
-        let beside = space.standing_for(found);
-        Some(found.bytes() + beside.map_or(0, record::Collection::bytes_of_all))
+        let large_collection = space.standing_for(found);
+        Some(found.bytes() + large_collection.map_or(0, record::Collection::bytes_of_all))
     }
 }

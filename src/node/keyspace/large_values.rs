@@ -57,7 +57,9 @@ impl Ahead {
     pub fn copy_records<'r>(&mut self, records: impl Iterator<Item = &'r [u8]>) {
         self.clear();
         let long = records.filter(|record| record.len() > AHEAD_BYTES);
-        self.copy(long.filter_map(|record| record::plain(record).ok()??.version.value));
+        // Only a record with one version can be built around a copy.
+        let plain = long.filter_map(|record| record::plain(record).ok().flatten());
+        self.copy(plain.filter_map(|it| it.version.value));
     }
 
     /// Builds the encoded record around the copy of its value, if there is one.
@@ -66,19 +68,15 @@ impl Ahead {
         if self.0.is_empty() {
             return None;
         }
+        // A `Simple` stores no history. It implies all times of its actor up to its dot.
         let (history, version) = (History::up_to(simple.dot), *simple);
         self.take_plain(&Plain { history, version })
     }
 
     /// Like [`Self::take`], for a record with any history.
     pub(super) fn take_plain(&mut self, plain: &Plain<'_>) -> Option<Bytes> {
-        let original = identity_of(plain.version.value?);
-        let found = self
-            .0
-            .iter()
-            .position(|copied| copied.original == original)?;
+        let mut bytes = self.take_copy(plain.version.value?)?;
         let mut head = Vec::new();
-        let mut bytes = self.0.swap_remove(found).bytes;
         plain.begin(&mut head);
         // The header must end where the value begins. If it does not fit, the caller encodes the record as usual.
         let from = HEADER_ROOM.checked_sub(head.len())?;
@@ -88,17 +86,20 @@ impl Ahead {
 
     /// Takes the copy of a value, or makes one.
     pub(super) fn take_value(&mut self, value: &[u8]) -> Bytes {
-        match self
-            .0
-            .iter()
-            .position(|it| it.original == identity_of(value))
-        {
-            Some(found) => Bytes::from(self.0.swap_remove(found).bytes).slice(HEADER_ROOM..),
+        match self.take_copy(value) {
+            Some(bytes) => Bytes::from(bytes).slice(HEADER_ROOM..),
             None => Bytes::copy_from_slice(value),
         }
     }
 
-    /// Frees the copies that were made from an encoded record.
+    /// Takes the buffer that holds the copy of a value, after `HEADER_ROOM` free bytes.
+    fn take_copy(&mut self, value: &[u8]) -> Option<Vec<u8>> {
+        let original = identity_of(value);
+        let found = self.0.iter().position(|it| it.original == original)?;
+        Some(self.0.swap_remove(found).bytes)
+    }
+
+    /// Frees the copies that were made from an encoded record. Their originals lie within its addresses.
     #[inline]
     pub(super) fn discard_record(&mut self, record: &[u8]) {
         let (from, length) = identity_of(record);

@@ -45,6 +45,7 @@ pub(in crate::node) fn free(thing: impl Send + 'static) {
     }
 }
 
+/// Starts the thread, with a low priority. If that fails, `free` drops every value on its caller's thread.
 fn start() -> Option<SyncSender<Garbage>> {
     let (sender, things) = sync_channel::<Garbage>(WAITING_MAX);
     let run = move || {

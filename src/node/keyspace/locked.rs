@@ -75,7 +75,7 @@ pub struct Locked<'a> {
     pub database: Database,
     /// The wall-clock time of the current pipeline batch.
     pub now: WallMs,
-    /// The worker's write batch. The field keeps its released name.
+    /// The worker's write batch. It collects the changes for the commit log and the replicas.
     pub stage: &'a mut WriteBatch,
     /// The access time to record in entries.
     pub(in crate::node) used: Use,
@@ -86,16 +86,16 @@ pub struct Locked<'a> {
     last_place: Option<(*const u8, usize, Place)>,
     /// Caches the index of the last guard used, since a key needs it several times.
     last_guard: Cell<usize>,
-    /// The locations of the keys that were locked together. `next_place` is the one expected next.
+    /// The same for each of the keys that were locked together. `next_place` is the index of the one expected next.
     places: Vec<(*const u8, usize, Place)>,
     next_place: usize,
     /// The record that the last read has decoded. The value that the read returns borrows from it.
     general: Option<Record>,
-    /// The packed collections that the last read has opened.
+    /// Likewise, the small (packed) collections that the last read has decoded.
     pub(super) opened: Vec<Collection>,
     /// Set from [`Self::pin_timestamps`] on. It bounds the timestamp of each write.
     pinned: Option<Pinned>,
-    /// While this is set, new values rank at this earlier time instead of at their dots.
+    /// While this is set, new values compete with concurrent ones as if they had been written at this earlier time.
     pub(crate) backdated: Option<Hlc>,
 }
 
@@ -136,8 +136,8 @@ impl<'a> Locked<'a> {
         }
     }
 
-    /// Keeps the timestamps of all further writes close to the present, however long they take. The caller must have
-    /// locked every partition that it will write.
+    /// Keeps the timestamps of all further writes close to the time of this call, however long the command takes. The
+    /// caller must have locked every partition that it will write.
     #[inline]
     pub(crate) fn pin_timestamps(&mut self) {
         self.pinned = Some(self.keyspace.clock.pin(self.now));
@@ -434,11 +434,13 @@ fn tick(keyspace: &Keyspace, now: WallMs, pinned: Option<&mut Pinned>) -> Hlc {
     pinned.map_or(next, |pinned| pinned.bound(next))
 }
 
+/// The `lock` argument of `lock_partitions` that waits, and so cannot fail.
 fn wait_for(keyspace: &Keyspace, id: PartitionId) -> Result<MutexGuard<'_, Partition>, Infallible> {
     Ok(keyspace.lock(id))
 }
 
-/// The entry of a resident key with a record, live or dead.
+/// The entry of a resident key with a value or a tombstone, and the large collections to which it can refer. This is no
+/// method, so that the caller can use the other fields of `Locked` while it holds the result.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "every read calls it")]
 fn find<'g>(
@@ -458,6 +460,7 @@ fn find<'g>(
     let Space {
         table, collections, ..
     } = guard.space_mut(database);
+    // `false` does not queue the entry for a flush, because a read changes only its access time.
     let found = table.get_mut(place.token, key, false)?;
     (!found.is(entry::ABSENT | entry::LOADING)).then_some((found, collections))
 }

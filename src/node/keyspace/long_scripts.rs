@@ -26,6 +26,7 @@ const STUCK: Duration = Duration::from_millis(100);
 /// How often a thread that waits for a partition checks whether a long script holds it.
 pub(super) const RECHECK: Duration = Duration::from_millis(1);
 
+// The values of `LongScript::state`.
 const KILLABLE: u8 = 0;
 const WRITTEN: u8 = 1;
 const KILLED: u8 = 2;
@@ -129,6 +130,7 @@ impl LongScripts {
         self.count.store(running.len(), SeqCst);
     }
 
+    /// The running time of the oldest script that matches.
     #[inline]
     fn find(&self, matches: impl Fn(&LongScript) -> bool) -> Option<Busy> {
         if self.count.load(SeqCst) == 0 {
@@ -225,6 +227,7 @@ impl Keyspace {
         }
     }
 
+    /// Waits for the lock in short steps, because its holder may become a long script, or reach `limit`, meanwhile.
     #[cold]
     fn wait_unless_held_for(
         &self,

@@ -72,7 +72,7 @@ pub enum Absorbed {
     Known,
     /// The local copy has changed.
     Changed {
-        /// A sibling has a later LWW timestamp, so plain reads do not show the received write (counterexample F6).
+        /// A sibling has a later LWW timestamp, so plain reads do not show the received write.
         hidden: bool,
     },
     /// Nothing was merged. The caller must [load](crate::node::Node::load) the key, which also runs a pending
@@ -100,7 +100,8 @@ impl Locked<'_> {
         let Incoming { place, key, .. } = *incoming;
         let (ours, author) = match self.residency(place, key) {
             Residency::Cold | Residency::Loading => {
-                // A delete of a large collection needs no more than its header.
+                // Load only the header, which is enough to delete a large collection. The retry asks for more if
+                // needed.
                 self.request_header_at(place, key);
                 return Ok(Absorbed::Cold);
             }
@@ -113,21 +114,19 @@ impl Locked<'_> {
             }
             Residency::Absent => (None, Author::Others),
         };
-        if let Peek::Simple(mut theirs) = record::peek(incoming.record)?
-            && !is_planted(Wrong::OverwritesInsteadOfMerging)
-        {
-            theirs.dot = incoming.actor_map().dot(theirs.dot)?;
-            simple::detect_rollback(self, place, ours.as_ref(), theirs.dot);
-            match simple::compare(self, place, ours.as_ref(), &theirs) {
-                Verdict::KeepOurs => Ok(Absorbed::Known),
-                Verdict::TakeTheirs => {
-                    self.put_simple(place, key, &theirs, author);
-                    Ok(Absorbed::Changed { hidden: false })
-                }
-                Verdict::Undecided => self.merge_general(incoming, author),
+        let mut theirs = match record::peek(incoming.record)? {
+            Peek::Simple(theirs) if !is_planted(Wrong::OverwritesInsteadOfMerging) => theirs,
+            _ => return self.merge_general(incoming, author),
+        };
+        theirs.dot = incoming.actor_map().dot(theirs.dot)?;
+        simple::detect_rollback(self, place, ours.as_ref(), theirs.dot);
+        match simple::compare(self, place, ours.as_ref(), &theirs) {
+            Verdict::KeepOurs => Ok(Absorbed::Known),
+            Verdict::TakeTheirs => {
+                self.put_simple(place, key, &theirs, author);
+                Ok(Absorbed::Changed { hidden: false })
             }
-        } else {
-            self.merge_general(incoming, author)
+            Verdict::Undecided => self.merge_general(incoming, author),
         }
     }
 
@@ -155,9 +154,10 @@ impl Locked<'_> {
             _ => incoming.decode()?,
         };
         // Add the floor to their history wherever it covers one of our dots, so that the ordinary merge removes that
-        // version. For a large collection, `reached_by` bounds those dots without visiting them.
+        // version. `spell_out` does that for the given dots, and for the record's own.
         let large = self.tree_at(place, key).filter(|ours| is_large(ours));
         if let Some(ours) = large {
+            // Our dots are too many to list. So add all of the floor that may cover one of them (`reached_by`).
             theirs.spell_out(floor, &[]);
             theirs.know(&ours.reached_by(floor));
         } else {
@@ -198,7 +198,7 @@ impl Locked<'_> {
         if let Some(absorbed) = merge_plain(self, incoming, author)? {
             return Ok(absorbed);
         }
-        // The result will not be the received bytes, so their early copy is of no use.
+        // A large record was copied before the lock was taken, to be stored as it is. That copy is now of no use.
         self.stage.ahead.discard_record(incoming.record);
         let Incoming { place, key, .. } = *incoming;
         let theirs = incoming.decode()?;
@@ -221,19 +221,22 @@ impl Locked<'_> {
         // If the peer has a later write of this node's actor than we do, this node may have lost data.
         self.detect_rollback(place, ours.history().top(me), theirs.history().top(me));
         let floor = &self.partition(place.partition).floor;
-        let siblings = ours.live_siblings(self.now).count().max(1);
+        // A key's first version does not count as a new sibling.
+        let siblings_before = ours.live_siblings(self.now).count().max(1);
         let old_dots = super::write::dots(&ours);
-        // The sender may already have collected such a tombstone. It takes no part in the merge, so both get the same
-        // result.
+        // Our tombstone takes no part in the merge if the sender may have collected it, so that both get the same
+        // result. That is so once it has met all concurrent writes (`is_stable`), unless it has a counter's notes or
+        // tags.
         let is_collectable = |dead: &Record| {
             !dead.has_annotations() && self.keyspace.floors.is_stable(dead, self.now)
         };
         if !ours.absorb_with(floor, theirs, self.now, is_collectable) {
             return Ok(Absorbed::Known);
         }
-        if ours.live_siblings(self.now).count() > siblings {
+        if ours.live_siblings(self.now).count() > siblings_before {
             self.note_received_sibling(key);
         }
+        // Drop the history that the floor implies.
         Trimmer::at(self, place).trim(&mut ours, &old_dots);
         // Increments add up, so no sibling can shadow one.
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);

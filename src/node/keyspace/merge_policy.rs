@@ -63,7 +63,7 @@ impl Keyspace {
     }
 
     /// Replaces the siblings of a record [as readers see it](Record::into_read) by their merged value, if its policy
-    /// has a function. The result must not be stored. The caller must not hold the table of actors.
+    /// has a function. The result must not be stored. The caller must not hold `actors`, which this locks.
     pub(super) fn merge_siblings(
         &self,
         key: &[u8],
@@ -81,6 +81,7 @@ impl Keyspace {
         let Some(&newest) = versions.first() else {
             return Ok(());
         };
+        // With only one unexpired version, there is nothing to merge.
         let value = if versions.len() == 1 {
             newest.value.clone()
         } else {
@@ -103,6 +104,7 @@ impl Keyspace {
         Ok(())
     }
 
+    /// Calls the function with the values of `versions`. `Ok(None)`: it says that the key is deleted.
     fn run_merge(
         &self,
         function: Arc<str>,
@@ -134,6 +136,8 @@ impl Keyspace {
         if self.merge_function(key, record, now).is_none() {
             return Ok(record.shown_kind(now, &self.actors.read()));
         }
+        // The function may return a delete, so it must run. As in a read, counters and HyperLogLogs merge by themselves
+        // first.
         let mut read = record.clone().into_read();
         read.unite_hyperloglogs(now, &self.actors.read());
         self.merge_siblings(key, &mut read, now)?;
@@ -152,8 +156,8 @@ fn keep_marker(versions: &[Option<Bytes>], merged: Bytes) -> Bytes {
 }
 
 impl Locked<'_> {
-    /// If the key is a counter whose siblings a function has merged to `merged`, replaces them and keeps its increments.
-    /// Otherwise it does nothing.
+    /// If the key is a counter whose siblings a function has merged to `merged`, replaces them and keeps its
+    /// increments. Otherwise it does nothing.
     pub(in crate::node) fn resolve_counter(
         &mut self,
         key: &[u8],

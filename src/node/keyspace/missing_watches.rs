@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::inspect::MISSING;
-use crate::node::status::memory_watch::is_short;
+use crate::node::status::memory_watch;
 use crate::types::{Token, WallMs};
 
 /// A node keeps at least the last this many notes of a database. The partitions have equal shares.
@@ -44,9 +44,9 @@ pub(in crate::node) struct MissingWatches {
 impl MissingWatches {
     /// Notes that a client watches a missing key.
     pub(super) fn note(&mut self, token: Token, note: Note, now: WallMs, partitions: u16) {
-        if self.recent.len() >= NOTES_KEPT / usize::from(partitions)
-            && (now.0.abs_diff(self.rotated_ms) >= KEPT_MS || is_short())
-        {
+        let is_full = self.recent.len() >= NOTES_KEPT / usize::from(partitions);
+        let has_older_expired = now.0.abs_diff(self.rotated_ms) >= KEPT_MS;
+        if is_full && (has_older_expired || memory_watch::is_short()) {
             (self.older, self.rotated_ms) = (std::mem::take(&mut self.recent), now.0);
         }
         self.older.remove(&token);

@@ -122,13 +122,13 @@ pub struct Keyspace {
     pub(super) me: Weak<Self>,
     /// An upper bound on the timestamps of all data from before this start.
     pub(super) began: Hlc,
-    /// The clock ceiling that recovery found on disk.
+    /// The clock ceiling that recovery found on disk. No earlier run of this node has revealed a later time.
     pub(super) leased: Hlc,
     /// Indexed by partition ID. It has all of the cluster's partitions, including those that this node does not own.
     partitions: Box<[Mutex<Partition>]>,
     /// The same on all nodes, so that they agree on every token. Clients cannot choose keys that collide.
     token_key: [u8; 16],
-    /// Key of context tags.
+    /// Signs the causal contexts that clients get from GETVERSIONS.
     pub context_key: [u8; 16],
     own_actor: OwnActor,
     /// All known actors, by index.
@@ -142,10 +142,12 @@ pub struct Keyspace {
     /// The FLUSHDB marker of each database. Dots at or below it are dead.
     pub flushed: ArcSwap<Vec<Floor>>,
     /// Counts the FLUSHDB markers and partition releases that have removed keys without writing them.
+    /// A write batch compares it, because the base version of a string patch may be gone after one.
     pub(super) resets: AtomicU64,
     /// The hybrid time that this node has last reported for a FLUSHDB marker.
     fixed_at: AtomicU64,
     /// Counts the routing tables that have taken a seat from this node.
+    /// A WATCH of a missing key compares it, because another seat may have written that key meanwhile.
     pub(crate) seat_losses: AtomicU64,
     /// Conflict policies by prefix.
     pub policies: ArcSwap<Policies>,
@@ -169,6 +171,7 @@ pub struct Keyspace {
     /// Legacy intents that a later seat could apply again.
     pub(crate) unconfirmed: Unconfirmed,
     /// How often the keys of an undecided intent were unlocked.
+    /// Such an intent may still append to a stream, so this node's own appends then continue under a new owner ID.
     pub(crate) opened_intents: AtomicU64,
     /// Scripts that may hold their partitions for long.
     pub(crate) long_scripts: LongScripts,
@@ -183,6 +186,7 @@ pub struct Keyspace {
 impl Keyspace {
     /// An empty keyspace.
     pub fn new(founding: Founding) -> Arc<Self> {
+        // A node that starts with a floor counts as a single node.
         let floors = Floors::new(!founding.floor.is_empty());
         let floor = Arc::new(founding.floor);
         let partition = |_| Mutex::new(Partition::new(founding.complete, Arc::clone(&floor)));

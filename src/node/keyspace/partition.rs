@@ -38,31 +38,40 @@ use crate::version::Floor;
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Space {
-    /// Hot records, and markers for keys being loaded or known to be missing.
+    // The records, and their summaries.
+    /// The memtable: hot records, and markers for keys being loaded or known to be missing.
     pub table: Directory,
     /// The Merkle tree.
     pub hashes: Hashes,
     /// The latest timestamp written or merged since the start, even if its record has been removed.
     pub newest: Hlc,
+
+    // The key count.
     /// Keys that exist, hot or cold; expired ones count until they are reaped, as in Redis.
     pub keys: u64,
     /// Set while `keys` may be wrong.
     pub(super) recount: Option<Box<Recount>>,
-    /// The expired collections among `keys` that wait for their seat's delete.
+    /// The expired collections among `keys` that wait for their seat's delete. DBSIZE leaves them out.
     pub(super) hidden: BTreeSet<Token>,
+
+    // The observers that a write must notify.
     /// The missing keys that clients have watched.
     pub(super) missing_watches: Option<Box<MissingWatches>>,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
     /// The changed keys that search indexes cover.
     pub(in crate::node) marks: Option<Box<Marks>>,
-    /// Deadlines of hot keys.
+
+    // What belongs to a key, and is stored outside its entry.
+    /// The expiry times of hot keys.
     pub expiring: Deadlines,
     /// The tree-form collections that entries refer to.
     pub collections: Collections,
     /// Pending load requests: the part of each key that a command needs.
     pub wanted: BTreeMap<Box<[u8]>, Lack>,
-    /// The LSM tree has cells of deleted collections, which the sweep must remove.
+
+    // Pending cleanup.
+    /// The LSM tree has elements of deleted collections. The next flush resets this, and schedules their removal.
     pub stale: bool,
     /// The schedule of checks for expired fields in resident hashes.
     pub(in crate::node) field_checks: FieldChecks,
@@ -70,6 +79,8 @@ pub struct Space {
     pub dead: Dead,
     /// The tombstones that a full cache keeps for unreachable members. They are not in the queue.
     pub(in crate::node) pins: Option<Box<Pins>>,
+
+    // Clients.
     /// The clients blocked on these keys.
     pub waiting: Waiting,
     /// The fingerprints of the most recently watched collections. See `rewrites`.
@@ -88,6 +99,7 @@ impl Space {
 
     #[cold]
     fn announce_change(&mut self, token: Token, key: &[u8]) {
+        // A backup needs a copy of the old content. A search index only needs to know which key to read again.
         self.preserve(token, key);
         if let Some(marks) = &mut self.marks {
             marks.mark(key);
@@ -97,8 +109,10 @@ impl Space {
     /// The slab index of a key's collection.
     pub fn number_of(&self, token: Token, key: &[u8]) -> Option<u32> {
         let found = self.table.get(token, key)?;
-        let found = found.is(entry::COLLECTION).then(|| found.record())?;
-        match record::peek(found) {
+        if !found.is(entry::COLLECTION) {
+            return None;
+        }
+        match record::peek(found.record()) {
             Ok(Peek::Collection(number)) => Some(number),
             _ => None,
         }
@@ -114,6 +128,7 @@ impl Space {
 
     /// Frees the elements of a deleted collection. Those on disk are left to the GC scan.
     pub(super) fn drop_generation(&mut self, key: &[u8], gone: Collection) {
+        // `is_kept` says that some of its elements were flushed to the LSM tree.
         self.stale |= gone.is_kept();
         self.wanted.remove(key);
         free(gone);
@@ -141,6 +156,8 @@ impl Space {
         if let Some(recount) = &mut self.recount {
             recount.note(token, change);
         }
+        // `hidden` describes the key before this change. It may be live again, or have left `keys`. Either way, DBSIZE
+        // must no longer subtract it.
         if !self.hidden.is_empty() {
             self.hidden.remove(&token);
         }
@@ -149,16 +166,16 @@ impl Space {
     /// Takes all data. Blocked clients stay queued, missing keys stay watched, and the search indexes start again.
     #[must_use]
     pub fn empty(&mut self) -> Self {
+        // Open backups must stop reading from this memtable first.
         self.seal_snapshots();
         if let Some(marks) = &mut self.marks {
             marks.reset();
         }
-        let waiting = std::mem::take(&mut self.waiting);
         let rest = Self {
-            waiting,
+            waiting: std::mem::take(&mut self.waiting),
             missing_watches: self.missing_watches.take(),
             marks: self.marks.take(),
-            // The tree may still hold those writes.
+            // The LSM tree may still hold those writes.
             newest: self.newest,
             ..Self::default()
         };
@@ -176,8 +193,8 @@ fn space_bit(index: usize) -> u32 {
 #[derive(Debug)]
 #[repr(C)]
 pub struct Partition {
-    /// One bit for each space that has been written. Iteration skips the others: transaction ledgers use the last
-    /// database, which leaves most spaces before it unused.
+    /// One bit for each space that has been written, so that iteration skips the others. Those are common, because
+    /// transaction ledgers are in database 16 (`Database::INTERNAL`), and creating its space creates all before it.
     used_spaces: u32,
     /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
     pub complete: bool,
@@ -191,24 +208,25 @@ pub struct Partition {
     pub last_dropped: Option<Hlc>,
     /// The dots that this node has assigned in intents, and has not merged.
     pub(in crate::node) reservations: Reservations,
-    /// Database 0, which holds most keys, is stored inline.
+    /// Indexed by database. Database 0, which holds most keys, is stored inline.
     spaces: SmallVec<[Space; 1]>,
     /// The seat's state for transactions that commit in one round (`docs/internals/one-round.md`).
     pub(crate) term: TermState,
-    /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false.
+    /// The filter of keys that may be only in the LSM tree. It applies while `complete` is false. The `default` filter
+    /// knows nothing, so any key may be cold. The `empty` one knows that none is.
     pub(in crate::node) cold: ColdFilter,
     /// Set after this node has released the partition, until the next flush removes its records from the LSM tree. The
     /// value is `evictions` at the release, which distinguishes a second release during that flush.
     pub given_up: Option<u64>,
-    /// Incremented when records leave the memtable or the tree. A reader of the tree compares it before and after, to
-    /// detect stale data.
+    /// Incremented when records leave the memtable or the LSM tree. A thread that reads the disk without the lock
+    /// compares it before and after, to detect stale data.
     pub evictions: u64,
     /// The disk limit may have dropped tombstones up to this time, although the floor did not cover them.
     pub(in crate::node) tombstones_dropped_until: Hlc,
 }
 
 impl Partition {
-    /// An empty partition. The caller sets `complete` if there is no LSM tree, or the tree is empty.
+    /// An empty partition. The caller sets `complete` if there is no LSM tree, or it is empty.
     pub fn new(complete: bool, floor: Arc<Floor>) -> Self {
         Self {
             spaces: SmallVec::new(),
@@ -276,8 +294,9 @@ impl Partition {
 
     /// Prepares for evicting keys. The caller adds each to [`Self::cold`] before it unlocks the partition.
     pub(in crate::node) fn begin_eviction(&mut self) {
-        // No key was cold so far, so an empty filter is exact.
-        if std::mem::take(&mut self.complete) {
+        if self.complete {
+            self.complete = false;
+            // No key was cold so far, so an empty filter is exact.
             self.cold = ColdFilter::empty();
         }
         self.evictions += 1;
@@ -331,7 +350,7 @@ pub enum Residency<'a> {
     Here(&'a Entry),
     /// A partly loaded collection.
     Partly(&'a Collection),
-    /// There is no record, here or in the tree.
+    /// There is no record, here or in the LSM tree.
     Absent,
     /// The key may be on disk.
     Cold,

@@ -147,6 +147,7 @@ impl Policies {
 
     /// Whether every key that starts with `prefix` is local.
     pub(crate) fn are_local(&self, prefix: &[u8], asked: Option<Writes>) -> bool {
+        // Such a key has the policy of `prefix` itself, or that of a longer prefix.
         let mut longer = self.iter().filter(|(it, _)| it.starts_with(prefix));
         self.is_local(prefix, asked) && longer.all(|(it, _)| self.is_local(it, asked))
     }
@@ -161,7 +162,7 @@ impl Policies {
         let all = || self.by_prefix.iter().map(|(_, policy)| policy);
         self.has_strong = all().any(|policy| policy.strong);
         self.has_local = all().any(|policy| policy.writes == Some(Writes::Local));
-        self.has_dw = all().any(|policy| policy.dw > Some(0));
+        self.has_dw = all().any(|policy| policy.dw.is_some_and(|dw| dw > 0));
     }
 
     /// The index of exactly this prefix, or the index at which to insert it.
@@ -223,9 +224,10 @@ impl Policies {
 
     /// Sets the policy of a prefix and its merge function.
     pub(crate) fn set_with(&mut self, prefix: &[u8], policy: Policy, function: Option<&str>) {
-        let replaced = self
-            .position(prefix)
-            .map_or_else(|at| at..at, |at| at..at + 1);
+        let replaced = match self.position(prefix) {
+            Ok(found) => found..found + 1,
+            Err(gap) => gap..gap,
+        };
         self.by_prefix.splice(replaced, [(prefix.into(), policy)]);
         match function {
             Some(function) => self.functions.insert(prefix.to_vec(), function.into()),

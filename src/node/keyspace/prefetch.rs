@@ -105,9 +105,8 @@ impl Keyspace {
     ) {
         let (database, place) = location;
         let partition = self.try_lock(place.partition);
-        if let Some(space) = partition
-            .as_ref()
-            .and_then(|partition| partition.space(database))
+        if let Some(partition) = &partition
+            && let Some(space) = partition.space(database)
             && let Some(found) = space.table.get(place.token, key)
             && let Some(collection) = space.standing_for(found)
         {
@@ -121,6 +120,7 @@ impl Keyspace {
 pub(in crate::node) fn prefetch<'p>(keys: impl Iterator<Item = (&'p Partition, Database, Token)>) {
     Directory::prefetch(keys.filter_map(|(partition, database, token)| {
         let space = partition.space(database)?;
+        // Besides the memtable, a write updates the Merkle tree (`hashes`) and checks for open snapshots.
         space.hashes.fetch(token);
         fetch(&space.snapshots);
         Some((&space.table, token))

@@ -22,6 +22,7 @@ impl Locked<'_> {
             return true;
         }
         let (keyspace, place) = (self.keyspace, self.place(key));
+        // Only the history matters, so a collection's header is enough. An unreadable record may hide a trace.
         let header = self.collection_header(place, key);
         let Some(record) = header.or_else(|| self.record(key).ok()) else {
             return false;
@@ -30,8 +31,8 @@ impl Locked<'_> {
         let dropped = self.partition(place.partition).last_dropped;
         let actors = keyspace.actors.read();
         let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
-        // A write of this node can be the first run only if this node was that seat, or has run a write that a peer
-        // relayed.
+        // Any other actor may have run it. This node can have done so only if it was that seat, or has since run a
+        // write that a peer relayed.
         let has_relayed = node.replication.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
         let is_lww = keyspace.policies.load().of(key).conflict == Conflict::Lww;

@@ -60,6 +60,7 @@ impl Locked<'_> {
     pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
         let (exact, place) = (self.exact_fingerprint(key), self.place(key));
         if is_live(exact) {
+            // Only a collection needs an alias.
             if self.collection_at(place, key).is_none() {
                 return exact;
             }
@@ -67,6 +68,7 @@ impl Locked<'_> {
             set_alias(self, key, shown);
             return shown;
         }
+        // The key is missing. Clients that already watch it hold its ticket, so a valid one is kept.
         let ticket =
             ticket(self, key, exact).unwrap_or_else(|| new_ticket(self.stage.sampler.bits()));
         note_ticket(self, key, ticket, exact);
@@ -129,11 +131,13 @@ impl BeforeWrite {
     /// Hides the write from WATCH and tracking clients, because it has changed nothing visible.
     #[inline]
     pub(crate) fn changed_nothing(self, locked: &mut Locked<'_>, key: &[u8]) {
+        // In a transaction's dry run, the write is only captured, to be merged at the commit.
         if let Some(captured) = &mut locked.stage.command.captured {
             captured.silence_last();
         }
         locked.stage.notices.withdraw(self.notices);
         locked.stage.command.silent_writes += 1;
+        // Keep showing the old fingerprint: in the transaction's copy of the key, or through an alias.
         match self.fingerprint {
             Some(shown) if locked.runs_on_copies() => Copies(locked).silence(key, shown),
             Some(shown) => set_alias(locked, key, shown),

@@ -1,7 +1,7 @@
 //! Detects that this node has lost some of its own writes, and gives it a new actor.
 //!
 //! A new write normally claims to supersede all earlier writes of its key by the same actor. After a *rollback*, as in
-//! a restored VM snapshot, that would delete writes that the node no longer knows (counterexample F1). So:
+//! a restored VM snapshot, that would delete writes that the node no longer knows. So:
 //!
 //! 1. Every merge checks whether the peer has a dot of this actor that is unknown here.
 //! 2. If so, the node becomes *forgetful*: each write claims only its own dot.
@@ -40,7 +40,7 @@ impl Keyspace {
         ActorIndex(self.own_actor.index.load(Ordering::Relaxed))
     }
 
-    /// Whether the node has detected a rollback, and needs a new actor before it may extend an interval.
+    /// Whether the node has detected a rollback, and has no new actor yet.
     #[inline]
     pub fn is_forgetful(&self) -> bool {
         self.own_actor.is_forgetful.load(Ordering::Acquire)
@@ -67,24 +67,27 @@ impl Locked<'_> {
         ours: Option<Hlc>,
         theirs: Option<Hlc>,
     ) {
-        let Some(theirs) = theirs.filter(|theirs| ours.is_none_or(|ours| *theirs > ours)) else {
+        let Some(theirs) = theirs else {
             return;
         };
-        if is_planted(Wrong::ActorIsReused) {
+        let is_known_here = ours.is_some_and(|ours| theirs <= ours);
+        if is_known_here || is_planted(Wrong::ActorIsReused) {
             return;
         }
         let partition = self.partition(place.partition);
         let dot = Dot::new(self.keyspace.actor(), theirs);
-        // An unknown dot of this actor has harmless causes. In the order of the tests: the peer only echoes a floor
-        // that this node has reported; this node has dropped a record, or a tombstone at the disk limit; GC or a
-        // FLUSHDB has removed the write; or the dot belongs to a prepared transaction, which the peer has merged first.
-        let is_expected = self.keyspace.floors.may_have_reported(theirs)
-            || partition.last_dropped.is_some()
-            || theirs <= partition.tombstones_dropped_until
-            || self.floor_covers(place, dot)
-            || self.is_flushed_dot(dot)
-            || partition.reservations.may_have_issued(theirs);
-        if !is_expected && self.keyspace.note_rollback() {
+        // An unknown dot of this actor has four harmless causes. The peer only echoes a floor that this node has
+        // reported.
+        let is_harmless = self.keyspace.floors.may_have_reported(theirs)
+// This node has dropped a record on purpose, or a tombstone at the disk limit.
+|| partition.last_dropped.is_some()
+|| theirs <= partition.tombstones_dropped_until
+// GC or a FLUSHDB has removed the write.
+|| self.floor_covers(place, dot)
+|| self.is_flushed_dot(dot)
+// The dot belongs to a prepared transaction, which the peer has merged first.
+|| partition.reservations.may_have_issued(theirs);
+        if !is_harmless && self.keyspace.note_rollback() {
             tracing::error!(
                 partition = place.partition.0,
                 "a peer has a write from this node that this node does not know (was the machine restored from a \
@@ -95,8 +98,7 @@ impl Locked<'_> {
 }
 
 impl Node {
-    /// Switches to a new actor if the node has lost some of its own writes (counterexample F1). New writes of the old
-    /// actor would claim a gapless history.
+    /// Switches to a new actor if the node is forgetful. The data plane calls this without any partition lock.
     #[inline]
     pub fn renew_actor(&self) {
         if self.keyspace.is_forgetful() {
@@ -135,8 +137,9 @@ impl Node {
     /// not reach that far.
     pub fn has_forgotten(&self, life: Actor, last: Hlc) -> bool {
         let index = self.keyspace.actors.lock().index(life);
-        // Recovered actors precede the current one in the table. No incarnation reveals a time before leasing it on
-        // disk.
-        last > self.keyspace.leased || index.is_none_or(|index| index > self.keyspace.actor())
+        // The actors that recovery has found on disk precede the current one in the table.
+        let is_on_disk = index.is_some_and(|index| index <= self.keyspace.actor());
+        // A node stores a ceiling for its clock (`leased`) before it reveals a time. So an intact disk reaches `last`.
+        !is_on_disk || last > self.keyspace.leased
     }
 }

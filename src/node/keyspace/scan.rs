@@ -71,6 +71,7 @@ pub fn partition_of(cursor: u64) -> PartitionId {
     place_of(cursor).0
 }
 
+/// The inverse of `cursor_of`, with the token rounded down. The cursor 0 starts a scan, like the cursor 1.
 fn place_of(cursor: u64) -> (PartitionId, Token) {
     let place = cursor.saturating_sub(1);
     let token = place & ((1 << TOKEN_BITS) - 1);
@@ -81,7 +82,7 @@ fn place_of(cursor: u64) -> (PartitionId, Token) {
 }
 
 /// The first token that has a later cursor.
-fn behind(token: Token) -> Option<Token> {
+fn next_boundary(token: Token) -> Option<Token> {
     let step = 1u64 << (64 - TOKEN_BITS);
     (token.0 & !(step - 1)).checked_add(step).map(Token)
 }
@@ -97,6 +98,7 @@ struct RangeQuery<'a> {
 }
 
 /// The selected keys in one range of tokens.
+#[derive(Default)]
 struct Stretch {
     keys: Vec<(Token, Vec<u8>, Kind)>,
     /// The token at which the next range begins, or `None` at the end of the partition.
@@ -164,6 +166,7 @@ impl Locked<'_> {
         let now = u128::from(self.now.0);
         let all = (0..=u8::MAX).map(Database).zip(all);
         let shown = all.filter_map(|(database, (mut summary, sum))| {
+            // Without any expiry time, the average TTL is 0.
             let average = sum.checked_div(u128::from(summary.expires)).unwrap_or(now);
             summary.average_ttl_ms = average.saturating_sub(now) as u64;
             (summary.keys > 0 && database != Database::INTERNAL).then_some((database, summary))
@@ -204,15 +207,14 @@ impl Scanner<'_, '_> {
             };
             let stretch = self.read_page(&query);
             left = left.saturating_sub(stretch.looked);
-            let mut last = None;
+            let mut last_cursor = None;
             for (token, key, kind) in stretch.keys {
                 // A cursor cannot point between keys that share its bits.
-                let group = token.0 >> (64 - TOKEN_BITS);
-                if keys.len() >= count && last != Some(group) {
-                    let cursor = cursor_of(id, token);
+                let cursor = cursor_of(id, token);
+                if keys.len() >= count && last_cursor != Some(cursor) {
                     return Scanned { cursor, keys };
                 }
-                last = Some(group);
+                last_cursor = Some(cursor);
                 keys.push((key, kind));
             }
             (id, from) = match stretch.end {
@@ -227,62 +229,70 @@ impl Scanner<'_, '_> {
         Scanned { cursor: 0, keys }
     }
 
-    /// One memtable page from a token on, joined with the cold keys in its range. The tree is opened after the memtable
-    /// is read, so a key that moves between them is not missed.
+    /// One memtable page from a token on, joined with the cold keys in its range. The LSM tree is opened after the
+    /// memtable is read, so a key that moves between them is not missed.
     fn read_page(&mut self, query: &RangeQuery<'_>) -> Stretch {
-        let (select, id, from) = (query.select, query.id, query.from);
-        let database = self.locked.database;
-        let now = self.locked.now;
-        let keyspace = self.locked.keyspace();
-        let durable = self.durable;
-        // 1. Under the lock, list the page's entries as (token, key, type). The type is `None` if the key is not
-        //    selected.
-        let (mut resident, mut end, complete, mut looked) =
-            self.locked.with_partition(id, |partition| {
-                let Some(space) = partition.space(database) else {
-                    return (Vec::new(), None, partition.complete, 0);
-                };
-                // Warming may have marked the partition complete while one key is still loading.
-                let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
-                let complete = partition.complete && !space.table.page(from).any(is_loading);
-                let (mut resident, mut looked) = (Vec::new(), 0);
-                // A key that is being loaded is still in the tree, and only there.
-                for slot in space.table.page(from).filter(|slot| !is_loading(slot)) {
-                    looked += 1;
-                    // Whether a partly loaded collection exists can depend on the cells that only the tree has. So if
-                    // the tree has its current state, it is left to the scan of the tree.
-                    let collection = || space.standing_for(&slot.entry);
-                    if !complete
-                        && collection().is_some_and(Collection::is_partial)
-                        && durable.is_some_and(|it| it.flushed_test()(&slot.entry))
-                    {
-                        continue;
-                    }
-                    let kind = select.in_table(keyspace, space, &slot.entry, now);
-                    // An entry that is not selected still hides its older record in the tree.
-                    if kind.is_some() || !complete {
-                        resident.push((slot.token, slot.entry.key().to_vec(), kind));
-                    }
-                }
-                (resident, space.table.page_end(from), complete, looked)
-            });
-        let mut keys = Vec::new();
-        // 2. Add the cold keys. If that scan stops early, the range ends there for the memtable's keys too.
-        if let Some(durable) = self.durable.filter(|_| !complete) {
-            let hot: BTreeSet<&[u8]> = resident.iter().map(|(_, key, _)| key.as_slice()).collect();
-            let (cold, _is_readable) =
-                cold::ColdScan::new(keyspace, database, now, query).run(durable, end, &hot);
+        let mut page = Stretch::default();
+        let mut unselected = Vec::new();
+        let is_complete = self.read_memtable(query, &mut page, &mut unselected);
+        if !is_complete && let Some(durable) = self.durable {
+            // Every memtable entry, selected or not, hides its older record on disk.
+            let resident = page.keys.iter().map(|(_, key, _)| key).chain(&unselected);
+            let hot: BTreeSet<&[u8]> = resident.map(Vec::as_slice).collect();
+            let locked = &*self.locked;
+            let scan = cold::ColdScan::new(locked.keyspace(), locked.database, locked.now, query);
+            // The scan itself logs and counts a read error.
+            let (cold, _is_readable) = scan.run(durable, page.end, &hot);
+            // If it has stopped early, the range ends there for the memtable's keys too.
             if let Some(stopped) = cold.end {
-                end = Some(stopped);
-                resident.retain(|(token, _, _)| *token < stopped);
+                page.end = Some(stopped);
+                page.keys.retain(|(token, _, _)| *token < stopped);
             }
-            keys = cold.keys;
-            looked += cold.looked;
+            page.keys.extend(cold.keys);
+            page.looked += cold.looked;
         }
-        let resident = resident.into_iter();
-        keys.extend(resident.filter_map(|(token, key, kind)| Some((token, key, kind?))));
-        keys.sort_unstable();
-        Stretch { keys, end, looked }
+        page.keys.sort_unstable();
+        page
+    }
+
+    /// Fills `page` from the memtable, under the lock. Returns true if the page has no cold keys. Otherwise,
+    /// `unselected` gets the other keys for which the disk must be ignored.
+    fn read_memtable(
+        &mut self,
+        query: &RangeQuery<'_>,
+        page: &mut Stretch,
+        unselected: &mut Vec<Vec<u8>>,
+    ) -> bool {
+        let (database, now) = (self.locked.database, self.locked.now);
+        let (keyspace, durable) = (self.locked.keyspace(), self.durable);
+        self.locked.with_partition(query.id, |partition| {
+            let Some(space) = partition.space(database) else {
+                return partition.complete;
+            };
+            // A key that is being loaded is still only on disk, even if the partition is already marked complete.
+            let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
+            let is_complete = partition.complete && !space.table.page(query.from).any(is_loading);
+            for slot in space.table.page(query.from).filter(|it| !is_loading(it)) {
+                page.looked += 1;
+                // Whether a partly loaded collection exists can depend on its elements on disk. So if its current state
+                // is flushed, it is left to the scan of the disk.
+                let collection = || space.standing_for(&slot.entry);
+                if !is_complete
+                    && collection().is_some_and(Collection::is_partial)
+                    && durable.is_some_and(|it| it.flushed_test()(&slot.entry))
+                {
+                    continue;
+                }
+                let key = slot.entry.key();
+                match query.select.in_table(keyspace, space, &slot.entry, now) {
+                    Some(kind) => page.keys.push((slot.token, key.to_vec(), kind)),
+                    None if is_complete => {}
+                    None => unselected.push(key.to_vec()),
+                }
+            }
+            page.end = space.table.page_end(query.from);
+            is_complete
+        })
     }
 
     /// Tries random memtable pages. If they have no live key, scans from a random partition on, and then from the
@@ -325,6 +335,7 @@ impl Scanner<'_, '_> {
                 return step.keys.into_iter().next().map(|(key, _)| key);
             }
             cursor = step.cursor;
+            // A step stops at a partition that is not accepted, so skip that.
             let (id, _) = place_of(cursor);
             if !(self.mine)(id) {
                 let next = PartitionId(id.0 + 1);

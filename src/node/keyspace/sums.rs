@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 /// Node-wide totals. Workers add their size changes once per group.
 #[derive(Debug, Default)]
 pub struct Sums {
-    /// Logical bytes of the table.
+    /// Logical bytes of the memtable.
     pub table_bytes: AtomicI64,
     /// Logical bytes of dirty records.
     pub dirty_bytes: AtomicI64,
@@ -34,11 +34,11 @@ pub struct Sums {
     pub expired_keys: AtomicU64,
     /// Keys evicted for memory.
     pub evicted_keys: AtomicU64,
-    /// Clean records evicted from the cache of the tree.
+    /// Clean records evicted from the memtable. They stay on disk.
     pub cache_evictions: AtomicU64,
     /// Times that a thread found a partition locked.
     pub collisions: AtomicU64,
-    /// Keys that were read from the tree.
+    /// Keys that were read from the LSM tree.
     pub cold_reads: AtomicU64,
     /// Failed reads of the LSM tree.
     pub unreadable: AtomicU64,

@@ -115,41 +115,39 @@ impl Locked<'_> {
     pub(crate) fn kept_expiry(&mut self, key: &[u8]) -> Result<Option<WallMs>, Refusal> {
         match self.expiry_of(key) {
             Err(Refusal::Unmerged(_)) => Ok(self.record(key)?.last_expiry_of_siblings(self.now)),
+            // A key that exists keeps its expiry time, or its lack of one. Only a missing key gets the policy's.
             found => Ok(found?.unwrap_or_else(|| self.policy_expiry(key))),
         }
     }
 
-    /// DEL: supersedes all local versions with a tombstone. Writes nothing for a missing key.
+    /// DEL: supersedes all local versions with a tombstone. Returns whether clients could see the key.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Refusal> {
         let exists = match self.exists(key) {
             // DEL needs the merged value only for its reply, so it proceeds if the merge function fails.
             Err(Refusal::Unmerged(_)) => true,
             exists => exists?,
         };
-        if !exists {
-            // Hidden data must be deleted too: an expired collection whose TTL may be extended, and siblings that
-            // currently merge to nil. Both could become visible later.
-            let place = self.place(key);
-            if self.collection_at(place, key).is_some()
-                || self.needs_merge(key)
-                || self.hides_local_value(key)
-            {
-                self.overwrite(key, NewVersion::TOMBSTONE)?;
-            }
-            return Ok(false);
+        if exists || self.has_hidden_data(key) {
+            self.overwrite(key, NewVersion::TOMBSTONE)?;
         }
-        self.overwrite(key, NewVersion::TOMBSTONE)?;
-        Ok(true)
+        Ok(exists)
+    }
+
+    /// Whether a key that looks missing has data that DEL must remove. An expired collection could reappear if its TTL
+    /// is extended, and so could siblings that currently merge to nil.
+    fn has_hidden_data(&mut self, key: &[u8]) -> bool {
+        let place = self.place(key);
+        self.collection_at(place, key).is_some()
+            || self.needs_merge(key)
+            || self.hides_local_value(key)
     }
 
     /// With `WRITES LOCAL`: whether a deleted key still has the value of a concurrent write, which keeps it from being
     /// collected.
     fn hides_local_value(&mut self, key: &[u8]) -> bool {
         let now = self.now;
-        self.stage.has_local_keys()
-            && self
-                .record(key)
-                .is_ok_and(|record| record.live_siblings(now).count() > 0)
+        let has_value = |record: Record| record.live_siblings(now).count() > 0;
+        self.stage.has_local_keys() && self.record(key).is_ok_and(has_value)
     }
 
     pub(super) fn note_received_sibling(&self, key: &[u8]) {
@@ -164,7 +162,7 @@ impl Locked<'_> {
         if after > before && after > 1 {
             sums.siblings_created
                 .fetch_add((after - before.max(1)) as u64, Relaxed);
-            // The merge of an intent sends the event, and its dry run does not.
+            // A transaction's dry run only captures its writes. The event is sent when they are merged.
             if self.stage.command.captured.is_none() {
                 self.keyspace.events.note(SIBLINGS, self.database, key);
             }
@@ -227,14 +225,16 @@ impl Locked<'_> {
         mut new: NewVersion<'_>,
     ) -> Result<(), Refusal> {
         let place = self.place(key);
-        // A write that brings its own stamp changes only the expiry time.
+        // A write that brings its own stamp changes only the expiry time. Any other replaces the value, which a
+        // transaction's write set (`draft`) must know. It ranks at its dot, unless the caller has set `backdated`.
         if new.stamp.is_none() {
             if let Some(draft) = &mut self.stage.command.draft {
                 draft.mark_replaced(self.database, key);
             }
             new.stamp = self.backdated;
         }
-        // A tombstone that needs a mark for eviction (`eviction/marks.rs`) has two versions.
+        // In a cache, the tombstone of a key with a TTL gets a second version, its *mark* (`eviction/marks.rs`). The
+        // fast paths can store only one.
         if new.value.is_none() && self.needs_mark(place, key) {
             return self.overwrite_general(place, key, new);
         }
@@ -325,6 +325,7 @@ impl Locked<'_> {
         let collection = self.collection_at(place, key)?;
         let strings = collection.single().iter();
         let strings = strings.filter(|cell| cell.kind == Kind::String).cloned();
+        // This copies the history, unless a test has planted a bug.
         let clock = crate::node::sim_hooks::injected_bugs::cleared(collection.clock());
         Some(Record::from_parts(clock, strings.collect()))
     }
@@ -339,12 +340,12 @@ impl Locked<'_> {
         let header = self.collection_header(place, key);
         let was_collection = header.is_some();
         let mut record = header.map_or_else(|| self.record(key), Ok)?;
-        let before = record.sibling_count();
+        let string_versions = record.sibling_count();
         let mint = self.mint_for(place, key, record.history());
         let old_dots = dots(&record);
         match new.value {
             // A collection needs no tombstone: its history alone supersedes the elements.
-            None if was_collection && before == 0 => record.cover(mint),
+            None if was_collection && string_versions == 0 => record.cover(mint),
             Some(value) => {
                 let payload = Payload {
                     value: Some(self.stage.ahead.take_value(value)),
@@ -358,11 +359,12 @@ impl Locked<'_> {
                 record.backdate(mint.dot, new.stamp);
             }
         }
-        self.note_siblings(key, before, record.sibling_count());
-        let had_no_version = !was_collection && before == 0;
+        self.note_siblings(key, string_versions, record.sibling_count());
+        let had_no_version = !was_collection && string_versions == 0;
         let has_peers = || !self.keyspace.floors.is_alone();
         if had_no_version && has_peers() && record.history().may_be_trimmed() {
-            // The collection has been emptied, and another owner may have missed a removal that only the floor covers.
+            // The old record is the trimmed history of an emptied collection. Another owner may have missed a removal
+            // that now only the floor covers, so the floor joins the history.
             record.know(&self.partition(place.partition).floor);
         } else if !was_collection {
             // Only a string's history is shortened. A collection's whole clock is what supersedes its elements.
@@ -392,11 +394,12 @@ impl Locked<'_> {
         let untrimmed = self.untrimmed(place, key, record);
         let mut record = untrimmed.map_or(Cow::Borrowed(record), Cow::Owned);
         // In a cache, the removal of a key with a TTL gets a mark, which has a later dot (`eviction/marks.rs`).
-        let marked = self.update_mark(place, key, &mut record);
-        self.put(place, key, &record, marked.unwrap_or(hlc), Author::ThisNode);
+        let mark_time = self.update_mark(place, key, &mut record);
+        let latest = mark_time.unwrap_or(hlc);
+        self.put(place, key, &record, latest, Author::ThisNode);
     }
 
-    /// Stores a record, local or received.
+    /// Stores a record, local or received. `hlc` is the latest time in it.
     pub(in crate::node) fn put(
         &mut self,
         place: Place,
@@ -428,6 +431,7 @@ impl Locked<'_> {
     /// Like [`Self::put`], for an encoded record. The caller has called [`Self::keep_base`].
     fn put_encoded(&mut self, write: &Write<'_>, encoded: impl AsRef<[u8]> + Into<Bytes>) {
         let length = encoded.as_ref().len();
+        // A large record keeps its buffer, to avoid a copy under the lock.
         let content = if length > AHEAD_BYTES {
             Content::Shared(encoded.into())
         } else {

@@ -18,7 +18,9 @@
 //!
 //! - A tree covers exactly the keys below its `upto`, in memory or on disk. Writes of the other keys leave it alone,
 //!   because the build will read them.
-//! - A large collection changes in place, so it remembers the digest that the tree holds for it.
+//! - A large collection changes in place, so it remembers the digest that the tree holds for it. `enter` adds and
+//!   remembers a digest, and `leave` removes the remembered one, so a change calls `leave` and then `enter`. `met` only
+//!   remembers, for a collection that the tree already includes.
 
 mod build;
 pub mod status;
@@ -49,6 +51,11 @@ const SUBLEAF_PARTITIONS_MAX: u16 = 8;
 /// The most leaves whose subleaves one request can ask for. The reply has 16 KiB, like a page of digests.
 pub(crate) const NARROWED_LEAVES_MAX: usize = 32;
 
+/// Whether this is one of the clients' databases beyond the first 16. They are stored after the internal one.
+fn is_extra(database: Database) -> bool {
+    database > Database::INTERNAL
+}
+
 /// The Merkle tree of one database in one partition, if it has one.
 #[derive(Debug, Default)]
 pub struct Hashes(Option<Box<GrowingTree>>);
@@ -73,10 +80,8 @@ impl Hashes {
     #[inline]
     fn covering(&mut self, token: Token) -> Option<&mut GrowingTree> {
         let growing = self.0.as_deref_mut()?;
-        growing
-            .upto
-            .is_none_or(|upto| token < upto)
-            .then_some(growing)
+        let is_covered = growing.upto.is_none_or(|upto| token < upto);
+        is_covered.then_some(growing)
     }
 
     /// Prefetches the cache lines that a write of this key will touch.
@@ -89,7 +94,7 @@ impl Hashes {
         }
     }
 
-    /// Adds or removes a plain record.
+    /// Adds or removes an encoded record: anything but a large collection.
     #[inline]
     pub fn toggle(&mut self, token: Token, record: &[u8]) {
         if let Some(growing) = self.covering(token) {
@@ -110,9 +115,7 @@ impl Hashes {
         };
         if let Some(growing) = self.covering(token) {
             debug_assert_eq!(digest, growing.digest(|actors| digest_of(record, actors)));
-            growing
-                .tree
-                .toggle(token, contribution(growing.database, token, digest));
+            growing.toggle_digest(token, digest);
         }
     }
 
@@ -142,12 +145,11 @@ impl Hashes {
     /// Removes a collection, using the digest with which it was added.
     pub fn leave(&mut self, token: Token, collection: &Collection) {
         if let Some(growing) = self.covering(token) {
-            let gone = contribution(growing.database, token, collection.hashed());
-            growing.tree.toggle(token, gone);
+            growing.toggle_digest(token, collection.hashed());
         }
     }
 
-    /// Records the digest of a collection that was loaded from disk, which the tree already includes.
+    /// Lets a newly loaded or decoded collection remember its digest, for `leave`. The tree already includes it.
     pub fn met(&mut self, token: Token, collection: &mut Collection) {
         if let Some(growing) = self.covering(token) {
             let digest = growing.digest(|actors| collection.digest(actors));
@@ -156,10 +158,11 @@ impl Hashes {
     }
 
     /// The token at which building continues, or `None` if the tree is complete.
-    fn next(&self) -> Option<Token> {
-        self.0
-            .as_ref()
-            .map_or(Some(Token(0)), |growing| growing.upto)
+    fn first_uncovered(&self) -> Option<Token> {
+        match &self.0 {
+            Some(growing) => growing.upto,
+            None => Some(Token(0)),
+        }
     }
 }
 
@@ -197,14 +200,20 @@ impl GrowingTree {
         // An empty memtable entry only marks the key as absent, and has no digest.
         if !record.is_empty() {
             let digest = self.digest(|actors| digest_of(record, actors));
-            let by = contribution(self.database, token, digest);
-            self.tree.toggle(token, by);
+            self.toggle_digest(token, digest);
         }
     }
 
+    /// Adds a collection, which remembers the digest (`Collection::hash` stores it, and `hashed` returns it).
     fn enter(&mut self, token: Token, collection: &mut Collection) {
         let digest = self.digest(|actors| collection.digest(actors));
         collection.hash(digest);
+        self.toggle_digest(token, digest);
+    }
+
+    /// Adds or removes a digest. `contribution` mixes in the key's location, and maps the digest 0 to 0.
+    #[inline]
+    fn toggle_digest(&mut self, token: Token, digest: u64) {
         let by = contribution(self.database, token, digest);
         self.tree.toggle(token, by);
     }
@@ -219,11 +228,17 @@ impl Partition {
     /// Like `unhashed`, for one database.
     fn unhashed_in(&self, database: Database) -> Option<(Database, Token)> {
         match self.space(database) {
-            Some(space) => Some((database, space.hashes.next()?)),
-            // A database without a memtable is known to be empty if all keys are in memory (`complete`), or if a build
-            // has finished before (`hashed`). Otherwise it may have keys on disk.
-            None => (!self.complete && !self.hashed).then_some((database, Token(0))),
+            Some(space) => Some((database, space.hashes.first_uncovered()?)),
+            None if self.are_missing_spaces_empty() => None,
+            None => Some((database, Token(0))),
         }
+    }
+
+    /// Whether a database without a `Space` is known to be empty: all keys are in memory (`complete`), or a build has
+    /// finished before (`hashed`). Otherwise it may have keys on disk.
+    #[inline]
+    fn are_missing_spaces_empty(&self) -> bool {
+        self.complete || self.hashed
     }
 
     /// The trees to save at shutdown. `None` if they are incomplete, or may not match what recovery will find:
@@ -234,10 +249,9 @@ impl Partition {
         &self,
         databases: u8,
     ) -> Option<Vec<(Database, &HashTree)>> {
-        let mut dirty = self.spaces().flat_map(|(_, space)| space.table.dirty());
-        let mut collections = self
-            .spaces()
-            .flat_map(|(_, space)| space.collections.iter());
+        let spaces = || self.spaces().map(|(_, space)| space);
+        let mut dirty = spaces().flat_map(|space| space.table.dirty());
+        let mut collections = spaces().flat_map(|space| space.collections.iter());
         if self.unhashed(databases).is_some()
             || dirty.any(|entry| entry.is(entry::ABSENT))
             || collections.any(Collection::is_doubtful)
@@ -245,10 +259,8 @@ impl Partition {
             return None;
         }
         let all = Database::replicated(databases);
-        Some(
-            all.filter_map(|database| Some((database, self.tree(database)?)))
-                .collect(),
-        )
+        let trees = all.filter_map(|database| Some((database, self.tree(database)?)));
+        Some(trees.collect())
     }
 
     /// Installs complete trees that were saved at shutdown.
@@ -274,7 +286,7 @@ impl Partition {
         }
     }
 
-    /// The digest of a key. `None` if it is cold or does not decode.
+    /// The digest of a key, which is 0 if it is missing. `None` if it is cold or does not decode.
     pub(super) fn digest(
         &self,
         database: Database,
@@ -301,29 +313,37 @@ impl Partition {
     #[inline]
     fn leaf_hash(&self, database: Database, token: Token) -> Option<u64> {
         let Some(space) = self.space(database) else {
-            return (self.complete || self.hashed).then_some(0);
+            return self.are_missing_spaces_empty().then_some(0);
         };
         let growing = space.hashes.0.as_deref().filter(|it| it.upto.is_none())?;
         growing.tree.leaf(token)
     }
 
-    /// The hashes of one row of this partition's trees. Empty for a row of partition roots, or if the tree is missing.
-    fn row(&self, row: Row) -> Vec<u64> {
-        let of = |database: Database| self.tree(database);
-        match row {
-            Row::Partitions(..) => Vec::new(),
-            Row::Databases(_) => {
-                let all = (0..DATABASES).map(|database| Database(database as u8));
-                all.map(|database| of(database).map_or(0, HashTree::root))
-                    .collect()
-            }
-            Row::Groups(_, database) => {
-                of(database).map_or_else(Vec::new, |tree| tree.groups().collect())
-            }
-            Row::Leaves(_, database, group) => {
-                of(database).map_or_else(Vec::new, |tree| tree.leaves(group).to_vec())
-            }
+    /// The hashes of one row below this partition's root, or `None` while its Merkle trees are incomplete.
+    fn row_hashes(&self, row: Row, databases: u8) -> Option<Vec<u64>> {
+        let unhashed = match row {
+            // The row of databases omits the extra ones, so a peer asks for the groups of each. Checking all databases
+            // for each such row would take quadratic time.
+            Row::Groups(_, database) if is_extra(database) => self.unhashed_in(database),
+            _ => self.unhashed(databases),
+        };
+        if unhashed.is_some() {
+            return None;
         }
+        let root = |number: usize| self.tree(Database(number as u8)).map_or(0, HashTree::root);
+        let hashes: Option<Vec<u64>> = match row {
+            // That row spans partitions, so the caller computes it.
+            Row::Partitions(..) => None,
+            Row::Databases(_) => Some((0..DATABASES).map(root).collect()),
+            Row::Groups(_, database) => self.tree(database).map(|it| it.groups().collect()),
+            Row::Leaves(_, database, group) => {
+                self.tree(database).map(|it| it.leaves(group).to_vec())
+            }
+        };
+        // A database that was never written has no tree, and its hashes are 0.
+        let mut hashes = hashes.unwrap_or_default();
+        hashes.resize(row.width(), 0);
+        Some(hashes)
     }
 
     /// The XOR of the roots of all databases, or `UNREADY`.
@@ -355,11 +375,15 @@ impl crate::node::Keyspace {
 
     /// The hashes of the subleaves of these leaves. `None` if a tree is incomplete, or a long script holds it.
     pub(crate) fn subleaf_hashes(&self, id: PartitionId, leaves: &[LeafId]) -> Option<Vec<u64>> {
+        // The arguments come from a peer, and an invalid request gets `None` too.
         let is_valid = self.has_subleaves()
             && id.0 < self.partition_count()
             && leaves.len() <= NARROWED_LEAVES_MAX
-            && leaves.iter().all(|it| usize::from(it.1) < LEAVES);
-        let partition = is_valid.then(|| self.lock_unless_stuck(id).ok())??;
+            && leaves.iter().all(|(_, leaf)| usize::from(*leaf) < LEAVES);
+        if !is_valid {
+            return None;
+        }
+        let partition = self.lock_unless_stuck(id).ok()?;
         let mut hashes = Vec::with_capacity(leaves.len() * SUBLEAVES);
         for (database, leaf) in leaves {
             for token in subleaves_of(*leaf) {
@@ -393,8 +417,9 @@ impl crate::node::Keyspace {
         databases: u8,
         lacks: impl Fn(PartitionId) -> bool,
     ) -> Vec<u64> {
+        let exists = |id: PartitionId| id.0 < self.partition_count();
         let root_of = |id: PartitionId| {
-            if lacks(id) {
+            if !exists(id) || lacks(id) {
                 return UNREADY;
             }
             self.lock_unless_stuck(id)
@@ -402,28 +427,20 @@ impl crate::node::Keyspace {
         };
         let mut hashes = Vec::new();
         for row in rows {
-            let (Row::Partitions(first, _)
-            | Row::Databases(first)
-            | Row::Groups(first, _)
-            | Row::Leaves(first, ..)) = *row;
-            let exists = |id: &PartitionId| id.0 < self.partition_count();
             let row_end = hashes.len() + row.width();
-            if let Row::Partitions(_, count) = *row {
-                let ids = (first.0..first.0.saturating_add(count)).map(PartitionId);
-                hashes.extend(ids.take_while(exists).map(root_of));
-            } else if exists(&first)
-                && let Ok(partition) = self.lock_unless_stuck(first)
-            {
-                let unhashed = match *row {
-                    // The databases beyond the first 16 are not in the row of databases, so a peer asks for the groups
-                    // of each. Checking all databases for each such row would take quadratic time.
-                    Row::Groups(_, it) if it > Database::INTERNAL => partition.unhashed_in(it),
-                    _ => partition.unhashed(databases),
-                };
-                if !lacks(first) && unhashed.is_none() {
-                    hashes.extend(partition.row(*row));
-                    // A database that nobody has written has no tree, and its hashes are 0.
-                    hashes.resize(row_end, 0);
+            match *row {
+                Row::Partitions(first, count) => {
+                    let ids = (first.0..first.0.saturating_add(count)).map(PartitionId);
+                    hashes.extend(ids.map(root_of));
+                }
+                Row::Databases(id) | Row::Groups(id, _) | Row::Leaves(id, ..) => {
+                    if exists(id)
+                        && let Ok(partition) = self.lock_unless_stuck(id)
+                        && !lacks(id)
+                        && let Some(ready) = partition.row_hashes(*row, databases)
+                    {
+                        hashes.extend(ready);
+                    }
                 }
             }
             // The peer splits the reply by the widths of the rows, so missing hashes must be filled in.

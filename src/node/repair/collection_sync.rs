@@ -65,17 +65,18 @@ impl Keyspace {
         seen: (&History, &Floor),
     ) -> bool {
         let (their_history, their_floor) = seen;
-        let heard = self
-            .lock(place.partition)
-            .heard(database, place, key, self.element_key());
-        heard.is_none_or(|(heard, oldest)| {
-            // An entry of their floor is no news if it precedes all our versions, or if we have heard all of it.
-            let is_known = |(actor, end): (ActorIndex, Hlc)| {
-                oldest.is_none_or(|oldest| end < oldest)
-                    || heard.spans(Dot::new(actor, Hlc(0)), Dot::new(actor, end))
-            };
-            heard.includes(their_history) && their_floor.iter().all(is_known)
-        })
+        let partition = self.lock(place.partition);
+        let Some((heard, oldest)) = partition.heard(database, place, key, self.element_key())
+        else {
+            return true;
+        };
+        drop(partition);
+        // An entry of their floor is no news if it precedes all our versions, or if we have heard all of it.
+        let is_known = |(actor, end): (ActorIndex, Hlc)| {
+            oldest.is_none_or(|oldest| end < oldest)
+                || heard.spans(Dot::new(actor, Hlc(0)), Dot::new(actor, end))
+        };
+        heard.includes(their_history) && their_floor.iter().all(is_known)
     }
 
     /// Like [`Locked::digest_at`], but locks the partition itself. Returns `None` for a cold key.
@@ -99,7 +100,8 @@ impl<'l> SyncView<'l, '_> {
     pub(crate) fn heard(&self, place: Place, key: &[u8]) -> History {
         let partition = self.0.partition(place.partition);
         let heard = partition.heard(self.0.database, place, key, self.0.keyspace().element_key());
-        heard.unwrap_or_default().0
+        // An unreadable key claims to have seen nothing.
+        heard.map(|(history, _oldest)| history).unwrap_or_default()
     }
 
     /// The part of [`Self::heard`] that a sync must send: the key's own history, and the part of the floor that covers
@@ -114,12 +116,8 @@ impl<'l> SyncView<'l, '_> {
 
     /// Whether the key is a large collection, which is synced cell by cell.
     pub(crate) fn is_large(&self, place: Place, key: &[u8]) -> bool {
-        let large =
-            |collection: &Collection| collection.is_partial() || collection.len() >= LARGE_CELLS;
-        self.0
-            .collection_at(place, key)
-            .as_deref()
-            .is_some_and(large)
+        let collection = self.0.collection_at(place, key);
+        collection.is_some_and(|it| it.is_partial() || it.len() >= LARGE_CELLS)
     }
 
     /// Whether `floor` may cover some version of the key, including versions that are not loaded. Only then can that
@@ -139,6 +137,7 @@ impl<'l> SyncView<'l, '_> {
         let keyspace = self.0.keyspace();
         let (element_key, actors) = (*keyspace.element_key(), keyspace.actors.lock());
         let record = record.unwrap_or_default();
+        // This view is never stored, so its generation (0) does not matter.
         Cow::Owned(Collection::from_record(record, 0, element_key, &actors))
     }
 }

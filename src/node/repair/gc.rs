@@ -64,7 +64,7 @@ pub struct Floors {
     /// Held while floors are logged, and while a partition is released. So no floor follows the release that voids it.
     pub(in crate::node) logging: Mutex<()>,
 
-    // Which tombstones may be dropped.
+    // Which tombstones may be dropped. `server/housekeeping.rs` keeps the first three fields current.
     /// Tombstones from this time on are retained, so that all owners collect them at the same time.
     pub until: AtomicU64,
     /// A wall time that every node's clock has passed. Hybrid time is unsuitable, because it may be hours ahead.
@@ -87,7 +87,7 @@ pub struct Floors {
     was_split: AtomicBool,
     /// The hybrid time at which `was_split` last became true.
     split_at: AtomicU64,
-    /// A tombstone waits for the horizon, so the driver should try to move it.
+    /// A tombstone waits for the horizon, so the driver should try to move it. The driver resets this.
     pub(crate) awaits_horizon: AtomicBool,
     /// The least W that a client of this node has chosen, or `u8::MAX`. Clients of an unreachable node may do the same.
     least_chosen_w: AtomicU8,
@@ -99,6 +99,7 @@ impl Floors {
     pub(in crate::node) fn new(alone: bool) -> Self {
         Self {
             alone: AtomicBool::new(alone),
+            // The maximum means "no limit so far".
             until: AtomicU64::new(u64::MAX),
             ended: AtomicU64::new(u64::MAX),
             least_chosen_w: AtomicU8::new(u8::MAX),
@@ -169,8 +170,9 @@ impl Floors {
 
     /// The floors that must also cover a tombstone before it is dropped, if any.
     ///
-    /// A write can reach the commit log after the delete that superseded it, in a later segment. While a start would
-    /// replay that segment, only the tombstone keeps the write dead. In a cluster, the other owners' floors do.
+    /// A write can reach the commit log after the delete that superseded it, in a later segment. A restart could then
+    /// replay the write alone, and revive the key. So a single node keeps the tombstone until the flushed floors cover
+    /// it. In a cluster, the other owners' floors remove such a write.
     pub(in crate::node) fn replay_bound(&self) -> Option<Arc<gc::Floors>> {
         self.flushed().filter(|_| self.is_alone())
     }
@@ -202,15 +204,17 @@ impl Keyspace {
         };
         let partition = self.lock(id);
         let mut floor = partition.floor.as_ref().clone();
-        if partition.last_dropped.is_none() && !self.is_forgetful() && settled > Hlc(0) {
+        let has_own_writes = partition.last_dropped.is_none() && !self.is_forgetful();
+        // `settled` is 0 until the first period has ended.
+        if has_own_writes && settled > Hlc(0) {
             floor.raise(self.actor(), settled);
         }
         floor
     }
 
-    /// With eviction on, floors do not last, and tombstones are collected up to this bound instead: the writes that
-    /// have reached all owners. `None` without eviction. Never use it to reject an incoming version, which may only
-    /// have been evicted here.
+    /// A substitute floor for a cache, where evictions void the real ones: the writes that have reached all owners.
+    /// Tombstones are collected up to it. `None` without eviction. Never use it to reject an incoming version, which
+    /// may only have been evicted here.
     pub fn everywhere(&self) -> Option<Arc<Floor>> {
         if !self.eviction.is_on() {
             return None;
@@ -228,6 +232,7 @@ impl Keyspace {
         moment: &Moment,
         ids: impl Iterator<Item = PartitionId>,
     ) -> gc::Floors {
+        // The previous period's start becomes `settled`, and `moment` takes its place. Each time moves with its limits.
         let mut limits = self.floors.limits.lock();
         limits.settled = std::mem::replace(&mut limits.period_start, moment.limits.clone());
         let settled = self.floors.period_start.swap(moment.at.0, Ordering::AcqRel);
@@ -314,6 +319,7 @@ impl Locked<'_> {
 
     /// The floor below which no other node can have concurrent writes. `None` in a cluster.
     pub(in crate::node) fn settled(&self, partition: PartitionId) -> Option<Arc<Floor>> {
+        // Both must hold: this write batch has no replicas, and no other node has copies from earlier.
         let alone = self.is_alone() && self.keyspace.floors.is_alone();
         alone.then(|| self.floor_at(partition))
     }

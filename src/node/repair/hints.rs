@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::node::keyspace::Place;
 use crate::node::replication::outbox::Missed;
-use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::hints::{
     self, Hint, HintBook, HintFaults, HintLimits, HintMetrics, Owners, Taken, encode_entry,
@@ -41,7 +41,7 @@ pub struct Handoff(Mutex<Machines>);
 struct Machines {
     book: HintBook,
     missed: MissedList,
-    /// The missed lists have changed since they were last flushed.
+    /// The missed lists have changed since they were last flushed. The flush resets this in `changed_missed`.
     missed_changed: bool,
     /// The number of the routing table that the machines last received, or 0 before the first step.
     routing: u64,
@@ -50,9 +50,9 @@ struct Machines {
 impl Machines {
     /// Detects a change of the missed lists by its log entry, since every change has one.
     fn note_change(&mut self, effects: &[missed_keys::Effect]) {
-        let is_logged =
-            |effect: &missed_keys::Effect| matches!(effect, missed_keys::Effect::Log(_));
-        self.missed_changed |= effects.iter().any(is_logged);
+        for effect in effects {
+            self.missed_changed |= matches!(effect, missed_keys::Effect::Log(_));
+        }
     }
 }
 
@@ -97,7 +97,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Replays an entry of the log or the tree's metadata. Returns `None` if it does not parse. Checksums rule out
+    /// Replays an entry of the log or the LSM tree's metadata. Returns `None` if it does not parse. Checksums rule out
     /// damage, so it is then from a later release.
     pub fn entry(&mut self, kind: EntryKind, bytes: &[u8]) -> Option<()> {
         match kind {
@@ -121,12 +121,13 @@ impl Default for Handoff {
 }
 
 impl Handoff {
-    /// Installs the recovered state.
+    /// Installs the recovered state. The machines learn the owners at the first `step`.
     pub fn restore(&self, restored: Restored) {
         let Restored { hints, missed } = restored;
         let machines = &mut *self.0.lock();
         machines.book = hints.finish_with_faults(hint_limits(), Owners::default(), hint_faults());
         machines.missed = missed.finish(MissedLimits::default(), Owners::default());
+        // Replayed entries may be only in the commit log, so the next flush must store the lists.
         machines.missed_changed = true;
     }
 
@@ -203,9 +204,8 @@ impl Handoff {
             let owners = owners(routing);
             let changed = hints::Input::OwnersChanged(owners.clone());
             machines.book.step(now, changed, &mut due.hints);
-            let me = routing
-                .node(NodeIndex::ME)
-                .map_or(NodeId(0), |node| node.id);
+            // Every routing table has this node, so the default is never used.
+            let me = routing.node(NodeIndex::ME).map_or(NodeId(0), |it| it.id);
             let changed = missed_keys::Input::OwnersChanged { owners, me };
             machines.missed.step(now, changed, &mut due.missed);
         }
@@ -377,12 +377,9 @@ fn hint_faults() -> HintFaults {
 
 /// The owners of each partition in all live layouts, in the form that the machines take.
 fn owners(routing: &RoutingTable) -> Owners {
-    let ids = |route: &crate::node::replication::routing_table::Route| {
-        let owners = route.keepers();
-        owners
-            .filter_map(|owner| routing.node(owner))
-            .map(|node| node.id)
-            .collect()
+    let ids = |route: &Route| {
+        let keepers = route.keepers().filter_map(|owner| routing.node(owner));
+        keepers.map(|node| node.id).collect()
     };
     Owners::new(routing.written, routing.routes.iter().map(ids))
 }

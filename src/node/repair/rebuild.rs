@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::env::files;
-use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{NodeId, PartitionId};
 
@@ -44,6 +44,28 @@ struct Lost {
     exchanged: BTreeMap<PartitionId, BTreeSet<NodeId>>,
 }
 
+impl Lost {
+    /// Whether this node owns the partition in some live layout (`kept`), and has not rebuilt it.
+    fn needs(&self, id: PartitionId, route: &Route) -> bool {
+        route.kept() && !self.rebuilt.contains(&id)
+    }
+
+    /// The other owners that the partition must still be synced with. A removed (`gone`) node's data cannot be
+    /// recovered, so the rebuild does not wait for it.
+    fn unsynced<'r>(
+        &self,
+        id: PartitionId,
+        route: &Route,
+        routing: &'r RoutingTable,
+    ) -> Vec<&'r NodeInfo> {
+        let synced = self.exchanged.get(&id);
+        let is_synced = |node: NodeId| synced.is_some_and(|with| with.contains(&node));
+        let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
+        let others = others.filter_map(|it| routing.node(*it));
+        others.filter(|it| !it.gone && !is_synced(it.id)).collect()
+    }
+}
+
 /// Tracks which partitions lack data after a loss.
 #[derive(Debug, Default)]
 pub struct RebuildState {
@@ -53,7 +75,7 @@ pub struct RebuildState {
     lost: Mutex<Option<Lost>>,
     /// The marker file. `None` with the memory engine.
     file: Option<PathBuf>,
-    /// Grows with each change.
+    /// Grows when the set of complete partitions changes. The control task compares it to know when to report that set.
     changes: AtomicU64,
     /// This incarnation knows about the loss, and its rebuild covers all earlier losses.
     noticed: AtomicBool,
@@ -162,13 +184,8 @@ impl RebuildState {
             return true;
         };
         let routes = (0..).map(PartitionId).zip(routing.zone_routes());
-        let mut lacking = routes.filter(|(id, route)| route.kept() && !lost.rebuilt.contains(id));
-        lacking.all(|(id, route)| {
-            let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
-            let mut others = others.filter_map(|it| routing.node(*it));
-            let synced = lost.exchanged.get(&id);
-            others.all(|it| it.gone || synced.is_some_and(|with| with.contains(&it.id)))
-        })
+        let mut lacking = routes.filter(|(id, route)| lost.needs(*id, route));
+        lacking.all(|(id, route)| lost.unsynced(id, route, routing).is_empty())
     }
 
     /// Records that this node now has all that `with` held of a partition when their sync began.
@@ -188,36 +205,27 @@ impl RebuildState {
         let Some(lost) = &mut *guard else {
             return Ok(wanted);
         };
-        let (mut left, before) = (0, lost.rebuilt.len());
+        let (mut is_finished, mut changed) = (true, false);
         for id in (0..routing.routes.len() as u16).map(PartitionId) {
             let route = routing.route(id);
-            if !route.kept() || lost.rebuilt.contains(&id) {
+            if !lost.needs(id, route) {
                 continue;
             }
-            let others = route.owners.iter().filter(|owner| **owner != NodeIndex::ME);
-            let others = others.filter_map(|owner| routing.node(*owner));
-            // A removed node's data cannot be recovered, so do not wait for it.
-            let others = others.filter(|known| !known.gone);
-            let exchanged = lost.exchanged.entry(id).or_default();
-            let mut missing = others.filter(|known| !exchanged.contains(&known.id));
-            if missing.clone().next().is_none() {
+            let unsynced = lost.unsynced(id, route, routing);
+            is_finished &= unsynced.is_empty();
+            if unsynced.is_empty() {
                 lost.rebuilt.insert(id);
                 lost.exchanged.remove(&id);
-                continue;
-            }
-            left += 1;
-            if let Some(next) = missing.find(|known| known.reachable) {
+                changed = true;
+            } else if let Some(next) = unsynced.iter().find(|owner| owner.reachable) {
                 wanted.push((id, next.id));
             }
         }
-        let mut changed = lost.rebuilt.len() > before;
         // A node that owns nothing, for example because it has no layout yet, has rebuilt nothing and keeps its marker.
-        if left == 0 && routing.routes.iter().any(Route::kept) {
+        if is_finished && routing.routes.iter().any(Route::kept) {
+            let mut routes = (0..).map(PartitionId).zip(routing.routes.iter());
             assert!(
-                (0..)
-                    .map(PartitionId)
-                    .zip(routing.routes.iter())
-                    .all(|(id, route)| !route.kept() || lost.rebuilt.contains(&id)),
+                !routes.any(|(id, route)| lost.needs(id, route)),
                 "invariant 11: the marker stays until every partition is rebuilt"
             );
             if let Some(file) = &self.file {

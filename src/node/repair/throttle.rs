@@ -52,7 +52,7 @@ impl Node {
     /// Waits while the flusher or the indexer is behind, before this node asks for more records. Otherwise a transfer
     /// would fill the write buffer, and the node would refuse its records and the copies of client writes alike.
     pub(crate) async fn await_flusher(&self) {
-        /// Two seconds, so that repairs advance even while clients keep the buffer full.
+        /// The pauses (`hold`) add up to two seconds, so that repairs advance even while clients keep the buffer full.
         const STEPS: usize = 400;
         for _ in 0..STEPS {
             if !self.is_flush_behind() && !self.search.is_behind() {
@@ -83,6 +83,7 @@ impl Node {
 
     /// Updates the throttle with the clients' latencies. A few calls a second are enough.
     pub fn look_at_clients(&self) {
+        // Add up the workers' latency histograms, bucket by bucket.
         let mut answered = Durations::default();
         for worker in self.stats.workers() {
             for (sum, count) in answered.0.iter_mut().zip(&worker.answered) {

@@ -57,7 +57,7 @@ pub struct Batch {
     large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
     pub(crate) receipts: Vec<u8>,
-    /// The bytes of keys and data in repairs. They are not new writes, so the lag does not count them again.
+    /// The bytes of keys and data in repairs. They are not new writes, so the lag between zones leaves them out.
     pub(crate) repair_bytes: usize,
     /// The number of queued operations.
     pub count: u32,
@@ -186,26 +186,29 @@ enum Receiver {
 /// A worker's outgoing operations for all peers.
 #[derive(Debug)]
 pub struct Fanout {
-    /// The routing table in use. The field keeps its released name.
+    /// The routing table in use.
     pub view: Arc<RoutingTable>,
     /// The batch of each peer, by node index.
     pub batches: Vec<Batch>,
     /// The nodes with a non-empty batch, in order of their first operation. A group usually concerns few of all known
     /// nodes.
     pub filled: Vec<NodeIndex>,
-    /// The partitions written since this list was last taken, in order. A command needs a quorum in each.
+    /// The partitions that the current command has written, in order. The router waits for a quorum in each, and clears
+    /// the list when the command ends.
     pub touched: SmallVec<[Touched; 2]>,
     /// The writes that the worker has yet to add to the missed lists.
     pub missed: Vec<Missed>,
-    /// Whether changes are replicated. Off for local changes: merging, reaping and tombstone GC.
+
+    // The rest describes the current write. `WriteBatch` and the router set it beforehand, and `queue` follows it.
+    /// Whether it is replicated. The writes of commands are. Merging, local expiry and tombstone GC are not.
     pub on: bool,
-    /// The current write has a client's context.
+    /// It has a client's context, so it gets the flag `EXACT`.
     pub exact: bool,
-    /// The current write is not sent now. Its key goes to the missed lists of all other owners.
+    /// It is not sent now. Its key goes to the missed lists of all other owners.
     pub(in crate::node) defers: bool,
-    /// Which route the current write follows.
+    /// Whether it follows the ordinary route, or the zone's route for keys with `WRITES LOCAL`.
     pub(crate) writes: Writes,
-    /// The owners in other zones that are too far behind to get the current local write.
+    /// The owners in other zones that are too far behind to get a local write. It goes to their missed lists.
     pub(crate) congested: SmallVec<[NodeIndex; 2]>,
 }
 
@@ -290,7 +293,8 @@ impl Fanout {
         });
     }
 
-    /// Queues the patch for owners, which have its base version, and the full record for fallbacks.
+    /// Queues a *patch*, the changed part of a string, for the owners. A fallback lacks the version to apply it to, so
+    /// it gets the full record.
     pub(in crate::node) fn queue_patch(
         &mut self,
         key_ref: KeyRef<'_>,
@@ -316,6 +320,7 @@ impl Fanout {
 
     /// Queues a delta for all targets of its partition.
     pub(in crate::node) fn queue_delta(&mut self, key_ref: KeyRef<'_>, delta: &[u8]) {
+        // Above this size, a copy for each target would hold the partition's lock too long.
         if delta.len() > AHEAD_BYTES {
             return self.queue_large_delta(key_ref, delta);
         }
@@ -324,7 +329,7 @@ impl Fanout {
         });
     }
 
-    /// All targets and their frames share one copy.
+    /// Copies the delta once for all targets, or not at all if there are none.
     #[cold]
     fn queue_large_delta(&mut self, key_ref: KeyRef<'_>, delta: &[u8]) {
         let shared = LazyCell::new(|| Bytes::copy_from_slice(delta));
@@ -335,6 +340,7 @@ impl Fanout {
 
     /// Queues one operation for every target of its partition, as a hint if the target is a fallback. Records the key
     /// as missed for unreachable owners without a fallback. `encode` appends the operation with the given flags.
+    /// `bytes` is the size of its record or delta, which the missed lists add up.
     #[inline]
     fn queue(
         &mut self,
@@ -353,6 +359,7 @@ impl Fanout {
             Writes::Global if self.exact => EXACT,
             Writes::Global => 0,
         };
+        // `touched` covers only the current command, so a match means a further write of it in the same partition.
         match self.touched.last_mut() {
             Some(last) if last.partition == key_ref.partition => {
                 last.count += 1;
@@ -372,6 +379,7 @@ impl Fanout {
                 Some(owner) => {
                     let mut hint = Batch::default();
                     hint.ops.extend_from_slice(&owner.id.0.to_le_bytes());
+                    // The flags tell an owner how to apply the write. A fallback only stores it, so it gets none.
                     encode(&mut hint, 0, Receiver::Fallback);
                     batch.add_hint(hint);
                 }
@@ -403,12 +411,12 @@ impl Fanout {
 
 #[inline]
 fn batch_for(batches: &mut Vec<Batch>, to: NodeIndex) -> &mut Batch {
-    let place = usize::from(to.0);
-    if place >= batches.len() {
-        batches.resize_with(place + 1, Batch::default);
+    let index = usize::from(to.0);
+    if index >= batches.len() {
+        batches.resize_with(index + 1, Batch::default);
     }
     batches
-        .get_mut(place)
+        .get_mut(index)
         .expect("the batches reach to this node: resized above")
 }
 

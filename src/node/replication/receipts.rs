@@ -43,7 +43,8 @@ const EARLY_BYTES: usize = 1_024;
 /// The receipts of one commit group of a peer.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// The number of its last operation.
+    /// The number of its last operation. The peer numbers the writes that it sends, and this node acknowledges them by
+    /// that number.
     pub(crate) last: u64,
     /// The layout by which the peer routed it.
     pub(crate) layout: u64,
@@ -82,8 +83,9 @@ impl Group {
 /// The latest groups of one incoming connection.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    /// The peer, and the actor that identifies its process.
-    peer: (NodeId, Actor),
+    peer: NodeId,
+    /// Identifies the peer's process. A restart changes it.
+    actor: Actor,
     opened_us: u64,
     closed_us: Option<u64>,
     /// The peer closed the connection, and this node has read all of it.
@@ -117,21 +119,23 @@ impl Inbox {
         spare
     }
 
-    /// Marks the pending groups up to operation `number` as clean, and calls `on_clean` for each. `objects` means that
-    /// the acknowledgement reports a refusal, a shadowed write or another seat. That may concern any unacknowledged
-    /// group, so all of them become `Holding::Trace` instead.
+    /// Marks the pending groups up to operation `number` as clean, and calls `on_clean` for each.
+    ///
+    /// With `has_objection`, the acknowledgement reports a refusal, a shadowed write or another seat. That may concern
+    /// any unacknowledged group, so all of them become `Holding::Trace` instead.
     pub(crate) fn acknowledge(
         &mut self,
         number: u64,
-        objects: bool,
+        has_objection: bool,
         mut on_clean: impl FnMut(&Group),
     ) {
         let count = self.groups.len();
+        // Take the oldest unacknowledged group. Once there is none, the index is past the end.
         while let Some(group) = self.groups.get_mut(count - self.unacknowledged)
-            && (objects || group.last <= number)
+            && (has_objection || group.last <= number)
         {
             self.unacknowledged -= 1;
-            if objects {
+            if has_objection {
                 group.holding = Holding::Trace;
             } else if group.holding == Holding::Pending {
                 group.holding = Holding::Clean;
@@ -143,19 +147,18 @@ impl Inbox {
     /// Records the end of the connection. Groups that were never acknowledged cannot become clean.
     pub(crate) fn close(&mut self, now_us: u64) {
         self.closed_us = Some(now_us);
-        // An objection applies to all unacknowledged groups, whatever the number.
-        self.acknowledge(0, true, |_| {});
+        for group in self.groups.iter_mut().rev().take(self.unacknowledged) {
+            group.holding = Holding::Trace;
+        }
+        self.unacknowledged = 0;
     }
 
     /// Whether this is a connection of `peer` that was open at that time, or had only just closed.
     fn was_open(&self, peer: NodeId, at_us: u64) -> bool {
         /// A request can be sent to a dead process until its link is seen to break.
         const SLACK_US: u64 = 500_000;
-        self.peer.0 == peer
-            && self.opened_us <= at_us
-            && self
-                .closed_us
-                .is_none_or(|closed| closed + SLACK_US >= at_us)
+        let had_closed = self.closed_us.is_some_and(|it| it + SLACK_US < at_us);
+        self.peer == peer && self.opened_us <= at_us && !had_closed
     }
 }
 
@@ -176,7 +179,8 @@ pub(crate) struct Receipts {
     /// The numbers that identify this node's outgoing links in request IDs.
     origins: Mutex<BTreeSet<u64>>,
     early: Mutex<Early>,
-    /// An upper bound on the hybrid send time of every write that has reached this node after being forwarded twice.
+    /// The hybrid time at which a write last arrived after two hops. A lost write that was sent before then may have
+    /// run here, and not at the node that it was sent to. `keyspace/repeats.rs` checks this before it repeats one.
     pub(crate) last_relayed: AtomicU64,
 }
 
@@ -185,6 +189,7 @@ impl Receipts {
     /// count into the actor. An actor is random, so the origins of different processes differ.
     pub(crate) fn new_origin(&self, actor: Actor) -> u64 {
         let mut origins = self.origins.lock();
+        // Origins are never removed, so each link has another count. Reversing it puts it into the high bits.
         let origin = actor.0 ^ (origins.len() as u64).reverse_bits();
         origins.insert(origin);
         origin
@@ -193,7 +198,8 @@ impl Receipts {
     /// Creates the inbox of a new connection, and drops old ones.
     pub(crate) fn open(&self, peer: (NodeId, Actor), now_us: u64) -> Arc<Mutex<Inbox>> {
         let inbox = Arc::new(Mutex::new(Inbox {
-            peer,
+            peer: peer.0,
+            actor: peer.1,
             opened_us: now_us,
             closed_us: None,
             is_read_to_end: false,
@@ -201,6 +207,7 @@ impl Receipts {
             unacknowledged: 0,
             bytes: 0,
         }));
+        // Keep all open inboxes, and the newest of the recently closed ones.
         let (mut inboxes, mut closed) = (self.inboxes.lock(), 0);
         inboxes.retain(|inbox| {
             inbox.lock().closed_us.is_none_or(|closed_us| {
@@ -216,7 +223,7 @@ impl Receipts {
     pub(crate) fn actor_at(&self, peer: NodeId, at_us: u64) -> Option<Actor> {
         self.inboxes.lock().iter().find_map(|inbox| {
             let inbox = inbox.lock();
-            inbox.was_open(peer, at_us).then_some(inbox.peer.1)
+            inbox.was_open(peer, at_us).then_some(inbox.actor)
         })
     }
 
@@ -233,8 +240,8 @@ impl Receipts {
         }
     }
 
-    /// Reports on requests that were sent to `seat` at `sent_us`. Only copies that were routed by `layout` count. The
-    /// reports are in the order of `ids`. Each also says what has become of the seat:
+    /// Reports on requests that were sent to `seat` at `sent_us`. The reports are in the order of `ids`.
+    /// Each also says what has become of the seat:
     ///
     /// - `has_restarted`: it has connected since as another process.
     /// - `has_closed`: this node has read all connections of the old process to their end, so no receipt is on its way.
@@ -248,26 +255,29 @@ impl Receipts {
         // Check the connections before the receipts. If a connection is seen as ended, all its receipts are stored
         // already.
         let actor = self.actor_at(seat, sent_us);
-        // The report for a request without a receipt.
+        // The report for a request without a receipt. If the seat was not connected at that time, this node cannot tell
+        // that it has closed.
         let mut untraced = Report {
             has_closed: actor.is_some(),
             ..Report::default()
         };
         for inbox in &*self.inboxes.lock() {
             let inbox = inbox.lock();
-            let is_newer = inbox.peer.0 == seat && inbox.opened_us > sent_us;
-            if is_newer && Some(inbox.peer.1) != actor {
+            let is_newer = inbox.peer == seat && inbox.opened_us > sent_us;
+            if is_newer && Some(inbox.actor) != actor {
                 untraced.has_restarted = true;
             } else if is_newer || inbox.was_open(seat, sent_us) {
+                // This connection is one of the old process, which has one for each worker and may reconnect.
                 untraced.has_closed &= inbox.is_read_to_end;
             }
         }
         let mut found = BTreeMap::new();
         self.search(&ids.iter().copied().collect(), |group, receipt| {
-            // A receipt with `NO_REPLY` in place of its W shows only that the write ran.
-            let counts = receipt.w != NO_REPLY && group.layout == layout;
+            // A receipt shows only that the write ran if it has `NO_REPLY` in place of its W, or if it was routed by
+            // another layout than the asker's, whose owners may differ.
+            let may_confirm = receipt.w != NO_REPLY && group.layout == layout;
             let report = Report {
-                holding: if counts {
+                holding: if may_confirm {
                     group.holding
                 } else {
                     Holding::Trace
@@ -288,12 +298,12 @@ impl Receipts {
         let ids: BTreeSet<RequestId> = ids.iter().copied().collect();
         let mut keys = BTreeSet::new();
         let mut found = BTreeSet::new();
-        let mut previous = None;
+        let mut listed_group = std::ptr::null();
         self.search(&ids, |group, receipt| {
             found.insert(receipt.id);
             // The receipts of a group are visited in a row, so this lists its keys only once.
-            let this = Some(std::ptr::from_ref(group));
-            if std::mem::replace(&mut previous, this) != this {
+            if !std::ptr::eq(listed_group, group) {
+                listed_group = std::ptr::from_ref(group);
                 keys.extend(group.keys());
             }
         });

@@ -6,6 +6,9 @@
 //! So a replica reports such a sibling, and the coordinator repeats the write with a new dot. Its clock has passed the
 //! sibling by then. The new version supersedes only the write's own first dot, so the sibling is not lost.
 //!
+//! A record holds its versions in *cells*. A version's *stamp* is the timestamp by which reads rank it. To *mint* is to
+//! assign a new dot.
+//!
 //! `docs/internals/counterexamples.md` has the full cases, as F6 and G5.
 
 use crate::node::keyspace::Place;
@@ -29,6 +32,7 @@ impl Locked<'_> {
 
     /// Returns whether it has written a new version.
     fn restamp_resident(&mut self, place: Place, key: &[u8], sent: &[u8]) -> Result<bool, Refusal> {
+        // Under this policy, clients see all siblings, so none is hidden.
         if self.keyspace.policies.load().of(key).conflict == Conflict::Siblings {
             return Ok(false);
         }
@@ -44,10 +48,11 @@ impl Locked<'_> {
         let Some(sent_dot) = latest.filter(|it| it.counts.run.is_none()).map(|it| it.dot) else {
             return Ok(false);
         };
+        // The key may have changed since the write was sent, so the rest works on its current record.
         let Some(bytes) = self.record_bytes_at(place, key) else {
             return Ok(false);
         };
-        // A collection's cells merge by their own rule: none hides another.
+        // These are the two stored forms of a collection. Its cells merge by their own rule: none hides another.
         if matches!(record::peek(bytes)?, Peek::Collection(_) | Peek::Packed) {
             return Ok(false);
         }
@@ -62,6 +67,7 @@ impl Locked<'_> {
         if !record.remint_own(sent_dot, mint) {
             return Ok(false);
         }
+        // Shorten the history as any write does, but keep the first dot, so that replicas see it as superseded.
         Trimmer::at(self, place).trim(&mut record, &[sent_dot]);
         self.put_record(place, key, &record, mint.dot.hlc);
         Ok(true)

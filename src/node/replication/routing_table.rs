@@ -73,7 +73,8 @@ pub struct NodeInfo {
     pub drained: bool,
     /// It is still loading or rebuilding its data, so other owners coordinate.
     pub warms: bool,
-    /// It has not yet accepted our epoch for some partition that we coordinate, so writes to it carry our epochs.
+    /// It has not yet accepted this node's epoch for some partition that this node coordinates. Writes to it therefore
+    /// carry the epochs.
     pub unpromised: bool,
     /// The capabilities that it announced at its last start.
     pub(crate) capabilities: Capabilities,
@@ -118,6 +119,9 @@ pub struct Target {
 }
 
 /// The nodes that count toward the write quorum in one of several live layouts.
+///
+/// If a partition moves from A, B and C to A, B and D, a write needs W copies among each three. Reads then find it
+/// whichever layout they use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Share {
     /// The layout's number of replicas, which caps its quorum.
@@ -131,7 +135,7 @@ pub struct Share {
 /// Where the reads and writes of one partition go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Its owners, first owner first.
+    /// Its owners in the layout that reads use, in order of preference.
     pub owners: SmallVec<[NodeIndex; 3]>,
     /// The coordinator of its writes, or `None` if no candidate is reachable.
     pub seat: Option<NodeIndex>,
@@ -141,7 +145,7 @@ pub struct Route {
     pub missed: SmallVec<[NodeIndex; 2]>,
     /// For local keys, the reachable owners in other zones. They receive each write, but no quorum counts them.
     pub remote: SmallVec<[NodeIndex; 2]>,
-    /// This node owns it.
+    /// This node is one of `owners`.
     pub mine: bool,
     /// Owners of another live layout: they are written to, and not read.
     pub coming: SmallVec<[NodeIndex; 2]>,
@@ -155,11 +159,13 @@ impl Route {
         self.owners.iter().chain(&self.coming).copied()
     }
 
-    /// If a write cannot reach `w` nodes including this one, returns the required and the possible number of copies.
+    /// Returns `None` if a write can reach `w` nodes in every live layout. Otherwise returns the required and the
+    /// possible number of copies.
     #[inline]
     pub fn short_of(&self, w: u8) -> Option<(u8, u8)> {
         let short = |w: u8, copies: usize| (copies < w.into()).then_some((w, copies as u8));
         let Some(shares) = &self.shares else {
+            // This node's own copy counts too.
             return short(w, 1 + self.targets.len());
         };
         let mut shares = shares.iter();
@@ -167,12 +173,11 @@ impl Route {
     }
 
     /// Whether a fallback may count towards W.
-    ///
-    /// Normally it is a target with `stands_for`. But while layouts differ, an owner in one can count as a fallback in
-    /// another. It gets the write as an owner, so only the unreachable owner's entry in `missed` shows that case.
     pub(crate) fn may_count_fallback(&self) -> bool {
-        self.targets.iter().any(|it| it.stands_for.is_some())
-            || self.shares.is_some() && !self.missed.is_empty()
+        // While layouts differ, a node can be an owner in one and count as a fallback in another. It gets the write as
+        // an owner, without `stands_for`, so the only sign is the unreachable owner in `missed`.
+        let may_have_both_roles = self.shares.is_some() && !self.missed.is_empty();
+        may_have_both_roles || self.targets.iter().any(|it| it.stands_for.is_some())
     }
 
     /// Does this node own it in some live layout?
@@ -190,7 +195,8 @@ pub struct RoutingTable {
     pub layout: u64,
     /// The newest layout that writes go to.
     pub written: u64,
-    /// The oldest layout that a coordinator may still use. Other nodes already rely on the later ones.
+    /// The oldest layout by which a coordinator may still route writes. A replica checks each incoming group against
+    /// it, because other nodes already rely on the later ones.
     pub least: u64,
     /// All nodes seen since the start, this node first.
     pub nodes: Vec<NodeInfo>,
@@ -212,7 +218,7 @@ pub struct RoutingTable {
     pub alone: bool,
     /// This node coordinates some partition without being its seat, and must read replicas before writing there.
     pub unseated: bool,
-    /// What the seat machine has decided; [`Route::seat`] follows from it.
+    /// Each partition's epoch, and this node's role in it, from `protocol::seat`. [`Route::seat`] follows from them.
     pub seats: Arc<SeatMap>,
     /// The routes of local keys, once a policy or a session has asked for `WRITES LOCAL`.
     pub(crate) zone: Option<Arc<ZoneTable>>,
@@ -329,7 +335,7 @@ impl RoutingTable {
         self.supports(Capability::Retirement)
     }
 
-    /// Whether a member is known to lack a capability.
+    /// Whether a member is known to lack a capability. `supports` is also false while a member is still unknown.
     pub(crate) fn has_older(&self, capability: Capability) -> bool {
         !self.supports(capability) && self.older_members(capability).next().is_some()
     }
@@ -337,11 +343,8 @@ impl RoutingTable {
     /// The names of the nodes that are known to lack a capability.
     fn older_members(&self, capability: Capability) -> impl Iterator<Item = &str> {
         // A node without a name is in a layout, and its member entry has not arrived yet.
-        let present = self
-            .nodes
-            .iter()
-            .filter(|it| !it.gone && !it.name.is_empty());
-        let older = present.filter(move |known| !known.capabilities.contains(capability));
+        let named = self.nodes.iter().filter(|it| !it.name.is_empty());
+        let older = named.filter(move |it| !it.gone && !it.capabilities.contains(capability));
         older.map(|known| known.name.as_str())
     }
 
@@ -387,7 +390,9 @@ impl RoutingTable {
                 share.n += 1;
                 match self.index_of(owner) {
                     Some(NodeIndex::ME) => share.own = true,
-                    peer => share.to.extend(peer),
+                    Some(peer) => share.to.push(peer),
+                    // An unknown owner counts in N, but cannot acknowledge.
+                    None => {}
                 }
             }
             share
@@ -444,11 +449,12 @@ impl RoutingTable {
     }
 
     /// A node.
+    #[inline]
     pub fn node(&self, index: NodeIndex) -> Option<&NodeInfo> {
         self.nodes.get(usize::from(index.0))
     }
 
-    /// The condition of a node.
+    /// The condition of a node. An unknown node counts as healthy.
     #[inline]
     pub(crate) fn condition(&self, index: NodeIndex) -> Condition {
         self.node(index)
@@ -477,9 +483,7 @@ impl RoutingTable {
     /// Whether the node is considered reachable.
     #[inline]
     pub fn is_reachable(&self, index: NodeIndex) -> bool {
-        self.nodes
-            .get(usize::from(index.0))
-            .is_some_and(|node| node.reachable)
+        self.node(index).is_some_and(|node| node.reachable)
     }
 }
 

@@ -68,7 +68,8 @@ impl SharedEntries {
         large.filter(move |entry| range.contains(&entry.placeholder.start))
     }
 
-    /// Each entry or its placeholder, and the length of the record that it lacks.
+    /// Parses the buffer. Each entry comes with the length of its omitted record, which is 0 unless it is a
+    /// placeholder.
     pub(crate) fn placeholders(&self) -> impl Iterator<Item = (EntryRef<'_>, usize)> {
         let mut entries = Entries::new(&self.buffer);
         let mut large = self.large.iter().peekable();

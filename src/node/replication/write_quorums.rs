@@ -18,7 +18,12 @@ pub(crate) struct WriteQuorums(Mutex<BTreeMap<u8, Instant>>);
 impl WriteQuorums {
     /// Records the lowest W that is in effect now. Call this before the routing table or the policies are replaced.
     pub(crate) fn note(&self, node: &Node) {
-        let w = lowest_w(u8::MAX, &node.keyspace.policies.load(), &node.routing());
+        const NO_CLIENT_CHOICE: u8 = u8::MAX;
+        let w = lowest_w(
+            NO_CLIENT_CHOICE,
+            &node.keyspace.policies.load(),
+            &node.routing(),
+        );
         self.0.lock().insert(w, node.clock.now());
     }
 
@@ -33,6 +38,7 @@ impl WriteQuorums {
 
 /// The lowest W that an acknowledged write may have. `chosen` is the lowest that the client asked for, or `u8::MAX`.
 pub(crate) fn lowest_w(chosen: u8, policies: &Policies, routing: &RoutingTable) -> u8 {
+    // The written keys are not known here, so any prefix's policy may have applied.
     let by_policy = policies.iter().filter_map(|(_, policy)| policy.w);
     let least = by_policy.fold(chosen.min(routing.w).min(routing.n), u8::min);
     least.max(1)

@@ -3,6 +3,8 @@
 //! Invariant: a write that an owner lacks is on a link, in a hint or in a missed list. A restart loses the links, so
 //! every partition is then *unverified* until anti-entropy has compared it with that owner.
 //!
+//! - A *hint* is a write that is kept for an unreachable owner, and a *missed list* names keys to send to it later.
+//!   `Handoff` holds both.
 //! - A [`Pair`] is another owner's ID and a partition that this node shares with it.
 //! - A `Backlog` is the size of the writes that one peer lacks, with the time of the oldest.
 //! - A `Checkpoint` is a saved copy of all backlogs. After a restart, it stands in for what the links held.
@@ -76,14 +78,15 @@ pub(crate) struct ZoneLag {
     restored: Checkpoint,
     /// Where checkpoints are saved. `None` without a data directory.
     pub(crate) file: Option<PathBuf>,
-    /// This node has received the writes that other zones made before this wall time.
+    /// This node has received the writes that other zones made before this wall time. The expiry of local collections
+    /// waits for it, because another zone may have extended a TTL.
     pub(crate) received_until_ms: AtomicU64,
-    /// Asks for an update of `received_until_ms`.
+    /// Asks the task in `server/copies.rs` to update `received_until_ms`.
     pub(crate) wants_arrivals: Notify,
 }
 
 impl ZoneLag {
-    /// Reads the checkpoint, and dates the recovered missed lists by it.
+    /// Reads the checkpoint. The missed lists survive a restart without their age and size, so it supplies those.
     pub(crate) fn open(directory: Option<&Path>, handoff: &Handoff, now: WallMs) -> Self {
         let file = directory.map(|directory| directory.join(FILE));
         let bytes = file.as_deref().and_then(|file| files::read(file).ok()?);
@@ -92,10 +95,8 @@ impl ZoneLag {
             at: now,
             peers: Vec::new(),
         });
-        let undated = handoff
-            .backlogs()
-            .into_iter()
-            .filter(|(_, it)| it.is_none());
+        let backlogs = handoff.backlogs().into_iter();
+        let undated = backlogs.filter(|(_, backlog)| backlog.is_none());
         handoff.account(undated.map(|(owner, _)| (owner, restored.of(owner))));
         Self {
             is_measured: AtomicBool::new(false),
@@ -117,11 +118,13 @@ impl ZoneLag {
     /// Adopts a routing table before the workers see it. The first one with a layout names the unverified pairs. Later
     /// ones only remove the pairs that no longer exist.
     pub(crate) fn adopt(&self, routing: &RoutingTable) {
+        // This precedes the return: if another zone appears only later, the restart has lost no writes to it.
         let is_first = routing.has_layout() && !self.has_routing.swap(true, Release);
         if routing.remote_nodes().next().is_none() {
             return;
         }
         self.is_measured.store(true, Release);
+        // A partition has a pair for each other keeper, but only if this node keeps it too.
         let pairs_of = |partition: PartitionId| {
             let route = routing.route(partition);
             let is_kept = route.kept();
@@ -135,6 +138,7 @@ impl ZoneLag {
             let pairs = (0..routing.routes.len() as u16)
                 .map(PartitionId)
                 .flat_map(pairs_of);
+            // No sync is running yet.
             unverified.extend(pairs.map(|pair| (pair, false)));
         } else {
             unverified.retain(|pair, _| pairs_of(pair.1).any(|it| it == *pair));
@@ -158,18 +162,19 @@ impl ZoneLag {
         busy.collect()
     }
 
-    /// Records the progress of anti-entropy. A pair is verified once it is found equal, or a sync of all its
-    /// differences has ended. `Synced` proves that only after `Syncing`, which announces such a sync.
+    /// Records the progress of anti-entropy, and removes the pairs that it has verified.
     pub(crate) fn compared(&self, with: NodeId, partitions: &[PartitionId], progress: Progress) {
         let mut unverified = self.unverified.lock();
         for pair in partitions.iter().map(|it| (with, *it)) {
             let Some(is_syncing) = unverified.get_mut(&pair) else {
                 continue;
             };
-            if progress == Progress::Equal || progress == Progress::Synced && *is_syncing {
-                unverified.remove(&pair);
-            } else {
-                *is_syncing = progress == Progress::Syncing;
+            match progress {
+                Progress::Equal => _ = unverified.remove(&pair),
+                // Only a sync that began with `Syncing` covers all differences.
+                Progress::Synced if *is_syncing => _ = unverified.remove(&pair),
+                Progress::Syncing => *is_syncing = true,
+                Progress::Comparing | Progress::Synced | Progress::Failed => *is_syncing = false,
             }
         }
     }
@@ -179,22 +184,17 @@ impl ZoneLag {
     }
 
     pub(crate) fn unverified_peers(&self) -> BTreeSet<NodeId> {
-        self.unverified
-            .lock()
-            .keys()
-            .map(|(peer, _)| *peer)
-            .collect()
+        let unverified = self.unverified.lock();
+        unverified.keys().map(|(peer, _)| *peer).collect()
     }
 }
 
 impl RoutingTable {
     /// The nodes of other zones that receive writes.
     pub(crate) fn remote_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
-        let linked = self
-            .nodes
-            .iter()
-            .filter(|it| it.linked && !it.name.is_empty());
-        linked.filter(|it| it.condition.is_in_other_zone)
+        // A node without a name is known only from a layout: its member entry has not arrived yet.
+        let named = self.nodes.iter().filter(|it| !it.name.is_empty());
+        named.filter(|it| it.linked && it.condition.is_in_other_zone)
     }
 
     /// Whether local writes are in use, and there is another zone to send them to.
@@ -250,9 +250,12 @@ impl<'n> LagMeter<'n> {
             let since = self.node.wall_at(layout_changed_us);
             add(owner, backlog.unwrap_or(Backlog { since, bytes: 0 }));
         }
-        // An unverified peer may still lack what it lacked before the restart. Only local writes keep a checkpoint.
-        let unverified = lag.unverified_peers().into_iter();
-        for peer in unverified.filter(|_| routing.has_sites()) {
+        // Checkpoints are saved only while local writes are in use.
+        if !routing.has_sites() {
+            return all;
+        }
+        // An unverified peer may still lack what it lacked before the restart.
+        for peer in lag.unverified_peers() {
             // The missed list may hold the same writes, so the sizes do not add up.
             let old = lag.restored.of(peer);
             let new = all.entry(peer).or_insert(old);
@@ -269,20 +272,19 @@ impl<'n> LagMeter<'n> {
         let unverified = self.node.replication.zone_lag.unverified_peers();
         let now = self.node.clock.wall();
         let lag = |zone: &str| {
-            let owners = routing.routes.iter().map(|route| {
+            let owners_by_partition = routing.routes.iter().map(|route| {
                 let owners = route.owners.iter().filter_map(|it| routing.node(*it));
-                owners
-                    .filter(|it| it.zone == zone)
-                    .map(|it| it.id)
-                    .collect()
+                let in_zone = owners.filter(|it| it.zone == zone);
+                in_zone.map(|it| it.id).collect()
             });
             // A zone has a write once any of its owners has it, so each partition's most advanced owner counts.
-            let backlog = of_zone(&backlogs, owners);
+            let backlog = of_zone(&backlogs, owners_by_partition);
             let mut nodes = routing.remote_nodes().filter(|it| it.zone == zone);
             Lag {
                 zone: zone.to_owned(),
                 age_ms: backlog.map_or(0, |it| now.0.saturating_sub(it.since.0)),
                 bytes: backlog.map_or(0, |it| it.bytes),
+                // The flag qualifies a lag that `backlogs` may have taken from the checkpoint.
                 is_unverified: backlog.is_some()
                     && routing.has_sites()
                     && nodes.any(|it| unverified.contains(&it.id)),

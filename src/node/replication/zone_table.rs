@@ -35,9 +35,9 @@ impl RoutingTable {
     /// A quick test: whether any key can be local for a session that has chosen `asked`.
     #[inline]
     pub(crate) fn may_be_local(&self, asked: Option<Writes>) -> bool {
-        asked.map_or(self.zone.is_some(), |writes| writes == Writes::Local)
-            && !self.alone
-            && self.supports(Capability::LocalWrites)
+        // If the session has not chosen, only a policy can make a key local. Such a policy gives the zone a table.
+        let is_wanted = asked.map_or(self.zone.is_some(), |writes| writes == Writes::Local);
+        is_wanted && !self.alone && self.supports(Capability::LocalWrites)
     }
 
     /// Whether a key is local for a session that has chosen `asked`.
@@ -82,6 +82,8 @@ impl RoutingTable {
     pub(crate) fn reaches_every_zone(&self, partition: PartitionId) -> bool {
         let route = self.route(partition);
         let owners = || route.keepers().filter_map(|owner| self.node(owner));
-        owners().all(|one| one.gone || owners().any(|it| it.reachable && it.zone == one.zone))
+        let is_reached = |zone: &str| owners().any(|it| it.reachable && it.zone == zone);
+        // Nothing waits for an owner that was removed from the cluster.
+        owners().all(|owner| owner.gone || is_reached(&owner.zone))
     }
 }

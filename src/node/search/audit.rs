@@ -1,6 +1,7 @@
 //! The simulator's check that every change of a key reaches the indexer: each live index must equal one that is built
 //! afresh from the keys. A *row* is what an index holds for one key.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::indexer::update_rows;
@@ -22,13 +23,10 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
             while let Some(from) = next {
                 let page = walk::page(&node, partition, from, |key| schema.covers(key));
                 let page = page.map_err(|error| error.to_string())?;
-                let mut keys = page.keys.into_iter().map(|(_, key)| key).collect();
+                let mut keys: VecDeque<_> = page.keys.into_iter().map(|(_, key)| key).collect();
                 next = page.next;
-                loop {
+                while !keys.is_empty() {
                     let copies = reader.read_batch(&mut keys, &[schema]).await;
-                    if copies.is_empty() {
-                        break;
-                    }
                     // Each call consumes some of `rest`. The fresh index has no memory limit.
                     let mut rest = copies.as_slice();
                     while !rest.is_empty() {
@@ -41,6 +39,7 @@ pub(crate) async fn compare_with_keys(node: Arc<Node>) -> Result<(), String> {
         let live = live.ok_or("a definition has no index")?;
         let found = all_rows(&node, &live);
         let expected = all_rows(&node, &fresh);
+        // Two equal errors prove nothing.
         if found != expected || found.is_err() {
             return Err(format!(
                 "the index has {found:?}, and the keys give {expected:?}"

@@ -20,11 +20,12 @@ impl Indexes<'_> {
         let id = CursorId::new(self.0.id, rng::random_u64());
         let now_ms = self.0.mono_ms();
         let mut cursors = self.0.search.cursors.lock();
+        // Cursors have the same memory limit as the replies that a command gathers.
         cursors.open(id, owner.clone(), pages, gathered_bytes_max(), now_ms)?;
         // A count of 0 keeps the cursor's own page size.
         let action = CursorAction::Read { count: 0 };
         let is_open = cursors.answer(CursorCall { id, action }, owner, now_ms, reply);
-        assert!(is_open, "no time has passed");
+        assert!(is_open, "a cursor cannot expire as it is opened");
         // The indexer frees cursors. It has no timer if the last index has just been dropped, so it must be woken.
         self.0.search.wake_indexer();
         Ok(())

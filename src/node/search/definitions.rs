@@ -35,7 +35,7 @@ use crate::types::{ColdSort as _, Hlc, NodeId};
 
 const PREFIX: &str = Namespace::Indexes.spec().prefix;
 
-/// Each written key is compared with the prefixes of all indexes.
+/// The number is limited because each written key is compared with the prefixes of all indexes.
 const INDEXES_MAX: usize = 1_000;
 
 /// Aliases share the slots with the indexes.
@@ -61,7 +61,7 @@ enum Content {
     Empty,
     Index(Definition),
     Alias(Alias),
-    /// A later release has written it.
+    /// The value does not decode, perhaps because a later release has written it. The slot counts as taken.
     Unknown,
 }
 
@@ -157,7 +157,7 @@ impl Definitions {
 struct Slots(BTreeMap<Bytes, Slot>);
 
 impl Slots {
-    /// `now` has the time and the ID of this node. The error is the reply.
+    /// Adds an index, and returns the fact to gossip. `now` has the time and the ID of this node.
     fn create(&mut self, definition: Definition, now: Stamp) -> Result<StampedUpdate, String> {
         let catalog = self.catalog();
         if catalog.resolve(&definition.name).is_some() {
@@ -177,8 +177,9 @@ impl Slots {
         now: Stamp,
     ) -> Result<Vec<StampedUpdate>, String> {
         let catalog = self.catalog();
+        let (_, node) = now;
         let alias = match change {
-            AliasChange::Delete(name) => return Ok(self.empty_if(|it| it.is_alias(&name), now.1)),
+            AliasChange::Delete(name) => return Ok(self.empty_if(|it| it.is_alias(&name), node)),
             AliasChange::Add(alias) if catalog.aliased(&alias.name).is_some() => {
                 return Err("Alias already exists".to_owned());
             }
@@ -187,15 +188,15 @@ impl Slots {
         if catalog.get(&alias.name).is_some() {
             return Err("Alias conflicts with an existing index name".to_owned());
         }
-        Ok(vec![match self.latest(|it| it.is_alias(&alias.name)) {
-            Some(slot) => self.replace(slot, Content::Alias(alias), now.1),
-            None if catalog.aliases.len() < ALIASES_MAX => self.fill(Content::Alias(alias), now)?,
-            None => {
-                return Err(format!(
-                    "ERR a cluster can have at most {ALIASES_MAX} aliases"
-                ));
-            }
-        }])
+        if let Some(slot) = self.latest(|it| it.is_alias(&alias.name)) {
+            return Ok(vec![self.replace(slot, Content::Alias(alias), node)]);
+        }
+        if catalog.aliases.len() >= ALIASES_MAX {
+            return Err(format!(
+                "ERR a cluster can have at most {ALIASES_MAX} aliases"
+            ));
+        }
+        Ok(vec![self.fill(Content::Alias(alias), now)?])
     }
 
     /// Takes this node's lowest empty slot.
@@ -211,7 +212,9 @@ impl Slots {
         let name = free.next().expect("there are more names than slots");
         let limit = Namespace::Indexes.spec().limit;
         let hlc = match self.0.get(&name) {
+            // The value must win against the drop, even if this node's clock is behind it.
             Some(emptied) => hlc.max(emptied.stamp.0.next()),
+            // A new slot stays forever, so only that counts against the cluster's limit on facts.
             None if self.0.len() < limit => hlc,
             None => {
                 return Err(format!(
@@ -237,7 +240,8 @@ impl Slots {
         }
     }
 
-    /// Stamps the new content one tick after the old, or two if it empties the slot. The module's comment says why.
+    /// Stamps the new content one tick after the old. A drop gets two, so that it wins against a concurrent change.
+    /// Neither uses the clock, with which a late one could overwrite the slot's next index.
     fn replace(&mut self, name: Bytes, content: Content, node: NodeId) -> StampedUpdate {
         let mut hlc = self.0.get(&name).expect("the slot exists").stamp.0.next();
         if matches!(content, Content::Empty) {
@@ -248,11 +252,12 @@ impl Slots {
 
     /// The name of the latest slot with such content.
     fn latest(&self, is_wanted: impl Fn(&Content) -> bool) -> Option<Bytes> {
-        let wanted = self.0.iter().filter(|it| is_wanted(&it.1.content));
-        wanted.max_by_key(|it| it.1.stamp).map(|it| it.0.clone())
+        let wanted = self.0.iter().filter(|(_, slot)| is_wanted(&slot.content));
+        let (name, _) = wanted.max_by_key(|(_, slot)| slot.stamp)?;
+        Some(name.clone())
     }
 
-    /// Empties the slots that hold the index of this name and its aliases, or all slots.
+    /// Empties the slots that hold the index of this name and its aliases. `None` empties all slots.
     fn empty(&mut self, index: Option<&[u8]>, node: NodeId) -> Vec<StampedUpdate> {
         let Some(index) = index else {
             return self.empty_if(|it| !matches!(it, Content::Empty), node);
@@ -275,8 +280,8 @@ impl Slots {
         is_dropped: impl Fn(&Content) -> bool,
         node: NodeId,
     ) -> Vec<StampedUpdate> {
-        let dropped = self.0.iter().filter(|it| is_dropped(&it.1.content));
-        let names: Vec<_> = dropped.map(|it| it.0.clone()).collect();
+        let dropped = self.0.iter().filter(|(_, slot)| is_dropped(&slot.content));
+        let names: Vec<_> = dropped.map(|(name, _)| name.clone()).collect();
         names
             .into_iter()
             .map(|it| self.replace(it, Content::Empty, node))
@@ -331,6 +336,7 @@ impl Slots {
     }
 }
 
+// `Indexes` wraps the node, so `self.0` is the `Node` from here on.
 impl Indexes<'_> {
     /// Replaces a definition, unless it has changed.
     pub(crate) fn alter(
@@ -341,18 +347,19 @@ impl Indexes<'_> {
         let mut slots = self.0.search.definitions.slots.lock();
         let catalog = self.0.search.definitions.catalog();
         let held = catalog.get(&old.name).map(|it| it.schema.hash());
-        let slot = slots.latest(|it| it.is_index(&old.name));
-        let slot = slot
-            .filter(|_| held == Some(old.schema.hash()))
-            .ok_or(RIVAL)?;
+        if held != Some(old.schema.hash()) {
+            return Err(RIVAL.to_owned());
+        }
+        let slot = slots.latest(|it| it.is_index(&old.name)).ok_or(RIVAL)?;
         let update = slots.replace(slot, Content::Index(altered), self.0.id);
-        self.apply_definitions(&slots);
+        self.publish_catalog(&slots);
         Ok(self.0.facts.enqueue_stamped(vec![update]))
     }
 
     /// Fails if a concurrent change at another node has won.
     pub(crate) fn confirm_alteration(self, altered: &Definition) -> Result<(), String> {
         match self.0.search.definitions.catalog().get(&altered.name) {
+            // A later FT.ALTER that has kept these fields is no rival.
             Some(held) if held.schema.extends(&altered.schema) => Ok(()),
             _ => Err(RIVAL.to_owned()),
         }
@@ -364,20 +371,21 @@ impl Indexes<'_> {
         let definitions = &self.0.search.definitions;
         let hash = altered.schema.hash();
         let slots = definitions.slots.lock();
+        let until_ms = self.0.mono_ms() + PREPARED_MS;
         let new = || Prepared {
             schema: Arc::clone(&altered.schema),
             stamp: self.new_stamp(),
-            until_ms: 0,
+            until_ms,
         };
-        definitions
-            .prepared
-            .lock()
-            .entry(hash)
-            .or_insert_with(new)
-            .until_ms = self.0.mono_ms() + PREPARED_MS;
-        self.apply_definitions(&slots);
+        // A poll keeps the first stamp, because a later one would rebuild an index that has not fitted into memory.
+        let mut prepared = definitions.prepared.lock();
+        prepared.entry(hash).or_insert_with(new).until_ms = until_ms;
+        drop(prepared);
+        self.publish_catalog(&slots);
         match self.0.search.indexes.load().get(&hash) {
+            // The indexer has discarded its rows for lack of memory.
             Some(index) if index.stays_discarded(self.0) => Preparation::NoRoom,
+            // The walk, which indexes the existing keys, has ended.
             Some(index) if !index.is_walking() && index.discarded().is_none() => Preparation::Ready,
             _ => Preparation::Building,
         }
@@ -392,14 +400,14 @@ impl Indexes<'_> {
             .extract_if(.., |_, it| it.until_ms <= now_ms)
             .count();
         if ended > 0 {
-            self.apply_definitions(&definitions.slots.lock());
+            self.publish_catalog(&definitions.slots.lock());
         }
     }
 
     pub(crate) fn change_alias(self, change: AliasChange) -> Result<Option<u64>, String> {
         let mut slots = self.0.search.definitions.slots.lock();
         let updates = slots.change_alias(change, self.new_stamp())?;
-        self.apply_definitions(&slots);
+        self.publish_catalog(&slots);
         Ok(self.0.facts.enqueue_stamped(updates))
     }
 
@@ -408,7 +416,7 @@ impl Indexes<'_> {
         let mut slots = self.0.search.definitions.slots.lock();
         let updates = slots.empty(name, self.0.id);
         if !updates.is_empty() {
-            self.apply_definitions(&slots);
+            self.publish_catalog(&slots);
         }
         self.0.facts.enqueue_stamped(updates)
     }
@@ -418,9 +426,10 @@ impl Indexes<'_> {
     }
 
     /// Publishes the catalog of these slots, and wakes the indexer. The caller holds the slots' lock.
-    fn apply_definitions(self, slots: &Slots) {
+    fn publish_catalog(self, slots: &Slots) {
         let mut catalog = slots.catalog();
         let mut prepared = self.0.search.definitions.prepared.lock();
+        // A preparation ends once its schema is defined. The others are indexed without a name.
         prepared.retain(|hash, _| !catalog.schemas.contains_key(hash));
         for (hash, it) in prepared.iter() {
             catalog
@@ -428,7 +437,7 @@ impl Indexes<'_> {
                 .insert(*hash, (Arc::clone(&it.schema), it.stamp));
         }
         self.0.search.definitions.catalog.store(Arc::new(catalog));
-        self.0.search.backlog.wake();
+        self.0.search.wake_indexer();
     }
 }
 
@@ -437,24 +446,24 @@ pub(crate) fn create_index(
     node: &Arc<Node>,
     definition: Definition,
 ) -> Result<Option<u64>, String> {
+    // Every member must run a release that knows index definitions.
     node.require_namespace(Namespace::Indexes)?;
     start_indexer(node)?;
     let mut slots = node.search.definitions.slots.lock();
     let update = slots.create(definition, node.indexes().new_stamp())?;
-    node.indexes().apply_definitions(&slots);
+    node.indexes().publish_catalog(&slots);
     Ok(node.facts.enqueue_stamped(vec![update]))
 }
 
 /// Merges the definitions that gossip holds.
 pub(crate) fn learn_indexes(node: &Arc<Node>, facts: &Facts) {
     let mut slots = node.search.definitions.slots.lock();
-    for (name, fact) in facts
-        .iter()
-        .filter(|(name, _)| name.starts_with(PREFIX.as_bytes()))
-    {
-        slots.merge(name, fact);
+    for (name, fact) in facts.iter() {
+        if name.starts_with(PREFIX.as_bytes()) {
+            slots.merge(name, fact);
+        }
     }
-    node.indexes().apply_definitions(&slots);
+    node.indexes().publish_catalog(&slots);
     if !node.search.definitions.catalog().is_empty()
         && let Err(error) = start_indexer(node)
     {

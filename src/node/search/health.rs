@@ -30,6 +30,7 @@ impl Indexes<'_> {
             });
             affected.map(|it| it.name.clone()).collect()
         };
+        // The limit is the lower of two settings, or `u64::MAX` if neither is set.
         let limit = match self.memory_limit() {
             u64::MAX => None,
             _ if self.can_evict() => None,

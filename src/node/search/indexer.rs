@@ -26,7 +26,7 @@ use super::walk;
 use crate::env::clock::sleep;
 use crate::node::clients::functions::CallableByName;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::status::memory_watch::is_short;
+use crate::node::status::memory_watch;
 use crate::node::{Node, Policies};
 use crate::search::{Partitions, Schema, Shortage};
 use crate::types::planted::{Wrong, is_planted};
@@ -50,7 +50,8 @@ const ROWS_AT_ONCE: usize = 1_024;
 /// The longest rest while there are indexes, and the pause before a walk tries an unreadable key again.
 const TICK_MS: u64 = 1_000;
 
-/// The rules that decide what a key with siblings shows.
+/// The rules that decide what a key with siblings shows: the policies, and the merge functions that they can name.
+/// A change replaces the `Arc`, so comparing pointers detects it.
 #[derive(Debug)]
 pub(super) struct Resolution {
     policies: Arc<Policies>,
@@ -105,9 +106,11 @@ impl Indexer {
             self.follow_resolution();
             let has_expired = self.expire();
             let has_applied = self.apply_marks().await;
+            // A walk adds rows, so it pauses while eviction makes room for them.
             let awaits_eviction = self.roster.usage().is_full() && self.node.indexes().can_evict();
             let has_walked = !awaits_eviction && self.walk().await;
-            // No walk can advance, so a node that has just started stops leaving its seats to other owners.
+            // After a start, the node leaves its seats to other owners while it builds its indexes. That ends when the
+            // walks are done, and also when they are stuck, which could last forever.
             if !has_walked {
                 self.node.search.is_warming.store(false, Release);
             }
@@ -115,8 +118,10 @@ impl Indexer {
             self.tick();
             self.roster.enforce_limit();
             self.node.search.progressed.notify_waiters();
+            let has_worked = has_expired || has_applied || has_walked;
+            // Writers may be waiting for this count to fall, and only another pass lowers it.
             let has_unindexed = self.node.search.unindexed_bytes() > 0;
-            if !(has_expired || has_applied || has_walked || will_rebuild || has_unindexed) {
+            if !(has_worked || will_rebuild || has_unindexed) {
                 self.rest().await;
             }
         }
@@ -125,6 +130,7 @@ impl Indexer {
     /// Sleeps until a key is marked, a deadline passes or the next tick is due.
     async fn rest(&self) {
         let search = &self.node.search;
+        // Without indexes there are no more ticks, so the cursors of the dropped ones must be freed now.
         if search.indexes.load().is_empty() {
             self.node.indexes().expire_cursors();
             return search.backlog.woken().await;
@@ -157,6 +163,7 @@ impl Indexer {
                 with_marks(&node.keyspace, partition, |marks| marks.mark(&key));
             }
         }
+        // Queries wait for this before they read the counters of marks, so it must follow the marking.
         node.search.resolution.store(Some(Arc::new(resolution)));
     }
 
@@ -172,14 +179,15 @@ impl Indexer {
             // If the whole key has expired and was not written since, its row stays in `due` and is removed without a
             // read. Any other key is marked, so that it is read again.
             due.retain(|(key, state)| {
+                let ends_key = state.deadline.is_some_and(|it| it.ends_key);
                 let has_ended = with_marks(keyspace, state.partition, |marks| {
-                    let has_ended =
-                        state.deadline.is_some_and(|it| it.ends_key) && !marks.has_changed(key);
-                    if !has_ended {
+                    let needs_read = !ends_key || marks.has_changed(key);
+                    if needs_read {
                         marks.mark(key);
                     }
-                    has_ended
+                    !needs_read
                 });
+                // `None` means that the partition records no marks, so the key cannot be queued for a read.
                 has_ended.unwrap_or(true)
             });
             index.change(|rows| due.iter().for_each(|(key, _)| rows.remove(key)));
@@ -194,10 +202,8 @@ impl Indexer {
         // Writers add their estimated cost to this count (`pressure`). It is read before the marks, and subtracted only
         // if this pass applies all of them.
         let unindexed_bytes = node.search.unindexed_bytes();
-        let marked = node
-            .keyspace
-            .partition_ids()
-            .filter(|it| node.search.backlog.has_marks(*it));
+        let partitions = node.keyspace.partition_ids();
+        let marked = partitions.filter(|it| node.search.backlog.has_marks(*it));
         let (seats, mut replicas): (Vec<_>, Vec<_>) = marked.partition(|it| is_seat(&node, *it));
         let has_marks = !(seats.is_empty() && replicas.is_empty());
         for partition in seats {
@@ -233,6 +239,7 @@ impl Indexer {
         let keys = changes.keys.into_iter().collect();
         self.index_keys(partition, keys, &indexes, Source::Marks)
             .await;
+        // This lets the waiting queries go on, so the rows must be up to date first.
         backlog.set_applied(partition, changes.marked);
         self.node.search.progressed.notify_waiters();
         count
@@ -242,6 +249,7 @@ impl Indexer {
     fn reset(&self, partition: PartitionId) {
         for index in &self.roster.active {
             index.rewind_walk(partition, Token(0));
+            // Each call removes some rows, and says whether none is left. Queries can take the lock in between.
             while !index.change(|rows| rows.reset_partition(partition, ROWS_AT_ONCE)) {}
         }
     }
@@ -260,13 +268,10 @@ impl Indexer {
             let positions = indexes.iter().filter_map(|it| it.walk_position(partition));
             Some((partition, positions.min()?))
         };
-        let open = || {
-            node.keyspace
-                .partition_ids()
-                .filter(|it| !self.retry_at.contains_key(it))
-        };
-        let of_seat = open().filter(|it| is_seat(&node, *it)).find_map(position);
-        let Some((partition, from)) = of_seat.or_else(|| open().find_map(position)) else {
+        let is_due = |it: &PartitionId| !self.retry_at.contains_key(it);
+        let due = || node.keyspace.partition_ids().filter(is_due);
+        let of_seat = due().filter(|it| is_seat(&node, *it)).find_map(position);
+        let Some((partition, from)) = of_seat.or_else(|| due().find_map(position)) else {
             return false;
         };
         indexes.retain(|it| it.walk_position(partition).is_some());
@@ -315,17 +320,16 @@ impl Indexer {
             {
                 self.reset(partition);
             }
-            for copy in copies
-                .iter()
-                .filter(|it| matches!(it.content, Content::Unreadable))
-            {
-                self.postpone(partition, &copy.key, indexes);
+            for copy in &copies {
+                if matches!(copy.content, Content::Unreadable) {
+                    self.postpone(partition, &copy.key, indexes);
+                }
             }
             for index in indexes {
                 self.index_copies(&copies, index).await;
             }
-            // A full process refuses the writes of clients, but nothing else would stop a walk.
-            if matches!(source, Source::Walk) && is_short() {
+            // A process that is short of memory refuses the writes of clients, but nothing else would stop a walk.
+            if matches!(source, Source::Walk) && memory_watch::is_short() {
                 self.roster.abandon_build();
             }
             self.node.search.progressed.notify_waiters();
@@ -335,8 +339,9 @@ impl Indexer {
     /// Updates the rows of these keys in one index, step by step. Stops if the index is discarded meanwhile.
     async fn index_copies(&mut self, mut copies: &[KeyCopy], index: &LocalIndex) {
         while copies.iter().any(|it| index.schema.covers(&it.key)) && index.discarded().is_none() {
-            if let Err(shortage) =
-                update_rows(&mut copies, index, self.node.indexes().memory_limit())
+            let limit = self.node.indexes().memory_limit();
+            // `update_rows` advances `copies`. If it fails, the first one left is the key without room.
+            if let Err(shortage) = update_rows(&mut copies, index, limit)
                 && let Some(copy) = copies.split_off_first()
             {
                 self.index_large_key(copy, shortage, index).await;
@@ -358,6 +363,7 @@ impl Indexer {
                 break;
             }
             sleep(ROOM_WAIT).await;
+            // Read the key again, because the first copy may have had no room for the value.
             let again = self.reader.read_one(&copy.key, &index.schema).await;
             if !matches!(again.content, Content::Unreadable) {
                 match update_rows(&mut &[again][..], index, self.node.indexes().memory_limit()) {
@@ -393,10 +399,9 @@ impl Indexer {
             self.counted_ms = now_ms;
             self.node.indexes().expire_cursors();
             let all: Partitions = self.node.keyspace.partition_ids().collect();
-            self.roster
-                .active
-                .iter()
-                .for_each(|it| it.count_documents(&all));
+            for index in &self.roster.active {
+                index.count_documents(&all);
+            }
         }
     }
 }
@@ -405,8 +410,10 @@ fn is_seat(node: &Node, partition: PartitionId) -> bool {
     node.routing().route(partition).seat == Some(NodeIndex::ME)
 }
 
-/// Takes some of the first copies, builds their rows without a lock, and then puts them into the index. After an error,
-/// the first of the remaining copies is the one without room.
+/// Indexes one step's worth of `copies`, and advances the slice past them. It builds their rows before it takes the
+/// write lock. `limit` is the memory limit of all indexes.
+///
+/// If a row has no room, the rows before it are still applied, and its copy stays first in the slice.
 pub(super) fn update_rows(
     copies: &mut &[KeyCopy],
     index: &LocalIndex,

@@ -1,7 +1,7 @@
 //! The rows of one schema on this node, and how complete they are. Only the indexer changes either.
 //!
-//! The indexer records that a partition is incomplete before it removes rows that should be there. So a query that finds
-//! its partitions complete while it holds the rows' lock sees all of them.
+//! The indexer records that a partition is incomplete before it removes rows that should be there. So a query that
+//! finds its partitions complete while it holds the rows' lock sees all of them.
 //!
 //! A partition is *complete* once the indexer's [walk](super::walk) has listed all its keys. An index that does not fit
 //! into memory is *discarded*: it keeps its definition but has no rows.
@@ -84,6 +84,7 @@ impl LocalIndex {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Index) -> T) -> T {
         let rows = &mut *self.rows.write();
         let result = change(rows);
+        // By the end of time, all rows with a deadline are due. They come in the order of their deadlines.
         let earliest = rows.due(WallMs(u64::MAX)).next();
         let deadline = earliest.and_then(|(_, state)| state.deadline);
         self.next_deadline
@@ -120,9 +121,13 @@ impl LocalIndex {
         *self.state.lock().walks.get(usize::from(partition.0))?
     }
 
-    /// Moves the walk forward to `next`, or ends it if that is `None`. A walk that is further on or has ended stays so.
+    /// Moves the walk forward to `next`, or ends it if that is `None`.
     pub(super) fn advance_walk(&self, partition: PartitionId, next: Option<Token>) {
-        self.move_walk(partition, |position| Some(position?.max(next?)));
+        self.move_walk(partition, |position| match (position, next) {
+            // Several indexes share a walk, so this one may be further on already.
+            (Some(position), Some(next)) => Some(position.max(next)),
+            (None, _) | (_, None) => None,
+        });
         self.state.lock().unreadable.remove(&partition);
     }
 
@@ -136,7 +141,7 @@ impl LocalIndex {
         !state.unreadable.is_empty() && state.discarded.is_none()
     }
 
-    /// Makes the walk return to a token, unless it has yet to get there.
+    /// Makes the walk return to a token, unless it has yet to get there. A walk that has ended starts again.
     pub(super) fn rewind_walk(&self, partition: PartitionId, token: Token) {
         self.move_walk(partition, |position| {
             Some(position.unwrap_or(token).min(token))
@@ -170,6 +175,7 @@ impl LocalIndex {
         };
         *self.state.lock() = State::new(node.keyspace.partition_count().into(), Some(discarded));
         let empty = Index::new(Arc::clone(&self.schema));
+        // A background thread drops the old rows, outside the lock.
         free(self.change(|rows| std::mem::replace(rows, empty)));
         self.documents.store(0, Relaxed);
     }
@@ -185,9 +191,7 @@ impl LocalIndex {
     /// When this schema was last defined. `None` if all its definitions have been dropped.
     pub(super) fn latest_definition(&self, node: &Node) -> Option<Stamp> {
         let catalog = node.search.definitions.catalog();
-        catalog
-            .schemas
-            .get(&self.schema.hash())
-            .map(|(_, stamp)| *stamp)
+        let (_, stamp) = catalog.schemas.get(&self.schema.hash())?;
+        Some(*stamp)
     }
 }

@@ -5,6 +5,7 @@
 //! indexer has yet to read it.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -25,13 +26,14 @@ impl Prefixes {
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         // No prefix begins with another, so only the last one that sorts before the key can match.
         let end = self.0.partition_point(|prefix| **prefix <= *key);
-        let last = self.0.get(end.wrapping_sub(1));
+        let last = end.checked_sub(1).and_then(|last| self.0.get(last));
         last.is_some_and(|prefix| key.starts_with(prefix))
     }
 }
 
 impl<'p> FromIterator<&'p [u8]> for Prefixes {
     fn from_iter<I: IntoIterator<Item = &'p [u8]>>(prefixes: I) -> Self {
+        // In sorted order, a prefix directly precedes all that begin with it. Those are redundant.
         let mut shortest: Vec<Box<[u8]>> = Vec::new();
         for prefix in prefixes.into_iter().collect::<BTreeSet<_>>() {
             if !shortest.last().is_some_and(|last| prefix.starts_with(last)) {
@@ -105,13 +107,14 @@ impl Backlog {
     }
 }
 
-/// The changed keys of one partition. Its `Space` has this only while there are indexes.
+/// The changed keys of one partition. Its database 0 (a `Space`) holds this only while there are indexes.
 #[derive(Debug)]
 pub(in crate::node) struct Marks {
     partition: PartitionId,
     prefixes: Arc<Prefixes>,
     backlog: Arc<Backlog>,
     keys: BTreeSet<Box<[u8]>>,
+    /// The partition was emptied since the indexer last took the marks.
     is_reset: bool,
 }
 
@@ -156,7 +159,7 @@ impl Marks {
     }
 }
 
-/// Makes writes mark the keys with these prefixes from now on.
+/// Makes writes mark the keys with these prefixes from now on. Without prefixes, it turns marking off.
 pub(super) fn install(keyspace: &Keyspace, backlog: &Arc<Backlog>, prefixes: &Arc<Prefixes>) {
     for id in keyspace.partition_ids() {
         let mut partition = keyspace.lock(id);
@@ -190,13 +193,11 @@ pub(super) fn with_marks<T>(
 pub(super) fn take(keyspace: &Keyspace, backlog: &Backlog, id: PartitionId) -> Changes {
     let mut partition = keyspace.lock(id);
     let marks = partition.space_mut(DATABASE).marks.as_deref_mut();
-    let taken = marks.map(|it| {
-        (
-            std::mem::take(&mut it.keys),
-            std::mem::take(&mut it.is_reset),
-        )
-    });
-    let (keys, is_reset) = taken.unwrap_or_default();
+    let (keys, is_reset) = match marks {
+        Some(it) => (mem::take(&mut it.keys), mem::take(&mut it.is_reset)),
+        // The last index has gone, and its marks with it. The indexer must still catch up with their count.
+        None => (BTreeSet::new(), false),
+    };
     Changes {
         keys,
         is_reset,

@@ -72,9 +72,9 @@ pub(crate) struct Search {
     threads: Threads,
     /// Notified when the indexer has done something that a query may wait for.
     progressed: Notify,
-    /// The first walk after the node's start has not ended.
+    /// The first walk after the node's start has not ended. `begin_warming` sets this, and the indexer clears it.
     is_warming: AtomicBool,
-    /// The definitions with which the node has started.
+    /// The definitions with which the node has started. At the memory limit, their indexes outrank new ones.
     inherited: ArcSwap<Catalog>,
     pub(crate) pressure: Pressure,
     cursors: Mutex<Cursors>,
@@ -134,7 +134,8 @@ impl Search {
 
     /// Whether the schema had the definition with this stamp when the node started.
     fn has_started_with(&self, schema: SchemaHash, definition: Option<Stamp>) -> bool {
-        self.inherited.load().schemas.get(&schema).map(|it| it.1) == definition
+        let inherited = self.inherited.load();
+        inherited.schemas.get(&schema).map(|(_, stamp)| *stamp) == definition
     }
 
     /// Keeps the seats on other owners until the indexes are built. Call it at the start, once the saved definitions
@@ -151,7 +152,7 @@ impl Search {
         self.is_warming.load(Acquire)
     }
 
-    /// Lets the indexer see a new configuration.
+    /// Makes the indexer start a pass, for example to see a new configuration or definition.
     pub(crate) fn wake_indexer(&self) {
         self.backlog.wake();
     }
@@ -162,7 +163,7 @@ impl Search {
 pub(crate) struct Indexes<'n>(pub(super) &'n Node);
 
 impl Indexes<'_> {
-    /// The memory that all indexes together may take. A setting of 0 means no limit.
+    /// The memory that all indexes together may take: the lower of two settings, or `u64::MAX` if both are 0.
     fn memory_limit(self) -> u64 {
         let config = self.0.config.load();
         let limits = [config.cluster.search_max_memory, config.storage.max_memory];

@@ -24,6 +24,9 @@ use crate::search::capacity::Usage;
 /// Above this many unindexed keys, writers pause. The indexer needs about a second for as many long texts.
 const BACKLOG_MAX: u64 = 5_000;
 
+/// Unindexed writes may claim the process's free memory divided by this.
+const PROCESS_ROOM_FRACTION: u64 = 4;
+
 /// The process always counts as having this much room, because a cache can stay at its limit and must take writes.
 const PROCESS_ROOM_MIN: u64 = 1 << 20;
 
@@ -31,16 +34,19 @@ const PROCESS_ROOM_MIN: u64 = 1 << 20;
 pub(crate) struct Pressure {
     /// The most that the writes since the indexer last caught up can add.
     unindexed_bytes: AtomicU64,
-    /// Notified while a cache must evict.
+    /// Wakes the eviction task (`server/index_eviction.rs`) while a cache must evict.
     pub(crate) has_excess: Notify,
-    /// Eviction finds no key that it may remove.
+    /// Eviction finds no key that it may remove. That task sets and clears this.
     pub(crate) is_stuck: AtomicBool,
 
     // Only the indexer writes the rest.
     /// The memory of all indexes.
     bytes: AtomicU64,
+    /// The most that they may take.
     limit: AtomicU64,
+    /// Too many keys wait for the indexer, or eviction must make room first.
     is_behind: AtomicBool,
+    /// The indexes are full, and eviction cannot help.
     is_full: AtomicBool,
 }
 
@@ -56,12 +62,10 @@ impl Search {
         self.pressure.bytes.load(Relaxed)
     }
 
-    /// The bytes that unindexed writes may add: the room below the indexes' limit, or a quarter of the process's if
-    /// less.
+    /// The bytes that unindexed writes may add. They must fit both below the indexes' limit and into the process.
     pub(crate) fn allowance(&self) -> u64 {
-        self.usage()
-            .room()
-            .min(PROCESS_ROOM_MIN.max(room_bytes() / 4))
+        let in_process = PROCESS_ROOM_MIN.max(room_bytes() / PROCESS_ROOM_FRACTION);
+        self.usage().room().min(in_process)
     }
 
     /// Whether writes of indexed keys must wait for the indexer or for eviction.
@@ -82,14 +86,15 @@ impl Search {
         let indexes = self.indexes.load();
         let others = indexes
             .iter()
-            .filter(|it| *it.0 != schema && catalog.schemas.contains_key(it.0));
-        let bytes = others.map(|it| it.1.memory_bytes()).sum();
+            .filter(|(hash, _)| **hash != schema && catalog.schemas.contains_key(*hash));
+        let bytes = others.map(|(_, index)| index.memory_bytes()).sum();
         let limit = self.usage().limit;
         self.is_full() && Usage { bytes, limit }.is_full()
     }
 
     /// Counts a write that can add so many bytes to the indexes.
     pub(crate) fn add_unindexed(&self, bytes: u64) {
+        // The indexer does not rest while the count is above zero, so only the first write needs to wake it.
         if bytes > 0 && self.pressure.unindexed_bytes.fetch_add(bytes, Release) == 0 {
             self.backlog.wake();
         }
@@ -116,11 +121,14 @@ impl Indexes<'_> {
         let (pressure, evicts) = (&self.0.search.pressure, self.can_evict());
         pressure.limit.store(usage.limit, Relaxed);
         if pressure.bytes.swap(usage.bytes, Relaxed) != usage.bytes {
+            // Indexes count in `storage.max_memory`, so the share that is left for keys has changed.
             self.0.share_memory_with_indexes();
         }
-        let is_behind = self.0.search.backlog.len() > BACKLOG_MAX || usage.is_full() && evicts;
+        let awaits_eviction = usage.is_full() && evicts;
+        let is_behind = self.0.search.backlog.len() > BACKLOG_MAX || awaits_eviction;
         pressure.is_behind.store(is_behind, Relaxed);
         pressure.is_full.store(usage.is_full() && !evicts, Relaxed);
+        // The excess begins at 85 % of the limit. A stuck cache is notified too, so that it tries again.
         if usage.excess() > 0 && self.0.is_cache() {
             pressure.has_excess.notify_one();
         }

@@ -28,7 +28,7 @@ const BATCH_KEYS: usize = 64;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// After this many loads in vain, the cache is too small to keep the key, so eviction must pause.
-const LOADS_UNHELD: usize = 3;
+const LOADS_BEFORE_HOLD: usize = 3;
 
 /// After this many, the key counts as unreadable.
 const LOADS_MAX: usize = 20;
@@ -153,12 +153,14 @@ impl Reader {
         queue: &mut VecDeque<Box<[u8]>>,
         schemas: &[&Schema],
     ) -> Vec<KeyCopy> {
+        // While this holds a guard, the memtable evicts nothing.
         let mut cache_hold = None;
         for loads in 0..LOADS_MAX {
             let copies = self.read_resident(queue, schemas);
-            // Return as soon as any key was in memory, or if the queue is empty.
-            let Some(first) = queue.front().filter(|_| copies.is_empty()) else {
-                return copies;
+            // An empty result with keys left means that they are cold.
+            let first = match queue.front() {
+                Some(first) if copies.is_empty() => first,
+                _ => return copies,
             };
             // First load the whole batch at once. If none of it stays in memory, insist only on the first key.
             if loads == 0 {
@@ -166,11 +168,12 @@ impl Reader {
                 self.node.load_ahead(keys).await;
                 continue;
             }
-            if loads >= LOADS_UNHELD && cache_hold.is_none() {
+            if loads >= LOADS_BEFORE_HOLD && cache_hold.is_none() {
                 cache_hold = self.node.hold_cache().await;
             }
             self.node.load(DATABASE, first).await;
         }
+        // Give up on the first key, so that the caller makes progress.
         let content = Content::Unreadable;
         let unreadable = queue.pop_front().map(|key| KeyCopy { key, content });
         unreadable.into_iter().collect()
@@ -210,14 +213,14 @@ impl Reader {
         }
         let node = &*self.node;
         let mut keys = Locked::new(&node.keyspace, DATABASE, WallMs(0), &mut self.write_batch);
+        // This read must not make the key look recently used.
         keys.no_touch = true;
         keys.lock_one(key);
         // The real time replaces the 0 only now, because the wait for the lock can be long.
         keys.now = node.clock.wall();
-        if keys
-            .request_cells(key, fields.iter().map(|name| (Kind::Hash, *name)))
-            .is_pending()
-        {
+        // A large hash is loaded field by field. Each field is one of its cells.
+        let cells = fields.iter().map(|name| (Kind::Hash, *name));
+        if keys.request_cells(key, cells).is_pending() {
             return None;
         }
         Some(read_content(&mut keys, key, &fields, wants_json).unwrap_or(Content::Unreadable))
@@ -247,6 +250,7 @@ fn read_content(
         }
     }
     let has_json = summary.has_json && wants_json;
+    // Concurrent writes can leave both a hash and a string. The string matters only if the hash does not show.
     if has_json && body.is_none() {
         body = shown_document(keys, key)?;
     }
@@ -259,6 +263,7 @@ fn read_content(
 
 /// Copies the JSON text that a read of the key shows, if any.
 fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Refusal> {
+    // This gives `None` for a string that is no JSON document.
     let text = |value: &[u8]| {
         let text = capped(document_text(value)?);
         Some(check_copy(text.len()).map_or(Body::Uncopied, |()| Body::Json(text.to_vec())))
@@ -276,6 +281,15 @@ fn shown_document(keys: &mut Locked<'_>, key: &[u8]) -> Result<Option<Body>, Ref
         }
         Err(refusal) => Err(refusal),
     }
+}
+
+/// What expires at a deadline.
+#[derive(Clone, Copy)]
+enum Ends {
+    /// The whole key, so the indexer can remove its row without a read.
+    Key,
+    /// Perhaps only a field or a sibling, so the indexer must read the key again.
+    Part,
 }
 
 /// Collects which documents a key's record holds, visible or not, and when a read of it will next change.
@@ -302,11 +316,12 @@ impl RecordSummary {
         }
     }
 
-    /// Keeps the earliest future deadline. `ends_key`: the whole key expires then.
-    fn add_deadline(&mut self, time: Option<WallMs>, ends_key: bool) {
+    /// Keeps the earliest future deadline.
+    fn add_deadline(&mut self, time: Option<WallMs>, ends: Ends) {
         if let Some(time) = time.filter(|it| *it > self.now)
             && self.state.deadline.is_none_or(|it| time < it.time)
         {
+            let ends_key = matches!(ends, Ends::Key);
             self.state.deadline = Some(Deadline { time, ends_key });
         }
     }
@@ -315,7 +330,7 @@ impl RecordSummary {
     fn add_only_version(&mut self, version: Simple<'_>) {
         self.state.written = version.dot.hlc;
         self.has_json = version.value.is_some_and(|it| it.starts_with(MARKER));
-        self.add_deadline(version.expiry, true);
+        self.add_deadline(version.expiry, Ends::Key);
     }
 
     /// Adds all string versions among a record's cells. When one expires, another may show, so none ends the key.
@@ -324,11 +339,9 @@ impl RecordSummary {
             self.state.has_siblings |= cell.versions.len() > 1;
             for version in &cell.versions {
                 self.state.written = self.state.written.max(version.dot.hlc);
-                self.has_json |= version
-                    .value
-                    .as_deref()
-                    .is_some_and(|it| it.starts_with(MARKER));
-                self.add_deadline(version.expiry, false);
+                let value = version.value.as_deref();
+                self.has_json |= value.is_some_and(|it| it.starts_with(MARKER));
+                self.add_deadline(version.expiry, Ends::Part);
             }
         }
     }
@@ -342,19 +355,19 @@ impl RecordSummary {
         fields: &BTreeSet<&[u8]>,
     ) -> Option<Body> {
         let actors = || keys.keyspace().actors.read().clone();
-        self.add_strings(collection.single());
+        // These are the cells that are not elements, such as the TTL and a concurrent string.
+        let singletons = collection.single();
+        self.add_strings(singletons);
         self.state.written = collection.clock().last();
         self.has_hash = !fields.is_empty() && collection.count(Kind::Hash) > 0;
         if let Some(deadline) = collection.deadline(actors) {
-            // The TTL ends the whole key unless something can outlive it: a concurrent string, or elements that it does
-            // not cover. It may also be left over from a deleted collection.
-            let ends_key = collection
-                .single()
-                .iter()
-                .all(|it| it.kind == Kind::Deadline)
-                && !collection.has_leftover_deadline()
-                && !collection.is_ruled_in_part(&actors());
-            self.add_deadline(Some(deadline), ends_key);
+            // Something can outlive the TTL in three cases: there is a concurrent string, the TTL is left over from a
+            // deleted collection, or it covers only some of the elements.
+            let may_survive = singletons.iter().any(|it| it.kind != Kind::Deadline)
+                || collection.has_leftover_deadline()
+                || collection.is_ruled_in_part(&actors());
+            let ends = if may_survive { Ends::Part } else { Ends::Key };
+            self.add_deadline(Some(deadline), ends);
         }
         if !self.has_hash || collection.shown_kind(self.now, actors) != Some(Kind::Hash) {
             return None;
@@ -362,9 +375,9 @@ impl RecordSummary {
         let hash = collection.visible(self.now, actors);
         if !is_planted(Wrong::RowsIgnoreFieldExpiry) {
             // The key itself may end with the last of its fields.
-            self.add_deadline(hash.field_deadlines().map(|it| it.last), false);
+            self.add_deadline(hash.field_deadlines().map(|it| it.last), Ends::Part);
             for name in fields {
-                self.add_deadline(hash.field_deadline(name), false);
+                self.add_deadline(hash.field_deadline(name), Ends::Part);
             }
         }
         let live = fields

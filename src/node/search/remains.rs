@@ -60,6 +60,7 @@ pub(super) enum Estimate {
 
 impl Remains {
     pub(super) fn new(index: &LocalIndex, obstacle: Option<Obstacle>) -> Self {
+        // A large row is picked several times in succession. Those picks become one witness.
         let rows = index.read().cross_section(WITNESSES);
         let witnesses = rows.chunk_by(|a, b| a.key == b.key).filter_map(|same| {
             let row = same.first()?.clone();
@@ -91,33 +92,32 @@ impl Remains {
             if would_fail_again || matches!(copy.content, Content::Unreadable) {
                 return Estimate::Blocked;
             }
-            self.obstacle = copy
-                .row(schema, None, limit)
-                .err()
-                .map(|it| Obstacle::new(&copy, it));
-            if self.obstacle.is_some() {
+            if let Err(shortage) = copy.row(schema, None, limit) {
+                self.obstacle = Some(Obstacle::new(&copy, shortage));
                 return Estimate::Failed;
             }
+            self.obstacle = None;
         }
         let mut picks_left = 0.0;
         for witness in &mut self.witnesses {
             let copy = reader.read_one(&witness.row.key, schema).await;
-            // An unreadable or unchanged key keeps its last size. One whose row has no room gets its original size.
+            // An unreadable or unchanged key keeps its last size.
             match copy.written() {
                 None if matches!(copy.content, Content::Unreadable) => {}
                 None => witness.size_now = 0,
                 Some(written) if written == witness.row.state.written => {}
                 Some(written) => {
-                    let size = copy
-                        .row(schema, None, limit)
-                        .map(|row| row.map_or(0, |it| it.size()));
-                    (witness.row.state.written, witness.size_now) =
-                        (written, size.unwrap_or(witness.row.size));
+                    witness.row.state.written = written;
+                    witness.size_now = match copy.row(schema, None, limit) {
+                        Ok(row) => row.map_or(0, |it| it.size()),
+                        // The row has no room, so assume that it has not shrunk.
+                        Err(_) => witness.row.size,
+                    };
                 }
             }
-            // One key that has grown says little about the others.
-            picks_left += witness.weight as f64
-                * (witness.size_now as f64 / witness.row.size as f64).min(1.0);
+            // Growth does not count, because one key that has grown says little about the others.
+            let share_left = (witness.size_now as f64 / witness.row.size as f64).min(1.0);
+            picks_left += witness.weight as f64 * share_left;
         }
         Estimate::Bytes((self.bytes as f64 * picks_left / WITNESSES as f64) as u64)
     }

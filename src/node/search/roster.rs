@@ -77,24 +77,20 @@ impl Roster {
         let (node, now_ms) = (Arc::clone(&self.node), self.node.mono_ms());
         node.indexes().end_preparations(now_ms);
         let catalog = node.search.definitions.catalog();
-        // This also starts or clears the timer of each entry.
-        let is_due = |hash: &SchemaHash, entry: &mut Entry| {
+        for (hash, entry) in &mut self.entries {
             let is_unused = !catalog.schemas.contains_key(hash);
-            entry.unused_since = is_unused.then(|| entry.unused_since.unwrap_or(now_ms));
-            entry
-                .unused_since
-                .is_some_and(|since| now_ms >= since + UNUSED_MS)
-        };
-        let dropped: Vec<_> = self
-            .entries
-            .extract_if(.., is_due)
-            .map(|it| it.1.index)
-            .collect();
+            entry.unused_since = is_unused.then_some(entry.unused_since.unwrap_or(now_ms));
+        }
+        let overdue = self.entries.extract_if(.., |_, it| {
+            it.unused_since.is_some_and(|at| now_ms >= at + UNUSED_MS)
+        });
+        let dropped: Vec<_> = overdue.map(|(_, entry)| entry.index).collect();
         let mut has_changed = !dropped.is_empty();
         for (hash, (schema, _)) in &catalog.schemas {
             let old = self.entries.get(hash);
             let needs_walk = old.is_none_or(|it| match it.phase {
                 Phase::Building | Phase::Built { .. } => false,
+                // A higher limit or a new definition starts a build without waiting for `review`.
                 Phase::Discarded { .. } => !it.index.stays_discarded(&node),
                 Phase::Returning => true,
             });
@@ -116,6 +112,7 @@ impl Roster {
                 .map(|(hash, it)| (*hash, Arc::clone(&it.index)));
             node.search.indexes.store(Arc::new(indexes.collect()));
             self.activate();
+            // This comes last, so that `active` no longer holds the rows and a background thread can drop them.
             free(dropped);
         }
     }
@@ -130,6 +127,7 @@ impl Roster {
             .cloned()
             .collect();
         node.indexes().publish_usage(self.usage());
+        // Dispatch checks the indexes' limits together with the user's rights, so `users` holds that switch.
         node.users.set_search_checks(!self.active.is_empty());
         if is_planted(Wrong::WalkPrecedesHook) && self.active.iter().any(|it| it.is_walking()) {
             return;
@@ -170,7 +168,10 @@ impl Roster {
 
     /// The index to discard next, if the memory limit calls for one.
     fn victim(&self) -> Option<SchemaHash> {
-        let usage = Some(self.usage()).filter(|it| it.excess() > 0)?;
+        let usage = self.usage();
+        if usage.excess() == 0 {
+            return None;
+        }
         let claims: Vec<_> = self.entries.values().map(|it| self.claim(it)).collect();
         let position = usage.victim(&claims, self.node.indexes().can_evict())?;
         self.entries.keys().nth(position).copied()
@@ -179,13 +180,11 @@ impl Roster {
     /// Describes an index for the choice of a victim.
     fn claim(&self, entry: &Entry) -> Claim {
         let (index, bytes) = (&entry.index, entry.index.memory_bytes());
+        // This is `None` if all its definitions have been dropped.
         let stamp = index.latest_definition(&self.node);
         // An index that is only rebuilt after a restart has clients, so it does not rank as new.
-        let is_inherited = entry.failures == 0
-            && self
-                .node
-                .search
-                .has_started_with(index.schema.hash(), stamp);
+        let hash = index.schema.hash();
+        let is_inherited = entry.failures == 0 && self.node.search.has_started_with(hash, stamp);
         let (tenure, growth) = match entry.phase {
             _ if stamp.is_none() => (Tenure::Unused, 0),
             Phase::Built { settled_bytes } => {
@@ -203,12 +202,11 @@ impl Roster {
         }
     }
 
-    /// Discards the newest of the indexes that have never been complete.
+    /// Discards one unfinished index, because the process is short of memory. The greatest `Tenure` yields first, and
+    /// then the latest definition. An empty index would free nothing.
     pub(super) fn abandon_build(&mut self) {
-        let building = self
-            .entries
-            .iter()
-            .filter(|it| matches!(it.1.phase, Phase::Building));
+        let entries = self.entries.iter();
+        let building = entries.filter(|(_, it)| matches!(it.phase, Phase::Building));
         let claims = building.map(|(hash, entry)| (*hash, self.claim(entry)));
         let newest = claims
             .filter(|(_, claim)| claim.bytes > 0)
@@ -232,6 +230,7 @@ impl Roster {
             );
         }
         entry.failures += 1;
+        // The remains are a sample of the rows, so they must be taken before those are freed.
         entry.phase = Phase::Discarded {
             remains: Remains::new(&entry.index, obstacle),
             check_at: self.node.mono_ms() + capacity::pause_ms(entry.failures),
@@ -240,27 +239,25 @@ impl Roster {
         self.activate();
     }
 
-    /// Checks whether the discarded indexes may fit by now. Returns whether one does.
+    /// Checks whether a discarded index may fit by now, and returns true if so. It stops at the first, because a second
+    /// would count on the same room.
     pub(super) async fn review(&mut self, reader: &mut Reader) -> bool {
         let (usage, now_ms) = (self.usage(), self.node.mono_ms());
-        for entry in self
-            .entries
-            .values_mut()
-            .filter(|it| it.unused_since.is_none())
-        {
-            if let Phase::Discarded { remains, check_at } = &mut entry.phase
+        for entry in self.entries.values_mut() {
+            if entry.unused_since.is_none()
+                && let Phase::Discarded { remains, check_at } = &mut entry.phase
                 && *check_at <= now_ms
             {
-                match remains
-                    .estimate(reader, &entry.index.schema, usage.limit)
-                    .await
-                {
-                    Estimate::Bytes(bytes)
-                        if capacity::may_fit(bytes, usage.room().min(room_bytes())) =>
-                    {
+                let schema = &entry.index.schema;
+                let estimate = remains.estimate(reader, schema, usage.limit).await;
+                // The index must fit both below the limit and into the process's free memory.
+                let room = usage.room().min(room_bytes());
+                match estimate {
+                    Estimate::Bytes(bytes) if capacity::may_fit(bytes, room) => {
                         entry.phase = Phase::Returning;
                         return true;
                     }
+                    // An oversized document's row was built in vain. That is costly, so the pause grows.
                     Estimate::Failed => entry.failures += 1,
                     Estimate::Bytes(_) | Estimate::Blocked => {}
                 }

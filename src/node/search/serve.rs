@@ -131,31 +131,45 @@ impl PartialSearch {
             }
             self.seek_grants();
             let ready = index.as_ref().map(|it| self.ready(it)).unwrap_or_default();
-            let are_all_ready = ready.len() == self.grants.len();
-            let is_denied = self.grants.contains(&Grant::Denied);
-            if are_all_ready || is_denied || self.has_passed(self.task.wait_ms) {
-                let may_search = are_all_ready || (self.task.allows_gaps && !is_denied);
-                let index = index.filter(|_| may_search);
-                let findings = index.and_then(|it| self.search(&it, &ready));
-                let lacks_seat =
-                    Resolution::is_current(&node) && self.grants.contains(&Grant::Waiting);
-                return Report {
-                    promises: Epochs::default(),
-                    searched: ready.into_iter().filter(|_| findings.is_some()).collect(),
-                    // Tells the coordinator to blame any missing partition on the index, and not on the seats.
-                    is_incomplete: !is_denied && (self.task.allows_gaps || !lacks_seat),
-                    findings,
-                };
+            // The coordinator has asked the wrong node for a partition. Waiting would not help.
+            if self.grants.contains(&Grant::Denied) {
+                return Report::default();
+            }
+            if ready.len() == self.grants.len() || self.has_passed(self.task.wait_ms) {
+                return self.report(index.as_deref(), ready);
             }
             // Wake the indexer once, because it may have to notice an expiry or a new policy.
-            if !std::mem::replace(&mut has_woken_indexer, true) {
-                node.search.backlog.wake();
+            if !has_woken_indexer {
+                has_woken_indexer = true;
+                node.search.wake_indexer();
             }
             tokio::select! {
                 biased;
                 () = progressed => {}
                 () = sleep(POLL) => {}
             }
+        }
+    }
+
+    /// Takes step 4. If some partitions are not ready, it searches the others only if the task allows gaps.
+    fn report(&self, index: Option<&LocalIndex>, ready: Vec<(PartitionId, Epoch)>) -> Report {
+        let may_search = ready.len() == self.grants.len() || self.task.allows_gaps;
+        let findings = match index {
+            Some(index) if may_search => self.search(index, &ready),
+            _ => None,
+        };
+        // While the indexer has not caught up with the policies, grants wait for it and not for a seat.
+        let lacks_seat =
+            Resolution::is_current(&self.node) && self.grants.contains(&Grant::Waiting);
+        Report {
+            // `serve` adds the promises.
+            promises: Epochs::default(),
+            // Without findings, no partition counts as searched.
+            searched: ready.into_iter().filter(|_| findings.is_some()).collect(),
+            // This does not say that a partition is missing. It tells the coordinator to blame the index, and not the
+            // seats, if one is.
+            is_incomplete: self.task.allows_gaps || !lacks_seat,
+            findings,
         }
     }
 
@@ -176,16 +190,20 @@ impl PartialSearch {
     /// The partitions that have passed step 3.
     fn ready(&self, index: &LocalIndex) -> Vec<(PartitionId, Epoch)> {
         let backlog = &self.node.search.backlog;
-        let all = self.task.searched.iter().zip(&self.grants);
-        let ready = all.filter_map(|(&(partition, _), grant)| match *grant {
-            // The order matters. After a flush, the indexer restarts the walk before it counts the marks as applied.
-            Grant::Given { epoch, marked } => (backlog.applied(partition) >= marked
-                && index.walk_position(partition).is_none())
-            .then_some((partition, epoch)),
-            Grant::Waiting | Grant::Denied => None,
-        });
-        let ready: Vec<_> = ready.collect();
-        // This comes last, because a row that has just been applied may have brought an earlier deadline.
+        let mut ready = Vec::new();
+        for (&(partition, _), grant) in self.task.searched.iter().zip(&self.grants) {
+            // Check the marks before the walk. After a FLUSHDB, the indexer restarts the walk and then counts the marks
+            // as applied, so the other order could take the old walk's end for the new one's.
+            if let Grant::Given { epoch, marked } = *grant
+                && backlog.applied(partition) >= marked
+                && index.walk_position(partition).is_none()
+            {
+                ready.push((partition, epoch));
+            }
+        }
+        // Wait while the index has a row whose deadline passed before the query began. This comes last, because a row
+        // that has just been applied may have brought such a deadline. If the clock has stepped back, the current time
+        // counts, since the indexer expires nothing beyond it.
         if index.next_deadline() <= self.began_wall.min(self.node.clock.wall()) {
             return Vec::new();
         }
@@ -217,11 +235,13 @@ impl PartialSearch {
             });
         };
         let is_cancelled = || self.has_passed(self.task.timeout_ms);
+        // The query is either that of FT.TAGVALS or a search.
         let found = if let Some(tags) = TagValues::decode(query, &index.schema) {
             tags.list(&*lock()?, &partitions, &is_cancelled)
         } else {
             match Request::decode(query, &index.schema) {
                 Ok(request) => {
+                    // Only the choice of candidates holds the lock. `finish` evaluates a snapshot of them.
                     let scan = lock()?.scan(&request, &partitions, &is_cancelled);
                     scan.and_then(|it| it.finish(&is_cancelled))
                         .map(|it| it.encode())
@@ -247,7 +267,7 @@ impl PartialSearch {
         if self.task.query.is_some() {
             return failed(format!("OOM {reason}"));
         }
-        // FT.INFO must still answer.
+        // FT.INFO must still answer. It shows the reason as an indexing failure without a key.
         let findings = Findings::Statistics {
             documents: 0,
             failures: 0,
@@ -274,16 +294,20 @@ fn check_authority(
         return Grant::Denied;
     }
     let promise = routing.seats.promised(partition);
+    // `None` means to wait. An owner or a zone's seat reports its promise in place of a seat's epoch.
     let epoch = match (authority, routing.seats.standing(partition)) {
         _ if is_planted(Wrong::UnseatedOwnerSearches) => Some(promise),
+        // An owner that has lost data must rebuild it first, unless there is no other node to rebuild from.
         (Authority::Owner, _) => {
             (routing.alone || !node.rebuild_state().lacks(partition)).then_some(promise)
         }
+        // No witness confirms a zone's seat. So it waits after a stall, during which its peers may have replaced it.
         (Authority::ZoneSeat, _) => {
             let has_stalled = node.heartbeats().has_stalled(node.mono_us());
             (routing.is_seated_in_zone(partition) && !has_stalled).then_some(promise)
         }
         (_, Standing::Elsewhere { .. }) => return Grant::Denied,
+        // This node coordinates the partition, but may lack writes until it is seated.
         (_, Standing::Unseated { .. }) => None,
         (Authority::Seat, Standing::Seated { epoch }) => Some(epoch),
         (Authority::StrongSeat, Standing::Seated { .. }) => strong_epoch(node, routing, partition),
@@ -302,12 +326,15 @@ fn check_authority(
 fn strong_epoch(node: &Node, routing: &RoutingTable, partition: PartitionId) -> Option<Epoch> {
     let transactions = &node.transactions;
     let Some(epoch) = routing.seats.strong_epoch(partition) else {
+        // The seat was claimed from too few owners to overlap every majority. With this flag, the node's claims must do
+        // so (`needs_majorities`), even if it has not heard of a strong policy yet.
         transactions.has_refused_strong.store(true, Relaxed);
         return None;
     };
     if is_planted(Wrong::SearchIgnoresFence) {
         return Some(epoch);
     }
+    // If a long script holds the partition, the next poll tries again.
     let locked = node.keyspace.lock_unless_busy(partition).ok()?;
     if locked.is_fenced(&node.keyspace, partition, epoch) {
         return Some(epoch);

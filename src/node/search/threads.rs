@@ -20,6 +20,7 @@ const QUEUED_JOBS_MAX: usize = 4_096;
 /// Further threads would mostly compete for memory bandwidth.
 const QUERY_THREADS_MAX: usize = 16;
 
+/// Creates a future on the thread that will run it, so the future need not be `Send`.
 type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 #[derive(Debug, Default)]
@@ -57,6 +58,7 @@ impl Thread {
         Ok(Self { jobs, load })
     }
 
+    /// The number of unfinished jobs: all references but the thread's own.
     fn load(&self) -> usize {
         Arc::strong_count(&self.load) - 1
     }
@@ -70,6 +72,7 @@ impl Thread {
         let job: Job = Box::new(move || {
             Box::pin(async move {
                 let result = work().await;
+                // Drop it before the reply, so that the caller's next job finds this thread idle.
                 drop(load);
                 // The caller may have stopped waiting.
                 let _ = sender.send(result);
@@ -88,6 +91,7 @@ pub(super) fn start_indexer(node: &Arc<Node>) -> Result<(), String> {
         let thread = Thread::start(node, "indexer")
             .map_err(|error| format!("ERR the indexer's thread cannot be started: {error}"))?;
         let node = Arc::clone(node);
+        // The indexer never ends, so there is no result to wait for.
         drop(thread.run(move || Indexer::new(node).run()));
         *indexer = Some(thread);
     }
@@ -112,11 +116,12 @@ where
     }
     match threads.iter().min_by_key(|it| it.load()) {
         Some(thread) => thread.run(work),
+        // Without its sender, this receiver fails at once.
         None => oneshot::channel().1,
     }
 }
 
-/// With at least two, one long query does not hold up all others.
+/// The most threads for queries. With at least two, one long query does not hold up all others.
 fn query_threads(node: &Node) -> usize {
     static CORES: std::sync::LazyLock<usize> =
         std::sync::LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));

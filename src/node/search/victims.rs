@@ -16,8 +16,8 @@ use crate::types::WallMs;
 /// The most victims of one round. A disk engine loads them together.
 const ROUND_KEYS: u64 = 256;
 
-/// A round samples `SAMPLES` rows for each victim, and at least `SAMPLES_MIN` in all.
-const SAMPLES: u64 = 8;
+/// A round samples `SAMPLES_PER_VICTIM` rows for each victim, and at least `SAMPLES_MIN` in all.
+const SAMPLES_PER_VICTIM: u64 = 8;
 const SAMPLES_MIN: u64 = 128;
 
 /// Returns keys whose eviction frees about `bytes` of the indexes, in the order of the eviction policy. It takes the
@@ -34,15 +34,14 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
     let (ranking, mut ranked) = (Ranking::new(node), BTreeMap::new());
     for (index, count) in indexes.values().zip(counts) {
         // Sample each index in proportion to its rows.
-        let share = (SAMPLES_MIN.max(SAMPLES * wanted) * count).div_ceil(rows) as usize;
+        let share = (SAMPLES_MIN.max(SAMPLES_PER_VICTIM * wanted) * count).div_ceil(rows) as usize;
         let sample: Vec<_> = {
             let index = index.read();
             let picked = (0..share).filter_map(|_| index.pick(rng::random_u64()));
             // The policy may evict only keys with a TTL, and a random sample may have none. So add those that expire
-            // next.
-            let expiring = index
-                .due(WallMs(u64::MAX))
-                .take(share / SAMPLES as usize + 1);
+            // next, enough for all victims of this index. `due` lists rows in the order of their deadlines.
+            let victims = share / SAMPLES_PER_VICTIM as usize + 1;
+            let expiring = index.due(WallMs(u64::MAX)).take(victims);
             let expiring = expiring.map(|(key, state)| (Brief::from(key), state));
             picked
                 .map(|it| (it.key, it.state))
@@ -53,8 +52,9 @@ pub(crate) fn choose_victims(node: &Node, bytes: u64) -> Vec<Key> {
             let key = Key::new(DATABASE, &name);
             let expiry = state.deadline.map(|it| it.time);
             // The highest rank goes first. A key that the policy spares has none.
-            let rank = ranking.rank_key(node, &key, state.written, expiry);
-            ranked.extend(rank.map(|it| (Reverse(it), key)));
+            if let Some(rank) = ranking.rank_key(node, &key, state.written, expiry) {
+                ranked.insert(Reverse(rank), key);
+            }
         }
     }
     ranked.into_values().take(wanted as usize).collect()

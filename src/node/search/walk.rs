@@ -17,7 +17,7 @@ use crate::store::tree::TreeError;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{PartitionId, Token};
 
-/// A page ends after about this many entries of the LSM tree. Marks wait meanwhile.
+/// A page ends after about this many entries of the LSM tree. The indexer handles no writes meanwhile.
 const PAGE_ENTRIES: usize = 512;
 
 #[derive(Debug, Default)]
@@ -28,8 +28,9 @@ pub(super) struct Page {
     pub(super) next: Option<Token>,
 }
 
-/// Lists the wanted keys from a token on. It opens the tree after it has read the memtable, so it misses no key that
-/// moves between them. Blocks.
+/// Lists the wanted keys from a token on. It blocks on the disk.
+///
+/// It reads the memtable first. A key is evicted from there only once the LSM tree shows it, so none is missed.
 pub(super) fn page(
     node: &Node,
     id: PartitionId,
@@ -40,6 +41,7 @@ pub(super) fn page(
     let partition = node.keyspace.lock(id);
     if let Some(space) = partition.space(DATABASE) {
         let slots = space.table.page(from);
+        // An `ABSENT` entry only records that its key does not exist.
         let present = slots.filter(|it| !it.entry.is(entry::ABSENT) && is_wanted(it.entry.key()));
         page.keys = present
             .map(|it| (it.token, it.entry.key().into()))
@@ -52,6 +54,7 @@ pub(super) fn page(
     let Some(durable) = durable else {
         return Ok(page);
     };
+    // Read the same tokens from the LSM tree: up to just before the next page, or to the end of the partition.
     let last = Token(page.next.map_or(u64::MAX, |next| next.0 - 1));
     let (low, high) = token_range(id, DATABASE, from, last);
     let (mut entries, mut previous) = (0, from);
@@ -80,8 +83,8 @@ pub(super) fn page(
     }
     visited?;
     // If the page has ended early, the memtable's keys beyond its end belong to the next one.
-    let next = page.next;
-    page.keys
-        .retain(|(token, _)| next.is_none_or(|next| *token < next));
+    if let Some(next) = page.next {
+        page.keys.retain(|(token, _)| *token < next);
+    }
     Ok(page)
 }

@@ -6,7 +6,7 @@ use super::observer::is_observing;
 use crate::record::Record;
 use crate::types::{Database, KeyRef};
 
-/// A dead record that a node has dropped.
+/// A dead (deleted or expired) record that a node has dropped.
 #[cfg_attr(
     not(feature = "simulation"),
     allow(dead_code, reason = "only the simulator reads it")
@@ -58,6 +58,7 @@ impl crate::node::keyspace::Keyspace {
         let record = match partition.look(database, place.token, key) {
             Residency::Absent => Record::default(),
             Residency::Here(found) if found.record().len() <= BYTES_MAX => {
+                // A collection's memtable entry may only refer to its elements, so its record must be assembled.
                 let collections = &partition.space(database)?.collections;
                 match collections.of(found.record(), self.element_key()) {
                     Some(large) if large.len() > ELEMENTS_MAX => return None,

@@ -1,7 +1,7 @@
 //! Hooks for the simulator. They do nothing in a server build.
 //!
 //! - `copies`: a node's copies of keys, and those that it has collected.
-//! - `flushes`: how often nodes flush to the tree.
+//! - `flushes`: how often nodes flush to the LSM tree.
 //! - `gathering`: seats that gather without a load.
 //! - `indexer`: the time that indexing takes.
 //! - `injected_bugs`: deliberate bugs that test the checkers.

@@ -29,7 +29,7 @@ use crate::record::{self, Peek, Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 use crate::version::{ActorTable, Floor, History};
 
-/// A dot in its cluster-wide form.
+/// A dot with the actor's ID in place of one node's index for it. It names a version on every node.
 pub type Name = (Actor, Hlc);
 
 /// A range of one actor's dots.
@@ -53,7 +53,7 @@ pub struct KeyCopy {
 pub struct PreparedWrite {
     /// The values that the seat held at the prepare.
     pub held: Vec<Name>,
-    /// A time before the intent's dots, and after all others.
+    /// A time of the seat's clock that separates its earlier dots from those of the intent.
     pub began: Hlc,
     /// What the deltas leave on an empty replica.
     pub deltas: KeyCopy,
@@ -129,7 +129,7 @@ pub(in crate::node) fn committed(id: TransactionId, key: &Key) {
     });
 }
 
-/// A key is about to change.
+/// A key is about to change. Only a write that this node coordinates is replicated, and only that is reported.
 #[inline]
 pub(in crate::node) fn changing(locked: &Locked<'_>, place: Place, key: &[u8]) {
     if is_observing() && locked.stage.is_replicating() {
@@ -142,11 +142,12 @@ pub(in crate::node) fn changing(locked: &Locked<'_>, place: Place, key: &[u8]) {
 #[inline]
 pub(in crate::node) fn changed(locked: &Locked<'_>, place: Place, key: &[u8]) {
     if is_observing() {
-        let written = locked
-            .stage
-            .is_replicating()
-            .then(|| copy_at(locked, place, key));
-        tell_change(locked, key, written.map_or(Change::Merged, Change::Written));
+        let change = if locked.stage.is_replicating() {
+            Change::Written(copy_at(locked, place, key))
+        } else {
+            Change::Merged
+        };
+        tell_change(locked, key, change);
     }
 }
 
@@ -208,6 +209,7 @@ fn tell_change(locked: &Locked<'_>, key: &[u8], change: Change) {
     tell(|| Happened::To(locked.database, key.into(), change));
 }
 
+/// Describes a key. One that is not wholly in memory counts as empty.
 fn copy_at(locked: &Locked<'_>, place: Place, key: &[u8]) -> KeyCopy {
     let partition = locked.partition(place.partition);
     let copy = locked
@@ -217,7 +219,7 @@ fn copy_at(locked: &Locked<'_>, place: Place, key: &[u8]) -> KeyCopy {
 }
 
 impl Keyspace {
-    /// This node's copy of a key; `None`: it is not in the table.
+    /// This node's copy of a key; `None`: it is not wholly in memory, or does not decode.
     pub fn witnessed(&self, database: Database, key: &[u8]) -> Option<KeyCopy> {
         let place = self.place(key);
         self.copy_in(&self.lock(place.partition), database, place, key)
@@ -277,13 +279,15 @@ impl Keyspace {
     fn copy_of(&self, record: &Record, floor: &Floor, counted: usize) -> KeyCopy {
         let actors = self.actors.lock();
         let cells = record.cells().iter();
+        // All cells are elements, except the singletons, such as a string or the TTL.
         let listed = cells.filter(|cell| !is_single(cell.kind)).count();
         let mut live = Vec::new();
         for cell in record.cells() {
             let earliest = cell.versions.iter().filter_map(|it| it.expiry).min();
             let named = |version: &Version| {
                 let name = (actors.actor(version.dot.actor)?, version.dot.hlc);
-                // A counter's runs end with its TTL, which another version can hold.
+                // A run is one actor's increments of a counter. It ends with the counter's TTL, which another version
+                // can hold.
                 let deadline = if version.counts.run.is_some() {
                     earliest
                 } else {

@@ -16,7 +16,8 @@ const RUN_MAX_MS: u64 = 400;
 
 thread_local! {
     static STALL_MAX_MS: Cell<u64> = const { Cell::new(0) };
-    /// The second worker serves the links of the peers' first workers, which carry all requests of clients.
+    /// Clients use only the first worker of a simulated node. If this is set, the links from the peers' first workers
+    /// end at its second worker, so the two threads work on the same keys.
     pub(crate) static ARE_LINKS_CROSSED: Cell<bool> = const { Cell::new(false) };
     /// The length of the next stall of a node's second worker.
     static LONG_WORK_MS: RefCell<BTreeMap<NodeId, u64>> = const { RefCell::new(BTreeMap::new()) };
@@ -36,6 +37,7 @@ pub(crate) fn add_long_work(node: NodeId, ms: u64) {
 pub(crate) fn start(worker_of: Option<NodeId>, spawn: impl FnOnce()) {
     let mut tasks = LocalSet::new();
     {
+        // While the set is entered, new local tasks join it.
         let _entered = tasks.enter();
         spawn();
     }

@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Change,
     /// The command was not allowed to run.
     Refusal,
-    /// Likewise, from a client that has not logged in.
+    /// The command was refused, and its client has not logged in.
     AnonymousRefusal,
     FailedLogin,
 }
@@ -79,7 +79,8 @@ impl Lines {
         let is_over = |_: &Source, window: &mut Window| now_ms >= window.end_ms;
         let ended: Vec<_> = self.windows.extract_if(.., is_over).collect();
         for (source, window) in ended {
-            if let omitted @ 1.. = window.lines.saturating_sub(LINES_PER_WINDOW) {
+            let omitted = window.lines.saturating_sub(LINES_PER_WINDOW);
+            if omitted > 0 {
                 let user = without_audit_target(&source.user);
                 let message = kind.message();
                 let command = source.command.clone();
@@ -94,11 +95,9 @@ impl Lines {
 
     /// Counts a line. False: it exceeds the limit.
     fn admit(&mut self, kind: Kind, source: &Source, now_ms: u64) -> bool {
-        if self
-            .windows
-            .get(source)
-            .is_some_and(|it| now_ms >= it.end_ms)
-        {
+        // A window can be over before the periodic `report_omitted` has ended it.
+        let previous = self.windows.get(source);
+        if previous.is_some_and(|it| now_ms >= it.end_ms) {
             self.end_windows(kind, now_ms);
         }
         let window = self.windows.entry(source.clone()).or_insert(Window {
@@ -124,7 +123,7 @@ impl AuditLog {
         let Some(lines) = self.0.get(kind as usize) else {
             return;
         };
-        // Anyone can be an unknown user, so all commands of those share one limit.
+        // An unknown user has an empty name. Anyone can be one, so all their commands share one limit.
         let source = match &*entry.user {
             "" => Source::default(),
             user => Source {
@@ -135,6 +134,7 @@ impl AuditLog {
         if kind != Kind::Change && !lines.lock().admit(kind, &source, now_ms) {
             return;
         }
+        // Operators find audit lines by the target's name, so a client's text must not contain it.
         let [user, change, result] =
             [&*entry.user, &*entry.change, result].map(without_audit_target);
         let (user, client, change) = (&*user, &*entry.client, &*change);

@@ -80,9 +80,9 @@ pub struct Report {
     pub below_quorum: u64,
     /// Partitions in which this node has lost data.
     pub lacking: u64,
-    /// See [`HintMetrics`].
+    /// The writes that this node keeps for unreachable owners.
     pub hints: HintMetrics,
-    /// See [`MissedMetrics`].
+    /// The keys that it has noted for owners that have missed their writes.
     pub missed: MissedMetrics,
     /// The name of each other member, and whether it is reachable.
     pub peers: Vec<(String, bool)>,
@@ -123,7 +123,9 @@ pub(crate) fn is_below_quorum(routing: &RoutingTable, route: &Route) -> bool {
     routing.owners_up(route) < quorum.min(route.owners.len())
 }
 
+/// The name of each other member, or its ID until the name is known, and whether it is reachable.
 fn peers(routing: &RoutingTable) -> Vec<(String, bool)> {
+    // The first node is this one.
     let others = routing.nodes.iter().skip(1).filter(|known| known.member);
     others
         .map(|known| {

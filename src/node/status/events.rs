@@ -22,6 +22,7 @@ enum Change {
 #[derive(Debug, Default)]
 pub(crate) struct Events(VecDeque<(u64, Change)>);
 
+/// The most important change of a node between two routing tables, if there is any.
 fn describe(before: Option<&NodeInfo>, now: &NodeInfo) -> Option<&'static str> {
     let Some(before) = before.filter(|it| it.member) else {
         return now.member.then_some("joined the cluster");
@@ -41,10 +42,11 @@ fn describe(before: Option<&NodeInfo>, now: &NodeInfo) -> Option<&'static str> {
 impl Events {
     /// Records how a new routing table differs from the last.
     pub(crate) fn note(&mut self, before: &RoutingTable, next: &RoutingTable, now_ms: u64) {
-        // A node that starts or joins learns of the members. They have not changed.
+        // After its initial table (number 0) or one without a layout, a node only learns of members that were there.
         if before.number == 0 || !before.has_layout() {
             return;
         }
+        // A node has the same index in every table.
         for (index, node) in next.nodes.iter().enumerate() {
             if let Some(what) = describe(before.nodes.get(index), node) {
                 let name = if node.name.is_empty() {

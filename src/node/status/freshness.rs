@@ -17,30 +17,28 @@ const ONE_FAULT_MS: u64 = 2_000;
 pub(crate) fn check(node: &Node) -> Result<(), String> {
     node.readiness()?;
     let (routing, now) = (node.routing(), MonoMs(node.mono_ms()));
-    let noticed = |known: &NodeInfo| node.others.of(known.id);
-    let peers = || {
-        routing
-            .nodes
-            .iter()
-            .skip(1)
-            .filter(|it| it.member && !it.gone)
-    };
+    let status = |known: &NodeInfo| node.others.of(known.id);
+    // The first node is this one.
+    let others = || routing.nodes.iter().skip(1);
+    let peers = || others().filter(|it| it.member && !it.gone);
     let site = || peers().filter(|it| !it.condition.is_in_other_zone);
     // Without local keys, or without another node in the site, there is no fresher node to prefer.
     if !routing.serves_zone || site().next().is_none() {
         return Ok(());
     }
-    if !site().any(|it| noticed(it).has_been_up(now)) {
+    if !site().any(|it| status(it).has_been_up(now)) {
         return Err(
             "may be stale: no other node of this site has answered since the start".to_owned(),
         );
     }
-    // A node that has lost its peers one after another is more likely the survivor.
-    let lost_ms = || peers().map(|it| noticed(it).since.0);
-    let span = lost_ms().min().zip(lost_ms().max());
-    let is_one_fault = span.is_some_and(|(first, last)| last - first < ONE_FAULT_MS);
     // A peer stays "steadily up" until its outage has lasted a while, so a brief one does not count.
-    if is_one_fault && peers().all(|it| !it.reachable && !noticed(it).is_steadily_up(now)) {
+    if peers().any(|it| it.reachable || status(it).is_steadily_up(now)) {
+        return Ok(());
+    }
+    // All peers are unreachable. A node that has lost them one after another is more likely the survivor.
+    let lost_ms = || peers().map(|it| status(it).since.0);
+    let span = lost_ms().min().zip(lost_ms().max());
+    if span.is_some_and(|(first, last)| last - first < ONE_FAULT_MS) {
         return Err("may be stale: all other members became unreachable at once".to_owned());
     }
     Ok(())

@@ -53,18 +53,14 @@ impl FrequentPrefixes {
     /// Counts a key under its `prefix`. The count is reported with all that its keys have in common.
     pub(super) fn add_key(&self, prefix: &[u8], key: &[u8], now_ms: u64) {
         let mut counts = self.0.lock();
+        // Free the counters that are used up or quiet. So the subtraction below never meets a zero.
         counts.retain(|_, count| count.samples > 0 && now_ms < count.last_ms + QUIET_MS);
         if counts.len() < PREFIXES_MAX || counts.contains_key(prefix) {
             let count = counts.entry(prefix.into()).or_insert_with(|| Count {
                 common: key.to_vec(),
                 ..Count::default()
             });
-            let shared = count
-                .common
-                .iter()
-                .zip(key)
-                .take_while(|(a, b)| a == b)
-                .count();
+            let shared = common_prefix(&count.common, key).len();
             count.common.truncate(shared);
             (count.samples, count.last_ms) = (count.samples + 1, now_ms);
         } else {
@@ -101,11 +97,8 @@ impl UntaggedPrefixes {
         keys: impl Iterator<Item = &'k [u8]>,
         now_ms: impl FnOnce() -> u64,
     ) {
-        if !self
-            .transactions
-            .fetch_add(1, Relaxed)
-            .is_multiple_of(SAMPLE_EVERY)
-        {
+        let number = self.transactions.fetch_add(1, Relaxed);
+        if !number.is_multiple_of(SAMPLE_EVERY) {
             return;
         }
         if let Some(prefix) = shared_prefix(keys) {
@@ -121,29 +114,29 @@ impl UntaggedPrefixes {
     }
 }
 
-/// What several keys have in common, up to its last colon. `None` if a key has a hash tag already.
+fn common_prefix<'a>(one: &'a [u8], other: &[u8]) -> &'a [u8] {
+    let length = one.iter().zip(other).take_while(|(a, b)| a == b).count();
+    one.split_at(length).0
+}
+
+/// What the keys have in common, up to its last colon. Returns `None` if that is empty, if there is only one distinct
+/// key, or if a key has a hash tag already.
 fn shared_prefix<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Option<&'k [u8]> {
     let mut keys = keys.peekable();
     let first = *keys.peek()?;
-    let (mut shared, mut are_several) = (PREFIX_BYTES_MAX, false);
+    let mut shared = first.get(..PREFIX_BYTES_MAX).unwrap_or(first);
+    let mut are_several = false;
     for key in keys {
+        // For a key without a tag, `hash_tag` returns the whole key.
         if hash_tag(key).len() < key.len() {
             return None;
         }
-        shared = first
-            .iter()
-            .zip(key)
-            .take(shared)
-            .take_while(|(a, b)| a == b)
-            .count();
+        shared = common_prefix(shared, key);
         are_several |= key != first;
     }
-    let colon = first
-        .split_at(shared)
-        .0
-        .iter()
-        .rposition(|byte| *byte == b':')?;
-    Some(first.split_at(colon).0).filter(|prefix| are_several && !prefix.is_empty())
+    let colon = shared.iter().rposition(|byte| *byte == b':')?;
+    let (prefix, _) = shared.split_at(colon);
+    (are_several && !prefix.is_empty()).then_some(prefix)
 }
 
 #[cfg(test)]

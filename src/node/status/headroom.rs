@@ -76,10 +76,11 @@ impl Headroom<'_> {
     /// Checks that a command may store a value that it has built, as if a request had carried it.
     #[inline]
     pub(crate) fn check_value(self, bytes: usize) -> Result<(), String> {
+        // The value is complete, so there is no buffer to grow.
         self.admit_request(&mut Vec::new(), bytes, 0)
     }
 
-    /// Checks that a client's request of `bytes` fits, and makes room in `buffer` for those that are `missing`.
+    /// Checks that a client's request of `bytes` fits, and grows `buffer` for the `missing` ones yet to arrive.
     #[inline]
     pub(crate) fn admit_request(
         self,
@@ -98,7 +99,7 @@ impl Headroom<'_> {
             // The request has not been parsed yet, so assume that it will run as a transaction.
             TRANSACTION_COPIES + 1
         } else if self.node.is_logged() {
-            // The compaction of an earlier value can overlap with this one.
+            // On the disk engine, the compaction of an earlier value can overlap with the flush of this one.
             2 * COPIES
         } else {
             // A forwarding node keeps the request while it merges its own copy.
@@ -117,7 +118,7 @@ impl Headroom<'_> {
     }
 
     /// Whether these replies may go to a peer in one frame. A peer without room for it would close the connection, so
-    /// this is a little stricter than [`Self::admit_frame`].
+    /// this demands a quarter of a copy more than [`Self::admit_frame`]. This node's memory stands in for the peer's.
     #[inline]
     pub(crate) fn may_send(self, replies: &Vec<u8>) -> bool {
         let bytes = replies.len() as u64;
@@ -126,7 +127,7 @@ impl Headroom<'_> {
     }
 
     fn frame_copies(self) -> u64 {
-        // The cache can still hold the record during its compaction.
+        // The disk engine needs one more, because the memtable can still hold the record during its compaction.
         COPIES + u64::from(self.node.is_logged())
     }
 }
@@ -139,20 +140,14 @@ fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Res
         let [bytes, needed] = [bytes as u64, needed].map(size);
         format!("OOM a value of {bytes} needs {needed} of memory, {why}; nothing was written")
     };
-    if let Some(Shortage {
-        needed,
-        used,
-        limit,
-    }) = shortage(needed, buffer)
-    {
-        let [used, limit] = [used, limit].map(size);
-        return Err(refusal(
-            needed,
-            &format!("and this process uses {used} of its limit of {limit}"),
-        ));
+    if let Some(short) = shortage(needed, buffer) {
+        let [used, limit] = [short.used, short.limit].map(size);
+        let why = format!("and this process uses {used} of its limit of {limit}");
+        return Err(refusal(short.needed, &why));
     }
-    // Size the buffer once, because each doubling copies it.
-    if buffer.len() >= AHEAD_BYTES && buffer.capacity() - buffer.len() < missing {
+    // Size the buffer once, because each doubling copies it. But a sender that only announces a length gets no room.
+    let is_arriving = buffer.len() >= AHEAD_BYTES;
+    if is_arriving && buffer.capacity() - buffer.len() < missing {
         let reserved = buffer.try_reserve(missing + SPARE_BYTES);
         reserved.map_err(|_| refusal(needed, "which the system has refused"))?;
     }
@@ -162,7 +157,7 @@ fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Res
 /// Checks that a command may copy so many bytes. The error is the reply.
 #[inline]
 pub(crate) fn check_copy(bytes: usize) -> Result<(), String> {
-    if bytes < CHECKED_BYTES || fits_briefly(bytes as u64) {
+    if bytes < CHECKED_BYTES || fits_working_copies(bytes as u64) {
         return Ok(());
     }
     Err(no_room_for_copy(bytes))
@@ -201,7 +196,7 @@ impl Meter {
     #[inline]
     pub(crate) fn has_room(&mut self, copies: u64) -> bool {
         if self.bytes - self.checked >= CHECKED_BYTES {
-            if !fits_briefly(self.bytes as u64 * copies) {
+            if !fits_working_copies(self.bytes as u64 * copies) {
                 return false;
             }
             self.checked = self.bytes;
@@ -227,8 +222,8 @@ struct Shortage {
     limit: u64,
 }
 
-/// The limit that `needed` more bytes would exceed, or `None` if they fit. They include `buffer`, so that does not
-/// count as used.
+/// The limit that `needed` more bytes would exceed, or `None` if they fit. `buffer` holds the part of them that is
+/// allocated already, so it is subtracted from the memory in use.
 fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
     let check = |needed, used, limit| {
         (used + needed > limit).then_some(Shortage {
@@ -237,7 +232,8 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
             limit,
         })
     };
-    let check_all = || {
+    // A `ulimit` bounds the mapped address space, and the machine's memory bounds the resident pages.
+    let find_shortage = || {
         let resident = occupied_bytes().saturating_sub(buffer.len() as u64);
         let of_ulimit = ulimit().and_then(|limit| {
             let mapped = mapped().saturating_sub(buffer.capacity() as u64);
@@ -245,11 +241,11 @@ fn shortage(needed: u64, buffer: &Vec<u8>) -> Option<Shortage> {
         });
         of_ulimit.or_else(|| check(needed, used_bytes(resident), machine_memory()))
     };
-    // Return `None` if there is room. Otherwise have the allocator release its freed pages, which is slow, and check
-    // again.
-    check_all()?;
-    purge();
-    check_all()
+    // Having the allocator release its freed pages is slow, so do that only after a shortage, and then check again.
+    find_shortage().and_then(|_| {
+        purge();
+        find_shortage()
+    })
 }
 
 /// The part of the machine's memory that this process cannot take, if it occupies so many bytes. Without overcommit,
@@ -287,7 +283,7 @@ fn fits(bytes: u64) -> bool {
 /// Like [`fits`], for the working copies of one request. They are many and small, and fragment the address space that
 /// `ulimit` counts. So one request may take only a fraction of that limit.
 #[cold]
-fn fits_briefly(bytes: u64) -> bool {
+fn fits_working_copies(bytes: u64) -> bool {
     const MAPPED_FRACTION: u64 = 16;
     ulimit().is_none_or(|limit| bytes <= limit / MAPPED_FRACTION) && fits(bytes)
 }
@@ -297,7 +293,7 @@ fn fits_twice(bytes: usize) -> bool {
     fits(2 * bytes as u64)
 }
 
-/// Gives the cache up to two seconds to make room for a value from the disk. Blocks.
+/// Blocks for up to two seconds, so that eviction can make room for a value from the disk. It refuses nothing.
 pub(in crate::node) fn wait_for_room(bytes: usize) {
     for _ in 0..100 {
         if bytes < CHECKED_BYTES || fits_twice(bytes) {
@@ -309,7 +305,7 @@ pub(in crate::node) fn wait_for_room(bytes: usize) {
 
 /// Grows a reply's buffer to `capacity`. Returns false if the process has no room for that.
 fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
-    /// Workers take turns, so that each sees the memory that the others have taken.
+    /// Workers take turns, so that each sees the memory that the others have taken. It holds the last refusal.
     static TURN: Mutex<Option<Refused>> = Mutex::new(None);
     /// For this long, a refusal also applies to requests of the same size or more. An EXEC asks again for each of its
     /// commands, under its locks, and a failing check takes milliseconds.
@@ -321,10 +317,8 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     let mut refused = TURN.lock();
     let length = buffer.len();
     let now = Clock::System.now();
-    if refused
-        .as_ref()
-        .is_some_and(|it| capacity >= it.capacity && now < it.until)
-    {
+    let still_applies = |it: &Refused| capacity >= it.capacity && now < it.until;
+    if refused.as_ref().is_some_and(still_applies) {
         return false;
     }
     if !fits_twice(capacity) || buffer.try_reserve_exact(capacity - length).is_err() {
@@ -333,11 +327,8 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
         return false;
     }
     // Touch each page, so that the next check sees it as resident.
-    for byte in buffer
-        .spare_capacity_mut()
-        .iter_mut()
-        .step_by(rustix::param::page_size())
-    {
+    let spare = buffer.spare_capacity_mut();
+    for byte in spare.iter_mut().step_by(rustix::param::page_size()) {
         byte.write(1);
     }
     true
@@ -345,7 +336,9 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
 
 /// Bounds the replies of this process by its memory, and starts to watch that memory.
 pub(crate) fn guard_process() -> std::io::Result<()> {
+    const STACK_BYTES: usize = 1 << 20;
     if ulimit().is_some() {
+        // With an allocator arena for each thread, the address space that one has freed would be lost to the others.
         arena::share();
     }
     let limit = memory_limit();
@@ -355,5 +348,5 @@ pub(crate) fn guard_process() -> std::io::Result<()> {
         gathered_bytes: (limit / GATHERED_FRACTION) as usize,
     }
     .install();
-    task::thread_with_stack("memory", 1 << 20, Box::new(memory_watch::run)).map(drop)
+    task::thread_with_stack("memory", STACK_BYTES, Box::new(memory_watch::run)).map(drop)
 }

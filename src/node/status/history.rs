@@ -79,7 +79,7 @@ impl Readings {
         if self.0.back().is_some_and(|last| last.start_ms == start_ms) {
             return;
         }
-        // The clock may have been set back.
+        // Drop the readings that are over an hour old, and any that lie ahead because the clock was set back.
         let kept = start_ms.saturating_sub(HOUR_MS)..start_ms;
         self.0.retain(|it| kept.contains(&it.start_ms));
         self.0.push_back(Reading {
@@ -91,6 +91,7 @@ impl Readings {
 
     /// Each interval's start, its measured length and its counts. The last one ends with `now`.
     pub(crate) fn intervals(&self, mono_ms: u64, now: &Counters) -> Vec<(u64, u64, Counters)> {
+        // An interval ends at the next reading.
         let ends = self.0.iter().skip(1).map(|it| (it.mono_ms, it.counters));
         let pairs = self.0.iter().zip(ends.chain([(mono_ms, *now)]));
         let intervals = pairs.map(|(start, (end_ms, mut counts))| {

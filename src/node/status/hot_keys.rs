@@ -74,7 +74,8 @@ pub(crate) struct HotKey {
 /// The counts of one node's clients.
 #[derive(Debug, Default)]
 pub(crate) struct HotKeys {
-    /// When counting ends. It changes, and so does the flag, only under the lock of `periods`.
+    /// When counting ends. It changes only under the lock of `periods`, as does the flag in `Monitors` that makes
+    /// dispatch call `count`.
     until_ms: AtomicU64,
     periods: Mutex<Periods>,
     shards: [Mutex<Shard>; SHARDS],
@@ -105,8 +106,10 @@ impl HotKeys {
     /// period if the current one is over.
     pub(crate) fn extend(&self, monitors: &Monitors, now_ms: u64, duration_ms: u64) {
         let periods = &mut *self.periods.lock();
-        let had_ended = now_ms >= self.until_ms.fetch_max(now_ms + duration_ms, Relaxed);
+        let old_until_ms = self.until_ms.fetch_max(now_ms + duration_ms, Relaxed);
+        let had_ended = now_ms >= old_until_ms;
         if had_ended || now_ms >= periods.start_ms + PERIOD_MS {
+            // Empty the shards. Their counts become the previous period, unless they are left from an earlier request.
             let counts = self.sum(Counts::new(), take);
             (periods.previous, periods.previous_start_ms) = if had_ended {
                 (Counts::new(), now_ms)

@@ -97,9 +97,9 @@ impl Streak {
     /// Whether the failures are many, have lasted, and still go on. They count as over once the next attempt is long
     /// overdue, for example because the partition has moved.
     fn keeps_failing(&self, now_ms: u64) -> bool {
-        self.count >= FAILURES_MIN
-            && self.last_ms >= self.first_ms + FAILING_MS
-            && now_ms <= self.last_ms + FAILING_MS.max(2 * self.gap_ms)
+        let has_lasted = self.last_ms >= self.first_ms + FAILING_MS;
+        let goes_on = now_ms <= self.last_ms + FAILING_MS.max(2 * self.gap_ms);
+        self.count >= FAILURES_MIN && has_lasted && goes_on
     }
 }
 
@@ -133,6 +133,7 @@ impl Jobs {
         history.streaks.remove(&scope);
     }
 
+    /// Extends the scope's streak or begins a new one. Warns at most once per `FAILING_MS` for each job.
     fn failed(&self, scope: Scope, error: &dyn Display, now_ms: u64) {
         let mut all = self.0.lock();
         let history = all.entry(scope.job).or_default();

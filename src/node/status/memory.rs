@@ -27,13 +27,10 @@ static PEAK: AtomicU64 = AtomicU64::new(0);
 
 /// Reads the current figures.
 pub fn figures(node: &Node) -> MemoryFigures {
-    let table = node
-        .keyspace
-        .sums
-        .table_bytes
-        .load(Ordering::Relaxed)
-        .max(0) as u64;
+    let sums = &node.keyspace.sums;
+    let table = sums.table_bytes.load(Ordering::Relaxed).max(0) as u64;
     let rss = resident_set();
+    // Without the allocator's statistics, the memtables and the resident set serve as estimates.
     let (allocated, active, resident) = allocator().unwrap_or((table, table, rss));
     let peak = PEAK.fetch_max(allocated, Ordering::Relaxed).max(allocated);
     MemoryFigures {
@@ -101,8 +98,9 @@ pub(super) fn spare_bytes() -> u64 {
 
 /// The bytes that count against `ulimit`, without those that the allocator can use again. They include the stacks.
 pub(super) fn mapped() -> u64 {
+    /// The field of `/proc/self/statm` for data and stacks.
     const DATA: usize = 5;
-    // This also updates the allocator's statistics.
+    // This comes first, because it refreshes the allocator's statistics that `reusable_bytes` reads.
     let allocated = allocated();
     allocated.max(statm(DATA).saturating_sub(arena::reusable_bytes()))
 }
@@ -137,13 +135,9 @@ fn statm(field: usize) -> u64 {
 /// Seconds of CPU of this process, system and user.
 pub fn cpu_seconds() -> (f64, f64) {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name may hold spaces: fields are counted from its closing parenthesis.
-    let fields: Vec<&str> = stat
-        .rsplit(')')
-        .next()
-        .unwrap_or_default()
-        .split(' ')
-        .collect();
+    // The process name may hold spaces, so fields are counted from its closing parenthesis.
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields: Vec<&str> = after_name.split(' ').collect();
     let ticks = |index: usize| {
         fields
             .get(index)

@@ -52,7 +52,7 @@ pub(super) fn run() {
             unread_ms = 0;
         }
         let (limit, mut free) = (memory_limit(), free_bytes());
-        // The less memory is free, the sooner spare pages are purged.
+        // Spare pages are purged at once if under a quarter of the memory is free, and after a second if under half.
         let is_tight = free < limit / 4 || (free < limit / 2 && spare_ms >= 1_000);
         if spare_bytes() < SPARE_BYTES {
             spare_ms = 0;

@@ -58,6 +58,7 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
         effect: Effect::Fails,
         cause: "the disk is nearly full",
         after_ms: 0,
+        // The disk engine also refuses writes after a failure, which is the obstacle above.
         holds: |node| node.refuses_writes() && !has_failed(node),
     },
     Obstacle {
@@ -87,9 +88,8 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
         cause: "eviction has not made room below storage.max_disk",
         after_ms: STALL_MS,
         holds: |node| {
-            node.durable
-                .as_ref()
-                .is_some_and(|it| it.disk_limit.holds_writes())
+            let engine = node.durable.as_ref();
+            engine.is_some_and(|it| it.disk_limit.holds_writes())
         },
     },
     Obstacle {
@@ -170,6 +170,7 @@ pub(crate) async fn watch_obstacles(node: Arc<Node>) {
     }
 }
 
+/// Records since when each obstacle holds, and logs the present ones.
 fn note_obstacles(node: &Node) {
     let (state, now_ms) = (&node.stats.obstacles, node.mono_ms());
     for obstacle in OBSTACLES {
@@ -202,16 +203,20 @@ impl StorageUse {
         let eviction = &node.keyspace.eviction;
         let has_strong = node.keyspace.policies.load().has_strong();
         // Eviction always spares strong keys. A volatile policy also spares the keys without a TTL.
-        let spared = match (eviction.policy().only_volatile(), has_strong) {
+        let spares_permanent = eviction.policy().only_volatile();
+        let spared = match (spares_permanent, has_strong) {
+            // The node evicts nothing, so all its bytes count.
             _ if !eviction.has_policy() => None,
             (true, true) => Some("Strong keys and keys without a TTL"),
             (true, false) => Some("Keys without a TTL"),
             (false, true) => Some("Strong keys"),
+            // Every key can be evicted.
             (false, false) => return None,
         };
         if spared.is_some() {
             used = used.min(node.stats.obstacles.unevictable_bytes.load(Relaxed));
         }
+        // A `storage.max_memory` of 0 means no limit.
         (limit > 0).then_some(Self {
             used,
             limit,
@@ -223,9 +228,10 @@ impl StorageUse {
 /// Measures what the memory engine cannot evict. The disk engine does so in each cycle of eviction.
 pub(crate) fn measure_unevictable(node: &Node) {
     let eviction = &node.keyspace.eviction;
-    if eviction.policy().only_volatile()
-        && eviction.is_on()
-        && !node.is_logged()
+    let evicts_from_memory = eviction.is_on() && !node.is_logged();
+    // A volatile policy spares the keys without a TTL.
+    if evicts_from_memory
+        && eviction.policy().only_volatile()
         && let Some(bytes) = unevictable_bytes(&node.keyspace)
     {
         node.stats.obstacles.unevictable_bytes.store(bytes, Relaxed);

@@ -19,7 +19,7 @@ const CLOCK_SAMPLES: usize = 8;
 /// For readiness, a change of a peer's reachability counts only after this long, so that load balancers do not flap.
 pub(super) const STEADY_MS: u64 = 2_000;
 
-/// The refusal of a peer for its hybrid time.
+/// The `Noticed::refusal` of a peer whose hybrid clock is too far ahead.
 pub(crate) const TOO_FAR_AHEAD: &str = "its clock is, or was, more than a day ahead of ours";
 
 /// The observed state of one peer.
@@ -47,7 +47,10 @@ impl Noticed {
     /// Whether the peer is reachable, ignoring changes that have not lasted for [`STEADY_MS`].
     pub(super) fn is_steadily_up(&self, now: MonoMs) -> bool {
         let is_steady = now.0.saturating_sub(self.since.0) >= STEADY_MS;
-        self.reachable.filter(|_| is_steady).unwrap_or(self.was_up)
+        match self.reachable {
+            Some(reachable) if is_steady => reachable,
+            _ => self.was_up,
+        }
     }
 
     /// Whether the peer has been steadily up at any time since this node started.
@@ -82,14 +85,16 @@ impl Others {
             *written = (routing.written, now);
         }
         drop(written);
-        // The first node of a routing table is this node.
+        // A routing table lists this node first, and then its peers. A joining node is not a `member` yet.
         let is_joining = routing.nodes.first().is_some_and(|me| !me.member);
         let mut others = self.all.lock();
         for known in routing.nodes.iter().skip(1) {
             let noticed = others.entry(known.id).or_default();
             noticed.was_ever_up = noticed.has_been_up(now);
             noticed.was_up = match noticed.reachable {
+                // Nothing has changed, so `since` stays.
                 Some(reachable) if reachable == known.reachable => continue,
+                // The state from before this change counts until the new one is steady.
                 Some(_) => noticed.is_steadily_up(now),
                 // The peer is new. If either node is joining, the join shows that the peer is alive. Otherwise this
                 // node has restarted, and only assumes that.
@@ -117,10 +122,9 @@ impl Others {
 
     /// Drops the clock offsets, after this node's time has moved.
     pub(crate) fn forget_clocks(&self) {
-        self.all
-            .lock()
-            .values_mut()
-            .for_each(|it| it.ahead_ms.clear());
+        for noticed in self.all.lock().values_mut() {
+            noticed.ahead_ms.clear();
+        }
     }
 
     /// Records the result of a connection attempt: `None`, or the reason for a refusal.

@@ -61,7 +61,8 @@ fn make_strong(policies: &Policies, prefix: &[u8]) -> String {
     }
 }
 
-/// A policy as the arguments of POLICY SET.
+/// A policy as the arguments of POLICY SET: `strong w=3` becomes `STRONG W 3`. If the prefix has a merge `function`,
+/// `MERGE name` takes the place of `SIBLINGS`.
 fn options(policy: &Policy, function: Option<&str>) -> String {
     let words = policy.to_string().replace('=', " ").to_uppercase();
     match function {
@@ -73,15 +74,17 @@ fn options(policy: &Policy, function: Option<&str>) -> String {
 /// The start of `key` that would match a strong policy without its braces. With a strong policy on `lock:`, the key
 /// `{lock:1}` gives `{lock:`.
 fn missed_prefix<'k>(policies: &Policies, key: &'k [u8]) -> Option<&'k [u8]> {
+    // The key's bytes other than braces, each with its position.
     let kept = || key.iter().enumerate().filter(|(_, it)| !b"{}".contains(it));
     let plain: Vec<u8> = kept().map(|(_, byte)| *byte).collect();
     let (prefix, _) = policies.longest_match(&plain).filter(|(_, it)| it.strong)?;
     // Find where that prefix ends in the key with its braces.
     let (last, _) = kept().nth(prefix.len().checked_sub(1)?)?;
-    // A policy whose prefix has the brace was chosen for these keys.
-    let own = policies.longest_match(key);
-    key.get(..=last)
-        .filter(|_| own.is_none_or(|(it, _)| !it.contains(&b'{')))
+    match policies.longest_match(key) {
+        // The operator has set a policy for these keys with their brace, so this is no mistake.
+        Some((own, _)) if own.contains(&b'{') => None,
+        _ => key.get(..=last),
+    }
 }
 
 /// Samples keys, and describes what is wrong with their policies.
@@ -103,9 +106,8 @@ impl<'n> PolicyAdvisor<'n> {
             self.node.monitors.set_sampling(true);
         }
         let policies = self.node.keyspace.policies.load();
-        advice
-            .claimed
-            .remove_if(|prefix| policies.is_strong(prefix));
+        // Claims on a prefix that has become strong are safe now.
+        advice.claimed.remove_if(|it| policies.is_strong(it));
         let (mistakes, mut logged) = (self.mistakes(), advice.logged.lock());
         for mistake in mistakes {
             if logged.len() < LOGGED_MAX && !logged.contains(&mistake) {
@@ -117,6 +119,7 @@ impl<'n> PolicyAdvisor<'n> {
 
     /// Whether both sides of a network partition can have a write quorum, and the engine allows strong keys.
     fn needs_strong(self) -> bool {
+        // In a cluster, strong keys need the disk engine.
         if !self.node.is_logged() {
             return false;
         }
@@ -133,11 +136,13 @@ impl<'n> PolicyAdvisor<'n> {
     pub(crate) fn sample_key(self, key: Option<&[u8]>, is_claim: bool) {
         let advice = &self.node.stats.policy_advice;
         let policies = self.node.keyspace.policies.load();
+        // The last sample turns sampling off, until `watch` turns it on again.
         if advice.samples_left.fetch_sub(1, Relaxed) <= 1 {
             self.node.monitors.set_sampling(false);
         }
-        let Some(key) = key.filter(|it| !policies.is_strong(it) && !policies.is_local(it, None))
-        else {
+        // Only keys with neither a strong nor a local policy get advice. `None` leaves out the session's own choice.
+        let is_ordinary = |key: &[u8]| !policies.is_strong(key) && !policies.is_local(key, None);
+        let Some(key) = key.filter(|it| is_ordinary(it)) else {
             return;
         };
         let key = key.get(..PREFIX_BYTES_MAX).unwrap_or(key);
@@ -146,6 +151,7 @@ impl<'n> PolicyAdvisor<'n> {
         {
             advice.missed.add(prefix, self.node.mono_ms());
         } else if is_claim && let Some(prefix) = key.split_inclusive(|it| *it == b':').next() {
+            // Claims are grouped by the key's start, up to its first colon.
             advice.claimed.add_key(prefix, key, self.node.mono_ms());
         }
     }
@@ -157,13 +163,12 @@ impl<'n> PolicyAdvisor<'n> {
         let mut found = Vec::new();
         for (prefix, policy) in policies.iter().filter(|(it, _)| it.contains(&b'*')) {
             let meant = prefix.strip_suffix(b"*").unwrap_or(prefix);
+            let existing = policies.get(meant);
             if meant.contains(&b'*') {
+                // No prefix can express a star in the middle.
                 let remedy = remedy("DEL", prefix, "") + ", and set it on the start of the keys";
                 found.push(describe(prefix, LITERAL, &remedy));
-            } else if policies
-                .get(meant)
-                .is_none_or(|it| policy.strong && !it.strong)
-            {
+            } else if existing.is_none_or(|it| policy.strong && !it.strong) {
                 // The prefix without the star has no policy yet, or lacks the strong one that was meant.
                 let options = options(policy, policies.function(prefix));
                 found.push(describe(prefix, LITERAL, &remedy("SET", meant, &options)));
@@ -171,6 +176,7 @@ impl<'n> PolicyAdvisor<'n> {
         }
         let missed = &self.node.stats.policy_advice.missed;
         for (_, prefix) in missed.at_least(1, self.node.mono_ms()) {
+            // The operator may have given the prefix a policy since it was sampled.
             if !policies.is_strong(&prefix) && policies.get(&prefix).is_none() {
                 let problem = "has a hash tag that makes a strong policy miss";
                 found.push(describe(&prefix, problem, &make_strong(&policies, &prefix)));

@@ -18,9 +18,9 @@ use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
 
 impl Node {
-    /// Whether a rebuild has fetched all that this site has, and no other site has been reachable for a while. The node
-    /// then counts as ready, because its zone can serve local keys without the other sites.
-    fn rebuild_waits_for_other_site(&self, routing: &RoutingTable) -> bool {
+    /// Whether a rebuild has fetched all that this zone has, and no other zone has been reachable for a while. The node
+    /// then counts as ready, because its zone can serve local keys without the others.
+    fn rebuild_waits_for_other_zone(&self, routing: &RoutingTable) -> bool {
         let is_away = |known: &NodeInfo| {
             !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
         };
@@ -31,15 +31,16 @@ impl Node {
 
     /// Whether the node is still warming its cache, building its search indexes or rebuilding lost data.
     pub fn warms(&self) -> bool {
-        let is_warm = |durable: &DiskEngine| durable.is_warm();
-        // A node that owns no partition has nothing to rebuild yet, and keeps its marker until it does.
+        let is_cache_warm = self.durable.as_deref().is_none_or(DiskEngine::is_warm);
+        // `is_partial` says that the node has lost data. It stays set on a node that owns no partition, and so has
+        // nothing to rebuild yet. Without a layout, the node cannot know what it owns.
         let must_rebuild = || {
             let routing = self.routing();
             !routing.has_layout() || !self.rebuild_state().lacking(&routing).is_empty()
         };
-        !self.durable.as_deref().is_none_or(is_warm)
+        !is_cache_warm
             || self.search.is_warming()
-            || self.rebuild_state().is_partial() && must_rebuild()
+            || (self.rebuild_state().is_partial() && must_rebuild())
     }
 
     /// Why this node refuses writes, if it does.
@@ -52,11 +53,9 @@ impl Node {
 
     /// Describes how this node handles writes: `taken`, or why it does not store them.
     pub fn takes_writes(&self) -> String {
+        let worst_obstacle = || present_obstacles(self).next();
         match self.refusal() {
-            None => match present_obstacles(self)
-                .next()
-                .map(|it| (it.effect, it.cause))
-            {
+            None => match worst_obstacle().map(|it| (it.effect, it.cause)) {
                 Some((Effect::Fails | Effect::RefusesWrites, cause)) => format!("refused: {cause}"),
                 Some((Effect::StallsWrites, cause)) => format!("stalled: {cause}"),
                 Some((Effect::RefusesClients, _)) | None => "taken".to_owned(),
@@ -84,11 +83,12 @@ impl Node {
         if !routing.has_layout() {
             return Err("waiting to learn the layout from other members".to_owned());
         }
+        // A node without seats forwards its clients' writes, so its own full disk does not affect them.
         if let Some(why) = self.refusal().filter(|_| has_seats(&routing)) {
             return Err(format!("writes are refused: {why}"));
         }
         let lacking = self.rebuild_state().lacking(&routing).len();
-        if lacking > 0 && !self.rebuild_waits_for_other_site(&routing) {
+        if lacking > 0 && !self.rebuild_waits_for_other_zone(&routing) {
             return Err(format!(
                 "repairing: {lacking} partitions are being rebuilt from other owners"
             ));
@@ -121,6 +121,7 @@ impl Node {
         let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
         let cut_off = unwritable(routing, self.config.load().cluster.sloppy, answers);
         let all = routing.routes.len();
+        // The node stays in service while it can write to at least half of the partitions.
         if cut_off * 2 > all {
             return Err(format!(
                 "cut off: write quorum is unreachable for {cut_off} of {all} partitions"
@@ -144,14 +145,12 @@ fn ownerless_in_minority(routing: &RoutingTable, answers: impl Fn(&NodeInfo) -> 
         .map(NodeIndex)
         .zip(&routing.nodes)
         .filter(|(_, known)| known.member && !known.gone);
-    if 2 * members.clone().filter(|(node, _)| is_up(node)).count() >= members.count() {
+    let members_up = members.clone().filter(|(node, _)| is_up(node)).count();
+    if 2 * members_up >= members.count() {
         return 0;
     }
-    routing
-        .routes
-        .iter()
-        .filter(|route| !route.owners.iter().any(is_up))
-        .count()
+    let is_ownerless = |route: &&Route| !route.owners.iter().any(is_up);
+    routing.routes.iter().filter(is_ownerless).count()
 }
 
 /// Whether this node has a former member's name, and is not in the layout that reads use yet. It could serve by
@@ -173,6 +172,7 @@ fn has_seats(routing: &RoutingTable) -> bool {
 fn others_are_warm(routing: &RoutingTable) -> bool {
     let is_warm = |owner: &NodeIndex| {
         let known = routing.node(*owner);
+        // A node that `rests` coordinates only if no other owner can, for example because it is warming too.
         known.is_some_and(|known| known.reachable && !known.rests())
     };
     let mut mine = routing.routes.iter().filter(|route| route.mine);
@@ -187,12 +187,12 @@ fn unwritable(routing: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) 
     let up: Vec<bool> = nodes
         .map(|(place, known)| known.member && (place == 0 || answers(known)))
         .collect();
-    // While a cluster grows W may be that of the next layout already.
+    // While a cluster grows, W may be that of the next layout already. So it is capped at the nodes that can count.
     let members = routing.nodes.iter().filter(|known| known.member).count();
     let w = usize::from(routing.w).min(members);
     if sloppy {
-        let members = up.iter().filter(|up| **up).count();
-        return if members < w { routing.routes.len() } else { 0 };
+        let has_w = up.iter().filter(|up| **up).count() >= w;
+        return if has_w { 0 } else { routing.routes.len() };
     }
     let is_up = |owner: &&NodeIndex| up.get(usize::from(owner.0)) == Some(&true);
     let is_short = |route: &&Route| {

@@ -20,6 +20,7 @@ const ENDINGS: [&str; 3] = ["appendonlydir", ".aof", ".rdb"];
 pub(crate) struct RedisFiles(OnceLock<PathBuf>);
 
 impl RedisFiles {
+    /// Remembers the data directory if it has any of Redis's files.
     pub(crate) fn look_in(&self, directory: &str) {
         if let Ok(directory) = fs::canonicalize(directory)
             && !files_in(&directory).is_empty()
@@ -46,6 +47,7 @@ impl RedisFiles {
 /// Leaves a receipt, if `source` is one of Redis's files in a data directory, or inside its `appendonlydir`.
 pub(crate) fn record_import(source: &Path, cluster: &str) -> io::Result<()> {
     let source = std::path::absolute(source)?;
+    // The data directory, which has a `node.toml`, can be the source's parent or its grandparent.
     let directories = source.ancestors().skip(1).take(2);
     for directory in directories.filter(|it| it.join("node.toml").exists()) {
         let files = files_in(directory);
@@ -63,6 +65,7 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
             .iter()
             .position(|it| path.to_string_lossy().ends_with(it))
     };
+    // An unreadable directory or entry counts as absent.
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files: Vec<_> = entries
         .map(|it| it.path())

@@ -47,14 +47,14 @@ impl SecondClusters {
             return false;
         }
         let logged = all.get(&key).map(|seen| seen.logged_ms);
-        let logged = logged.filter(|at| now_ms.saturating_sub(*at) < LOGGED_EVERY_MS);
+        let recently_logged = logged.filter(|at| now_ms.saturating_sub(*at) < LOGGED_EVERY_MS);
         let seen = Seen {
             what: what.to_owned(),
             at_ms: now_ms,
-            logged_ms: logged.unwrap_or(now_ms),
+            logged_ms: recently_logged.unwrap_or(now_ms),
         };
         all.insert(key, seen);
-        logged.is_none()
+        recently_logged.is_none()
     }
 
     /// One sentence for each recent sighting.
@@ -77,11 +77,9 @@ pub(crate) fn report_second_cluster(node: &Node, how: Sighting, cluster: Cluster
         "{who} belongs to another cluster ({cluster}, not {}). The two clusters share no data.",
         node.cluster
     );
-    if node
-        .others
-        .clusters
-        .note((cluster, how), &what, node.mono_ms())
-    {
+    let clusters = &node.others.clusters;
+    let must_log = clusters.note((cluster, how), &what, node.mono_ms());
+    if must_log {
         tracing::warn!("{what} {}", SECOND_CLUSTER.advice);
     }
 }

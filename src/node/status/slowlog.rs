@@ -64,7 +64,7 @@ impl SlowLog {
 }
 
 impl Node {
-    /// Is `slowlog.slower_than_us` so low that every command counts?
+    /// Whether `slowlog.slower_than_us` is so low that `may_be_slow` must pass every command. `Node::apply` sets this.
     #[inline]
     pub fn slowlog_all(&self) -> bool {
         self.slowlog_all.load(Ordering::Relaxed)
@@ -83,23 +83,21 @@ impl Node {
     pub(crate) fn is_slow(&self, nanos: u64) -> bool {
         self.may_be_slow(nanos) && {
             let (limits, micros) = (&self.config.load().slowlog, nanos / 1_000);
-            // A latency threshold of 0 turns LATENCY off, and a negative `slower_than_us` turns SLOWLOG off.
-            (1..=micros / 1_000).contains(&limits.latency_threshold_ms)
-                || u64::try_from(limits.slower_than_us).is_ok_and(|limit| micros >= limit)
+            is_latency_event(micros / 1_000, limits.latency_threshold_ms)
+                || is_slowlog_entry(micros, limits.slower_than_us)
         }
     }
 
     /// Adds a command to SLOWLOG if it reached `slowlog.slower_than_us`, and to LATENCY as `event` if it reached
-    /// `slowlog.latency_threshold_ms`. A negative value turns the first off, and 0 the second.
+    /// `slowlog.latency_threshold_ms`.
     pub fn note_slow(&self, session: &Session, argv: Argv<'_>, event: &'static str, micros: u64) {
         let config = self.config.load();
         let at_seconds = self.clock.wall().0 / 1_000;
         let millis = micros / 1_000;
-        if (1..=millis).contains(&config.slowlog.latency_threshold_ms) {
+        if is_latency_event(millis, config.slowlog.latency_threshold_ms) {
             self.latency.note(event, Sample { at_seconds, millis });
         }
-        let limit = config.slowlog.slower_than_us;
-        if u64::try_from(limit).map_or(true, |limit| micros < limit) {
+        if !is_slowlog_entry(micros, config.slowlog.slower_than_us) {
             return;
         }
         let name = shown(&session.handle.names.lock().name);
@@ -118,11 +116,23 @@ impl Node {
     }
 }
 
+/// A threshold of 0 turns LATENCY off.
+fn is_latency_event(millis: u64, threshold_ms: u64) -> bool {
+    threshold_ms > 0 && millis >= threshold_ms
+}
+
+/// A negative threshold turns SLOWLOG off.
+fn is_slowlog_entry(micros: u64, threshold_us: i64) -> bool {
+    u64::try_from(threshold_us).is_ok_and(|it| micros >= it)
+}
+
+/// A client's name, shortened and made printable.
 fn shown(name: &[u8]) -> Vec<u8> {
     let name = Printable::new(name).at_most(NAME_BYTES_SHOWN);
     name.to_string().into_bytes()
 }
 
+/// Cuts the arguments to the limits. If there are too many, the last place says how many are left out.
 fn shortened(argv: Argv<'_>) -> Vec<Vec<u8>> {
     let mut arguments: Vec<Vec<u8>> = Vec::new();
     for (index, argument) in argv.iter().enumerate() {

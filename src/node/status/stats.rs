@@ -233,12 +233,13 @@ impl Stats {
     /// after a flush, so housekeeping calls this periodically too.
     pub(crate) fn track_flush(&self, durable: Option<&DiskEngine>) -> u64 {
         let writes = self.sum(|worker| &worker.ran_writes);
+        // The memory engine never flushes, so its count never restarts.
         let flushed = durable.map_or(WallMs(0), DiskEngine::last_drain);
-        let seen = &mut *self.writes_at_flush.lock();
-        if seen.0 != flushed {
-            *seen = (flushed, writes);
+        let (noticed_flush, writes_then) = &mut *self.writes_at_flush.lock();
+        if *noticed_flush != flushed {
+            (*noticed_flush, *writes_then) = (flushed, writes);
         }
-        writes.saturating_sub(seen.1)
+        writes.saturating_sub(*writes_then)
     }
 
     /// Registers a worker's counters.
@@ -348,12 +349,8 @@ impl Stats {
     /// One command's counters, summed over all workers.
     pub fn of_command(&self, number: usize) -> CommandStats {
         let all = CommandStats::default();
-        for one in self
-            .workers
-            .lock()
-            .iter()
-            .filter_map(|worker| worker.commands.get(number))
-        {
+        let workers = self.workers.lock();
+        for one in workers.iter().filter_map(|it| it.commands.get(number)) {
             for (sum, own) in all.counters().zip(one.counters()) {
                 sum.add(own.get());
             }

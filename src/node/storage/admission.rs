@@ -24,6 +24,7 @@ impl Node {
     /// PUBLISH, which is paused like a write.
     #[inline]
     pub fn holds(&self, write: bool, publishes: bool) -> bool {
+        // CLIENT PAUSE ALL sets `paused_all`, and holds reads too.
         let paused =
             self.is_paused() && (write || publishes || self.paused_all.load(Ordering::Relaxed));
         paused
@@ -31,7 +32,7 @@ impl Node {
             || (write && self.durable.as_ref().is_some_and(|it| it.holds_writes()))
     }
 
-    /// Whether a write of a strong key must wait. It goes on for longer than others during eviction at the disk limit,
+    /// Whether a write of a strong key must wait. Eviction at the disk limit holds such writes later than others,
     /// because clients could otherwise not renew their locks.
     pub(crate) fn holds_strong_writes(&self) -> bool {
         if is_planted(Wrong::StrongWaitsForEviction) {
@@ -48,6 +49,7 @@ impl Node {
     pub fn is_paused(&self) -> bool {
         let pause = &self.paused_until;
         let until = pause.load(Ordering::Relaxed);
+        // 0 means that no pause is set.
         if until == 0 {
             return false;
         }
@@ -80,7 +82,7 @@ impl Node {
     fn make_room_for(&self, length: usize, write_batch: &mut WriteBatch) -> Room {
         /// This many evictions take well under a millisecond.
         const EVICTIONS_MAX: usize = 500;
-        // 0 means no limit.
+        // A bound of 0 means no limit. The disk engine's cache thread keeps its own.
         let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
         if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, write_batch) <= bound
         {
@@ -111,6 +113,7 @@ impl Node {
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
         }
+        // The batch keeps the result, so that the calls of a script can check it too.
         write_batch.command.found_no_room = self.make_room_for(length, write_batch) == Room::Full;
         check_room(denyoom, write_batch)
     }
@@ -124,6 +127,7 @@ impl Node {
     ) -> Result<(), &'static str> {
         self.check_process_memory(denyoom)?;
         match &self.durable {
+            // The write's length is not known here.
             Some(durable) => durable.admit(denyoom, 0),
             None => check_room(denyoom, write_batch),
         }
@@ -141,8 +145,9 @@ impl Node {
 
     /// Whether a client's command that adds data gets `OOM`.
     pub(crate) fn is_memory_full(&self) -> bool {
+        let denyoom = true;
         self.stats.obstacles.is_memory_full.load(Ordering::Relaxed)
-            || self.check_process_memory(true).is_err()
+            || self.check_process_memory(denyoom).is_err()
     }
 
     /// Admits a write of `length` bytes from a peer.
@@ -153,11 +158,13 @@ impl Node {
     ) -> Result<(), &'static str> {
         match &self.durable {
             Some(durable) => durable.may_merge(length),
+            // Without `denyoom`, the memory engine evicts for the write, but never refuses it.
             None => self.may_write(false, length, write_batch),
         }
     }
 
-    /// Whether the disk engine takes a delete from a peer, which it may do while [`Self::may_merge`] fails.
+    /// Whether the disk engine takes a delete from a peer. Deletes may use the disk's reserve, so this can hold while
+    /// [`Self::may_merge`] fails. The flusher must still keep up.
     pub(crate) fn may_merge_removal(&self) -> bool {
         let durable = self.durable.as_ref();
         durable.is_some_and(|it| it.may_remove().is_ok() && it.keeps_up().is_ok())

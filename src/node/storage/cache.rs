@@ -51,9 +51,12 @@ const CLEAN_FRACTION: u64 = 8;
 /// The filters of cold keys take at most this fraction of the cache.
 const FILTER_FRACTION: u64 = 2;
 
-/// The keys of one command may exceed the cache, or its default size, by this fraction of the memory. The rest is for
-/// the loads in flight and the reply.
+/// During a `CacheHold`, the memtable may exceed its usual size by this fraction of the memory. The remaining memory is
+/// for the loads in flight and the reply.
 const HELD_FRACTION: u64 = 8;
+
+/// By default, the cache has this fraction of the memory. A smaller setting does not lower the ceiling of a hold.
+const DEFAULT_CACHE_FRACTION: u64 = 4;
 
 /// The most steps that a command waits for the memtable to shrink to its limit before it holds the cache.
 const TURN_STEPS: usize = 200;
@@ -76,12 +79,14 @@ struct Victim {
 #[derive(Debug)]
 pub struct CacheHold {
     durable: Arc<DiskEngine>,
+    /// Makes the next holder wait.
     _turn: tokio::sync::OwnedSemaphorePermit,
 }
 
 impl Drop for CacheHold {
     fn drop(&mut self) {
         let loads = &self.durable.loader.loads;
+        // 0 lifts the ceiling.
         loads.ceiling_bytes.store(0, Ordering::Relaxed);
         self.durable.cache_held.store(false, Ordering::Release);
         self.durable.cache_signal.notify_all();
@@ -101,7 +106,7 @@ impl DiskEngine {
         }
         // Nothing is evicted during the hold, so loads are refused above a ceiling. See `HELD_FRACTION`.
         let in_use = self.limits.cache_bytes().max(self.dirty_bytes());
-        let usual = in_use.max(memory_limit() / 4);
+        let usual = in_use.max(memory_limit() / DEFAULT_CACHE_FRACTION);
         let ceiling = usual.saturating_add(memory_limit() / HELD_FRACTION);
         let loads = &self.loader.loads;
         loads.ceiling_bytes.store(ceiling, Ordering::Relaxed);
@@ -131,6 +136,7 @@ impl DiskEngine {
         self.evict_failed_partials();
         self.flush_if_short();
         let has_counted = self.recount_some();
+        // Eviction has priority over building a filter.
         self.evict_some(sampler) || self.scan_filter(scan) || has_counted
     }
 
@@ -157,6 +163,7 @@ impl DiskEngine {
     fn excess(&self) -> u64 {
         let filters = self.keyspace.sums.filter_bytes.load(Ordering::Relaxed);
         let least = self.dirty_bytes() + self.limits.cache_bytes() / CLEAN_FRACTION;
+        // The memtable normally keeps what the filters leave of the cache. In a shortage, it keeps only the minimum.
         let kept = if is_short() {
             least
         } else {
@@ -174,12 +181,13 @@ impl DiskEngine {
         self.table_bytes() > self.limits.cache_bytes()
     }
 
-    /// The pause before the next size check. Without cold keys, only writes fill the cache, at up to a gigabyte a
-    /// second.
+    /// The pause before the next size check. It is short if loads of cold keys can fill the cache. Otherwise only
+    /// writes do, at up to a megabyte per millisecond, so it has a millisecond for each free megabyte.
     fn cache_rest(&self) -> Duration {
         let room = self.limits.cache_bytes().saturating_sub(self.table_bytes());
         let is_cold = self.keyspace.may_be_cold.load(Ordering::Acquire);
-        Duration::from_millis((room >> 20).clamp(20, if is_cold { 20 } else { 250 }))
+        let fill_ms = (room >> 20).clamp(20, 250);
+        Duration::from_millis(if is_cold { 20 } else { fill_ms })
     }
 
     /// Evicts from some partitions. Returns false if no eviction is needed or possible.
@@ -225,6 +233,7 @@ impl DiskEngine {
             let (database, token) = (victim.database, victim.token);
             let is_stored = victim.is_stored;
             inject!(Wrong::FilterMissesEvictions, is_stored = false);
+            // The key enters the filter under the same lock as it leaves the memtable, so it never looks absent.
             if is_stored {
                 partition.cold.add(database, token, keys, budget);
             }
@@ -257,10 +266,11 @@ impl DiskEngine {
             let pages = first..first + space.table.sampled_pages().min(SAMPLE_PAGES);
             for slot in pages.flat_map(|page| space.table.sample_page(page as u64)) {
                 let found = &slot.entry;
-                let collection = || space.standing_for(found);
+                // `standing_for` finds the large collection that an entry refers to.
+                let pins = |it: &Collection| self.is_pinned(partition, database, it);
                 let must_stay =
-                    || collection().is_some_and(|it| self.is_pinned(partition, database, it));
-                if is_evictable(found, epoch) && !(found.is(entry::COLLECTION) && must_stay()) {
+                    || found.is(entry::COLLECTION) && space.standing_for(found).is_some_and(pins);
+                if is_evictable(found, epoch) && !must_stay() {
                     clean.push((now.wrapping_sub(found.used()), database, slot));
                 }
             }
@@ -270,6 +280,7 @@ impl DiskEngine {
         let percent = (self.excess() * 100 / clean_bytes.max(1)).clamp(EVICT_PERCENT, 100);
         let count = (clean.len() * percent as usize).div_ceil(100);
         if count < clean.len() {
+            // Move the `count` longest idle entries to the front.
             clean.select_nth_unstable_by_key(count, |(idle, ..)| std::cmp::Reverse(*idle));
         }
         let victims = clean.into_iter().take(count);
@@ -285,7 +296,8 @@ impl DiskEngine {
     /// Whether a collection must stay in memory although it is clean. There are two cases:
     ///
     /// - An incremental delete (a sieve) is running, and each eviction would restart it.
-    /// - It is the partition's ledger of transactions, and a patch in it needs its base (`node/transaction/bases.rs`).
+    /// - It is the partition's ledger, and a prepared transaction in it changes part of a long string. Any other write
+    ///   of that string first saves the old value (the *base*) in the ledger, and cannot wait for the disk.
     fn is_pinned(
         &self,
         partition: &Partition,
@@ -306,8 +318,11 @@ impl DiskEngine {
             !entry.is(entry::DIRTY | entry::LOADING),
             "invariant 5: only a clean record is evicted"
         );
+        // Eviction at the disk limit ranks keys by their last use, which the LSM tree does not store.
         self.remember_use(token, &entry);
         crate::node::keyspace::write::unindex(&mut space.expiring, &entry, token);
+        // A large collection lives outside its entry, with its own share of the memtable's size and of the expiry
+        // index.
         if let Ok(Peek::Collection(number)) = record::peek(entry.record())
             && let Some(gone) = space.collections.remove(number)
         {
@@ -316,11 +331,12 @@ impl DiskEngine {
                 space.expiring.remove(&(at, token));
             }
             if gone.is_doubtful() {
-                // The Merkle tree includes cells that the collection will not have after a reload, so discard it.
+                // Its header does not match its elements on disk. The Merkle tree includes elements that it will not
+                // have after a reload, so discard that tree.
                 space.hashes = Hashes::default();
             }
             free_collection(gone);
-            // A cold key is loaded in full by default.
+            // A command's request to load all of it is now redundant, because that is the default for a cold key.
             if space.wanted.get(key) == Some(&Lack::All) {
                 space.wanted.remove(key);
             }
@@ -349,18 +365,21 @@ pub(super) fn is_evictable(found: &Entry, epoch: u8) -> bool {
 /// Adds a loaded or replayed record to the expiry index, or to the GC queue if it is a tombstone.
 pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
     match record::peek(entry.record()) {
+        // A simple record has one version. Without a value, it is a tombstone.
         Ok(Peek::Simple(it)) if it.value.is_none() => space.dead.push(it.dot.hlc, token),
         Ok(Peek::Simple(it)) => {
             if let Some(at) = it.expiry {
                 space.expiring.insert((at, token));
             }
         }
+        // A small collection that is stored in its entry.
         Ok(Peek::Packed) => {
             if let Some(at) = packed_deadline(entry.record()) {
                 space.expiring.insert((at, token));
             }
         }
         _ => {
+            // The reference to a large collection does not decode. Such a collection is indexed separately.
             let Ok(decoded) = record::decode(entry.record()) else {
                 return;
             };
@@ -374,7 +393,7 @@ pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
     }
 }
 
-/// Adds every collection with a TTL to the expiry index.
+/// Adds every large collection with a TTL to the expiry index, and schedules the expiry checks of its fields.
 pub(super) fn index_collections(keyspace: &Keyspace, space: &mut Space) {
     for slot in space.table.iter() {
         if let Ok(Peek::Collection(number)) = record::peek(slot.entry.record())

@@ -63,6 +63,7 @@ pub(super) fn cell_change(
     cell_name.extend_from_slice(name);
     let place = (generation, kind as u8, prefix);
     append_cell_name(&mut cell_name, place, element, name_key);
+    // Without bytes, the change deletes the cell. A long element's name has only its hash, so the value repeats it.
     let value = bytes.map(|bytes| {
         if element.len() <= MAX_INLINE_KEY_BYTES {
             return bytes;
@@ -84,7 +85,7 @@ pub(super) fn sort_cells(cells: &mut [Changed], name_key: &[u8; 16]) {
     });
 }
 
-/// The tree entry for a change to a collection's score index.
+/// The tree entry for a change to a collection's score index. It is a delete if the member has left that score.
 pub(super) fn index_change(
     name: &[u8],
     generation: u64,
@@ -107,6 +108,7 @@ pub(super) enum Found {
 /// The context needed to decode a collection from the tree.
 #[derive(Clone, Copy)]
 pub(in crate::node) struct DecodeContext<'m> {
+    /// The secret with which a collection hashes its elements.
     pub(in crate::node) element_key: &'m [u8; 16],
     pub(in crate::node) actors: &'m ActorTable,
 }
@@ -131,6 +133,7 @@ pub(super) fn read_some(
     };
     let alone = Collection::from_head_alone(head.clone(), marker, serial, element_key);
     let Some(mut collection) = alone else {
+        // It cannot be loaded in part, for example because it is small or `marker` may cover some of its cells.
         return gather(tree, name, head, decoding).map(Some);
     };
     for (of, bytes) in read_cells(tree, name, &collection, wanted, name_key)? {
@@ -160,16 +163,18 @@ pub(super) fn read_cells(
         let value = tree.get(&cell)?;
         meter.add(element.len() + value.as_ref().map_or(0, Vec::len))?;
         let parsed = cell.get(name.len()..).and_then(parse_cell_name);
-        let found = parsed.zip(value.as_deref());
-        let found = found.map(|(parsed, value)| element_of(parsed.name, value));
-        let found = found.transpose()?.filter(|(found, _)| *found == &**element);
-        let bytes = found.map(|(_, bytes)| bytes.to_vec());
+        let mut bytes = None;
+        if let (Some(parsed), Some(value)) = (parsed, value.as_deref()) {
+            let (stored_element, versions) = element_of(parsed.name, value)?;
+            // Another element with the same hashed name counts as absent.
+            bytes = (stored_element == &**element).then(|| versions.to_vec());
+        }
         cells.push(((*kind, element.clone()), bytes));
     }
     Ok(cells)
 }
 
-/// Puts a cell that was read into its collection.
+/// Puts a cell that was read into its collection, or records its absence if there are no `bytes`.
 pub(super) fn learn(
     collection: &mut Collection,
     element: &(Kind, Box<[u8]>),
@@ -236,14 +241,14 @@ pub(super) fn head_of(bytes: &[u8]) -> Result<Option<Head>, TreeError> {
     if Head::is(bytes) {
         return Head::decode(bytes).map(Some).map_err(unknown);
     }
-    // Validates a string without copying it.
+    // Only check that the record decodes. `plain` does that for the usual string without copying it.
     if !matches!(record::plain(bytes), Ok(Some(_))) {
         record::decode(bytes).map_err(unknown)?;
     }
     Ok(None)
 }
 
-/// Reads a key from the tree. Blocks.
+/// Reads a key in full, or returns `None` if the tree lacks it. Blocks.
 pub(super) fn read(
     tree: &dyn Tree,
     name: &[u8],
@@ -270,6 +275,7 @@ fn gather(
         return Ok(Found::Collection(gathered.finish()));
     }
     let (from, to) = cells_range(name, gathered.collection.generation());
+    // The visitor cannot return an error. `taken` keeps the first one, and the scan ends at the next cell.
     let (mut taken, mut meter) = (Ok(()), LoadMeter::new(NO_COPY));
     tree.visit(&from, Some(&to), &mut |cell, value| {
         match cell.strip_prefix(name) {
@@ -375,6 +381,7 @@ pub(in crate::node) fn surviving_flushdb<'a>(
         if marker.is_empty() || !Head::is(bytes) {
             return record::unflushed(bytes, marker);
         }
+        // A header is kept or dropped as a whole. One that does not decode is kept, so that it never looks absent.
         let is_flushed = Head::decode(bytes).is_ok_and(|head| head.is_flushed(marker));
         (!is_flushed).then_some(Cow::Borrowed(bytes))
     })

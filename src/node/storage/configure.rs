@@ -49,7 +49,7 @@ impl Node {
     fn limit_memory(&self, max_memory: u64) {
         let left = max_memory.saturating_sub(self.search.memory_bytes());
         // 0 means no limit, so a limit that the indexes have used up becomes 1.
-        let bytes = left.max(max_memory.min(1));
+        let bytes = if max_memory == 0 { 0 } else { left.max(1) };
         match &self.durable {
             Some(durable) => durable.limits.set_total(bytes),
             None => self.keyspace.eviction.bound.store(bytes, Ordering::Relaxed),

@@ -20,7 +20,8 @@ pub(super) const TREE: &str = "tree";
 /// The subdirectory in which a replacement tree is built.
 pub(super) const NEW_TREE: &str = "tree.new";
 
-/// A value above this fraction of the memory is stored in pieces. A merge of 24 runs then holds a tenth at most.
+/// A value larger than the memory divided by this is stored in pieces. A compaction holds a value of each sorted run
+/// that it merges, so one of 24 runs then takes a tenth of the memory at most.
 const INLINE_FRACTION: u64 = 256;
 
 /// The files of an open data directory.
@@ -66,6 +67,7 @@ impl Storage {
     fn with_block_cache(directory: &Path, cache_bytes: u64) -> Result<Self, OpenError> {
         create_durably(directory)?;
         let lock = DirectoryLock::acquire(directory)?;
+        // A crash may have interrupted the replacement of `TREE` by `NEW_TREE`.
         rebuild_tree::finish(directory)?;
         Ok(Self {
             lock: Some(Arc::new(lock)),

@@ -48,6 +48,7 @@ impl DiskEngine {
     /// Records that the log has a backlog. The caller holds the log's lock.
     #[cold]
     pub(super) fn begin_stall(&self) {
+        // The LSM tree can then attribute an error of its own to the full disk.
         self.tree.note_free_space(0);
         if !self.stall.log.swap(true, Ordering::AcqRel) {
             tracing::error!("the disk is full: writes are refused until there is room");
@@ -64,26 +65,26 @@ impl DiskEngine {
         if !self.stall.holds_log() {
             return Ok(());
         }
+        // This lock is held to the end, so that no later time of a peer is noted after the new lease is chosen.
         let unleased = self.stall.unleased.lock();
         let syncing = self.syncing.lock();
         let resumed = self.writer.lock().log.resume();
         let synced = resumed.and_then(|handle| handle.sync());
         drop(syncing);
-        // Wake the waiters even without progress, because a worker may have found the fsync lock taken.
+        // Wake the waiters even without progress (sequence 0), because a worker may have found the fsync lock taken.
         self.publish_synced(synced.as_ref().map_or(0, |synced| synced.sequence));
         match synced {
             Ok(_) => {}
+            // The disk is still full, and a later call tries again.
             Err(LogError::Full(_)) => return Ok(()),
             Err(error) => return Err(error.to_string()),
         }
         // New writes must rank above everything that the node has seen meanwhile.
         let clock = &self.keyspace.clock;
-        let ceiling = lease_above(
-            (*unleased)
-                .max(clock.last())
-                .max(Hlc::from_wall(clock.followed(self.now()))),
-        );
-        if !self.write_lease(ceiling)? {
+        let wall = Hlc::from_wall(clock.followed(self.now()));
+        let latest = (*unleased).max(clock.last()).max(wall);
+        let had_room = self.write_lease(lease_above(latest))?;
+        if !had_room {
             return Ok(());
         }
         clock.observe(*unleased);
@@ -102,6 +103,7 @@ impl DiskEngine {
             self.wait_for_room()?;
         }
         let appended = self.writer.lock().log.position().sequence;
+        // The fsync falls short if a new stall has left some of those groups in the backlog.
         while self.sync_now()?.sequence < appended {
             self.wait_for_room()?;
         }

@@ -55,9 +55,11 @@ pub(crate) struct DiskLimit {
     pub(crate) has_admitted: AtomicBool,
     /// The disk space of the keys and tombstones that the running cycle removes.
     pub(crate) excess_bytes: AtomicU64,
-    /// A cycle is running. It can evict although the size has meanwhile fallen below the mark that started it.
+    /// The driver sets this during a cycle, for INFO. The size does not show it, because a cycle can go on evicting
+    /// below the size that started it.
     pub(crate) is_reclaiming: AtomicBool,
-    /// Eviction cannot make room.
+    /// Eviction cannot make room, so `check_limit` refuses writes instead of holding them. The driver sets and clears
+    /// this, and applying the configuration clears it too.
     pub(crate) is_stuck: AtomicBool,
     /// The starting node is fetching the cluster's policies, and evicts nothing yet. Its saved policies may lack a
     /// newer strong policy, whose keys must not be evicted.
@@ -68,6 +70,7 @@ pub(crate) struct DiskLimit {
     pub(crate) turn: tokio::sync::Mutex<()>,
     /// The flusher keeps flushing until its count of finished flushes reaches this number.
     wanted_flushes: AtomicU64,
+    /// Set during `rewrite_for_limit`. The sweep and other compactions pause meanwhile.
     is_rewriting: AtomicBool,
     /// The access times of keys that have left the memtable, for their eviction rank.
     uses: Mutex<ranking::ColdUses>,
@@ -140,9 +143,9 @@ impl DiskEngine {
         key: &[u8],
         length: usize,
     ) -> bool {
-        (database == Database::INTERNAL || self.keyspace.is_spared(key))
-            && self.may_take(length).is_ok()
-            && self.keeps_up().is_ok()
+        // Ledgers are in the internal database, and the keys that eviction always spares are the strong ones.
+        let is_protected = database == Database::INTERNAL || self.keyspace.is_spared(key);
+        is_protected && self.may_take(length).is_ok() && self.keeps_up().is_ok()
     }
 
     /// The size of the LSM tree's current files.
@@ -162,7 +165,7 @@ impl DiskEngine {
         })
     }
 
-    /// Decides which writes the limit admits.
+    /// Decides which writes the limit admits, and wakes the flusher if the limit needs a flush.
     pub(crate) fn check_limit(&self) {
         let is_stuck = self.disk_limit.is_stuck.load(Relaxed);
         let admission = self.max_disk().map_or(Admission::All, |it| {
@@ -184,6 +187,7 @@ impl DiskEngine {
         }
     }
 
+    /// Whether the unflushed log has reached its share of the limit, or `flush_for_limit` is waiting.
     pub(super) fn limit_wants_flush(&self) -> bool {
         self.flusher.unflushed_bytes() >= self.disk_limit.share(FLUSH_SHARE)
             || self.flusher.finished_flushes() < self.disk_limit.wanted_flushes.load(Relaxed)
@@ -237,7 +241,8 @@ impl DiskEngine {
     /// Compacts the whole LSM tree, and waits until the old files are deleted. `left` is the expected size of the
     /// result. Returns false if the disk has no room for that.
     ///
-    /// `fit_snapshots` cancels the backups that leave no room for so many more bytes, and says whether any remain.
+    /// A running backup keeps replaced files open. `fit_snapshots(bytes)` cancels the backups whose files leave no room
+    /// for `bytes` more, and returns whether any backup remains.
     pub(crate) async fn rewrite_for_limit(
         self: &Arc<Self>,
         limit: Limit,
@@ -250,21 +255,23 @@ impl DiskEngine {
         }
         // Quiet means that no compaction runs, and that the files which earlier ones replaced are nearly all deleted.
         let is_quiet = |needed| {
-            // Waiting does not free the files that a backup keeps open.
-            let old_bytes = if fit_snapshots(needed) {
+            // Waiting does not free the files that a backup keeps open, so any amount of them is tolerated.
+            let tolerated_bytes = if fit_snapshots(needed) {
                 u64::MAX
             } else {
                 limit.percent(2)
             };
-            !self.compactor.is_running() && self.tree.is_quiet(old_bytes)
+            !self.compactor.is_running() && self.tree.is_quiet(tolerated_bytes)
         };
         self.disk_limit.is_rewriting.store(true, Relaxed);
+        // The rewrite makes a second copy of the tree. Wait first, so that an earlier compaction does not hold a third.
         self.poll_until(|| is_quiet(left)).await;
         let has_room = self.has_room_for(left);
         self.compact_if(|| has_room);
         while self.compactor.is_running() {
             sleep(POLL).await;
         }
+        // The new files are written, so no more room is needed. Wait for the deletion of the old ones.
         self.poll_until(|| is_quiet(0)).await;
         self.disk_limit.is_rewriting.store(false, Relaxed);
         has_room

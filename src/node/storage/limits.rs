@@ -10,7 +10,9 @@ const SMALLEST_TOTAL: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Limits {
+    /// `storage.cache_bytes`, for the records in the memtable.
     cache_setting: AtomicU64,
+    /// `storage.dirty_bytes`, for those of them that are not flushed yet.
     dirty_setting: AtomicU64,
     /// `u64::MAX` if `storage.max_memory` is not set.
     total: AtomicU64,
@@ -50,28 +52,26 @@ impl Limits {
     /// Above this, writes wait for a flush. Unflushed records get a quarter of the total, and so does the flush in
     /// progress. That flush copies them, so they must also fit into the room of the process.
     pub(super) fn dirty_bytes(&self) -> u64 {
-        let limit = self
-            .dirty_setting
-            .load(Relaxed)
-            .min(self.total.load(Relaxed) / 4);
-        limit.min(room_bytes().max(4 * SMALLEST_TOTAL))
+        let share = self.total.load(Relaxed) / 4;
+        // Even a process without free memory gets a few megabytes, so that writes still share their flushes.
+        let room = room_bytes().max(4 * SMALLEST_TOTAL);
+        self.dirty_setting.load(Relaxed).min(share).min(room)
     }
 }
 
-/// The size of the LSM tree's block cache, which is fixed at a start: an eighth of the cache of records. Indexes and
-/// filters need room even if that cache is small.
+/// The size of the LSM tree's block cache, which is fixed at a start. It is normally an eighth of the cache of records.
 pub(in crate::node) fn block_cache_bytes(config: &StorageConfig, machine_bytes: u64) -> u64 {
     let memory = match config.max_memory {
         0 => machine_bytes,
         limit => limit.min(machine_bytes),
     };
-    // The cache keeps the blocks of deleted tables, so it fills up however small the tree is.
+    // The cache keeps the blocks of deleted files, so it fills up however small the tree is. More than the disk limit,
+    // if there is one, would be wasted.
     let useful = config.max_disk_size().unwrap_or(u64::MAX);
-    (config.cache_bytes / 8)
-        .min(useful)
-        .max(32 << 20)
-        .min(memory / 16)
-        .max(SMALLEST_TOTAL)
+    // The tree's indexes and filters need 32 MiB even if the cache of records is small.
+    let wanted = (config.cache_bytes / 8).min(useful).max(32 << 20);
+    let affordable = (memory / 16).max(SMALLEST_TOTAL);
+    wanted.min(affordable)
 }
 
 #[cfg(test)]

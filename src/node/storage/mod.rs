@@ -20,6 +20,14 @@
 //! - A record is *dirty* until a *flush* (also *drain* or *ingestion*) writes it to the tree.
 //! - A *cold* key is only in the tree.
 //! - The *reserve* is the free disk space below which only deletes are accepted.
+//! - The log *stalls* (`stall.holds_log`) while a completely full disk makes it queue its groups in memory.
+//!
+//! | Condition | A client's write | A peer's write |
+//! |---|---|---|
+//! | The engine has failed, or the log stalls | refused | refused |
+//! | Free space is below the reserve | refused, unless it is small and adds nothing | refused by `may_merge` |
+//! | The data nears `storage.max_disk` | waits or is refused, as `disk_limit` says | as `disk_limit` says |
+//! | Dirty records exceed their limit | waits (`holds_writes`) | refused at `PEER_DIRTY_FACTOR` times the limit |
 
 mod admission;
 mod cache;
@@ -82,6 +90,10 @@ use wal::batch::Change;
 #[doc(hidden)]
 pub use crate::released_paths::storage::*;
 
+/// The value of `DiskEngine::synced` after a failure. No sequence number reaches it.
+const FAILED: u64 = u64::MAX;
+/// The value of `DiskEngine::seen_free` before the first check.
+const FREE_UNKNOWN: u64 = u64::MAX;
 /// A larger group is written in pieces, so that it does not block other workers for several milliseconds.
 const LARGE_GROUP_BYTES: usize = 4 << 20;
 
@@ -98,6 +110,7 @@ const DISK_FULL: &str = "MISCONF the disk is nearly full (see storage.reserve_by
 /// The commit log and the totals of its entries, which share one lock.
 struct Writer {
     log: Log<NodeDisk>,
+    /// The number of keys in each partition and database, as of the end of the log.
     counts: Counts,
     /// The floors that the log has so far.
     known: LoggedFloors,
@@ -127,7 +140,7 @@ pub struct DiskEngine {
     failed: AtomicBool,
     directory: PathBuf,
     /// The marker file that makes the next start verify the tree has been written.
-    noted: AtomicBool,
+    has_damage_marker: AtomicBool,
     /// Free space was below the reserve at the last check.
     disk_full: AtomicBool,
     /// Decides whether a worker leaves its fsync to the sync thread.
@@ -139,11 +152,12 @@ pub struct DiskEngine {
     /// How long a flush waits for workers to log the changes that it has collected.
     log_first: Duration,
     /// Bytes logged since an append last checked the free space.
-    unwatched: AtomicU64,
-    /// Free bytes at the last check, or `u64::MAX` before the first.
+    unchecked_bytes: AtomicU64,
+    /// Free bytes at the last check, or `FREE_UNKNOWN`.
     seen_free: AtomicU64,
     /// The part of that which was beyond the reserve.
     seen_spare: AtomicU64,
+    /// The disk space that workers have claimed for long values which are not logged yet.
     long_values: room::LongValues,
     /// The memory limits of the cache and of dirty records.
     pub(crate) limits: limits::Limits,
@@ -169,9 +183,11 @@ pub struct DiskEngine {
     /// An fsync was requested from the sync thread, which waits on `sync_signal`.
     sync_wanted: Mutex<bool>,
     sync_signal: Condvar,
-    /// The flusher's state.
+    /// Writes dirty records to the LSM tree.
     flusher: Flusher,
+    /// Runs full compactions of the LSM tree.
     compactor: Compactor,
+    /// Reads cold keys.
     loader: Loader,
     stopping: AtomicBool,
 }
@@ -261,6 +277,7 @@ impl DiskEngine {
         }
         self.failed.store(true, Ordering::Release);
         self.synced.send_replace(FAILED);
+        // If the LSM tree is the cause, leave the marker file that makes the next start verify it.
         self.watch_tree();
     }
 
@@ -311,6 +328,7 @@ impl DiskEngine {
         if self.is_log_current() && self.has_room_for(REMOVAL_BYTES) {
             return Ok(());
         }
+        // The exemption does not apply, so the delete is treated like any write.
         self.may_write()
     }
 
@@ -342,7 +360,7 @@ impl DiskEngine {
         (self.is_behind() || self.disk_limit.holds_writes()) && self.may_write().is_ok()
     }
 
-    /// Like [`Self::holds_writes`], for strong writes.
+    /// Like [`Self::holds_writes`], for strong writes. The disk limit holds those back one stage later than others.
     fn holds_strong_writes(&self) -> bool {
         self.holds_writes() && (self.is_behind() || self.disk_limit.is(Admission::HoldStrong))
     }
@@ -394,7 +412,7 @@ impl DiskEngine {
         let sizes = self.tree.sizes().unwrap_or_default();
         let synced = *self.synced.borrow();
         let free = self.seen_free.load(Ordering::Relaxed);
-        let is_watched = free < u64::MAX && self.failure.get().is_none();
+        let is_free_current = free != FREE_UNKNOWN && self.failure.get().is_none();
         DurableReport {
             log_bytes: self.log_usage.bytes(),
             log_segments: self.log_usage.segments(),
@@ -402,7 +420,7 @@ impl DiskEngine {
             log_synced: if synced == FAILED { 0 } else { synced },
             failed: self.failure.get().cloned(),
             disk_full: self.disk_full.load(Ordering::Relaxed) || self.stall.holds_log(),
-            free_bytes: is_watched.then_some(free),
+            free_bytes: is_free_current.then_some(free),
             tree_bytes: sizes.disk_bytes,
             tree_entries: sizes.entries,
             tree_unmerged: sizes.unmerged_tables,
@@ -439,16 +457,15 @@ impl DiskEngine {
         self.clock.wall()
     }
 
-    /// The time up to which the sweep may remove expired data.
+    /// The time that has surely passed, even if the wall clock is in doubt. The sweep, a background scan of the LSM
+    /// tree, may remove what has expired by then.
     fn certain_time(&self) -> WallMs {
         self.keyspace.clock.certain(self.now())
     }
 }
 
-/// The value of `synced` after a failure. No sequence number reaches it.
-const FAILED: u64 = u64::MAX;
-
-/// Whether a FLUSHDB covers this change of the key count.
+/// Whether a FLUSHDB has deleted the write of `actor` that made this change of the key count. `flushed` has the marker
+/// of each database: the version vector of its deleted writes.
 fn is_void(change: &Change, flushed: &[crate::version::Floor], actor: ActorIndex) -> bool {
     flushed
         .get(usize::from(change.database.0))

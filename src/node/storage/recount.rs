@@ -25,6 +25,7 @@ impl DiskEngine {
             // ignored here, because the recount meets it again and reports it.
             while let Ok(Some(database)) = self.first_database(id, &from) {
                 partition.space_mut(database);
+                // Continue after the last possible key of this database.
                 from = token_range(id, database, Token(0), Token(u64::MAX)).1;
             }
             partition
@@ -44,7 +45,7 @@ impl DiskEngine {
         Ok(first)
     }
 
-    /// Takes one step. Returns false if none is needed or possible. Blocks.
+    /// Counts some keys of the first partition that can make progress. Returns false if none can. Blocks.
     pub(super) fn recount_some(&self) -> bool {
         let partitions = self.counts_in_doubt.lock().clone();
         partitions.into_iter().any(|id| {
@@ -60,9 +61,8 @@ impl DiskEngine {
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;
         };
-        if partition.spaces().any(|(_, it)| it.is_recounting())
-            || !self.keyspace.open_groups().is_settled()
-        {
+        let is_recounting = partition.spaces().any(|(_, it)| it.is_recounting());
+        if is_recounting || !self.keyspace.open_groups().is_settled() {
             return;
         }
         let mut writer = self.writer.lock();

@@ -47,9 +47,8 @@ pub(super) struct LongValues {
 impl LongValues {
     /// Ends this worker's claim. Call it once the free space and the dirty bytes reflect the worker's group.
     pub(super) fn end_claim(&self) {
-        self.claims
-            .lock()
-            .retain(|it| it.worker != thread::current().id());
+        let worker = thread::current().id();
+        self.claims.lock().retain(|it| it.worker != worker);
     }
 }
 
@@ -59,12 +58,15 @@ impl DiskEngine {
     pub(super) fn claim_room(&self, bytes: u64) -> bool {
         let (worker, now) = (thread::current().id(), self.clock.now());
         let mut claims = self.long_values.claims.lock();
+        // The new claim replaces this worker's earlier one. Expired claims go too.
         claims.retain(|it| it.worker != worker && now < it.until);
         let needed = bytes + claims.iter().map(|it| it.bytes).sum::<u64>();
-        // Each SETBIT of a large bitmap comes here, so ample room costs no system call.
+        // Each SETBIT of a large bitmap comes here, so ample room costs no system call. The last reading may be a
+        // second old, so it is trusted only with a margin of two.
         let last_seen_spare = self.seen_spare.load(Ordering::Relaxed);
         let is_ample = 2 * (needed + self.dirty_bytes()) < last_seen_spare;
         let leaves_reserve = |free: u64| free >= needed + self.reserve_bytes();
+        // If the free space cannot be determined, the write is admitted.
         let fits = is_ample || self.free_bytes().is_none_or(leaves_reserve);
         if fits {
             let until = now + CLAIM_LIFETIME;
@@ -96,7 +98,7 @@ impl DiskRoom<'_> {
         Err(no_room(bytes))
     }
 
-    /// Whether the batch may grow further.
+    /// Whether the disk has room for the batch as it is. Only then may the batch grow further.
     #[inline]
     pub(crate) fn holds_batch(self) -> bool {
         self.fits(0, SEAT_COPIES)

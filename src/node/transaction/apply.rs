@@ -66,6 +66,7 @@ pub(super) fn apply(
         Operation::Set { value, expiry } => {
             keys.set(key, value, Deadline::exactly(*expiry))?;
         }
+        // No byte of the long string was written, so only its TTL can have changed.
         Operation::Patch { pieces, expiry } if pieces.is_empty() => {
             keys.set_expiry(key, *expiry)?;
         }
@@ -90,6 +91,7 @@ pub(super) fn apply(
         }
         Operation::Put { kind, elements } => {
             put_with(keys, key, *kind, elements, |change| {
+                // An expired field may still be stored. Drop it, so that the put creates a new one.
                 if change.collection().field_deadlines().is_some() {
                     for (name, _) in elements {
                         change.drop_if_expired(name);
@@ -124,6 +126,7 @@ pub(super) fn apply(
             change.increment(name, &total, tag);
         }
         Operation::Expire { at, .. } => {
+            // A missing key, or one that has this expiry time already, needs no write.
             if keys.expiry_of(key)?.is_some_and(|current| current != *at) {
                 keys.set_expiry(key, *at)?;
             }
@@ -146,6 +149,7 @@ pub(super) fn apply(
 fn touch(keys: &mut Locked<'_>, key: &[u8]) -> Result<(), Refusal> {
     match keys.kind(key)? {
         Some(Kind::String) => {
+            // Setting the TTL that it has writes a new version.
             let expiry = keys.expiry_of(key)?.flatten();
             keys.set_expiry(key, expiry)?;
         }
@@ -154,6 +158,7 @@ fn touch(keys: &mut Locked<'_>, key: &[u8]) -> Result<(), Refusal> {
             keys.overwrite(key, NewVersion::TOMBSTONE)?;
             let (place, database) = (keys.place(key), keys.database);
             let space = keys.partition_mut(place.partition).space_mut(database);
+            // The key is missing before and after, so a WATCH must be failed explicitly.
             space.fail_missing_watch(place.token);
         }
     }
@@ -205,10 +210,11 @@ fn element_sum(
     Ok(if kind == Kind::SortedSet {
         let [from, to] = [from, to].map(|bytes| Value::from_bytes(kind, bytes).score());
         let current = current.map_or(0.0, Value::score);
+        let shifted = current + (to - from);
         // If the score is unchanged, store the executor's result, because recomputing it could round differently.
-        let shifted = Some(current + (to - from))
-            .filter(|sum| current.to_bits() != from.to_bits() && !sum.is_nan());
-        Value::Score(shifted.unwrap_or(to))
+        // Infinite scores can yield NaN, which is no valid score.
+        let keeps_result = current.to_bits() == from.to_bits() || shifted.is_nan();
+        Value::Score(if keeps_result { to } else { shifted })
     } else {
         let total = sum(current.map_or(b"0", Value::bytes), from, to)?;
         Value::Bytes(itoa::Buffer::new().format(total).as_bytes().into())

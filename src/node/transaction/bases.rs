@@ -108,6 +108,7 @@ impl Locked<'_> {
         key: &[u8],
         has_seen: impl Fn(Dot) -> bool,
     ) {
+        // Two cheap tests spare most writes the search: a base needs an intent, and is a long string.
         if LedgerView::may_have_entries(self.partition(place.partition))
             && self
                 .record_bytes_at(place, key)
@@ -149,9 +150,8 @@ pub(in crate::node) fn holds_base(keys: &Locked<'_>, place: Place, key: &[u8], b
     if is_planted(Wrong::AnyOwnerIsAHolder) {
         return true;
     }
-    dependents_of(keys, place, key)
-        .iter()
-        .any(|it| it.base == base)
+    let patches = dependents_of(keys, place, key);
+    patches.iter().any(|it| it.base == base)
 }
 
 /// The patches whose base is the only version of this key.
@@ -159,6 +159,7 @@ fn dependents_of(keys: &Locked<'_>, place: Place, key: &[u8]) -> Vec<Dependent> 
     let Some(current) = keys.record_bytes_at(place, key).and_then(Outline::of) else {
         return Vec::new();
     };
+    // The locks of an intent rule most intents out, before their deltas are decoded.
     let scope = Scope::Keys([lock_id(keys.keyspace, keys.database, key)].into());
     let ledger = ledger_at(keys, place.partition);
     let mut all = ledger.dependents(keys.keyspace, |_, it| Intent::may_lock(it, &scope));
@@ -186,10 +187,12 @@ fn change_ledger(
     }
     keys.stage.set_deferring(was_deferring);
     keys.stage.set_replicating(was_replicating);
+    // The cached key locations are now those of the ledger.
     keys.forget_places();
 }
 
-/// Follows a new intent with an empty patch of each base, which only a holder acknowledges.
+/// Follows a new intent with an empty patch of each base, which only a holder acknowledges. The prepare waits for W
+/// copies of that too, so it succeeds only with W holders.
 pub(crate) fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
     // The empty patch is no new write, so it must never get a later timestamp.
     keys.stage.set_exact(true);
@@ -214,6 +217,7 @@ pub(in crate::node) fn load_ledgers(keyspace: &Keyspace, durable: &DiskEngine) {
     for at in keyspace.partition_ids() {
         let mut keys = Locked::new(keyspace, Database::INTERNAL, WallMs(0), &mut write_batch);
         keys.lock_at(at);
+        // `request` notes the part that is missing, and the read loads it. One read may not be enough.
         while matches!(ledger_at(&keys, at), LedgerView::Cold)
             && Ledger::new(&mut keys, at).request().is_pending()
         {
@@ -247,6 +251,7 @@ impl BaseUpkeep {
         for at in keyspace.partition_ids() {
             let mut keys = Locked::new(keyspace, Database(0), node.clock.wall(), write_batch);
             let name = keyspace.ledger_key(at);
+            // A long script holds the partition. A later pass will visit it.
             if keys.try_lock_one(name, None).is_err() {
                 continue;
             }
@@ -298,6 +303,7 @@ fn save_all<'d>(keys: &mut Locked<'_>, all: &'d [Dependent]) -> Vec<&'d Key> {
             cold.push(key);
         } else {
             let place = keys.place(name);
+            // No record is about to replace the base, so none has seen the patch.
             keys.keep_base(place, name, |_| false);
         }
     }

@@ -138,13 +138,16 @@ struct State {
 
 impl State {
     fn of(keys: &mut Locked<'_>, name: &[u8]) -> Self {
-        // The expiry time of merged siblings does not depend on their function, which could fail.
-        let siblings = keys
-            .needs_merge(name)
-            .then(|| keys.record(name).ok())
-            .flatten();
-        let merged = siblings.map(|it| it.into_read().last_expiry_of_siblings(keys.now));
-        let expiry = merged.or_else(|| keys.expiry_of(name).ok().flatten());
+        // `None`: the key is missing. `Some(None)`: it has no TTL.
+        let expiry = if keys.needs_merge(name)
+            && let Ok(record) = keys.record(name)
+        {
+            // `expiry_of` would run the policy's merge function on the siblings. It could fail, and the expiry time
+            // does not depend on it.
+            Some(record.into_read().last_expiry_of_siblings(keys.now))
+        } else {
+            keys.expiry_of(name).ok().flatten()
+        };
         Self {
             fingerprint: keys.fingerprint(name),
             exists: expiry.is_some(),
@@ -181,7 +184,8 @@ pub(crate) struct Draft {
     pub(crate) sources: Sources,
     /// Set if the run is an optimistic read, which uses the node's own keys instead of copies.
     pub(crate) read_set: Option<ReadSet>,
-    /// The number of commands since the run first used data that no seat has confirmed.
+    /// The number of commands since the run first used data that no seat has confirmed. A limit on it stops a script
+    /// that loops on such data.
     pub(crate) speculative_calls: usize,
     /// The subscribers on other nodes, by channel.
     pub(crate) audiences: BTreeMap<Text, i64>,
@@ -202,9 +206,10 @@ pub(crate) struct Draft {
     pub(crate) calls: Vec<Call>,
     /// A command has run that Redis refuses when memory is full.
     pub(crate) denyoom: bool,
-    /// The seats know [`Operation::Touch`].
+    /// All seats run a release that understands [`Operation::Touch`].
     pub(crate) may_touch: bool,
-    /// TIME has run.
+    /// TIME has run. With this and the next two fields, the executor decides whether a later clock reading could change
+    /// the run's result.
     pub(crate) has_shown_time: bool,
     /// The earliest deadline that a write has left on a key or a field.
     pub(crate) first_deadline: Option<WallMs>,
@@ -272,12 +277,14 @@ impl Draft {
         element: &[u8],
         before: Option<&Value>,
     ) {
+        // A missing element counts from zero.
         let before = match before {
             Some(before) => encoded(before),
             None if kind == Kind::SortedSet => encoded(&Value::Score(0.0)),
             None => b"0"[..].into(),
         };
         let marks = &mut self.marks(database, name).elements;
+        // An earlier mark stays. It has the value before the first increment, or says that the element was put.
         marks.entry((kind, element.into())).or_insert(Some(before));
     }
 
@@ -338,6 +345,7 @@ impl Copies<'_, '_> {
             actor,
             actors,
             clock_from: real.clock.last(),
+            // These times are never stored, so the clock needs no lease and gets a limit that it cannot reach.
             ceiling: Hlc(u64::MAX >> 1),
             leased: Hlc(0),
             floor: Floor::default(),
@@ -406,6 +414,7 @@ impl Copies<'_, '_> {
         let mut draft = keys.stage.command.draft.take().unwrap_or_default();
         let before = keys.stage.table_bytes;
         let result = change(&mut draft, keys);
+        // What was installed counts against the memory that the run may take.
         let copied = (keys.stage.table_bytes - before).max(0);
         draft.sources.count(copied.cast_unsigned());
         keys.stage.command.draft = Some(draft);
@@ -513,7 +522,8 @@ fn kind_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Kind> {
     keys.kind(name).unwrap_or(Some(Kind::String))
 }
 
-/// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks.
+/// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks. `None`: the seat
+/// has nothing to do.
 fn effect_of(
     keys: &mut Locked<'_>,
     key: &Key,
@@ -533,7 +543,8 @@ fn effect_of(
     // Writes that cancel each other are writes all the same, to WATCH and to tracking clients.
     let is_visible =
         state.exists != before.exists || operations.iter().any(|it| is_surely_visible(it, has_put));
-    if may_touch && state.fingerprint != tracked.unchanged && !is_visible {
+    let must_be_visible = state.fingerprint != tracked.unchanged;
+    if may_touch && must_be_visible && !is_visible {
         operations.push(Operation::Touch);
     }
     (!operations.is_empty()).then(|| Effect {
@@ -586,11 +597,11 @@ fn net_operations(
         // The copy of a long string is only a placeholder. The excerpt has the written bytes.
         Some(value) if excerpt.is_some() && *value == *StringExcerpt::PLACEHOLDER => {
             let pieces = excerpt.map(StringExcerpt::pieces).unwrap_or_default();
-            vec![Operation::Patch {
-                pieces,
-                expiry: state.expiry,
-            }]
+            let expiry = state.expiry;
+            vec![Operation::Patch { pieces, expiry }]
         }
+        // The key was deleted whole. One that has only lost its last elements takes the next arm, which removes just
+        // those.
         _ if !state.exists && (marks.is_replaced || marks.elements.is_empty()) => {
             vec![Operation::Delete]
         }
@@ -603,7 +614,7 @@ fn net_operations(
             operations.extend(element_operations(keys, name, marks, before.at, counter));
             let is_changed = state.expiry != before.expiry;
             // The operations may create the key, or empty and recreate it. It then has no expiry time or that of its
-            // policy, so the effect must state the right one.
+            // policy, so the effect must state the right one. A single operation on an existing key does neither.
             let may_begin = !before.exists || operations.len() != 1;
             if state.exists && (is_changed || may_begin) {
                 let at = state.expiry;

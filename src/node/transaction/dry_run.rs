@@ -48,7 +48,7 @@ pub(in crate::node) struct Captured {
     keys: BTreeMap<LockId, Hlc>,
     /// The long strings whose copies lack their values.
     hollowed: BTreeMap<Key, Hollowed>,
-    /// The expiries that the writes have found.
+    /// The keyspace events for expired data that the writes have found. They are published at the merge.
     pub(in crate::node) events: Vec<Event>,
 }
 
@@ -113,6 +113,7 @@ impl DryRun {
         let replays = effects.iter().filter(|it| it.replays());
         for effect in replays.chain(effects) {
             let database = effect.key.database;
+            // What has expired is judged by the time at which the effect will be applied.
             keys.now = effect.time(then, now);
             if let Some((_, copies)) = spaces.iter_mut().find(|it| it.0 == database) {
                 copy_key(keys, effect, copies, &mut captured);
@@ -197,23 +198,25 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         .and_then(|(base, value)| Hollowed::of(effect, base, value));
     let place = keys.place(name);
     let found = keys.entry_at(place, name);
+    // A missing key needs no copy.
     let Some(found) = found.filter(|_| copies.table.get(place.token, name).is_none()) else {
         return;
     };
+    // A copy is never flushed.
     let state = found.state() & !entry::DIRTY;
     let entry_with =
         |bytes: &[u8]| Entry::new(name, state, bytes.len(), |to| to.copy_from_slice(bytes));
-    let copy = if let Some(tree) = keys.tree_at(place, name) {
+    let copy = if let Some(large) = keys.tree_at(place, name) {
         // The write depends on elements that it does not name if it is a replayed command, if the key also has a
         // conflicting string, if all fields have expired, or if some elements outlive the key's TTL.
         let needs_all = effect.replays()
-            || !tree.has_elements_alone()
-            || tree.has_only_expired_fields(keys.now)
-            || keys.outlives_its_deadline(tree);
+            || !large.has_elements_alone()
+            || large.has_only_expired_fields(keys.now)
+            || keys.outlives_its_deadline(large);
         let copy = if needs_all {
-            tree.clone()
+            large.clone()
         } else {
-            tree.extract(&effect.elements())
+            large.extract(&effect.elements())
         };
         // A large collection lives beside the memtable, whose entry holds only its number.
         let number = copies.collections.add(Box::new(copy));
@@ -223,6 +226,7 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
         captured.hollowed.insert(effect.key.clone(), hollowed);
         copy
     } else if let Some(shared) = found.shared() {
+        // Share the buffer of a large record. This variant does not use the type parameter.
         let content = Content::<fn(&mut [u8])>::Shared(shared.clone());
         Entry::holding(name, state, content)
     } else {
@@ -234,7 +238,9 @@ fn copy_key(keys: &mut Locked<'_>, effect: &Effect, copies: &mut Space, captured
 /// The record that a write leaves on an empty replica. That of a patch lacks its value.
 pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
     if write.is_patch() {
-        record::decode(&Patch::decode(&write.bytes).ok()?.hollow().ok()?.head(0)).ok()
+        let patch = Patch::decode(&write.bytes).ok()?;
+        // `head(0)` encodes the patched record with an empty value.
+        record::decode(&patch.hollow().ok()?.head(0)).ok()
     } else if write.is_delta {
         let Delta { history, cells } = Delta::decode(&write.bytes).ok()?;
         Some(Record::from_parts(history, cells))

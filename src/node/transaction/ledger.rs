@@ -11,7 +11,8 @@
 //! [`LedgerView`] reads it, and [`Ledger`] writes it.
 //!
 //! An intent or a record is *spent* once its writes are merged and replicated, so that only its removal remains. An
-//! entry that cannot be read is not absent: `blocks` assumes that it locks every key.
+//! entry that cannot be read is not absent: `blocks` assumes that it locks every key. `Field::writer` returns the
+//! transaction of an entry that holds writes, which is an intent or a record that is no stub.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -89,7 +90,9 @@ impl<'p> LedgerView<'p> {
         };
         let (name, token) = keyspace.ledgers.of(keyspace, id);
         match partition.look(Database::INTERNAL, token, name) {
+            // A failed load leaves a placeholder that does not parse.
             Residency::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
+            // `standing_for` finds the entry's collection. The tombstone of an emptied ledger has none.
             Residency::Here(found) => space
                 .standing_for(found)
                 .map_or(Self::Empty, |it| Self::Here(it, &partition.term)),
@@ -125,7 +128,7 @@ impl<'p> LedgerView<'p> {
         all.map(|one| Ok((codec::decode(one.element())?, one.value().bytes())))
     }
 
-    /// Whether the ledger may hold an intent.
+    /// Whether an entry may lock any key of the partition, if no intent is exempt.
     pub(crate) fn may_lock_keys(self) -> bool {
         self.blocks(&Scope::Partition, &[])
     }
@@ -138,9 +141,9 @@ impl<'p> LedgerView<'p> {
 
     /// The transaction of an entry that locks its keys: an intent, or a commit record that this node has not merged.
     pub(crate) fn unapplied(self, field: Field, value: &[u8]) -> Option<TransactionId> {
-        field
-            .writer(value)
-            .filter(|id| !matches!(self, Self::Here(_, term) if term.has_merged(*id)))
+        let id = field.writer(value)?;
+        let is_merged = matches!(self, Self::Here(_, term) if term.has_merged(id));
+        (!is_merged).then_some(id)
     }
 
     /// Whether this node has merged the entry of a transaction, and its deltas are durable.
@@ -173,7 +176,8 @@ impl<'p> LedgerView<'p> {
         verdicts.collect()
     }
 
-    /// The keys that its intents may write. Expiry and eviction leave them alone.
+    /// The keys that its intents may write. Expiry and eviction leave them alone. If an entry cannot be read, that is
+    /// the whole partition.
     pub(in crate::node) fn prepared_keys(self) -> Scope {
         match self.locks() {
             Ok(locks) if !matches!(self, Self::Unreadable) => Scope::Keys(locks),
@@ -204,7 +208,7 @@ impl<'p> LedgerView<'p> {
             self.unapplied(field, value)
                 .is_some_and(|id| !opened.contains(&id) && Intent::may_lock(value, scope))
         };
-        // Commands call this, so it decodes the names only once.
+        // A field that does not decode blocks too. `is_unknown` would find it, but in a second pass on a hot path.
         matches!(self, Self::Cold | Self::Unreadable)
             || self.decoded().any(|entry| entry.map_or(true, locks_scope))
     }
@@ -280,6 +284,7 @@ impl<'l, 'a> Ledger<'l, 'a> {
         });
         let old: SmallVec<[Field; 4]> = old.map(|(field, _)| field).collect();
         Ledger::new(keys, partition).replace(&old, field, value)?;
+        // The removed entries need no more cleanup, so the node drops its notes about them.
         let term = &mut keys.partition_mut(partition).term;
         for field in old {
             if let Field::Intent { id } | Field::Record { id, .. } = field {

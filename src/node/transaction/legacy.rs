@@ -130,13 +130,14 @@ impl LegacyApplier {
             }
             Operation::Put { kind, elements } => put_with(keys, key, *kind, elements, |change| {
                 for (name, value) in elements {
-                    if let Some(joined) = joined(change, name, value) {
+                    if let Some(joined) = join_stream_state(change, name, value) {
                         change.put_encoded(name, joined);
                     } else if !self.is_newer(change.collection().element(*kind, name)) {
                         change.put(name, Value::from_bytes(*kind, value));
                     }
                 }
             }),
+            // An increment adds up with later writes, and its tag keeps it from counting twice.
             Operation::Increment {
                 kind: Kind::String,
                 from,
@@ -168,13 +169,10 @@ impl LegacyApplier {
     ) -> Result<bool, Refusal> {
         let change = keys.change(key, Kind::Hash)?;
         let versions = change.collection().versions(Kind::Hash, name);
-        Ok(versions.iter().any(|it| {
-            if by_value {
-                self.is_later_value(it)
-            } else {
-                self.is_later_expiry(it)
-            }
-        }))
+        if by_value {
+            return Ok(versions.iter().any(|it| self.is_later_value(it)));
+        }
+        Ok(versions.iter().any(|it| self.is_later_expiry(it)))
     }
 
     /// Sets the key to `value`, or deletes it if there is none.
@@ -186,36 +184,38 @@ impl LegacyApplier {
         value: Option<&[u8]>,
         expiry: Option<WallMs>,
     ) -> Result<(), Refusal> {
-        // Under LWW, a write that came after the transaction would shadow the new version. Under the other policies it
-        // is a sibling, so it is left out only if an earlier seat has written it.
+        // Under LWW, any later write would shadow the new version, so none is written. Under the other policies it
+        // becomes a sibling, unless a later version has the same value, which is taken for an earlier seat's apply.
         let is_lww = keys.keyspace().policies.load().of(key).conflict == Conflict::Lww;
         let (record, _) = keys.versions(key)?;
         let siblings = record.siblings().iter();
         let mut later = siblings.filter(|it| self.is_later_value(it));
-        if !later.any(|version| is_lww || version.value.as_deref() == value) {
+        let is_needless = later.any(|version| is_lww || version.value.as_deref() == value);
+        if !is_needless {
             keys.write_with_context(key, history, value, expiry)?;
         }
         Ok(())
     }
 
-    /// Is `time` after the prepare, in a version that this apply did not write?
-    fn follows(&self, version: &Version, time: Hlc) -> bool {
+    /// Whether a write came between the prepare and this apply. `time` is the version's rank or the time of its dot.
+    fn is_intervening(&self, version: &Version, time: Hlc) -> bool {
         time > self.resolution.prepared && version.dot.hlc <= self.resolution.began
     }
 
-    /// Is this a value or a tombstone from after the prepare? An increment is neither.
+    /// Is this a value or a tombstone from after the prepare? An increment, which has a `run`, is neither.
     fn is_later_value(&self, version: &Version) -> bool {
-        self.follows(version, version.stamp) && version.counts.run.is_none()
+        self.is_intervening(version, version.stamp) && version.counts.run.is_none()
     }
 
     /// Did this value get its expiry time after the prepare? EXPIRE keeps the stamp, so the dot decides.
     fn is_later_expiry(&self, version: &Version) -> bool {
-        self.follows(version, version.dot.hlc) && version.counts.run.is_none()
+        self.is_intervening(version, version.dot.hlc) && version.counts.run.is_none()
     }
 
     /// Has a write set or cleared the key's TTL after the prepare?
     fn has_later_expiry(&self, keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
         if let Some(collection) = keys.shown_collection(key)? {
+            // A collection stores its TTL as the value of a cell without a name.
             let versions = collection.versions(Kind::Deadline, b"");
             return Ok(versions.iter().any(|it| self.is_later_value(it)));
         }
@@ -225,20 +225,16 @@ impl LegacyApplier {
 
     /// Whether this element was written after the prepare.
     fn is_newer(&self, element: Option<&Element>) -> bool {
-        let is_later = |version: &Version| self.follows(version, version.stamp);
+        let is_later = |version: &Version| self.is_intervening(version, version.stamp);
         element.is_some_and(|element| element.versions().iter().any(is_later))
     }
 }
 
 /// Merges a write to a stream's state with the stored state, as a concurrent write would be merged. `None`: there is
 /// nothing to merge.
-fn joined(change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
-    let current = change
-        .collection()
-        .element(Kind::Stream, name)?
-        .value()
-        .bytes();
-    stream::join(name, [current, value].into_iter())
+fn join_stream_state(change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
+    let current = change.collection().element(Kind::Stream, name)?.value();
+    stream::join(name, [current.bytes(), value].into_iter())
 }
 
 /// The causal history of a key, in a form that every node can read.

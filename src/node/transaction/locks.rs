@@ -86,6 +86,7 @@ impl Locks {
         let state = &mut *state.lock();
         let result = act(state);
         let is_busy = state.table.has_holders();
+        // A needless store would take the cache line from the workers that read it.
         if busy.load(Ordering::Relaxed) != is_busy {
             busy.store(is_busy, Ordering::Release);
         }
@@ -124,13 +125,14 @@ impl Locks {
         lock: LockId,
         now: MonoMs,
     ) -> bool {
-        self.may_block(keys) && {
-            let scope = Scope::Keys([lock].into());
-            let ledger = LedgerView::of(keys.keyspace(), partition, keys.partition(partition));
-            self.with(partition, |state| {
-                state.table.is_locked(&scope, now) || ledger.blocks(&scope, state.opened_for(true))
-            })
+        if !self.may_block(keys) {
+            return false;
         }
+        let (scope, is_strong) = (Scope::Keys([lock].into()), true);
+        let ledger = LedgerView::of(keys.keyspace(), partition, keys.partition(partition));
+        self.with(partition, |state| {
+            state.table.is_locked(&scope, now) || ledger.blocks(&scope, state.opened_for(is_strong))
+        })
     }
 
     /// Drops the locks of an earlier epoch, because another seat may have used their keys since.
@@ -257,7 +259,7 @@ impl Ticket {
     }
 
     /// For a transaction: takes its locks for `lease_ms`, or keeps its place. `keys` holds the ticket's partition, and
-    /// the ledger is loaded.
+    /// the ledger is loaded. Returns whether it has the locks.
     pub(crate) fn acquire(&self, keys: &Locked<'_>, lease_ms: u64) -> bool {
         let now = self.begin_try();
         self.wanted.iter().all(|(partition, scope)| {
@@ -274,9 +276,8 @@ impl Ticket {
                     // This only queues the request. It returns false, because the ledger blocks it.
                     return self.queue_and_check(state, scope, &ledger, now);
                 }
-                state
-                    .table
-                    .acquire(self.owner, wanted, &self.signal, now, until)
+                let table = &mut state.table;
+                table.acquire(self.owner, wanted, &self.signal, now, until)
             });
             self.has_waited.fetch_or(!is_granted, Ordering::Relaxed);
             is_granted
@@ -288,6 +289,7 @@ impl Ticket {
     pub(crate) fn poll_free(&self) -> bool {
         let (keyspace, now) = (&self.node.keyspace, self.begin_try());
         self.has_waited.store(true, Ordering::Relaxed);
+        // There is no early exit, because the request must keep its place in every queue.
         let mut is_free = true;
         for (id, scope) in &self.wanted {
             let partition = keyspace.lock(*id);
@@ -335,6 +337,7 @@ impl Ticket {
     /// Registers a task to be woken when the locks may have become free. Returns true if that has happened already.
     /// Leases end without a signal, so the task needs a timer too.
     pub(crate) fn subscribe(&self, waker: &Waker) -> bool {
+        // `raise` takes these two steps in the opposite order, so it either finds the waker or its flag is seen here.
         *self.signal.waker.lock() = Some(waker.clone());
         self.signal.is_raised.load(Ordering::SeqCst)
     }

@@ -53,12 +53,14 @@ pub(crate) fn merge_deltas(
     // First merge all writes locally. Only if none of them fails are they sent, as one unit.
     let was_replicating = keys.stage.set_replicating(false);
     let mut cold = BTreeSet::new();
+    // An error is returned only after replication has been switched back on.
     let merged: Result<(), NotAbsorbed> = deltas.writes.iter_mut().try_for_each(|write| {
         observer::committed(id, &write.key);
         // The writes of a key keep their order, so those after a cold one wait too.
-        if !cold.contains(&write.key)
-            && merge_write(keys, id.at(partition), write, &actors, is_isolated)? == Absorbed::Cold
-        {
+        if cold.contains(&write.key) {
+            return Ok(());
+        }
+        if merge_write(keys, id.at(partition), write, &actors, is_isolated)? == Absorbed::Cold {
             cold.insert(write.key.clone());
         }
         Ok(())
@@ -80,7 +82,8 @@ pub(crate) fn merge_deltas(
         "invariant 14: no floor passes the dots of an intent before their merge"
     );
     if reservation.is_none() {
-        // Another process has prepared the intent, so these dots may belong to an actor that is about to retire.
+        // Another process has prepared the intent, so these dots may belong to an actor that is about to retire. This
+        // fails a running round of retirement, which assumes that no more of them appear.
         node.keyspace.floors.retirement.note_restored();
     }
     for event in reservation.iter().flat_map(|it| &it.events) {
@@ -102,6 +105,7 @@ pub(crate) fn merge_deltas(
 /// Rewrites the deltas with this node's actor indexes. A merge expects a translation table, so this returns one that
 /// maps each of those indexes to itself.
 fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerged> {
+    // `table` maps the intent's indexes to this node's. `is_local`: they are all equal, so no write needs rewriting.
     let (mut table, mut is_local, mut highest) = (Vec::new(), true, 0);
     for (index, actor) in &mut deltas.actors {
         // The indexes must ascend.
@@ -109,11 +113,12 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
             return Err(NotAbsorbed::from(CodecError::NotCanonical).into());
         }
         let local = node.intern_actor(*actor).map_err(Unmerged::Unlogged)?;
-        // No write uses the indexes that the intent leaves out.
+        // This sets `table[index]`. It also fills the indexes that the intent leaves out, which no write uses.
         table.resize(*index as usize + 1, local);
         is_local &= *index == u64::from(local.0);
         (*index, highest) = (u64::from(local.0), local.0.max(highest));
     }
+    // The list now has the local indexes. They must ascend too, because a retry passes the same deltas.
     deltas.actors.sort_unstable();
     for write in deltas.writes.iter_mut().filter(|_| !is_local) {
         write.bytes = if write.is_patch() {
@@ -177,8 +182,9 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     let space = keys.partition_mut(place.partition).space_mut(database);
     // The transaction may have created the key and deleted it again, which must fail a WATCH of the missing key.
     space.fail_missing_watch(place.token);
+    let is_dirty = false;
     if is_mine
-        && let Some(found) = space.table.get_mut(place.token, key, false)
+        && let Some(found) = space.table.get_mut(place.token, key, is_dirty)
         && !found.is(entry::ABSENT)
     {
         found.change_state(entry::MINE, 0);
@@ -197,8 +203,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
         long.and_then(Outline::of).map(|it| it.dot())
     };
     if let Some(version) = long_string {
-        let location = place.in_database(database);
-        let table = fanout.view.number;
-        keys.stage.parts.note_sent(location, version, table);
+        let (location, sent_under) = (place.in_database(database), fanout.view.number);
+        keys.stage.parts.note_sent(location, version, sent_under);
     }
 }

@@ -114,7 +114,8 @@ pub(crate) struct Transactions {
     pub(crate) rerouted_ms: AtomicU64,
     /// The number for the next `TransactionId`.
     numbers: AtomicU64,
-    /// This node has refused a strong step. Such steps can outlast the last strong prefix.
+    /// This node has refused a strong step because it had no seat that a majority backs. Such steps can outlast the
+    /// last strong prefix, so `needs_majorities` reads this as well as the policies. It is never reset.
     pub(crate) has_refused_strong: AtomicBool,
 }
 
@@ -169,6 +170,7 @@ pub(crate) fn lock_id(keyspace: &Keyspace, database: Database, name: &[u8]) -> L
 /// Selects the key's database in `keys`, and returns the key's name.
 pub(crate) fn select<'k>(keys: &mut Locked<'_>, key: &'k Key) -> &'k [u8] {
     keys.database = key.database;
+    // Key locations are cached by the address of the name, which this name may reuse.
     keys.forget_places();
     &key.name
 }
@@ -176,6 +178,7 @@ pub(crate) fn select<'k>(keys: &mut Locked<'_>, key: &'k Key) -> &'k [u8] {
 impl Node {
     /// Whether `client.safe_writes = "all"` is in full force: at the seat too, and for MSET, DEL and large writes.
     pub(crate) fn has_only_safe_writes(&self) -> bool {
+        // Only "all" covers a write that does not consume from a queue.
         let is_consumer = false;
         self.config.load().client.safe_writes.covers(is_consumer) && {
             let routing = self.routing();

@@ -22,11 +22,10 @@ use crate::protocol::transaction::ledger::Field;
 use crate::record::{self, Patch, Piece, Record, length_with, write_pieces};
 use crate::version::Dot;
 
+/// Converts the pieces of an effect to the form that a patch takes.
 pub(super) fn borrowed(pieces: &[(u64, Text)]) -> Vec<Piece<'_>> {
-    pieces
-        .iter()
-        .map(|(at, bytes)| (*at as usize, &**bytes))
-        .collect()
+    let converted = pieces.iter().map(|(at, bytes)| (*at as usize, &**bytes));
+    converted.collect()
 }
 
 /// What a dry run has left out of a long string and of its effect.
@@ -50,7 +49,7 @@ impl Hollowed {
         })
     }
 
-    /// The copy for the dry run.
+    /// The copy for the dry run: the base's record with a value of length 0.
     pub(super) fn record(&self) -> Vec<u8> {
         self.base.hollow.head(0)
     }
@@ -61,6 +60,8 @@ impl Hollowed {
         let pieces = borrowed(&self.pieces);
         let base = self.base.dot();
         let length = length_with(self.base.length, &pieces);
+        // A patch replaces its base, so the new record must be a single version that supersedes the base. Only a seated
+        // node whose replicas have that base uses one.
         let new = Outline::of(&write.bytes).filter(|new| {
             is_seated && new.hollow.history.covers(base) && replicas_have(keys, name, base)
         });
@@ -80,6 +81,7 @@ fn fill_hollow(hollow: &[u8], value: &Bytes) -> Vec<u8> {
     let hollow = record::decode(hollow).expect("the dry run has just encoded it");
     let (mut cells, mut out) = (hollow.cells().to_vec(), Vec::new());
     for version in cells.iter_mut().flat_map(|cell| &mut cell.versions) {
+        // A tombstone stays one.
         version.value = version.value.is_some().then(|| value.clone());
     }
     let whole = Record::from_parts(hollow.history().clone(), cells);
@@ -87,7 +89,8 @@ fn fill_hollow(hollow: &[u8], value: &Bytes) -> Vec<u8> {
     out
 }
 
-/// Whether this worker's next write of the key goes only to owners to which it has sent this version.
+/// Whether this worker's next write of the key goes only to owners to which it has sent this version. A single node has
+/// no fanout, and so no replica that could lack it.
 fn replicas_have(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
     let place = keys.place(name);
     keys.stage.fanout.as_ref().is_none_or(|fanout| {
@@ -120,15 +123,14 @@ pub(super) fn resolve(
     if only.is_some_and(|it| it.dot() == base) && replicas_have(keys, name, base) {
         return Ok(());
     }
-    let encoded = keys
-        .encoded_at(place, name)
-        .unwrap_or_default()
-        .into_owned();
+    // This node's own record, which has no bytes if the key is missing.
+    let encoded = keys.encoded_at(place, name).unwrap_or_default();
+    let encoded = encoded.into_owned();
     let ours = match keys.record_bytes_at(place, name) {
         Some(_) => record::decode(&encoded)?,
         None => Record::default(),
     };
-    let is_settled = ours.history().covers(patch.made)
+    let is_obsolete = ours.history().covers(patch.made)
         || keys.floor_covers(place, patch.made)
         || keys.is_flushed_dot(base);
     let at = branch.partition;
@@ -138,7 +140,7 @@ pub(super) fn resolve(
         patch.apply(value).into()
     } else if let Some(value) = ledger.saved_base(Field::base(branch.id, &patch))? {
         patch.apply(&value).into()
-    } else if is_settled {
+    } else if is_obsolete {
         encoded.into()
     } else {
         return Err(NotAbsorbed::Unfounded);

@@ -2,7 +2,11 @@
 //!
 //! The reader and the confirming owner compute the same checksum over each key's version and the epoch that they have
 //! promised for its partition. The node that an epoch names also checks that it is seated, and that the key is
-//! unlocked. `docs/internals/transactions.md` has the safety argument.
+//! unlocked. Each part excludes one failure:
+//!
+//! - The versions exclude a replica that lags, and a write during the run.
+//! - The lock check excludes a transaction that has merged only some of its writes.
+//! - The epochs exclude a replaced seat. N is at most 3, so the reader and its peer are a majority.
 //!
 //! An *optimistic read* is a read-only transaction that runs without transaction locks, and is validated afterwards.
 //! Equal checksums show that the seat still had each version, unlocked, after the run had ended. So a run that has seen
@@ -80,7 +84,7 @@ pub(crate) struct ReadSet {
     names: Vec<u8>,
     /// The earliest deadline of a key that the run saw alive.
     expiry: Option<WallMs>,
-    /// The run has met something that needs a transaction.
+    /// The run has met something that needs a transaction, so its result is discarded.
     pub(crate) is_abandoned: bool,
 }
 
@@ -164,16 +168,19 @@ impl Checksum {
             };
             (held, keys.database) = (Some((partition, promise)), key.database);
             let (locks, database) = (&node.transactions.locks, key.database);
+            // Only the seat has the locks. The strong test also counts intents that recovery lets commands bypass.
             let is_locked = promise.node == node.id
                 && locks.blocks_strong(keys, partition, LockId { database, token }, now);
             inject!(Wrong::OptimisticReadIgnoresLocks, is_locked = false);
             let version = version_of(summarize(keys, key.place, key.name)?);
+            // A key that is not in memory may be on disk, with a version that is unknown here.
             let is_cold = version == MISSING
                 && may_be_cold
                 && keys.request_header_at(key.place, key.name).is_pending();
             if is_locked || is_cold {
                 return None;
             }
+            // For eviction, the read counts as a use of the key.
             keys.note_remote_read(key.place, key.name);
             checksum.add(version, promise);
         }
@@ -189,6 +196,7 @@ fn version_of(summary: Summary) -> u64 {
     summary.digest.wrapping_add(last_write.0)
 }
 
+/// The key's digest, its last write and whether it may have a TTL, which is assumed where that is not cheap to see.
 /// `None`: the record does not decode.
 fn summarize(keys: &Locked<'_>, place: Place, name: &[u8]) -> Option<Summary> {
     let Some(bytes) = keys.record_bytes_at(place, name) else {
@@ -219,13 +227,16 @@ fn lock_and_vote(node: &Node, keys: &mut Locked<'_>, partition: PartitionId) -> 
     keys.lock_unless_stuck(partition).ok()?;
     let routing = node.routing();
     let promise = routing.seats.promised(partition);
-    let is_owner = routing.route(partition).mine && node.rebuild_state().may_vote();
+    // A node that has lost data may not vote.
+    if !routing.route(partition).mine || !node.rebuild_state().may_vote() {
+        return None;
+    }
+    if promise.node != node.id {
+        return Some(promise);
+    }
     // A seat is fenced once no commit of an earlier seat can still turn up (`term`).
-    let serves = || {
-        routing.seats.strong_epoch(partition) == Some(promise)
-            && is_fenced(keys, partition, promise)
-    };
-    (is_owner && (promise.node != node.id || serves())).then_some(promise)
+    let is_seated = routing.seats.strong_epoch(partition) == Some(promise);
+    (is_seated && is_fenced(keys, partition, promise)).then_some(promise)
 }
 
 #[cfg(test)]

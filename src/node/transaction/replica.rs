@@ -35,6 +35,7 @@ const FIRST_CELLS: usize = 4;
 
 /// A worker forgets all [`Writers`] when it has this many. The map is copied on write, so it must stay small.
 const WRITERS_MAX: usize = 128;
+/// For the same reason, a stream with a longer name is not remembered.
 const WRITER_KEY_BYTES_MAX: usize = 256;
 
 /// A key's data, in the form that is cheapest to install. It names actors by [`Replica::actors`].
@@ -58,8 +59,8 @@ pub(crate) struct Replica {
     writers: Writers,
 }
 
-/// What the seats have last said about some streams. Only a seat knows which series of entries it may continue, so a
-/// run without locks guesses that nothing has changed.
+/// What the seats have last said about some streams. A `Writer` names the series of entries that the next write may
+/// continue. Only the seat knows it, so a run without locks guesses that it has not changed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Writers(Arc<BTreeMap<Key, Writer>>);
 
@@ -154,12 +155,13 @@ impl Replica {
             } else if let excerpt @ Extent::Excerpt(..) = Extent::for_this_node(keys, name) {
                 LocalCopy::Encoded(copy_extent(keys, name, &excerpt).ok()?)
             } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {
+                // The collection is owned only if it has just been decoded from the packed form.
                 LocalCopy::Packed(Box::new(packed))
             } else {
                 check_whole(keys, name).ok()?;
                 LocalCopy::Record(keys.record(name).ok()?)
             };
-            (self.keyspace.actors.read().len() == self.actors.len()).then_some((snapshot, copy))
+            self.knows_all_actors().then_some((snapshot, copy))
         })
     }
 
@@ -202,8 +204,13 @@ impl Replica {
             check_whole(keys, &key.name).ok()?;
             keys.tree_mut(&key.name)?.share();
             let copy = keys.shown_collection(&key.name).ok()??.copy();
-            (self.keyspace.actors.read().len() == self.actors.len()).then_some(copy)
+            self.knows_all_actors().then_some(copy)
         })
+    }
+
+    /// Whether `actors` is still complete. The node's table only grows, so the lengths decide.
+    fn knows_all_actors(&self) -> bool {
+        self.keyspace.actors.read().len() == self.actors.len()
     }
 
     /// Calls `read` under the partition's lock. `None` if this node does not own the key, the key is not entirely in
@@ -218,6 +225,7 @@ impl Replica {
         if !self.routing.route(place.partition).mine {
             return None;
         }
+        // `Locked` needs a write batch, but nothing is written.
         let mut write_batch = WriteBatch::sampling(Sampler::seeded(0));
         let mut keys = Locked::new(&self.keyspace, key.database, now, &mut write_batch);
         keys.try_lock_one(&key.name, Some(place)).ok()?;

@@ -79,7 +79,8 @@ impl Reservations {
         self.open.first().map(|it| it.prepared)
     }
 
-    /// Whether a peer may have got this dot from an intent. It is then no sign of a rollback.
+    /// Whether a peer may have got this dot from an intent. Otherwise, a peer that has one of this node's dots which
+    /// this node lacks suggests that its data was rolled back.
     pub(in crate::node) fn may_have_issued(&self, hlc: Hlc) -> bool {
         hlc <= self.latest
     }
@@ -123,12 +124,14 @@ impl<'l, 'a> ReservedDots<'l, 'a> {
     /// first write after the prepare, so a reservation leaves at most one gap in a history.
     #[inline]
     pub(in crate::node) fn are_ahead_of(&self, key: &[u8]) -> bool {
-        self.last()
-            .is_some_and(|last| match self.last_own_dot(key) {
-                Ok(own) => own < Some(last),
-                // Nothing proves that the interval is safe. The write itself reports the error.
-                Err(_) => true,
-            })
+        let Some(reserved) = self.last() else {
+            return false;
+        };
+        match self.last_own_dot(key) {
+            Ok(own) => own.is_none_or(|own| own < reserved),
+            // Nothing proves that the interval is safe. The write itself reports the error.
+            Err(_) => true,
+        }
     }
 
     /// This actor's last dot in the key. `None`: it has not written the key.
@@ -165,7 +168,8 @@ impl<'n> LedgerScan<'n> {
         Self { node }
     }
 
-    /// The reservations whose intents have left this node's ledgers.
+    /// The reservations whose intents have left this node's ledgers. A ledger that cannot be read now is skipped, which
+    /// only keeps its reservations longer.
     pub(crate) fn abandoned_reservations(self) -> Vec<Branch> {
         let mut abandoned = Vec::new();
         for at in self.node.keyspace.partition_ids() {
@@ -178,7 +182,8 @@ impl<'n> LedgerScan<'n> {
         abandoned
     }
 
-    /// The actors that have prepared the intents in this node's ledgers. `None`: a ledger cannot be read now.
+    /// The actors that have prepared the intents in this node's ledgers, and so must not retire yet. `None`: a ledger
+    /// cannot be read now.
     pub(crate) fn actors_with_intents(self) -> Option<BTreeSet<Actor>> {
         let (mut actors, mut is_complete) = (Vec::new(), true);
         for at in self.node.keyspace.partition_ids() {
@@ -194,6 +199,8 @@ impl<'n> LedgerScan<'n> {
                 }
             });
         }
+        // An entry that does not decode could name any actor. The loop has gone on, so that all cold ledgers get
+        // loaded.
         let actors: Result<_, _> = actors.into_iter().collect();
         actors.ok().filter(|_| is_complete)
     }

@@ -40,6 +40,8 @@ const STREAM_FRONT_CELLS: usize = 4;
 
 /// A longer collection lists all known actors if they add little. That is cheaper than finding those that it uses.
 const QUICK_BYTES: usize = 4_096;
+/// The actors add little if the record is this many times their size.
+const RECORD_TO_ACTORS: usize = 16;
 
 /// Why a key was not copied.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +96,7 @@ pub(super) fn copy_key(
         let bytes = encode_whole(keys, name)?;
         Content::Record { bytes }
     } else if !keys.touch(name)? {
+        // `touch` marks the key as used, and returns whether it exists.
         Content::Missing
     } else if let Some(content) = copy_long_string(keys, name, parts) {
         content
@@ -116,6 +119,7 @@ pub(super) fn copy_key(
 /// Copies the requested ranges, if the key is a long string and the executor accepts a part of one.
 fn copy_long_string(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option<Content> {
     let ranges: &[(u64, u64)] = match parts {
+        // The executor has a replica, so it asks for no bytes.
         Parts::Outline => &[],
         Parts::Touched { ranges, .. } => ranges,
         Parts::All | Parts::Listed { .. } | Parts::Digest => return None,
@@ -172,14 +176,18 @@ impl Extent {
         let Some(collection) = keys.shown_collection(name)? else {
             return Ok(Self::Whole);
         };
+        let Some(kind) = divisible_kind(collection) else {
+            return Ok(Self::Whole);
+        };
         // Add the ends that commands usually need. The result is `None` if the whole record is the better choice.
-        let worth_dividing = divisible_kind(collection).and_then(|kind| match kind {
+        let worth_dividing = match kind {
             Kind::Stream => {
                 lacks.push(Lack::Stretch(front(kind, STREAM_FRONT_CELLS)));
                 Some(kind)
             }
             Kind::List => {
                 let head = front(kind, LIST_END_CELLS);
+                // As many elements, backwards from the highest position.
                 let tail = Lacking {
                     place: u64::MAX,
                     is_back: true,
@@ -190,7 +198,7 @@ impl Extent {
                 (cells < collection.len()).then_some(kind)
             }
             _ => collection.excerpt_kind(&lacks),
-        });
+        };
         Ok(worth_dividing.map_or(Self::Whole, |kind| Self::Excerpt(kind, lacks, form)))
     }
 }
@@ -201,6 +209,7 @@ pub(super) fn copy_extent(
     name: &[u8],
     extent: &Extent,
 ) -> Result<Content, CopyError> {
+    // A `Reach` names the elements that must be in memory.
     let reach = |_: &Collection| match extent {
         Extent::Whole => Reach::All,
         Extent::Excerpt(_, lacks, _) => Reach::Lacked(lacks.clone()),
@@ -218,6 +227,7 @@ pub(super) fn copy_extent(
         }
         _ => (encode_whole(keys, name)?, false),
     };
+    // A whole record says everything, except for a stream, which also needs its writer.
     if !is_excerpt && writer.is_none() {
         return Ok(Content::Record { bytes });
     }
@@ -280,7 +290,7 @@ fn encode_whole(keys: &mut Locked<'_>, name: &[u8]) -> Result<Text, CopyError> {
     let mut bytes = Vec::with_capacity(record.len() + 32);
     if record.len() > QUICK_BYTES
         && keys.tree_at(place, name).is_some()
-        && size_of_val(actors.entries()) < record.len() / 16
+        && size_of_val(actors.entries()) < record.len() / RECORD_TO_ACTORS
     {
         portable::encode_with_all_actors(&record, &actors, &mut bytes);
     } else {

@@ -127,14 +127,15 @@ impl Sources {
         }
         let snapshots = Arc::clone(&self.snapshots);
         let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
-        // The first and third rows of the module's table.
+        // The seat has sent the content, or parts of a long string.
         if let Some(snapshot) = snapshots.get(key)
             && snapshot.content.digest().is_none()
         {
-            self.put(copies, key, &snapshot.content, snapshot.fingerprint);
+            self.put_content(copies, key, &snapshot.content, snapshot.fingerprint);
             return snapshot.content.writer();
         }
-        // The second and fourth rows. `seen` is what a seat with the replica's versions would have sent.
+        // It has sent only a digest or nothing, so the local replica supplies the copy. `seen` is what a seat with the
+        // replica's versions would have sent.
         let replica = self.replica.as_ref();
         let copy = replica.and_then(|replica| {
             let copy = replica.copy(key, copies.now)?;
@@ -155,9 +156,12 @@ impl Sources {
             LocalCopy::Record(record) => {
                 copies.put(place, name, &record, record.last(), Author::Others);
             }
-            LocalCopy::Encoded(content) => self.put(copies, key, &content, seen.fingerprint),
+            LocalCopy::Encoded(content) => {
+                self.put_content(copies, key, &content, seen.fingerprint);
+            }
         }
         let digest = seen.content.digest();
+        // For a stream, the seat's answer takes precedence over the replica's guess.
         let writer = sent.unwrap_or(&seen.content).writer();
         if seen.content != Content::Missing {
             let lacked = None;
@@ -175,6 +179,7 @@ impl Sources {
     /// Adds what the last command lacked to an excerpt from the local replica. `None`: the seat must send it.
     pub(super) fn extend(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<()> {
         let (local, name) = (self.local.get_mut(key)?, select(copies, key));
+        // The command has left a request for the missing part, as it would for a cold key.
         let lack = copies.wanted(name)?.clone();
         let previous = local.lacked.replace(lack.clone());
         if previous.as_ref() == Some(&lack) {
@@ -193,7 +198,13 @@ impl Sources {
     }
 
     /// Stores encoded content as the copy of a key. An error becomes the failure of the run.
-    fn put(&mut self, copies: &mut Locked<'_>, key: &Key, content: &Content, fingerprint: u64) {
+    fn put_content(
+        &mut self,
+        copies: &mut Locked<'_>,
+        key: &Key,
+        content: &Content,
+        fingerprint: u64,
+    ) {
         let name = select(copies, key);
         let put = match content {
             Content::Missing | Content::Digest { .. } => Ok(()),
@@ -203,6 +214,7 @@ impl Sources {
                 pieces,
             } => {
                 let replica = self.replica.as_ref();
+                // A replica with the same version has the whole value, as one piece at offset 0.
                 let stored = match replica.and_then(|it| it.string(key, fingerprint, copies.now)) {
                     Some(value) => BTreeMap::from([(0, value)]),
                     None => pieces
@@ -250,6 +262,7 @@ fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), 
             let collection = filling.into_collection(generation, *key, &actors.read());
             let place = copies.place(name);
             let write = CollectionWrite::new(copies, place, name, last, Author::Others);
+            // As in `install`, the delta is unused. `None`: the memtable has no slot for the collection yet.
             copies.store_collection(write, (None, Box::new(collection)), Shape::Delta(&[]));
             return Ok(());
         }

@@ -63,14 +63,14 @@ impl StringExcerpt {
 
     /// Whether every read will find its bytes.
     pub(super) fn is_complete(&self) -> bool {
-        self.stored
-            .get(&0)
-            .is_some_and(|it| it.len() == self.stored_len)
+        let first_piece = self.stored.get(&0);
+        first_piece.is_some_and(|it| it.len() == self.stored_len)
     }
 
     /// Reads a range, and adds it to `lacked` unless all of its stored bytes are at hand.
     pub(in crate::node) fn read(&mut self, range: Range<usize>) -> Vec<u8> {
         let mut out = vec![0; range.len()];
+        // Bytes beyond the stored length are zeroes unless the run has written them, so they cannot be lacking.
         let needed = range.start..range.end.min(self.stored_len);
         if overlay(&self.stored, range.start, &mut out) < needed.len() {
             self.lacked.push(needed);
@@ -96,14 +96,14 @@ impl StringExcerpt {
         }
         // Overwrite the existing pieces, and add new ones only for the gaps between them.
         let first = first_near(&self.written, at);
-        let mut next = at;
+        let mut covered_to = at;
         let mut gaps = Vec::new();
         for (&start, piece) in self.written.range_mut(first..end) {
             copy_overlap(at, bytes, start, piece);
-            gaps.push(next..start);
-            next = next.max(start + piece.len());
+            gaps.push(covered_to..start);
+            covered_to = covered_to.max(start + piece.len());
         }
-        gaps.push(next..end);
+        gaps.push(covered_to..end);
         for gap in gaps.into_iter().filter(|gap| gap.start < gap.end) {
             let mut piece = vec![0; gap.len()];
             copy_overlap(at, bytes, gap.start, &mut piece);
@@ -122,10 +122,8 @@ impl StringExcerpt {
 
 /// The offset of the last piece that begins at or before `at`, or else `at`. No earlier piece reaches `at`.
 fn first_near<T>(pieces: &Sparse<T>, at: usize) -> usize {
-    pieces
-        .range(..=at)
-        .next_back()
-        .map_or(at, |(start, _)| *start)
+    let preceding = pieces.range(..=at).next_back();
+    preceding.map_or(at, |(start, _)| *start)
 }
 
 /// Copies the pieces into `out`, which begins at the offset `at`. Returns the number of bytes copied.
@@ -158,14 +156,13 @@ impl LackedRanges {
     pub(crate) fn request(&mut self, excerpt: &StringExcerpt) -> Vec<(u64, u64)> {
         self.requests += 1;
         if self.requests > REQUESTS_MAX {
+            // The seat cuts this range to the string's length.
             return vec![(0, u64::MAX)];
         }
         let all = self.ranges.iter().chain(&excerpt.lacked).cloned();
         self.ranges = coalesced(all.collect(), GAP_BYTES);
-        self.ranges
-            .iter()
-            .map(|it| (it.start as u64, it.end as u64))
-            .collect()
+        let bounds = |it: &Range<usize>| (it.start as u64, it.end as u64);
+        self.ranges.iter().map(bounds).collect()
     }
 }
 

@@ -31,7 +31,8 @@ use crate::record::CodecError;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
-/// The attempts of this node's executors that have not ended. Seats keep their stubs.
+/// The attempts of this node's executors that have not ended. An executor may still ask for their outcome, so seats
+/// keep their stubs.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts(Mutex<BTreeSet<TransactionId>>);
 
@@ -99,17 +100,16 @@ impl<'a> Term<'_, 'a> {
         LedgerView::of(self.keys.keyspace(), self.partition, partition)
     }
 
+    /// The ledger field for a transaction's record or stub in this term.
     fn field(&self, id: TransactionId) -> Field {
-        Field::Record {
-            id,
-            epoch: self.epoch,
-        }
+        let epoch = self.epoch;
+        Field::Record { id, epoch }
     }
 
     /// Whether this node may end the term of an epoch, which must be an earlier one. A node that is alone has no
     /// successor, so it may end any but its own.
-    fn follows(&self, epoch: Epoch) -> bool {
-        epoch < self.epoch || epoch != self.epoch && self.node.routing().alone
+    fn may_end(&self, epoch: Epoch) -> bool {
+        epoch < self.epoch || (epoch != self.epoch && self.node.routing().alone)
     }
 
     /// Writes the term unless it exists, and sends the whole ledger. A second write would have a new dot, so it would
@@ -124,7 +124,8 @@ impl<'a> Term<'_, 'a> {
             // Only the presence of the field matters.
             self.ledger().put(own, &true)?;
         }
-        // This also carries the removal of a term that was closed in this epoch.
+        // `tidy` may have closed an earlier term of this epoch. The whole ledger tells the replicas of that removal
+        // too.
         self.ledger().rewrite()?;
         Ok(self.state().begin_opening(epoch, now))
     }
@@ -149,6 +150,7 @@ impl<'a> Term<'_, 'a> {
         Ok(())
     }
 
+    /// The fields of this epoch's stubs, for the wanted transactions.
     fn stubs(&self, is_wanted: impl Fn(TransactionId) -> bool) -> Vec<Field> {
         let stubs = self.view().entries().filter(|(field, value)| {
             matches!(*field, Field::Record { id, epoch } if epoch == self.epoch && is_wanted(id))
@@ -189,10 +191,11 @@ impl<'a> Term<'_, 'a> {
         Ok(())
     }
 
-    /// Writes all records and stubs whose term still exists again under this epoch, and returns them.
+    /// Writes all records and stubs whose term still exists again under this epoch, and returns them. The old seat may
+    /// have acknowledged them, so they must be durable under the new term before `seal` removes theirs.
     pub(crate) fn adopt(&mut self) -> Result<Vec<(TransactionId, CommitRecord)>, Refusal> {
         let entries: Vec<_> = self.view().entries().collect();
-        let live = adoptable(&entries, |it| it == self.epoch || self.follows(it));
+        let live = adoptable(&entries, |it| it == self.epoch || self.may_end(it));
         let live = live.map_err(|_| CodecError::Unknown)?;
         if is_planted(Wrong::AdoptionIsNotStored) {
             return Ok(live);
@@ -212,8 +215,10 @@ impl<'a> Term<'_, 'a> {
     /// removals that are not durable.
     pub(crate) fn seal(&mut self) -> Result<(), Refusal> {
         let fields = self.view().entries().map(|(field, _)| field);
-        let is_earlier = |field: &Field| field.term().is_some_and(|it| self.follows(it));
+        let is_earlier = |field: &Field| field.term().is_some_and(|it| self.may_end(it));
         let earlier: Vec<Field> = fields.filter(is_earlier).collect();
+        // The flag keeps `is_fenced` false until `finish_sealing` says that the removal is durable. It stays set after
+        // a failed try, so a retry that finds nothing to remove still sends the ledger.
         self.state().is_sealing |= earlier.iter().any(|it| matches!(it, Field::Term { .. }));
         if !earlier.is_empty() {
             self.ledger().remove(&earlier)?;

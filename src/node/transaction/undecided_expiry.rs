@@ -30,6 +30,7 @@ impl UndecidedExpiry {
             let Ok(partition) = keyspace.lock_unless_busy(id) else {
                 continue;
             };
+            // The other scope means that the ledger is unreadable, so it names no key to wait for.
             let Scope::Keys(prepared) = LedgerView::of(keyspace, id, &partition).prepared_keys()
             else {
                 continue;

@@ -61,11 +61,9 @@ impl ForwardedRequest {
     /// The time after which this command must not begin if it writes, in microseconds since this node began.
     pub(crate) fn deadline_us(&self, default_timeout_ms: u64) -> u64 {
         let timeout_ms = self.quorum.timeout_ms.unwrap_or(default_timeout_ms);
-        self.since_us.saturating_add(begin_window_us(
-            timeout_ms,
-            self.words.argv().span(),
-            self.is_brief,
-        ))
+        let bytes = self.words.argv().span();
+        let window_us = begin_window_us(timeout_ms, bytes, self.is_brief);
+        self.since_us.saturating_add(window_us)
     }
 
     /// How much longer the sender will wait. `cluster_timeout_ms` is the default timeout.
@@ -128,7 +126,9 @@ pub(in crate::replication) fn take_commands(
     now_us: u64,
     requests: &mut Vec<ForwardedRequest>,
 ) -> Result<(), Malformed> {
+    // The sender states the due time on this node's clock. A late frame has used up part of its window already.
     let since_us = clock_of(frame)?.map_or(now_us, |due_us| due_us.min(now_us));
+    // The origin names the sender's link. Without one, the sender expects no receipts.
     let origin = frame.extensions.get(codec::ORIGIN);
     let origin = origin.and_then(<[u8]>::first_chunk::<8>);
     let origin = origin.map(|origin| u64::from_le_bytes(*origin));
@@ -140,11 +140,13 @@ pub(in crate::replication) fn take_commands(
     requests.reserve(count.min(fit) as usize);
     for number in first..first.saturating_add(count) {
         let mut item: CommandItem<'_> = codec::take_command(&mut rest)?;
+        // A marked command begins with two extra words: its request ID, and whether it repeats a lost write.
         let (id, repeat) = if item.flags & codec::MARKED == 0 {
             (None, None)
         } else {
             item.words.take_marks()?
         };
+        // The two high bits of the protocol byte are flags for `WRITES LOCAL`. The rest is the RESP version.
         let has_local_keys = item.protocol & codec::LOCAL_KEYS != 0;
         // A write of local keys gets no receipt, and so needs no ID.
         let origin = origin.filter(|_| !has_local_keys);

@@ -58,6 +58,7 @@ pub(in crate::replication) fn encode_apply(
     } else {
         put_epochs(stamps)
     };
+    // Each mark is an optional field of the frame. The four cases are spelled out to avoid an allocation.
     let extensions: &[(u64, &[u8])] = match (stamps.is_empty(), wants_disk) {
         (true, false) => &[],
         (true, true) => &[(DISK, &[])],
@@ -83,33 +84,37 @@ pub(in crate::replication) fn encode_apply(
         body.insert(0, numbers.into());
         long.put(&Header { kind, ..*header }, extensions, body, out);
     };
-    let end = ops.buffer.len();
     if ops.bytes() <= FRAME_OPS_BYTES {
-        return encode(first, last, 0..end);
+        return encode(first, last, 0..ops.buffer.len());
     }
-    let mut entries = Entries::new(&ops.buffer);
-    // The frame that is being filled begins at byte `from`, with operation `start`. Each turn looks at operation
-    // `number`, which lies in `before..after`.
-    let (mut from, mut number, mut start) = (0, first, first);
-    loop {
+    split_group(ops, first, encode);
+}
+
+/// Cuts a large group, whose operations are numbered from `first`, into frames. Calls `encode` with each frame's first
+/// number, last number and range in the buffer.
+fn split_group(ops: &SharedEntries, first: u64, mut encode: impl FnMut(u64, u64, Range<usize>)) {
+    let (mut entries, end) = (Entries::new(&ops.buffer), ops.buffer.len());
+    // Where the frame that is being filled begins.
+    let (mut frame_offset, mut frame_first) = (0, first);
+    // Operation `number` lies in `before..after`. One turn past the last operation emits the last frame.
+    for number in first.. {
         let before = end - entries.left();
-        let continues_batch = entries.next_flags() & UNITED != 0;
-        let room = if continues_batch {
-            UNIT_BYTES
-        } else {
-            FRAME_OPS_BYTES
+        // `UNITED` joins an operation to the atomic batch of the one before it.
+        let room = match entries.next_flags() & UNITED {
+            0 => FRAME_OPS_BYTES,
+            _ => UNIT_BYTES,
         };
-        let more = entries.next().is_some();
+        let is_past_end = entries.next().is_none();
         let after = end - entries.left();
-        // End the frame before an operation that does not fit, or after the last one. No frame is empty.
-        if (!more || ops.bytes_in(from..after) > room) && number > start {
-            encode(start, number - 1, from..before);
-            (from, start) = (before, number);
+        let ends_frame = is_past_end || ops.bytes_in(frame_offset..after) > room;
+        // A frame takes its first operation however large that is.
+        if ends_frame && number > frame_first {
+            encode(frame_first, number - 1, frame_offset..before);
+            (frame_offset, frame_first) = (before, number);
         }
-        if !more {
+        if is_past_end {
             return;
         }
-        number += 1;
     }
 }
 

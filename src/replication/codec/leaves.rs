@@ -35,6 +35,7 @@ impl Leaf {
     #[inline]
     fn decode(bytes: &[u8; LEAF_BYTES]) -> Self {
         let [low, high, database, rest @ ..] = *bytes;
+        // The low half is the token, and the high half is the hash.
         let both = u128::from_le_bytes(rest);
         Self {
             place: Place {

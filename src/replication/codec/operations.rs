@@ -93,6 +93,7 @@ pub(in crate::replication) fn learn_actors(
     if first > known.len() {
         return Err(Malformed);
     }
+    // The frame lists the peer's actors from index `first` on, and replaces any that are known there.
     known.truncate(first);
     for actor in actors {
         known.push(node.intern_actor(actor).map_err(|_| Malformed)?);
@@ -187,6 +188,7 @@ pub(in crate::replication) fn take_ack(frame: &Parsed<'_>) -> Result<Acknowledge
 /// For the partitions that `ops` write, returns the epochs that the peer has not promised yet.
 pub(in crate::replication) fn stamps(routing: &RoutingTable, to: NodeIndex, ops: &[u8]) -> Epochs {
     let mut stamps = Epochs::new();
+    // Normally the peer has promised all epochs of this node, and the operations need no scan.
     let Some(known) = routing.node(to).filter(|known| known.unpromised) else {
         return stamps;
     };
@@ -215,32 +217,36 @@ pub(in crate::replication) fn list_missed(
 ) {
     // A large record is held apart from its entry, and `omitted_bytes` is its length.
     for (entry, omitted_bytes) in groups.iter().flat_map(SharedEntries::placeholders) {
-        let mut note = |owner, (named, payload): (KeyRef<'_>, Payload<'_>)| {
-            let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
-            noted.push(Missed {
-                owner,
-                partition: named.partition,
-                database: named.database,
-                token: named.token,
-                key: named.key.into(),
-                // A repair passes on an older write, so it adds nothing to the lag.
-                bytes: if entry.flags & PASSED_ON == 0 {
-                    named.key.len() + data.len() + omitted_bytes
-                } else {
-                    0
-                },
-            });
+        let write = key_entry(&entry).map(|(named, payload)| (to, named, payload));
+        // If the peer is a fallback that never stored a hint, the hint's owner has missed the write.
+        let Some((owner, named, payload)) = write.or_else(|| hinted_write(routing, &entry)) else {
+            continue;
         };
-        if let Some(write) = key_entry(&entry) {
-            note(to, write);
-        } else if let Body::Opaque(hint) = entry.body
-            && let Some((owner, bytes)) = hint.split_first_chunk::<16>()
-            && let Some(owner) = routing.index_of(NodeId(u128::from_le_bytes(*owner)))
-            && let Some(write) = key_entry_of(bytes)
-        {
-            // A hint is the owner's node ID and a log entry. The fallback never stored it, so that owner has missed the
-            // write.
-            note(owner, write);
-        }
+        let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
+        let bytes = named.key.len() + data.len() + omitted_bytes;
+        let is_repair = entry.flags & PASSED_ON != 0;
+        noted.push(Missed {
+            owner,
+            partition: named.partition,
+            database: named.database,
+            token: named.token,
+            key: named.key.into(),
+            // The bytes measure how far the owner lags. A repair passes on an older write, so it adds nothing.
+            bytes: if is_repair { 0 } else { bytes },
+        });
     }
+}
+
+/// Decodes a hint, which is the node ID of an owner followed by the log entry for it. Returns `None` if it is no hint,
+/// or if the owner is unknown.
+fn hinted_write<'a>(
+    routing: &RoutingTable,
+    entry: &EntryRef<'a>,
+) -> Option<(NodeIndex, KeyRef<'a>, Payload<'a>)> {
+    let Body::Opaque(hint) = entry.body else {
+        return None;
+    };
+    let (owner, bytes) = hint.split_first_chunk::<16>()?;
+    let owner = routing.index_of(NodeId(u128::from_le_bytes(*owner)))?;
+    key_entry_of(bytes).map(|(named, payload)| (owner, named, payload))
 }

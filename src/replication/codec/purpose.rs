@@ -28,7 +28,7 @@ pub(crate) enum Purpose {
     Vote = 0x80,
     /// The replica's digest.
     Witness = 0xC0,
-    /// Which of the Merkle leaves in the key's place are equal. It has no database.
+    /// Which of some Merkle leaves are equal. The item has them instead of a key, and has no database.
     Leaves = 0xFE,
     /// The replica's promised epoch. It has no key or database.
     Promise = 0xFF,
@@ -55,7 +55,8 @@ impl Purpose {
             0xC0..0xD0 | 0xE0 => Self::Witness,
             0xFE => return Ok((Self::Leaves, Database(0))),
             0xFF => return Ok((Self::Promise, Database(0))),
-            // A request of a later release becomes a vote that is always denied.
+            // A request of a later release becomes a vote on the internal database, which `votes::answer` always
+            // denies.
             _ => return Ok((Self::Vote, Database::INTERNAL)),
         };
         let number = match first & DATABASE_BITS {

@@ -41,6 +41,7 @@ pub(in crate::replication) struct SentFloors {
 }
 
 impl SentFloors {
+    /// The floor against which the partition's next one is encoded.
     fn base(&self, partition: PartitionId) -> &Floor {
         self.by_partition.get(&partition).unwrap_or(&self.last)
     }
@@ -68,6 +69,7 @@ impl SentFloors {
             .iter()
             .filter(|(actor, end)| base.get(*actor) != Some(*end));
         let removed = base.iter().filter(|(actor, _)| floor.get(*actor).is_none());
+        // 0 removes an actor's entry, so each time is sent plus one.
         let changes: Vec<[u64; 2]> = changed
             .map(|(actor, end)| [u64::from(actor.0), end.0.saturating_add(1)])
             .chain(removed.map(|(actor, _)| [u64::from(actor.0), 0]))

@@ -130,6 +130,7 @@ impl Requests<Answered> {
     /// while it waits for another node or for its commit.
     #[cold]
     pub(super) fn bound_replies(&mut self) {
+        // Only long replies are worth dropping.
         let replies = self.slots.iter_mut().filter_map(|slot| match slot {
             Slot::Answered(Answered::Reply(reply) | Answered::Unconfirmed { reply, .. }) => {
                 Some(reply).filter(|it| it.len() > SHORT_REPLY_BYTES)
@@ -307,6 +308,7 @@ impl<T> Requests<T> {
         };
         match *slot {
             Slot::Waiting { bytes, .. } => self.waiting_bytes -= bytes,
+            // `end_all` has subtracted its bytes already.
             Slot::Abandoned { .. } => {}
             Slot::Answered(_) | Slot::Unsent | Slot::Lost | Slot::Taken => return,
         }
@@ -337,14 +339,11 @@ impl<T> Requests<T> {
 
     /// Stops timing the frames whose requests are all at or below `number`. Returns when the last of them was sent.
     pub(in crate::replication) fn stop_timing(&mut self, number: u64) -> Option<u64> {
-        let mut found = None;
-        while let Some(frame) = self.timed_frames.front().copied()
-            && frame.last_request <= number
-        {
-            self.timed_frames.pop_front();
-            found = Some(frame.sent_us);
+        let (frames, mut sent_us) = (&mut self.timed_frames, None);
+        while let Some(frame) = frames.pop_front_if(|it| it.last_request <= number) {
+            sent_us = Some(frame.sent_us);
         }
-        found
+        sent_us
     }
 
     /// Returns when the request's frame was sent, in microseconds, and how many requests are outstanding up to the end
@@ -371,6 +370,7 @@ impl<T> Requests<T> {
 
     /// Ends all open requests: those before `number` are lost, and the others are unsent.
     pub(super) fn lose_before(&mut self, number: u64) {
+        // If that request has been removed, all remaining ones are later, so none was sent.
         self.end_all(self.index_of(number).unwrap_or(0));
     }
 

@@ -51,7 +51,7 @@ pub(super) struct FrameTiming {
     first_undated: u64,
     /// When the unanswered clock probe was sent.
     probed_us: u64,
-    /// The answer to that probe.
+    /// The answer to that probe, however slow. `send_undated` takes it. Only a prompt one also sets `Link::clock`.
     reading: PeerClock,
     /// No new frame leaves, because the connection is about to be replaced.
     is_draining: bool,
@@ -136,12 +136,13 @@ impl Link {
         now_us: u64,
     ) -> bool {
         let is_awaited = self.commands.is_waiting(number);
+        let is_large = self.grew_us.is_some();
         if number == CLOCK_PROBE {
             self.dates.reading.record(shown_us, now_us);
             if now_us.saturating_sub(self.dates.probed_us) < PROMPT_US {
                 self.clock.record(shown_us, now_us);
             }
-        } else if is_awaited && self.grew_us.is_none() {
+        } else if is_awaited && !is_large {
             self.clock.record(shown_us, now_us);
         }
         is_awaited
@@ -190,7 +191,9 @@ impl Link {
         let has_write = self.commands.start_holds(holds_from_us);
         let clock = self.clock.estimate(due_us).map(u64::to_le_bytes);
         let is_probing = !self.dates.undated.is_empty();
-        if is_probing || has_write && clock.is_none() {
+        let lacks_date = has_write && clock.is_none();
+        // During a probe even a frame without writes waits, or it would overtake the earlier ones.
+        if is_probing || lacks_date {
             if !is_probing {
                 self.dates.first_undated = self.commands.first_pending();
                 self.probe_clock(header, now_us);
@@ -199,9 +202,11 @@ impl Link {
             self.dates.undated.extend(body.map(|body| (due_us, body)));
             return;
         }
+        // Only writes need request IDs, for their receipts.
         let origin = self.origin.filter(|_| has_write).map(u64::to_le_bytes);
         let kind = FrameKind::COMMAND;
         let extensions = extensions(clock.as_ref(), origin.as_ref());
+        // A long frame is sent in chunks, without a copy of its body.
         if self.commands.pending_bytes() > FRAME_BYTES_MAX
             && let Some(body) = self.commands.take_pending()
         {
@@ -216,6 +221,7 @@ impl Link {
     fn probe_clock(&mut self, header: &Header, now_us: u64) {
         self.dates.probed_us = now_us;
         put_extended(header, FrameKind::COMMAND, &[], &mut self.out, |out| {
+            // The first request's number, and the count of requests.
             codec::put_numbers(out, &[CLOCK_PROBE, 1]);
             let probe = rpc::SettingsHash::call(&());
             codec::put_command(out, &PLAIN, probe.words().into_iter());
@@ -230,6 +236,7 @@ impl Link {
         }
         let origin = self.origin.map(u64::to_le_bytes);
         for (due_us, body) in self.dates.undated.drain(..) {
+            // Without an estimate, the date 0 is the safe choice: it can only make the writes seem late.
             let clock = reading.estimate(due_us).unwrap_or(0).to_le_bytes();
             let kind = FrameKind::COMMAND;
             let extensions = extensions(Some(&clock), origin.as_ref());
@@ -257,6 +264,7 @@ impl Link {
             self.commands.lose_before(self.dates.first_undated);
         }
         self.replaced();
+        // No command is left, so the deadline that `replaced` keeps can go too.
         self.dates = FrameTiming::default();
     }
 
@@ -275,6 +283,7 @@ impl Link {
         now_us: u64,
     ) {
         self.is_stalled = is_stalled;
+        // If frames wait for a date, a probe is under way already.
         if is_stalled && self.dates.undated.is_empty() {
             self.probe_clock(header, now_us);
         }
@@ -304,6 +313,7 @@ impl Link {
         self.long.take();
         self.unwritten = Rc::default();
         self.clock = PeerClock::default();
+        // The commands that were held back keep their deadline.
         self.dates = FrameTiming {
             due_by_us: self.dates.due_by_us,
             ..FrameTiming::default()
@@ -354,6 +364,7 @@ impl Link {
                     Answered::NotSeat
                 }
                 Outcome::Busy => Answered::Busy,
+                // This is an interim report, so the request stays open (`early_replies.rs`).
                 Outcome::Logged => {
                     logged.extend(self.origin.map(|origin| RequestId { origin, number }));
                     self.record_peer_clock(number, shown_us, now_us);
@@ -376,7 +387,8 @@ impl Link {
 
     /// Stores the answer to a forwarded command.
     pub(crate) fn store_answer(&mut self, number: u64, answered: Answered) {
-        if matches!(&answered, Answered::Reply(reply) if ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript))
+        if let Answered::Reply(reply) = &answered
+            && ErrorCode::of_reply(reply) == Some(ErrorCode::NoScript)
         {
             // The peer may have dropped the scripts that it was sent.
             self.scripts.clear();

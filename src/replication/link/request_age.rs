@@ -75,10 +75,9 @@ impl PeerClock {
 
     /// How far the estimate for this time can be ahead of the peer's clock.
     pub(crate) fn drift_us(self, now_us: u64) -> u64 {
-        let age_us = self
-            .0
-            .map_or(0, |(_, arrived_us)| now_us.saturating_sub(arrived_us));
-        age_us.min(READING_VALID_US) / DRIFT_PARTS
+        self.0.map_or(0, |(_, arrived_us)| {
+            now_us.saturating_sub(arrived_us).min(READING_VALID_US) / DRIFT_PARTS
+        })
     }
 
     /// Records a reading. A delay makes the clock seem behind, so the least delayed reading is kept.

@@ -27,10 +27,7 @@ impl Timer {
     /// The peer has committed all operations up to `committed`.
     #[inline]
     pub(crate) fn handle_ack(&mut self, committed: u64, now_us: u64) {
-        while let Some(&(last, sent_us)) = self.sent.front()
-            && last <= committed
-        {
-            self.sent.pop_front();
+        while let Some((_, sent_us)) = self.sent.pop_front_if(|(last, _)| *last <= committed) {
             let nanos = now_us.saturating_sub(sent_us) * 1_000;
             self.latencies.writes.record(nanos, 1);
         }

@@ -122,6 +122,7 @@ impl Link {
             first,
             last,
             ops,
+            // There is no deadline until `limit_restamps` sets one, and no time until `update_gauge` does.
             restamp_until_us: u64::MAX,
             queued_us: 0,
             repair_bytes_before: self.writes.repair_bytes,
@@ -155,10 +156,8 @@ impl Link {
             writes.give_up(first, last.last);
         }
         writes.retained_bytes = 0;
-        std::mem::take(&mut writes.retained)
-            .into_iter()
-            .map(|group| group.ops)
-            .collect()
+        let groups = std::mem::take(&mut writes.retained);
+        groups.into_iter().map(|group| group.ops).collect()
     }
 
     /// Sets the time until which operations of the group that was pushed last may be restamped.
@@ -240,14 +239,15 @@ impl Link {
     /// Has the peer committed (and fsynced, if asked) this operation?
     #[inline]
     pub(crate) fn has(&self, number: u64, synced: bool) -> bool {
+        let writes = &self.writes;
         let upto = if synced {
-            self.writes.synced
+            writes.synced
         } else {
-            self.writes.committed
+            writes.committed
         };
-        let refused = !self.writes.refused.is_empty() && self.writes.refused.contains(&number);
+        let refused = !writes.refused.is_empty() && writes.refused.contains(&number);
         inject!(Wrong::RefusedCounts, refused = false);
-        number <= upto && number > self.writes.void && !refused && !self.is_given_up(number)
+        number <= upto && number > writes.void && !refused && !self.is_given_up(number)
     }
 
     /// Whether the peer's copies of these operations can count towards a majority.
@@ -265,10 +265,10 @@ impl Link {
     /// Has everything up to this operation been acknowledged, or given up?
     pub(crate) fn has_ended(&self, number: u64) -> bool {
         let writes = &self.writes;
-        let pending = writes.retained.front();
+        let oldest = writes.retained.front();
+        // `skip_ops` can give up an operation while earlier ones are still in flight.
         number <= writes.committed.max(writes.void)
-            || number == 0
-            || self.is_given_up(number) && pending.is_none_or(|group| group.first > number)
+            || self.is_given_up(number) && oldest.is_none_or(|group| group.first > number)
     }
 
     /// The outcome of the operations `first..=last`. Refused and abandoned operations stay lost after a reconnect.
@@ -318,6 +318,7 @@ impl Link {
     /// Dates the new groups, and publishes the age and size of all unacknowledged ones.
     pub(crate) fn update_gauge(&mut self, now_us: u64, register: impl FnOnce() -> Arc<LinkGauge>) {
         let groups = &mut self.writes.retained;
+        // 0 stands for "no time", both in a group and in the gauge.
         let new = groups.iter_mut().rev().take_while(|it| it.queued_us == 0);
         new.for_each(|group| group.queued_us = now_us.max(1));
         let since_us = groups.front().map_or(0, |group| group.queued_us);

@@ -80,6 +80,7 @@ impl Extent {
 
     fn add(&mut self, partitions: &[PartitionId]) {
         *self = match partitions {
+            // The group was empty, or uses only this same partition.
             [only] if !self.may_be_overtaken_in(partitions) => Self::One(*only),
             _ => Self::Several,
         };
@@ -101,7 +102,7 @@ pub(in crate::replication) struct Fence {
 
 impl Fence {
     /// Registers a request as running, or returns false if it must wait for the running ones to end. `is_strict` is set
-    /// if `client.pipeline_order` is `strict`.
+    /// if `client.pipeline_order` is `strict`, under which no request may overtake another.
     #[inline]
     pub(in crate::replication) fn admit(
         &mut self,
@@ -116,10 +117,10 @@ impl Fence {
             self.writes
         };
         let may_push = matches!(role.kind, Kind::Push(_) | Kind::Program);
-        if self.conditions.may_be_overtaken_in(partitions)
-            || may_push && before_series.may_be_overtaken_in(partitions)
-            || is_strict && (self.has_reads || self.writes.may_be_overtaken_in(partitions))
-        {
+        let awaits_condition = self.conditions.may_be_overtaken_in(partitions);
+        let awaits_data = may_push && before_series.may_be_overtaken_in(partitions);
+        let may_overtake_any = || self.has_reads || self.writes.may_be_overtaken_in(partitions);
+        if awaits_condition || awaits_data || is_strict && may_overtake_any() {
             return false;
         }
         if role.kind == Kind::Read {

@@ -64,6 +64,7 @@ impl Sent {
         let (write, partitions) = (self.write, &self.partitions);
         // Nothing times out while a large frame is still arriving from the peer.
         let mut timed_out = timed_out && !plane.is_growing(self.to);
+        // The seat's reply stays on the link until its witness has answered or is late.
         let needed = self.needed_witness(plane);
         if !timed_out && needed.is_some_and(|it| it.keep_waiting(plane)) {
             return None;
@@ -74,6 +75,7 @@ impl Sent {
             overtime.note_refusal(plane);
             timed_out &= !overtime.is_renewed();
         }
+        // The request to the witness ends with the one to the seat, whether or not its digest is needed.
         let witness = self.witness.filter(|_| !matches!(answer, Status::Waiting));
         let witness_digest = witness.and_then(|it| it.finish(plane));
         Some(match answer {
@@ -104,6 +106,8 @@ impl Sent {
                 {
                     plane.note_seat_refusal(*first, self.to);
                 }
+                // Before a forwarded write, `Retry` would rerun only this read. `Stale` takes the later reads along
+                // (`Order::adjust_forwarded`), which is safe because that write has not run.
                 if !write && self.precedes_returned_write(plane, order) {
                     return Some(Settled::Stale);
                 }
@@ -143,9 +147,8 @@ impl Sent {
     #[cold]
     fn precedes_returned_write(&self, plane: &DataPlane, order: &Order) -> bool {
         let write = order.last_write(&self.partitions);
-        let answer = plane
-            .link_of(self.to)
-            .and_then(|it| it.commands.peek(write));
+        let link = plane.link_of(self.to);
+        let answer = link.and_then(|it| it.commands.peek(write));
         write > self.number && matches!(answer, Some(Answered::NotSeat))
     }
 

@@ -172,6 +172,7 @@ impl PendingReplies {
             // A write is repeated at most once.
             let is_first_run = item.asked.repeat.is_none();
             let keeps_order = !sent.partitions.iter().any(|at| overtaken.contains(at));
+            // `None` means that this request was not lost.
             match finding {
                 Some(Finding::Reply(reply)) => {
                     stats.peers.recovered.fetch_add(1, Relaxed);
@@ -187,6 +188,7 @@ impl PendingReplies {
                     stats.peers.repeated.fetch_add(1, Relaxed);
                     (item.asked.repeat, *settled) = (Some(Box::new(repeat)), Settled::Retry);
                 }
+                // The provisional error stands, and is counted now.
                 Some(_) => stats.unmet(&plane.unknown_outcome()),
                 None => {}
             }

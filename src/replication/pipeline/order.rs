@@ -44,7 +44,7 @@ pub(crate) struct Order {
     /// towards "may be reading".
     read_partitions: [u64; 4],
     /// A write has run here after those reads, and has no item among the pending replies: it waits for no replica, or
-    /// in another batch.
+    /// in another batch. `Read::advance` then avoids a second run if it can, because that would show the write.
     pub(super) has_unlisted_write: bool,
     /// A read of a strong key waits for votes.
     pub(in crate::replication) awaits_votes: bool,
@@ -67,15 +67,20 @@ pub(crate) struct Order {
     reread: Vec<PartitionId>,
 }
 
+/// A partition's bit in `Order::read_partitions`, as the index of one of the four words and a mask.
+#[inline]
+fn bit_of(partition: PartitionId) -> (usize, u64) {
+    (usize::from(partition.0 / 64 % 4), 1 << (partition.0 % 64))
+}
+
 impl Order {
     /// Records that a read of this key awaits confirmation from other owners.
     #[inline]
     pub(in crate::replication) fn note_read(&mut self, key: Place) {
-        let Place { partition, token } = key;
-        self.reads.push(token);
-        let index = usize::from(partition.0 / 64 % 4);
+        self.reads.push(key.token);
+        let (index, mask) = bit_of(key.partition);
         if let Some(word) = self.read_partitions.get_mut(index) {
-            *word |= 1 << (partition.0 % 64);
+            *word |= mask;
         }
     }
 
@@ -87,8 +92,9 @@ impl Order {
     /// Whether a read in this partition may be pending, and so may run again.
     #[inline]
     pub(in crate::replication) fn may_be_reading_in(&self, partition: PartitionId) -> bool {
-        let word = self.read_partitions.get(usize::from(partition.0 / 64 % 4));
-        word.is_some_and(|word| word & (1 << (partition.0 % 64)) != 0)
+        let (index, mask) = bit_of(partition);
+        let word = self.read_partitions.get(index);
+        word.is_some_and(|word| word & mask != 0)
     }
 
     /// Whether a read of this key may be pending. If a write overtook it, replicas would report the new value, and the
@@ -208,6 +214,7 @@ impl Order {
             }
             // Any other write may have run, so its outcome stands.
             settled if write => settled,
+            // The remaining arms are reads. This reply lacks an earlier write, which was refused.
             Settled::Reply(_) if self.has_refused(partitions) => Settled::Retry,
             // This read runs again although a later write was forwarded. It does not take the reads after it along,
             // because on a second run they could see that write.
@@ -225,6 +232,7 @@ impl Order {
     ) -> Settled {
         match settled {
             Settled::Final | Settled::Reply(_) if self.reread.is_empty() => settled,
+            // These show no data, so they cannot be out of order.
             Settled::Error(_) | Settled::Unsent => settled,
             settled => self.reread(&partitions.collect::<Vec<_>>(), settled),
         }
@@ -240,6 +248,8 @@ impl Order {
         if has_reply && !partitions.iter().any(|it| self.reread.contains(it)) {
             return settled;
         }
+        // This read runs again, by its own outcome or behind an earlier one. The later reads of all its partitions
+        // follow.
         for partition in partitions {
             if !self.reread.contains(partition) {
                 self.reread.push(*partition);

@@ -33,7 +33,8 @@ pub(crate) const GRACE_FROM_MS: u64 = 1_000;
 pub(super) struct Overtime {
     /// False if the client has set its own timeout, which is final.
     is_allowed: bool,
-    /// The timeout has passed, but by less than `OVERTIME_MAX`.
+    /// The timeout has passed, but by less than `OVERTIME_MAX`. `check_overtime` sets this, and
+    /// `PendingReplies::advance` then keeps waiting for the answers that live peers owe.
     pub(super) is_running: bool,
     /// The extended deadline for retries: one timeout after an awaited peer was last seen busy. That peer may refuse
     /// the writes that queued behind its work, and they need time to run again.
@@ -53,13 +54,16 @@ struct Wait {
 }
 
 impl Overtime {
+    /// The request timeout, or `None` if it is final: the client has set its own, or it is too short to be extended.
+    fn extensible_timeout(&self, plane: &DataPlane) -> Option<Duration> {
+        let timeout_ms = plane.view.request_timeout_ms;
+        (self.is_allowed && timeout_ms >= GRACE_FROM_MS).then(|| Duration::from_millis(timeout_ms))
+    }
+
     /// Gives the retries a whole timeout if less than half of one is left.
     fn renew(&mut self, plane: &DataPlane) {
-        let timeout_ms = plane.view.request_timeout_ms;
-        let timeout = Duration::from_millis(timeout_ms);
         if let Some(Wait { now, deadline, .. }) = self.wait
-            && self.is_allowed
-            && timeout_ms >= GRACE_FROM_MS
+            && let Some(timeout) = self.extensible_timeout(plane)
             && deadline <= now + timeout / 2
             && now < deadline + OVERTIME_MAX
         {
@@ -114,6 +118,7 @@ impl Overtime {
         if has_timed_out {
             ticket.time_out();
         }
+        // This item has no reply, so either end is `Final`. The ticket carries a timeout to the command's next run.
         (is_free || has_timed_out).then_some(Settled::Final)
     }
 }
@@ -139,9 +144,7 @@ impl PendingReplies {
     /// The extra time for finding and repeating lost writes. There is none if overtime is not allowed, or if the
     /// timeout is below `GRACE_FROM_MS`.
     pub(crate) fn recovery_time(&self, plane: &DataPlane) -> Option<Duration> {
-        let timeout_ms = plane.view.request_timeout_ms;
-        (self.overtime.is_allowed && timeout_ms >= GRACE_FROM_MS)
-            .then(|| Duration::from_millis(timeout_ms))
+        self.overtime.extensible_timeout(plane)
     }
 
     /// The deadline for retries, if a busy peer or a lock has used up their time.
@@ -157,9 +160,9 @@ impl PendingReplies {
         now: Instant,
         deadline: Instant,
     ) -> bool {
-        let (overtime, timeout_ms) = (&mut self.overtime, plane.view.request_timeout_ms);
-        overtime.is_running =
-            overtime.is_allowed && timeout_ms >= GRACE_FROM_MS && now < deadline + OVERTIME_MAX;
+        let overtime = &mut self.overtime;
+        let timeout = overtime.extensible_timeout(plane);
+        overtime.is_running = timeout.is_some() && now < deadline + OVERTIME_MAX;
         if !overtime.is_running {
             return true;
         }
@@ -168,9 +171,10 @@ impl PendingReplies {
             let since_us = plane.link_of(to).and_then(|link| link.silent_since_us);
             since_us.is_some_and(|since_us| plane.node.mono_us() > since_us + DOWN_AFTER_MS * 1_000)
         };
+        // Items settle in order, so the first unsettled one holds up the batch.
         let first = self.items.get(self.settled.len());
         if first.is_some_and(|item| item.waits.is_owed_by(plane, is_busy)) {
-            overtime.retry_until = Some(now + Duration::from_millis(timeout_ms));
+            overtime.retry_until = timeout.map(|timeout| now + timeout);
         }
         overtime.retry_until.is_none_or(|until| now >= until)
     }

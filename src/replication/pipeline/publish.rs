@@ -7,8 +7,15 @@
 //! that out even if this node fails. If that is required, no write is acknowledged before its messages are registered.
 //!
 //! A *push* is the request that carries a message to one peer, and is identified by that peer and its number on the
-//! link. It is awaited either in `pushes` or as an item of the batch, so `lacks_registration` counts the answers of
-//! both.
+//! link. Where it is awaited depends on whether its answer is needed:
+//!
+//! - A script's reply does not depend on the answers. Its pushes are in `PendingReplies::pushes`, and `advance_pushes`
+//!   consumes their answers.
+//! - PUBLISH adds up the receivers in the answers. Each of its pushes is an item of the batch (`Waits::Sent`), whose
+//!   answer stays in `PendingReplies::settled`.
+//!
+//! Once the batch has settled, the driver calls `lacks_registration`, which counts both kinds. If they are too few, it
+//! tries to register until the deadline (`server/registration.rs`), and failing that calls `fail_unregistered`.
 
 use smallvec::SmallVec;
 
@@ -23,9 +30,11 @@ const UNREGISTERED: &str = "NOQUORUM W=majority not met (too few nodes have its 
 /// The pushes of a batch's last message, of which a quorum must be answered (`protocol/pubsub/registration.rs`).
 #[derive(Debug)]
 pub(super) struct Registering {
+    /// Each push, as the peer and the request's number on its link.
     requests: SmallVec<[(NodeIndex, u64); 2]>,
+    /// The number of peers that must answer.
     quorum: usize,
-    /// The answers to those requests that were in `pushes`.
+    /// The number of answers that `advance_pushes` has counted.
     answers: usize,
 }
 
@@ -38,7 +47,9 @@ impl Registering {
 }
 
 impl PendingReplies {
-    /// Requires `quorum` answers to these pushes. They register all earlier messages too.
+    /// Requires `quorum` answers to these pushes. This replaces the requirement for an earlier message. That is safe
+    /// because a node numbers its messages consecutively, so a peer that knows of one knows that the earlier ones
+    /// exist.
     pub(in crate::replication) fn await_registration(
         &mut self,
         requests: SmallVec<[(NodeIndex, u64); 2]>,
@@ -69,7 +80,7 @@ impl PendingReplies {
         })
     }
 
-    /// Withdraws the acknowledgements of the batch's writes, because any of them may have such a message.
+    /// Turns the successful writes of the batch into errors, because any of them may have an unregistered message.
     pub(crate) fn fail_unregistered(&mut self, plane: &DataPlane) {
         for (item, settled) in self.items.iter().zip(&mut self.settled) {
             if matches!(item.waits, Waits::Written { .. }) && *settled == Settled::Final {
@@ -79,7 +90,7 @@ impl PendingReplies {
         }
     }
 
-    /// Whether every recipient has answered or gone.
+    /// Takes the answers to `pushes`. Returns whether every recipient has answered, gone or timed out.
     pub(super) fn advance_pushes(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
         while let Some((to, number)) = self.pushes.pop() {
             let answer = plane.take_answer(to, number, timed_out);
@@ -91,22 +102,29 @@ impl PendingReplies {
                 (Status::Answered(Answered::Reply(reply)), Some(registering)) => {
                     registering.answers += usize::from(registering.counts((to, number), &reply));
                 }
+                // The push has failed, or no registration is required. A peer with subscribers fetches what it has
+                // missed.
                 _ => {}
             }
         }
         true
     }
 
-    /// If the last request, at `asked_from`, published to other nodes, moves it to its own batch. The other replies
-    /// then need not wait for delivery.
-    pub fn part_told(&mut self, asked_from: usize) -> Option<Self> {
+    /// Splits off the last request as a batch of its own, if it has published to other nodes. The other replies then
+    /// need not wait for the delivery.
+    ///
+    /// A seat calls this after each forwarded request, so all pushes belong to the last one. In such a batch,
+    /// `Span::asked_from` holds a request's index.
+    pub fn part_told(&mut self, last_index: usize) -> Option<Self> {
         if self.pushes.is_empty() && self.registering.is_none() {
             return None;
         }
+        // The request leaves this batch, but its earlier reads must still know that a second run could show its write.
         self.order.note_unlisted_write();
-        let is_its = |item: &mut Item| item.span.asked_from == asked_from;
+        // The request has no item if it waits only for its pushes.
+        let is_of_last = |item: &mut Item| item.span.asked_from == last_index;
         // In the new batch it is the only request, so its reply begins at offset 0.
-        let item = self.items.pop_if(is_its).map(|item| Item {
+        let item = self.items.pop_if(is_of_last).map(|item| Item {
             span: Span {
                 from: 0,
                 to: item.span.to - item.span.from,

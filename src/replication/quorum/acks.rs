@@ -28,9 +28,11 @@ impl DataPlane {
     /// machine has handled the notice.
     pub(in crate::replication) fn handle_ack(&mut self, from: NodeIndex, ack: Acknowledged) {
         let last_held = self.held_acks.iter().rev().find(|held| held.from == from);
-        let ticket = match (ack.notices.is_empty(), self.view.node(from)) {
-            (false, Some(peer)) => Some(self.node.seats.promised(peer.id, &ack.notices)),
-            _ => last_held.map(|held| held.ticket),
+        let ticket = match self.view.node(from).filter(|_| !ack.notices.is_empty()) {
+            // `promised` passes the notices to the seat state machine, and returns the ticket to wait for.
+            Some(peer) => Some(self.node.seats.promised(peer.id, &ack.notices)),
+            // Without a notice, it waits only behind a held acknowledgement of the same peer.
+            None => last_held.map(|held| held.ticket),
         };
         match ticket {
             Some(ticket) => self.held_acks.push(HeldAck { from, ticket, ack }),

@@ -54,11 +54,8 @@ impl DataPlane {
         // Index 0 is this node.
         let links = (0..).map(NodeIndex).zip(self.links()).skip(1);
         let up = links.filter(|(_, link)| link.up);
-        let beyond = up.map(|(peer, link)| {
-            link.latency
-                .p99_us()
-                .saturating_sub(self.round_trip_us(peer))
-        });
+        let p99s = up.map(|(peer, link)| (peer, link.latency.p99_us()));
+        let beyond = p99s.map(|(peer, p99_us)| p99_us.saturating_sub(self.round_trip_us(peer)));
         let beyond_us = beyond.min().unwrap_or(HEDGE_MAX_US);
         self.round_trip_us(to) + beyond_us.clamp(HEDGE_MIN_US, HEDGE_MAX_US)
     }
@@ -66,9 +63,8 @@ impl DataPlane {
     /// Whether the peer is late with this read. The time counts from sending, so a slow local batch is not blamed on
     /// the peer.
     pub(super) fn is_late(&self, to: NodeIndex, number: u64) -> bool {
-        let sent = self
-            .link_of(to)
-            .and_then(|link| link.reads.sent_at_and_backlog(number));
+        let link = self.link_of(to);
+        let sent = link.and_then(|link| link.reads.sent_at_and_backlog(number));
         sent.is_some_and(|(at_us, backlog)| {
             let waited_us = self.node.mono_us().saturating_sub(at_us);
             // Most reads fail the first test, which avoids computing the hedge delay.
@@ -83,9 +79,9 @@ impl DataPlane {
         asked: impl Iterator<Item = (NodeIndex, u64)>,
     ) -> Option<u64> {
         let each = asked.map(|(to, number)| {
-            let sent = self
-                .link_of(to)
-                .and_then(|link| link.reads.sent_at_and_backlog(number));
+            let link = self.link_of(to);
+            let sent = link.and_then(|link| link.reads.sent_at_and_backlog(number));
+            // A read that has not left yet counts from the start of the batch, which can only make the check early.
             let (at_us, backlog) = sent.unwrap_or((self.batch_us, 0));
             // Most reads are answered within the minimum delay, so the exact one is computed only after that.
             if self.batch_us < at_us + HEDGE_MIN_US {

@@ -16,7 +16,7 @@ use crate::types::planted::{Wrong, inject};
 
 const UNMET: &str = "NOQUORUM W=majority not met; the write may still become visible";
 
-/// A step's writes in one partition, while they wait for their majority.
+/// The writes of a transaction's step in one partition, while they wait for their majority.
 #[derive(Clone, Debug)]
 pub(crate) struct Majority {
     pub(in crate::replication) partition: PartitionId,
@@ -43,24 +43,20 @@ impl Majority {
         inject!(Wrong::StrongIgnoresTenure, is_seat = true);
         let own =
             (self.is_durable && plane.node.rebuild_state().may_vote()).then_some(NodeIndex::ME);
-        // With `counts_pending`, it asks whether the copies that may still be acknowledged would be enough.
-        let is_met = |counts_pending: bool| {
-            let others = self.copies.sent.iter().filter(|(to, newest)| {
-                let oldest = newest + 1 - u64::from(self.copies.count);
-                plane.link_of(*to).is_some_and(|link| {
-                    let has_copy = || {
-                        link.has_durably(*newest) || !self.needs_disk && link.has(*newest, false)
-                    };
-                    let may_get_copy = || counts_pending && routing.is_reachable(*to);
-                    link.may_vote_for(oldest, *newest) && (has_copy() || may_get_copy())
-                })
-            });
-            routing.is_majority(self.partition, others.map(|(to, _)| *to).chain(own))
-        };
-        if is_seat && is_met(false) {
+        // The peers whose copies can count: they do not abstain, and have left out no operation of this write.
+        let voters = self.copies.sent.iter().filter_map(|&(to, last)| {
+            let (link, first) = (plane.link_of(to)?, last + 1 - u64::from(self.copies.count));
+            let has_copy = link.has_durably(last) || !self.needs_disk && link.has(last, false);
+            link.may_vote_for(first, last).then_some((to, has_copy))
+        });
+        let holders = voters.clone().filter(|&(_, has_copy)| has_copy);
+        if is_seat && routing.is_majority(self.partition, holders.map(|(to, _)| to).chain(own)) {
             return Some(Settled::Final);
         }
-        let is_hopeless = timed_out || !is_seat || !is_met(true);
+        // A reachable voter may still acknowledge its copy.
+        let possible = voters.filter(|&(to, has_copy)| has_copy || routing.is_reachable(to));
+        let possible = possible.map(|(to, _)| to).chain(own);
+        let is_hopeless = timed_out || !is_seat || !routing.is_majority(self.partition, possible);
         is_hopeless.then(|| Settled::Error(UNMET.to_owned()))
     }
 }

@@ -25,13 +25,13 @@ impl Latency {
         self.0
     }
 
-    /// Adds a sample.
+    /// Moves the estimate towards a sample, but never past it.
     pub(in crate::replication) fn record(&mut self, us: u64) {
         let step = (self.0 / STEP_PART).max(1);
         if us > self.0 {
-            self.0 = (self.0 + 99 * step).min(us.max(self.0));
+            self.0 = (self.0 + 99 * step).min(us);
         } else {
-            self.0 = (self.0 - step).max(us.min(self.0));
+            self.0 = (self.0 - step).max(us);
         }
     }
 }

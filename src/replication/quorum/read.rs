@@ -35,6 +35,9 @@ use crate::types::{Database, PartitionId, Writes};
 /// rule out a stale result, so a seat that is slower counts as failed.
 pub(in crate::replication) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
+/// The number of answers that an error reports when requests have failed. It counts only this node's.
+const OWN_ANSWER: u8 = 1;
+
 /// What a read of one key needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadQuorum {
@@ -84,11 +87,12 @@ pub(in crate::replication) fn best_owner(
         if is_seat && !lags {
             return Some(to);
         }
-        let distance = routing
-            .node(to)
-            .map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
+        // `read_rank` prefers healthy owners, and then those in this zone.
+        let known = routing.node(to);
+        let distance = known.map(|it| (it.read_rank(), it.condition.timing.round_trip_ms));
         // Among equals, prefer a peer that gets a frame anyway.
         let needs_message = !plane.link_of(to).is_some_and(Link::has_unsent);
+        // The least rank wins, and `false` sorts first.
         let rank = (lags, !is_seat, distance, needs_message);
         if best.is_none_or(|(least, _)| rank < least) {
             best = Some((rank, to));
@@ -203,6 +207,7 @@ impl Key {
         let open = self.open.iter();
         let late = open.filter(|(to, number)| plane.is_late(*to, *number));
         let late: SmallVec<[NodeIndex; 2]> = late.map(|(to, _)| *to).collect();
+        // The punctual requests are enough for now. They can still become late, unless the key needs no more answers.
         if self.open.len() - late.len() >= usize::from(self.needed) {
             return self.needed > 0;
         }
@@ -282,6 +287,7 @@ impl Read {
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
             plane.node.note_unconfirmed_read();
         }
+        // No other owner knows the locks of transactions, so the read waits longer for the seat.
         if let Some(seat) = key.seat.filter(|_| routing.has_transactions()) {
             let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
             self.hedges_from_us = self.hedges_from_us.max(plane.batch_us + hedge_delay_us);
@@ -392,8 +398,8 @@ impl Read {
     /// with equal and with stale replicas.
     #[inline]
     fn is_confirmed(&self, plane: &DataPlane) -> bool {
-        let is_equal = |key: &Key| match (key.open.as_slice(), key.asked.len(), key.needed) {
-            (&[(to, number)], 1, 1) => {
+        let is_equal = |key: &Key| match *key.open.as_slice() {
+            [(to, number)] if key.asked.len() == 1 && key.needed == 1 => {
                 let answer = plane.link_of(to).and_then(|link| link.reads.peek(number));
                 answer.is_some_and(|it| it.counts && it.compared == Compared::Equal)
             }
@@ -443,9 +449,10 @@ impl Read {
         if self.keys.iter().any(Key::is_short) {
             let has_fallback = self.keys.iter().any(|key| key.has_fallback);
             return Some(if is_hopeless || timed_out && has_fallback {
-                self.retry_or_fail(plane, 1, is_late)
+                // Even the fallbacks were not enough, so only the return of an owner can help.
+                self.retry_or_fail(plane, OWN_ANSWER, is_late)
             } else if timed_out {
-                self.unmet(1)
+                self.unmet(OWN_ANSWER)
             } else {
                 Settled::Retry
             });
@@ -453,21 +460,26 @@ impl Read {
         // Enough requests are open: keep waiting, and hedge if that is due.
         if self.open().next().is_some() {
             if !self.is_exhausted && self.hedges_from_us <= plane.node.mono_us() {
+                // Every key gets its hedge, so this must not stop at the first as `any` would.
                 let keys = self.keys.iter_mut();
                 self.is_exhausted = !keys.fold(false, |any, key| key.hedge(plane) | any);
             }
             return None;
         }
-        // Every key has its answers. A replica that has sent only a history may still be ahead of this node.
+        self.conclude(plane, timed_out)
+    }
+
+    /// The outcome once every key has its answers. Returns `None` while this node catches up with a replica that has
+    /// sent only a history.
+    fn conclude(&mut self, plane: &DataPlane, timed_out: bool) -> Option<Settled> {
         debug_assert!(self.keys.iter().all(|key| key.needed == 0));
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         if !self.ahead.is_empty() {
-            let is_available = self.keys.iter().all(|key| key.is_available);
-            return match (timed_out, is_available) {
-                (false, _) => None,
-                (true, true) => Some(Settled::Final),
-                (true, false) => Some(self.unmet(1)),
-            };
+            // `READS AVAILABLE` prefers a possibly stale reply to an error.
+            if timed_out && self.keys.iter().all(|key| key.is_available) {
+                return Some(Settled::Final);
+            }
+            return timed_out.then(|| self.unmet(OWN_ANSWER));
         }
         // A fallback reports what it has seen, not whether its copy is the same. This node's copy covers that by now.
         // So if the copy has not changed since the read, the reply lacked nothing.
@@ -506,6 +518,7 @@ impl Read {
                     Status::Lost | Status::Unsent => {}
                 }
             }
+            // An available read replaces a failed request at once, and makes do with its answers at the timeout.
             if key.is_available && timed_out {
                 key.needed = 0;
             } else if key.is_available && key.is_short() {

@@ -30,7 +30,7 @@ use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::{Item, SavedSession, Span, Waits};
 use crate::session::Quorum;
-use crate::types::{Database, Token, Writes};
+use crate::types::{Database, PartitionId, Token, Writes};
 
 /// The only quorum that a batch serves: this node and one other owner.
 pub(in crate::replication) const BATCH_QUORUM: ReadQuorum = ReadQuorum {
@@ -40,6 +40,9 @@ pub(in crate::replication) const BATCH_QUORUM: ReadQuorum = ReadQuorum {
 
 /// Stands for the digest of a copy that may have changed since it was read. It equals no replica's digest.
 const UNKNOWN_DIGEST: u64 = u64::MAX;
+
+/// The bitmap of a request without a usable answer.
+const NONE_CONFIRMED: u64 = 0;
 
 /// A command whose reply waits for the batch.
 #[derive(Debug)]
@@ -213,7 +216,7 @@ impl ReadBatch {
                 && self.earliest_hedge_us(request.peer) <= plane.node.mono_us()
                 && plane.is_late(to, number);
             if is_late {
-                // The fallback and later reads ask it last, until it answers.
+                // `fall_back` and later reads ask it last, until it answers.
                 plane.link(to).lags = true;
                 let hedged = &plane.node.stats.hedged_reads;
                 hedged.fetch_add(request.count as u64, Relaxed);
@@ -222,12 +225,12 @@ impl ReadBatch {
                 Status::Waiting => self.open.push(request),
                 Status::Answered(answer) => {
                     // The answer to a batch has its bitmap in the place of a digest.
-                    let doubted = self.doubt(request, answer.digest.unwrap_or(0));
+                    let doubted = self.doubt(request, answer.digest.unwrap_or(NONE_CONFIRMED));
                     let (confirmed, now_us) = (request.count - doubted, plane.batch_us);
                     plane.read_batches.breaker.count(confirmed, doubted, now_us);
                 }
                 Status::Lost | Status::Unsent => {
-                    self.doubt(request, 0);
+                    self.doubt(request, NONE_CONFIRMED);
                 }
             }
         }
@@ -258,6 +261,7 @@ impl ReadBatch {
         items: &mut Vec<Item>,
     ) {
         debug_assert!(self.open.is_empty());
+        // Even if all keys are confirmed, a read outside the batch may run again, and take later reads along.
         let is_read = |item: &Item| matches!(item.waits, Waits::Read(_) | Waits::Votes(_));
         if !self.doubted.is_empty() || items.iter().any(is_read) {
             self.fall_back(plane, items);
@@ -276,23 +280,18 @@ impl ReadBatch {
         // A read with an unknown digest runs again. Later reads of its key must too, or they could show an older state.
         let mut unknown = BTreeSet::new();
         // The partitions in which a read may run again.
-        let mut unsettled = BTreeSet::new();
-        for item in items.iter() {
-            match &item.waits {
-                Waits::Read(read) => unsettled.extend(read.partitions()),
-                Waits::Votes(votes) => unsettled.extend([votes.partition]),
-                _ => {}
-            }
-        }
+        let mut unsettled = partitions_read_by(items);
+        let (may_postpone, counts_own) = (true, true);
         for command in &self.commands {
-            let (mut read, mut database) = (Read::new(Writes::Global, true), Database(0));
+            // The loop over the keys sets the command's database.
+            let (mut read, mut database) = (Read::new(Writes::Global, may_postpone), Database(0));
             let keys = self.keys.iter().take(command.keys_end).skip(keys_from);
-            let mut places = keys.clone().map(|key| key.leaf.place);
-            if places
-                .any(|it| self.doubted.contains(&it.token) || unsettled.contains(&it.partition))
-            {
+            let places = keys.clone().map(|key| key.leaf.place);
+            let may_rerun =
+                |it: Place| self.doubted.contains(&it.token) || unsettled.contains(&it.partition);
+            if places.clone().any(may_rerun) {
                 // A second run reads all keys again, also those that are confirmed.
-                unsettled.extend(keys.clone().map(|key| key.leaf.place.partition));
+                unsettled.extend(places.map(|it| it.partition));
             }
             for key in keys {
                 let Leaf { place, .. } = key.leaf;
@@ -313,8 +312,9 @@ impl ReadBatch {
                         unknown.insert(place.token);
                     }
                     let item = item(digest.unwrap_or(UNKNOWN_DIGEST));
-                    read.add(plane, &item, BATCH_QUORUM, true);
+                    read.add(plane, &item, BATCH_QUORUM, counts_own);
                 } else if unsettled.contains(&place.partition) {
+                    // No replica is asked, so the digest is unused.
                     read.add_confirmed(&item(UNKNOWN_DIGEST));
                 }
             }
@@ -331,7 +331,8 @@ impl ReadBatch {
                 });
             }
         }
-        // The answers about these keys predate those of the fallback, so they could confirm an older state.
+        // A read outside the batch may have asked about a doubted key too. Its answer would predate those requested
+        // above, and could confirm an older state after a newer one. So it asks again.
         for item in items.iter_mut().take(unbatched) {
             if let Waits::Read(read) = &mut item.waits {
                 read.ask_again(plane, |place: Place| self.doubted.contains(&place.token));
@@ -347,6 +348,19 @@ impl ReadBatch {
             plane.link(to).reads.forget(number);
         }
     }
+}
+
+/// The partitions of the reads among these items.
+fn partitions_read_by(items: &[Item]) -> BTreeSet<PartitionId> {
+    let mut partitions = BTreeSet::new();
+    for item in items {
+        match &item.waits {
+            Waits::Read(read) => partitions.extend(read.partitions()),
+            Waits::Votes(votes) => partitions.extend([votes.partition]),
+            _ => {}
+        }
+    }
+    partitions
 }
 
 /// The digest of the copy that a read has shown, if this node still has that copy.

@@ -89,6 +89,7 @@ pub(in crate::replication) fn wanted_epoch(
     partition: PartitionId,
 ) -> Option<Epoch> {
     let promised = seats.promised(partition);
+    // The latest claim that this node has seen is its own only if it has claimed the seat.
     (promised.node == me).then_some(promised)
 }
 
@@ -163,10 +164,13 @@ impl ReadBeforeWrite {
                 }
             }
         }
+        // An owner that has been marked down since is not awaited any more.
         self.unlinked
             .retain(|to| plane.node.routing().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
+            // With enough answers, the remaining requests are abandoned as after a timeout.
             let status = plane.take_read_answer(to, number, timed_out || self.wanted == 0);
+            // This node's own copy proves nothing, so an owner that may have lost the key too is no help.
             if let (Status::Answered(answer), Some(heard)) = (&status, &self.heard) {
                 if !answer.counts {
                     continue;
@@ -185,6 +189,7 @@ impl ReadBeforeWrite {
                 Status::Answered(answer) if answer.promised == Some(Epoch::NONE) => {}
                 // This node's claim has not reached the replica yet.
                 Status::Answered(_) if self.holds_claim(plane) && !timed_out => self.ask(plane, to),
+                // The claim is superseded, the time is up or the link has failed. The read does without this owner.
                 Status::Answered(_) | Status::Lost | Status::Unsent => {}
             }
         }

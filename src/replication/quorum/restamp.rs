@@ -69,6 +69,8 @@ impl Restamps {
         shadowed: Vec<Shadowed>,
         committed: u64,
     ) {
+        // A write whose client may have got an error is left out. Only the last range that begins at or before its
+        // number can contain it.
         let is_unknown = |number: u64| {
             let mut before = self.unknown.range((from, 0)..=(from, number));
             before.next_back().is_some_and(|(_, last)| number <= *last)
@@ -93,6 +95,7 @@ impl Restamps {
             for (to, last) in &copies.sent {
                 let first = last + 1 - u64::from(copies.count);
                 self.unknown.insert((*to, first), *last);
+                // `unknown` stops future reports. This drops those that are queued already.
                 self.shadowed
                     .retain(|(from, write)| from != to || !(first..=*last).contains(&write.number));
             }
@@ -105,7 +108,8 @@ impl Restamps {
         self.deadline_us = Some(deadline_us.min(self.take_deadline()));
     }
 
-    /// Takes the time until which the writes of the group that was being filled may be restamped.
+    /// Takes the time until which the writes of the group that was being filled may be restamped. It is `u64::MAX` if
+    /// none of them has a deadline.
     pub(crate) fn take_deadline(&mut self) -> u64 {
         self.deadline_us.take().unwrap_or(u64::MAX)
     }
@@ -155,16 +159,11 @@ impl Restamps {
             return None;
         }
         let next = |copies: &Copies| {
-            copies
-                .sent
-                .iter()
-                .find_map(|sent| self.replacements.get(sent))
+            let mut sent = copies.sent.iter();
+            sent.find_map(|sent| self.replacements.get(sent))
         };
-        let mut found = next(copies)?;
-        while let Some(later) = next(&found.0) {
-            found = later;
-        }
-        let (copies, group) = found;
+        let chain = std::iter::successors(next(copies), |(replacement, _)| next(replacement));
+        let (copies, group) = chain.last()?;
         Some(Copies {
             own: *group < self.committed,
             ..copies.clone()
@@ -178,6 +177,7 @@ impl DataPlane {
         if !self.restamps.is_due() {
             return;
         }
+        // If this node has paused, its clients may have written again elsewhere. This call then empties `shadowed`.
         self.follow_lease(self.node.mono_us());
         for (from, write) in std::mem::take(&mut self.restamps.shadowed) {
             match self.restamp_one(write_batch, &write.entry, write.restamp_until_us) {
@@ -204,13 +204,17 @@ impl DataPlane {
         let now = node.clock.wall();
         let mut locked = Locked::new(&node.keyspace, named.database, now, write_batch);
         locked.lock_at(place.partition);
-        // This precedes the check, so that a pause after it cannot give the write a timestamp beyond its deadline.
+        // Fix the new timestamp before the deadline is checked. Otherwise a pause after the check could give the write
+        // a timestamp beyond its deadline.
         locked.pin_timestamps();
         // A strong key takes only writes that a transaction has decided, and a restamp is none.
         if node.mono_us() > until_us || node.keyspace.policies.load().is_strong(named.key) {
             return Err(CannotRestamp);
         }
+        // The replacement inherits the deadline, in case it is shadowed in turn.
         self.restamps.limit(until_us);
+        // `mint_again` writes the new version, which is replicated while `fan_out` is on. It returns `None` for a cold
+        // or unreadable key, and `Some(false)` if no new version is needed.
         locked.stage.fan_out(true);
         let is_restamped = locked.mint_again(place, named.key, sent);
         locked.stage.fan_out(false);

@@ -157,12 +157,14 @@ impl Votes {
         if !timed_out && self.first_choice.is_some() {
             self.hedge(plane, later);
         }
+        // Keep waiting while a vote may still arrive.
         self.open.is_empty().then_some(Settled::Stale)
     }
 
     /// Asks the other owners if the first has failed or is late. So do the later reads that wait for the same owner, or
     /// each would take a round trip of its own.
     fn hedge<'v>(&mut self, plane: &mut DataPlane, later: impl Iterator<Item = &'v mut Self>) {
+        // Only the first choice has been asked. If its request is not open any more, it has failed.
         if let Some(&(to, number)) = self.open.first() {
             if !plane.is_late(to, number) {
                 return;
@@ -238,9 +240,8 @@ fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Opti
     let now = MonoMs(plane.batch_us / 1_000);
     // Until this seat is fenced, it may still find and apply a commit of an earlier seat that changes the key
     // (`docs/internals/one-round.md`).
-    (is_fenced(keys, place.partition, epoch)
-        && !locks.blocks_strong(keys, place.partition, lock, now))
-    .then_some(epoch)
+    let is_current = is_fenced(keys, place.partition, epoch);
+    (is_current && !locks.blocks_strong(keys, place.partition, lock, now)).then_some(epoch)
 }
 
 /// Answers a request for a vote. `None` denies it.
@@ -257,10 +258,12 @@ pub(in crate::replication) fn answer(
     if item.purpose == Purpose::Promise {
         return promise(plane, place.partition);
     }
+    // The codec gives an unknown kind of request the internal database. A node that has lost data has no vote.
     if item.database == Database::INTERNAL || !node.rebuild_state().may_vote() {
         return None;
     }
     let mut keys = Locked::new(&node.keyspace, item.database, now, write_batch);
+    // Deny the vote rather than wait for a long script.
     keys.lock_unless_stuck(place.partition).ok()?;
     keys.note_remote_read(place, item.key);
     // A digest of 0 means that the key has no versions. A key that is only on disk here would match that by mistake.

@@ -77,21 +77,18 @@ impl Copies {
         plane: &DataPlane,
         wanted: WriteQuorum,
     ) -> Option<CopyCounts> {
-        let shortfall = |copies: &Self| {
-            let restamped = plane.restamps.latest(copies);
-            restamped
-                .as_ref()
-                .unwrap_or(copies)
-                .shortfall_of_last(plane, wanted)
+        let last_shortfall = |copies: &Self| match plane.restamps.latest(copies) {
+            Some(replacement) => replacement.shortfall_of_last(plane, wanted),
+            None => copies.shortfall_of_last(plane, wanted),
         };
-        let short = shortfall(self);
-        // The last operation stands for all, unless a replica has left one out. Then each is checked on its own.
+        let short = last_shortfall(self);
+        // The last operation stands for all, unless a replica has left one out.
         if self.count <= 1 || short.is_some() || self.all_count(plane) {
             return short;
         }
-        (1..self.count)
-            .filter_map(|n| shortfall(&self.nth_before_last(n)))
-            .min()
+        // Check each earlier operation on its own, and report the one with the fewest copies.
+        let earlier = (1..self.count).map(|n| self.nth_before_last(n));
+        earlier.filter_map(|it| last_shortfall(&it)).min()
     }
 
     /// Whether the quorums are met without this node's copy.
@@ -129,14 +126,14 @@ impl Copies {
             return self.shortfall_in_layout(plane, wanted, self.own, |_| true);
         };
         let short = shares.iter().filter_map(|share| {
+            // A layout cannot need more copies than its N.
             let wanted = WriteQuorum {
                 w: wanted.w.min(share.n),
                 dw: wanted.dw.min(share.n),
                 ..wanted
             };
-            self.shortfall_in_layout(plane, wanted, self.own && share.own, |to| {
-                share.to.contains(&to)
-            })
+            let own = self.own && share.own;
+            self.shortfall_in_layout(plane, wanted, own, |to| share.to.contains(&to))
         });
         short.min()
     }
@@ -172,10 +169,8 @@ pub(crate) fn settle_write(
     wanted: WriteQuorum,
     timed_out: bool,
 ) -> Option<Settled> {
-    let had = copies
-        .iter()
-        .filter_map(|copies| copies.shortfall(plane, wanted));
-    let Some(CopyCounts { acked, fsynced }) = had.min() else {
+    let shortfalls = copies.iter().filter_map(|it| it.shortfall(plane, wanted));
+    let Some(CopyCounts { acked, fsynced }) = shortfalls.min() else {
         return Some(Settled::Final);
     };
     if !timed_out {

@@ -35,11 +35,8 @@ impl PeerHistory {
         if keyspace.has_heard(self.database, self.place, &self.key, all) {
             return true;
         }
-        let waited = |since: u64| node.mono_us().saturating_sub(since);
-        if self
-            .since_us
-            .is_some_and(|since| waited(since) > CATCH_UP_WAIT_US)
-        {
+        let is_overdue = |since_us: u64| node.mono_us().saturating_sub(since_us) > CATCH_UP_WAIT_US;
+        if self.since_us.is_some_and(is_overdue) {
             self.since_us = None;
             // If the repair queue is full, the next anti-entropy round repairs the key.
             node.repairs.demand(Demand::Key(self.database, self.place));

@@ -51,6 +51,7 @@ impl Answers {
     /// Reserves room to answer a frame of this size with "equal" throughout.
     pub(super) fn for_request_of(bytes: usize) -> Self {
         Self {
+            // This is only an estimate. A request has a key and two hashes, and such an answer has none of them.
             body: Vec::with_capacity(bytes / 4),
             ..Self::default()
         }
@@ -94,6 +95,7 @@ impl Answers {
         if let Some(promise) = self.promises.get_mut(self.count) {
             *promise = Epoch::NONE;
         }
+        // The caller may have discounted this answer already.
         if self.unheard.last() != Some(&self.number) {
             self.discount();
         }
@@ -110,6 +112,7 @@ impl Answers {
     pub(super) fn put_witness(&mut self, digest: Option<u64>) {
         if let Some(digest) = digest {
             if self.digests.is_empty() {
+                // The frame's other requests probably want digests too.
                 self.digests.reserve(2 * self.body.capacity());
             }
             put_digest(&mut self.digests, self.number, digest);

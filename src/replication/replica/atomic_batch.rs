@@ -42,16 +42,18 @@ pub(super) fn skip_atomic_batch(first: &EntryRef<'_>, left: &mut Entries<'_>) ->
         let (named, _) = key_entry(entry).filter(|_| entry.flags & PASSED_ON == 0)?;
         Some(named.partition)
     };
-    let (mut united, all) = (0, left.left());
-    while left.next_flags() & UNITED != 0 && all - left.left() < UNIT_BYTES {
-        let mut behind = left.clone();
-        let next = behind.next().and_then(|next| partition_of(&next.ok()?));
-        if next.is_none() || next != partition_of(first) {
+    let (mut skipped, bytes_at_start) = (0, left.left());
+    // Beyond `UNIT_BYTES`, the remaining operations begin another batch.
+    while left.next_flags() & UNITED != 0 && bytes_at_start - left.left() < UNIT_BYTES {
+        // Peek with a clone, so that an operation outside the batch stays in `left`.
+        let mut rest = left.clone();
+        let partition = rest.next().and_then(|next| partition_of(&next.ok()?));
+        if partition.is_none() || partition != partition_of(first) {
             break;
         }
-        (*left, united) = (behind, united + 1);
+        (*left, skipped) = (rest, skipped + 1);
     }
-    united
+    skipped
 }
 
 /// What the frame of an atomic batch says about it.
@@ -74,7 +76,8 @@ fn patched_bytes<'a>(all: impl Iterator<Item = Operation<'a>>) -> usize {
 }
 
 impl Served {
-    /// Merges an atomic batch. If a key must be loaded first, merges nothing and returns that key.
+    /// Merges an atomic batch. If a key must be loaded first, merges nothing and returns that key, with the progress
+    /// for the next call. `None` means that the batch is done: merged or refused.
     pub(super) fn merge_unit<'a>(
         &mut self,
         node: &Node,
@@ -87,6 +90,7 @@ impl Served {
         let all = Operation::all(entries, origin.first, origin.stamp);
         let first = all.clone().next()?;
         let partition = first.named.partition;
+        // Long values must fit on the disk. A node that admits no more writes still takes some, such as deletes.
         let may_use_reserve = || all.clone().all(|it| self.may_use_reserve(node, &it));
         let has_room = node.fits_copy(entries.len() + patched_bytes(all.clone()), write_batch)
             && (node.may_merge(entries.len(), write_batch).is_ok() || may_use_reserve());
@@ -94,6 +98,7 @@ impl Served {
             self.refused.extend(all.map(|operation| operation.number));
             return None;
         }
+        // The database is a placeholder here and below, because each operation selects its own.
         let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
         if let Some(cold) = first_cold(&mut locked, entries, loaded, &self.actors) {
@@ -103,6 +108,7 @@ impl Served {
         // Large values are copied without the lock. `merge_now` copes with a key that is evicted meanwhile.
         let records = all.clone().filter_map(|operation| operation.record());
         write_batch.ahead.copy_records(records);
+        // These notices are the invalidations of client-side caching, which the seat may have sent already.
         write_batch.notices.cause = self.cause_of(node, &first);
         let mut locked = Locked::new(&node.keyspace, Database(0), now, write_batch);
         locked.lock_at(partition);
@@ -126,8 +132,10 @@ fn first_cold<'a>(
     actors: &[ActorIndex],
 ) -> Option<(KeyRef<'a>, Loaded)> {
     let mut left = Entries::new(entries.split_at(loaded.bytes).1);
+    // The last key for which the batch has a full record.
     let mut replaced = None;
     loop {
+        // The entries were validated on arrival, so this returns only at the end of the batch.
         let (named, payload) = key_entry(&left.next()?.ok()?)?;
         locked.database = named.database;
         let (place, key) = (named.place(), named.key);
@@ -177,12 +185,9 @@ fn merge_now(
             return merged;
         }
         // A load stores the key at its true location, so it cannot help if the peer named a wrong one.
-        let is_there = node.keyspace.place(named.key) == named.place();
-        if !is_there
-            || locked
-                .read_in_place(node, named.database, named.key)
-                .is_err()
-        {
+        let is_misplaced = node.keyspace.place(named.key) != named.place();
+        let KeyRef { database, key, .. } = named;
+        if is_misplaced || locked.read_in_place(node, database, key).is_err() {
             return Merged {
                 absorbed: Err(CodecError::Unreadable.into()),
                 is_shadowed: false,

@@ -71,14 +71,15 @@ impl Served {
             first: first.number,
             stamp: first.stamp,
         };
-        let is_behind = self.occupied.blocks(named, is_unit);
         let unloaded = Loaded::default();
-        let key_to_load = match (is_behind, is_unit) {
-            (true, _) => Some((named, unloaded)),
-            (false, true) => self.merge_unit(node, entries, unloaded, origin, write_batch, now),
-            (false, false) => {
-                (!self.try_merge(node, &first, write_batch, now)).then_some((named, unloaded))
-            }
+        let key_to_load = if self.occupied.blocks(named, is_unit) {
+            // It must not overtake an operation that waits.
+            Some((named, unloaded))
+        } else if is_unit {
+            self.merge_unit(node, entries, unloaded, origin, write_batch, now)
+        } else {
+            let is_cold = !self.try_merge(node, &first, write_batch, now);
+            is_cold.then_some((named, unloaded))
         };
         if let Some((named, loaded)) = key_to_load {
             self.occupied.add(named, is_unit);
@@ -105,12 +106,11 @@ impl Served {
         self.searches.run(first, || {
             let waiting = self.cold.iter();
             let mut end = first;
-            for operation in
-                waiting.flat_map(|cold| Operation::all(&cold.entries, cold.number, None))
-            {
+            for operation in waiting.flat_map(|it| Operation::all(&it.entries, it.number, None)) {
                 if batch.is_full() {
                     break;
                 }
+                // For a collection, also load the first element (cell) that the delta changes.
                 let cell = match operation.payload {
                     Payload::Delta(delta) => Delta::first_cell(delta),
                     Payload::Record(_) | Payload::Patch(_) => None,
@@ -144,6 +144,7 @@ impl Served {
             {
                 continue;
             }
+            // It needs another load, and all later ones stay behind it.
             return self.cold.push_front(cold);
         }
         self.occupied = Occupied::default();

@@ -95,10 +95,11 @@ impl<'a> Operation<'a> {
             Payload::Patch(_) => locked.absorb_patch(&incoming),
         };
         // A repair has no waiting client, and a write with a context is meant to leave siblings.
-        let may_hide = self.flags & (PASSED_ON | EXACT) == 0;
-        let is_shadowed = may_hide
+        let may_be_restamped = self.flags & (PASSED_ON | EXACT) == 0;
+        let is_shadowed = may_be_restamped
             && match absorbed {
                 Ok(Absorbed::Changed { hidden }) => hidden,
+                // The write was resent, or came by another path. The seat may not have had the report yet.
                 Ok(Absorbed::Known) => locked.hides(&incoming),
                 _ => false,
             };
@@ -139,6 +140,7 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> bool {
+        // A long value must fit on the disk in any case. The reserve overrides only the general admission of writes.
         let has_room = node.fits_copy(operation.stored_bytes(), write_batch)
             && (node.may_merge(operation.bytes().len(), write_batch).is_ok()
                 || self.may_use_reserve(node, operation));
@@ -150,6 +152,7 @@ impl Served {
         if let Some(record) = operation.record() {
             write_batch.ahead.copy_record(record);
         }
+        // These notices are the invalidations of client-side caching, not those about seats.
         write_batch.notices.cause = self.cause_of(node, operation);
         let mut locked = Locked::new(&node.keyspace, operation.named.database, now, write_batch);
         locked.lock_at(operation.named.partition);
@@ -180,6 +183,8 @@ impl Served {
 
     /// Records an operation's result for the next acknowledgement.
     pub(super) fn note_result(&mut self, node: &Node, operation: &Operation<'_>, merged: &Merged) {
+        // Another worker may have merged this write and not logged it yet. The driver checks that before an fsync
+        // counts.
         self.has_duplicate |=
             matches!(merged.absorbed, Ok(Absorbed::Known)) && operation.flags & PASSED_ON == 0;
         if merged.is_shadowed {
@@ -192,12 +197,14 @@ impl Served {
             }
             self.refused.push(operation.number);
         } else if operation.flags & PASSED_ON != 0 {
+            // Any node may send a repair, so it gets no seat check and counts only as transferred data.
             let peer = self.peer.unwrap_or(NodeId(0));
             let bytes = operation.named.key.len() + operation.bytes().len();
             node.transfers
                 .received(operation.named.partition, peer, bytes);
         } else if operation.flags & ZONE_LOCAL == 0 {
-            // The seat check must follow the merge. See `seat_check`.
+            // The acknowledgement will check whether the sender is the seat. That must follow the merge: a new seat
+            // then either fetches this write, or the sender gets a notice. A zone's seat is exempt.
             self.observed
                 .record(operation.named.partition, operation.stamp);
         }

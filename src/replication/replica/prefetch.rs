@@ -15,18 +15,20 @@ type Few<T> = SmallVec<[T; TOGETHER]>;
 /// Prefetches the keys of the next operations. For the first collection that they change, also prefetches the elements.
 pub(super) fn prefetch(node: &Node, next: Entries<'_>) {
     let next = next.take(TOGETHER).filter_map(Result::ok);
+    // The first collection and its deltas. They are filled in as `Keyspace::prefetch` consumes `keys`.
     let (mut first, mut deltas) = (None, Few::new());
     let keys = next.filter_map(|entry| {
         let (named, payload) = key_entry(&entry)?;
-        let key = ((named.database, named.place()), named.key);
+        let at = (named.database, named.place());
         if let Payload::Delta(delta) = payload
-            && *first.get_or_insert(key) == key
+            && *first.get_or_insert((at, named.key)) == (at, named.key)
         {
             deltas.push(delta);
         }
-        Some(key.0)
+        Some(at)
     });
     node.keyspace.prefetch(keys);
+    // One or two deltas have few cache misses to overlap.
     if let Some((at, key)) = first.filter(|_| deltas.len() > 2) {
         let within = |collection: &Collection| prefetch_elements(collection, &deltas);
         node.keyspace.prefetch_within(at, key, within);

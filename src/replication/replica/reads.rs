@@ -60,6 +60,7 @@ fn copy_of<'l>(locked: &'l Locked<'_>, item: &ReadItem<'_>) -> LocalCopy<'l> {
     let floor = locked.floor_at(item.place.partition);
     if SyncView(locked).is_large(item.place, item.key) {
         let ours = SyncView(locked).cells(item.place, item.key);
+        // A history travels as a record without versions.
         let clock = Record::from_parts(ours.context(&floor), Vec::new());
         let mut bytes = Vec::new();
         record::encode(&clock, &mut bytes);
@@ -106,6 +107,7 @@ fn confirm_leaves(
     let mut confirmed = 0;
     let all = leaves::leaves_of(request, node.keyspace.partition_count())?;
     for (bit, leaf) in all.clone().enumerate() {
+        // Warm the CPU cache for the next `TOGETHER` leaves, without holding a partition.
         if bit % TOGETHER == 0 {
             keys.unlock();
             let next = all.clone().skip(bit).map(|it| (it.database, it.place));
@@ -243,12 +245,14 @@ impl Served {
         write_batch: &mut WriteBatch,
         now: WallMs,
     ) -> Result<(), Malformed> {
-        // Read the promises before the records. Then any write from a non-seat that this answer misses gets a notice.
+        // Read the promises before the records. A write that this answer misses is then merged after the promise was
+        // made. So if its sender is not the promised seat, the acknowledgement tells it so.
         let seats = wants_promises.then(|| Arc::clone(&plane.node.routing().seats));
         let mut reader = Reader::new(body);
         let (first, count) = (reader.varint()?, reader.varint()?);
         let keyspace = &plane.node.keyspace;
         let mut answers = Answers::for_request_of(body.len());
+        // Each item selects its own database. The items are decoded `TOGETHER` at a time, to prefetch their keys.
         let mut keys = Locked::new(keyspace, Database(0), now, write_batch);
         let mut numbers = first..first.saturating_add(count);
         let mut items: SmallVec<[(u64, ReadItem<'_>); TOGETHER]> = SmallVec::new();
@@ -274,6 +278,8 @@ impl Served {
                     }
                     Purpose::Vote | Purpose::Promise => {
                         let epoch = votes::answer(plane, item, keys.stage, now);
+                        // The promise is the whole answer, and `Epoch::NONE` denies the vote. "Equal" only fills its
+                        // entry.
                         answers.put_promise(epoch.unwrap_or(Epoch::NONE));
                         answers.put_equal();
                     }
@@ -307,7 +313,8 @@ impl Served {
         let has_lost_data = node.rebuild_state().lacks(partition);
         keys.database = item.database;
         if promised.is_some() {
-            // Without a real answer, the coordinator would decide its write on a copy that may be stale.
+            // A read before a write waits for the partition however long that takes. Without a real answer, the
+            // coordinator would decide its write on a copy that may be stale.
             keys.lock_at(partition);
         } else if keys.lock_unless_stuck(partition).is_err() {
             // A long script holds the key. The read waits for it at the seat, or does without this owner.
@@ -321,7 +328,7 @@ impl Served {
         keys.note_remote_read(place, item.key);
         let digest = keys.digest_at(place, item.key, &plane.actors);
         let is_missing = digest == Some(0);
-        // For a large collection, the header is enough.
+        // A cold key looks missing too, so it is loaded first. For a large collection, the header is enough.
         if is_missing && node.may_be_cold() && keys.request_header_at(place, item.key).is_pending()
         {
             let read = DeferredRead::new(answers.number, item, promised.is_some());
@@ -331,11 +338,8 @@ impl Served {
         let is_unreadable = digest.is_none() && keys.is_unreadable(place, item.key);
         if let Some(promised) = promised {
             // A replica that lacks data is not authoritative, whatever it has promised.
-            answers.put_promise(if has_lost_data || is_unreadable {
-                Epoch::NONE
-            } else {
-                promised
-            });
+            let lacks_data = has_lost_data || is_unreadable;
+            answers.put_promise(if lacks_data { Epoch::NONE } else { promised });
         }
         if is_unreadable {
             // Together with the floor, "not found" would mean that the coordinator's version was deleted.
@@ -343,9 +347,10 @@ impl Served {
         }
         let may_be_lost = has_lost_data && is_missing;
         if item.purpose == Purpose::Witness {
-            return answers
-                .put_witness(digest.filter(|_| plane.view.route(partition).mine && !may_be_lost));
+            let is_owner = plane.view.route(partition).mine;
+            return answers.put_witness(digest.filter(|_| is_owner && !may_be_lost));
         }
+        // This node owns the partition in no live layout, so it was asked as a fallback.
         if is_missing && !plane.view.route(partition).kept() {
             keys.unlock();
             return match compare_with_hints(plane, item) {
@@ -354,6 +359,7 @@ impl Served {
                 HintMatch::History(entry) => answers.put_record(DigestReply::History, &entry),
             };
         }
+        // This "not found" does not count towards R. It is still sent, so that the coordinator repairs this node.
         if may_be_lost {
             answers.discount();
         }
@@ -363,7 +369,8 @@ impl Served {
         self.answer_with_copy(plane, keys, item, has_lost_data, answers);
     }
 
-    /// Answers a digest that differs. A replica that has lost data sends no floor.
+    /// Answers a digest that differs. A replica that has lost data sends no floor, which would make its lost versions
+    /// look deleted.
     #[cold]
     fn answer_with_copy(
         &mut self,
@@ -379,6 +386,7 @@ impl Served {
         if answers.records.admit(copy.record.len()).is_err() {
             return answers.withhold();
         }
+        // A long floor is sent as changes to an earlier one, if all members can decode that.
         if !has_lost_data && floor.is_long() && plane.view.supports(Capability::Retirement) {
             let changes = &mut answers.floor_changes;
             self.floors

@@ -53,6 +53,7 @@ impl Collector {
         if self.is_open() && number >= self.group.last {
             let group = std::mem::take(&mut self.group);
             if let Some(inbox) = &self.inbox {
+                // `store` returns an empty group, whose buffers are reused.
                 self.group = inbox.lock().store(group);
             }
         }
@@ -68,9 +69,13 @@ impl Served {
 
     /// Handles the end of the connection. An incomplete group is stored too: it shows that its writes ran, but does not
     /// confirm their replies.
+    ///
+    /// `is_read_to_end` says that the peer has closed the connection, and that this node has read all of it.
     pub(crate) fn close(&mut self, now_us: u64, is_read_to_end: bool) {
         let is_complete = !self.receipts.is_open();
-        self.receipts.store_if_complete(u64::MAX);
+        // No more operations will come, so the group is stored as if its last one had arrived.
+        let last = self.receipts.group.last;
+        self.receipts.store_if_complete(last);
         if let Some(inbox) = &self.receipts.inbox {
             let mut inbox = inbox.lock();
             inbox.is_read_to_end = is_read_to_end && is_complete;
@@ -82,17 +87,19 @@ impl Served {
     pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
         let has_objection =
             !(ack.refused.is_empty() && ack.shadowed.is_empty() && ack.notices.is_empty());
+        // The objection may concern the part of the open group that has arrived.
         if has_objection && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;
         }
         if let Some(inbox) = &self.receipts.inbox {
-            inbox
-                .lock()
-                .acknowledge(ack.committed, has_objection, |group| {
-                    if plane.early.has_long_links {
-                        plane.node.replication.receipts.keep_early(group);
-                    }
-                });
+            let mut inbox = inbox.lock();
+            inbox.acknowledge(ack.committed, has_objection, |group| {
+                // Over slow links, this node answers the writes that it has forwarded from its own clean copy, without
+                // waiting for the seat's answer (`early_replies.rs`).
+                if plane.early.has_long_links {
+                    plane.node.replication.receipts.keep_early(group);
+                }
+            });
         }
     }
 }

@@ -27,6 +27,8 @@ impl Served {
                 if numbers.end - numbers.start > OPERATIONS_MAX {
                     return Err(Malformed);
                 }
+                // The operations count as received, so the next acknowledgement covers them and lists them as refused.
+                // They may also be the last ones of a group whose receipts are waiting.
                 self.taken = self.taken.max(numbers.end - 1);
                 self.receipts.store_if_complete(self.taken);
                 self.refused.extend(numbers);

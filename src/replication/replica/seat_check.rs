@@ -13,7 +13,7 @@ use crate::replication::codec::epochs::Epochs;
 use crate::types::{NodeId, PartitionId};
 
 /// The number of entries above which duplicates are removed.
-const KEPT: usize = 256;
+const DEDUP_ABOVE: usize = 256;
 
 /// The partitions that a peer has written since the last acknowledgement.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl Observed {
             return;
         }
         self.writes.push((partition, epoch));
-        if self.writes.len() > self.limit.max(KEPT) {
+        if self.writes.len() > self.limit.max(DEDUP_ABOVE) {
             // A peer writes few distinct pairs, so this bounds the list.
             self.writes.sort_unstable();
             self.writes.dedup();
@@ -71,6 +71,7 @@ impl Observed {
             let mut left = std::mem::take(bits);
             while left != 0 {
                 let partition = PartitionId(word * 64 + left.trailing_zeros() as u16);
+                // Clear the lowest set bit.
                 left &= left - 1;
                 if is_foreign(partition, None) {
                     self.writes.push((partition, None));

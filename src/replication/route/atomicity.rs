@@ -14,7 +14,8 @@ pub(super) fn is_per_key(command: &Command) -> bool {
     command.only_key.is_some() || matches!(command.spec.plan, Plan::PerKey(_))
 }
 
-/// A seat may have refused a script on ordinary keys because it cannot run in place. Records that for its next calls.
+/// Handles a command that a seat has handed back. A script may have been refused because it cannot run in place, so
+/// this notes the refusal for its next calls. Strong and local keys have routes of their own, and prove nothing.
 #[cold]
 pub(super) fn note_refused_script(
     plane: &DataPlane,
@@ -22,15 +23,15 @@ pub(super) fn note_refused_script(
     command: &Command,
     argv: Argv<'_>,
 ) {
-    let is_special =
+    let is_strong_or_local =
         || plane.names_strong(command, argv) || plane.names_local(session, command, argv);
-    if is_script(command) && plane.view.has_transactions() && !is_special() {
+    if is_script(command) && plane.view.has_transactions() && !is_strong_or_local() {
         note_refusal(&plane.node, command, argv);
     }
 }
 
-/// Must an EXEC with this command be a transaction? A script cannot start again in the middle of an EXEC that runs in
-/// place, and a message must wait for the commit.
+/// Whether an EXEC with this command must be a transaction. A published message must wait for the commit. A script that
+/// may use undeclared keys may have to start again, which is impossible in the middle of an EXEC in place.
 pub(super) fn needs_transaction(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     command.publishes || is_script(command) && placement(node, command, argv) != Placement::Declared
 }

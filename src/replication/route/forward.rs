@@ -52,6 +52,7 @@ impl Router<'_> {
         if self.plane.is_full(to) {
             return self.retry_or_reject(session, OVERLOAD);
         }
+        // A script or an EXEC that only reads may have to wait for the pipeline's earlier reads.
         if !self.command.places.write && !self.prepare_reread(request) {
             return Routed::Again;
         }
@@ -84,6 +85,7 @@ impl Router<'_> {
             }
             Request::Exec => {
                 queued(session).for_each(|(_, argv)| self.send_script(to, argv));
+                // The words hold all commands of the EXEC.
                 flags |= UNIT;
                 encode_exec(session)
             }
@@ -107,6 +109,7 @@ impl Router<'_> {
     ) -> Routed {
         let places = &self.command.places;
         let (mut item, write, is_local) = (item(session, flags), places.write, places.is_in_zone());
+        // The peer is told that the keys have `WRITES LOCAL`, because its policies may differ while a change spreads.
         if is_local {
             item.protocol |= LOCAL_KEYS;
             if session.writes() == Some(Writes::Local) {
@@ -121,6 +124,7 @@ impl Router<'_> {
         };
         // A write always states its timeout: the peer's default differs while a new setting spreads.
         if write || self.hop.left_ms < time_ms {
+            // At least 1, because 0 would select the default.
             item.timeout_ms = time_ms.min(self.hop.left_ms).max(1);
         }
         if write && self.is_brief(to, item.timeout_ms) {
@@ -128,7 +132,7 @@ impl Router<'_> {
         }
         let link = self.plane.link(to);
         let number = if write {
-            // A client's write gets its deadline when it leaves.
+            // A relayed write keeps its deadline. A client's write gets one when it leaves.
             let deadline_us = self.hop.deadline_us.filter(|_| self.hop.is_from_peer());
             link.forward_write(&item, words, deadline_us)
         } else {
@@ -144,6 +148,7 @@ impl Router<'_> {
         // A write of local keys gets no tracer, because the search for a lost write asks the owners in all zones.
         let tracer = (write && !is_local).then(|| self.plane.start_tracer(to, number));
         let mut tracer = tracer.flatten();
+        // A relayed write keeps the ID under which its entry node will ask for it.
         if let (Some(tracer), Some(id)) = (&mut tracer, self.hop.id) {
             tracer.id = id;
         }
@@ -170,9 +175,8 @@ impl Router<'_> {
             return self.hop.is_brief;
         }
         let plane = &*self.plane;
-        let has_refused = plane
-            .link_of(to)
-            .is_some_and(|link| link.refused_until_us > plane.batch_us);
+        let link = plane.link_of(to);
+        let has_refused = link.is_some_and(|it| it.refused_until_us > plane.batch_us);
         timeout_ms >= TIMEOUT_MIN_MS
             && !self.attempt.was_refused
             && !has_refused
@@ -182,6 +186,7 @@ impl Router<'_> {
     /// Sends a script once per connection, because it may be large and called thousands of times a second.
     fn send_script(&mut self, to: NodeIndex, argv: Argv<'_>) {
         let scripts = &self.plane.node.scripts;
+        // With the count of SCRIPT FLUSH in the link's entry, the script is sent again after each flush.
         let flushes = scripts.flushes();
         let Some((name, text)) = named_script(scripts, argv) else {
             return;

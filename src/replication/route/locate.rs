@@ -3,12 +3,11 @@
 //! A write goes to its partition's seat. A read stays on this node if that is an owner, and otherwise goes to the
 //! nearest one. The result is a [`Places`], which `path.rs` turns into a path. Nothing here changes the router's state.
 //!
-//! A script's [`Placement`] says which keys it may use: only the declared ones, any of their partition, or any at all.
-//! The last kind needs a transaction.
+//! A script's [`Placement`] says which keys it may use: only those that it names (`Declared`), any of their partition
+//! (`Partition`), or any at all (`Buffered`). The last kind needs a transaction.
 //!
-//! Those are `Declared`, `Partition` and `Buffered`. `attempt.compared` marks the second run of a read that another
-//! owner has not confirmed. `pending.order` knows where the earlier requests of the pipeline went
-//! (`pipeline/order.rs`).
+//! `attempt.compared` marks the second run of a read that another owner has not confirmed. `pending.order` knows where
+//! the earlier requests of the pipeline went (`pipeline/order.rs`). A route is `mine` if this node is an owner.
 
 use smallvec::SmallVec;
 
@@ -71,7 +70,7 @@ impl DataPlane {
     pub(crate) fn runs_here(&self, command: &Command, partition: PartitionId) -> bool {
         let route = self.view.route(partition);
         if command.write {
-            // The key may be local.
+            // The key is not known here. It may have `WRITES LOCAL`, so the seat of this zone counts too.
             route.seat == Some(NodeIndex::ME)
                 || self.view.zone.is_some()
                     && self.view.route_for(Writes::Local, partition).seat == Some(NodeIndex::ME)
@@ -115,6 +114,7 @@ impl Chooser<'_> {
             return Some(NodeIndex::ME);
         }
         let live = |to: &&NodeIndex| self.plane.is_up(**to);
+        // The least rank wins: an owner that has not just missed a read quorum, then a healthy one, then a near one.
         let rank = |to: &&NodeIndex| {
             let link = self.plane.link_of(**to);
             let lacks_quorum =
@@ -126,7 +126,8 @@ impl Chooser<'_> {
         nearest.copied().or(route.seat)
     }
 
-    /// The node that runs a write. A forwarded write goes only to the seat.
+    /// The node that runs a write: normally the seat. After a refusal, the client's node tries the other owners in turn
+    /// (`coordinator`), except for local keys.
     fn find_writer(&self, writes: Writes, partition: PartitionId) -> Option<NodeIndex> {
         if self.hop.is_from_peer() || writes == Writes::Local {
             self.plane.view.route_for(writes, partition).seat
@@ -165,9 +166,9 @@ impl Chooser<'_> {
         self.place_all(places, at_seat, command.keys(argv));
         // The rest collects the reasons for a transaction.
         let is_spread = places.partitions.len() > 1 && !is_per_key(command);
-        // A local read of several partitions runs in place, and again if some key is not confirmed. A node to which it
-        // was forwarded could not restart it.
-        let is_local_read = || {
+        // This node can read several partitions in place, and start again if some key is not confirmed. A node to which
+        // the read was forwarded could not restart it.
+        let can_read_here = || {
             !command.write
                 && places.to == Some(NodeIndex::ME)
                 && placement == Placement::Declared
@@ -175,12 +176,11 @@ impl Chooser<'_> {
         };
         // An unseated coordinator would have to read each undeclared key from other replicas first. So would a
         // fallback, and a node that has stalled and may have lost its seat.
-        let is_unseated = |at: &PartitionId| {
-            !is_seated(&plane.view, *at)
-                && plane.view.unseated
-                && plane.seat(*at) == Some(NodeIndex::ME)
-                || plane.node.heartbeats().has_stalled(plane.batch_us)
-        };
+        let coordinates = |at| plane.seat(at) == Some(NodeIndex::ME);
+        let is_unseated =
+            |at| plane.view.unseated && coordinates(at) && !is_seated(&plane.view, at);
+        let has_stalled = || plane.node.heartbeats().has_stalled(plane.batch_us);
+        let may_lack_writes = |at: &PartitionId| is_unseated(*at) || has_stalled();
         // A transaction tells this node what a script calls, so that MONITOR can show it.
         let is_monitored = || is_script(command) && plane.node.is_monitored();
         // Client tracking must know the keys that a script reads. So the script is forwarded only if it declares them
@@ -191,8 +191,8 @@ impl Chooser<'_> {
         let must_stay =
             || is_tracked || !self.hop.is_from_peer() && (is_monitored() || is_safe_pop());
         let lacks_undeclared_keys =
-            || placement == Placement::Partition && places.partitions.iter().any(is_unseated);
-        let needs_transaction = is_spread && !is_local_read()
+            || placement == Placement::Partition && places.partitions.iter().any(may_lack_writes);
+        let needs_transaction = is_spread && !can_read_here()
             || places.is_remote() && must_stay()
             || placement == Placement::Buffered
             || lacks_undeclared_keys();
@@ -252,6 +252,7 @@ impl Chooser<'_> {
                 || write && order.may_be_reading(|| keyspace.place(key).token)
                 || write && self.overtakes_read(key, partition, to)
                 || !write && order.postpones();
+            // The first key chooses the node. A key that needs another one splits the request.
             places.must_split |= *places.to.get_or_insert(to) != to;
             // Unlike `contains`, this compiles to vector instructions. An EXEC can name thousands of keys.
             let matches = places.partitions.iter().map(|it| *it == partition);
@@ -259,6 +260,7 @@ impl Chooser<'_> {
                 places.partitions.push(partition);
             }
         }
+        // The keys may share a node only because a refusal has diverted some from their seat.
         if places.partitions.len() > 1 && places.is_remote() && !places.must_split {
             places.must_split = self.plane.reroutes_across_seats(&places.partitions);
         }
@@ -288,7 +290,8 @@ impl Chooser<'_> {
         }
         let (plane, quorum) = (self.plane, quorum_of(self.session));
         let seats = || places.partitions.iter().map(|at| plane.seat(*at));
-        // Without isolation, a read should not wait for a failover.
+        // Versions are needed if another node is a seat, unless the read gives up isolation. It does so rather than
+        // wait for a seat that is down or late, and with R = 1 or `READS AVAILABLE`.
         let answers = |seat| seat == NodeIndex::ME || plane.is_up(seat) && !plane.lags(seat);
         seats().any(|seat| seat != Some(NodeIndex::ME))
             && seats().all(|seat| seat.is_some_and(answers))

@@ -27,6 +27,7 @@ impl Router<'_> {
         let mut locks: BTreeMap<PartitionId, BTreeSet<LockId>> = BTreeMap::new();
         for (database, name) in named {
             let partition = keyspace.partition_of(name);
+            // Only a partition's seat has its key locks.
             if plane.seat(partition) == Some(NodeIndex::ME) && keys.holds(partition) {
                 let lock = lock_id(keyspace, *database, name);
                 locks.entry(partition).or_default().insert(lock);
@@ -40,15 +41,11 @@ impl Router<'_> {
                 Scope::Keys(locks)
             }
         };
-        let wanted: Vec<(PartitionId, Scope)> = locks
-            .into_iter()
-            .map(|(at, locks)| (at, scope(locks)))
-            .collect();
+        let wanted = locks.into_iter().map(|(at, locks)| (at, scope(locks)));
+        let wanted: Vec<(PartitionId, Scope)> = wanted.collect();
         let now = MonoMs(plane.batch_us / 1_000);
-        if !wanted
-            .iter()
-            .any(|(at, scope)| node.transactions.locks.blocks(keys, *at, scope, now))
-        {
+        let (table, mut scopes) = (&node.transactions.locks, wanted.iter());
+        if !scopes.any(|(at, scope)| table.blocks(keys, *at, scope, now)) {
             return Before::Run;
         }
         // The queue is ordered by age, so a new ticket keeps the age of the last attempt's.

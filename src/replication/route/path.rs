@@ -104,6 +104,7 @@ impl Chooser<'_> {
     fn choose_for_command(&self, places: &mut Places, command: &Command, argv: Argv<'_>) -> Path {
         places.write = command.write;
         let is_strong = self.plane.names_strong(command, argv);
+        // A strong read that has waited for a lock in vain goes on as a transaction instead.
         if self.has_timed_out && !is_strong {
             return Path::Reject(CommandError::text(CONTENDED));
         }
@@ -116,6 +117,7 @@ impl Chooser<'_> {
         match command.spec.semantics {
             // RING EXPLAIN shows what this very node holds.
             Semantics::Local if command.spec.group == Group::Dynamo => return Path::ThisNode,
+            // This is WATCH, which needs the seat's copy of each key.
             Semantics::Local if command.spec.keys != KeySpec::None => {
                 return self.choose_for_watch(command, argv);
             }
@@ -159,14 +161,14 @@ impl Chooser<'_> {
         if session.queue.as_ref().is_none_or(|queue| queue.aborted) {
             return Path::ThisNode;
         }
-        if let Some(path) = self
-            .choose_for_local_exec(places)
-            .or_else(|| self.choose_for_strong_exec(places))
-        {
+        // These two return `None` if the EXEC has no key of their kind.
+        let local = self.choose_for_local_exec(places);
+        if let Some(path) = local.or_else(|| self.choose_for_strong_exec(places)) {
             return path;
         }
         let has_transactions = self.plane.view.has_transactions();
-        // Session commands must run here. So must the others, for MONITOR to show them.
+        // An EXEC is not forwarded if this node's MONITOR must show its commands, or if one of them uses the session or
+        // this node's own copy. If its seat is elsewhere, it is split instead.
         let mut must_stay = has_transactions && !self.hop.is_from_peer() && node.is_monitored();
         for (command, argv) in queued(session) {
             if self.must_follow_pending(command) {
@@ -185,6 +187,7 @@ impl Chooser<'_> {
             let keys = command.keys(argv).filter(|_| !command.own_copy);
             self.place_at_seats(places, command.write, keys);
         }
+        // The watched keys are only read.
         self.place_at_seats(places, false, session.watched.iter().map(|it| &*it.key));
         places.must_split |= has_transactions && places.write && places.partitions.len() > 1;
         if places.must_split && self.hop.is_from_peer() {
@@ -212,7 +215,8 @@ impl Chooser<'_> {
         let is_remote_write = places.write && to != NodeIndex::ME;
         // A write on this node waits too, but starts its quorum reads first. See `check_seat`.
         let is_behind = is_remote_write && order.has_postponed(partitions);
-        // Once the earlier commands have finished, this one need not go to their node.
+        // Keys may seem to be on several nodes only because some follow earlier commands to their node. So a request is
+        // split only after those have finished.
         let follows = || partitions.iter().any(|at| order.followed(*at).is_some());
         if places.overtakes || is_behind || places.must_split && follows() {
             Path::AwaitEarlier
@@ -221,6 +225,7 @@ impl Chooser<'_> {
         } else if places.must_split || places.write && self.is_safe_write(is_remote_write) {
             self.split_on_entry_node()
         } else if is_from_peer && places.write && order.has_refused(partitions) {
+            // An earlier write to these partitions was handed back, and this one must not overtake it.
             Path::HandBack
         } else if to == NodeIndex::ME {
             Path::InPlace
@@ -260,13 +265,15 @@ impl Chooser<'_> {
                 return Path::Split(Split::Blocking);
             }
             Request::Command(command, argv) => match command.spec.plan {
-                // One commit serves all keys. This also runs the strong parts of a command that has been split.
+                // MSET, DEL and their like share one commit if all keys are strong, or if none is and
+                // `client.safe_writes` covers even writes at their own seat. Mixed keys become subrequests.
                 Plan::PerKey(_) => {
+                    let is_ordinary = || !self.plane.names_strong(command, argv);
+                    let is_remote = false;
                     has_only_strong_keys(&self.plane.node, command, argv)
-                        || command.write
-                            && !self.plane.names_strong(command, argv)
-                            && self.is_safe_write(false)
+                        || command.write && is_ordinary() && self.is_safe_write(is_remote)
                 }
+                // Any other command on keys is atomic, but local keys never take part in a transaction.
                 Plan::Keyed => !self.plane.names_local(self.session, command, argv),
                 _ => false,
             },

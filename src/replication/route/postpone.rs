@@ -1,10 +1,20 @@
 //! Retries a request that cannot run now, because too few nodes are reachable or one is too far behind.
 //!
 //! Such a state often ends within the timeout. Once a request has waited in vain, later ones fail at once, so that the
-//! clients of an isolated node do not pile up.
+//! clients of an isolated node do not pile up. Each worker has two such *fail-fast* states, so that a read with a high
+//! R costs no write its retries:
+//!
+//! | Lasts until | Applies to | Checked by |
+//! |---|---|---|
+//! | `fails_fast_until_us` | A request that cannot begin | `retry_or_reject` |
+//! | `reads_fail_fast_until_us` | A read that has found fewer than R copies | `try_read_again` |
+//!
+//! Each ends `FAIL_FAST_US` after it was last renewed. `data_plane.rs` ends both when a peer becomes reachable again.
+//! `batch_us`, the time at which the current pipeline batch began, stands for "now" in these checks.
 
 use super::Router;
 use super::quorum::OVERLOAD;
+use super::state::FULL_TIMEOUT;
 use crate::commands::CommandError;
 use crate::commands::elsewhere::Routed;
 use crate::node::replication::routing_table::NodeIndex;
@@ -40,12 +50,18 @@ impl DataPlane {
     #[cold]
     pub(crate) fn try_read_again(&mut self, timed_out: bool) -> bool {
         let nodes = self.view.nodes.iter();
+        // A node is `linked` if it is in a layout that receives writes.
         let down = nodes.filter(|it| it.linked && !it.reachable).count();
-        let is_over = timed_out || self.batch_us < self.reads_fail_fast_until_us;
-        if is_over && down == 1 {
-            self.reads_fail_fast_until_us = self.node.mono_us() + FAIL_FAST_US;
+        let may_wait = !timed_out && self.batch_us >= self.reads_fail_fast_until_us;
+        match down {
+            // The missing connection or node may be back in time.
+            0 | 1 if may_wait => return true,
+            // This read or a recent one has waited for that node in vain, so the next ones do not wait.
+            1 => self.reads_fail_fast_until_us = self.node.mono_us() + FAIL_FAST_US,
+            // With no node down, no return would end the fail-fast state. With several, no read waits anyway.
+            _ => {}
         }
-        !is_over && down <= 1
+        false
     }
 }
 
@@ -61,8 +77,9 @@ impl Router<'_> {
     #[inline]
     pub(super) fn is_last_try(&self, to: NodeIndex) -> bool {
         let round_trip_ms = || self.plane.view.condition(to).timing.round_trip_ms;
-        !self.batch.may_postpone
-            || self.hop.left_ms != u64::MAX && self.hop.left_ms < LAST_TRY_MS + 2 * round_trip_ms()
+        let has_waited = self.hop.left_ms != FULL_TIMEOUT;
+        let is_late = || has_waited && self.hop.left_ms < LAST_TRY_MS + 2 * round_trip_ms();
+        !self.batch.may_postpone || is_late()
     }
 
     /// Postpones or rejects a request with a key for which no node is reachable.
@@ -74,7 +91,8 @@ impl Router<'_> {
         };
         let routed = self.retry_or_reject(session, error);
         if self.command.places.must_split && matches!(routed, Routed::Sent) {
-            // A transaction may use undeclared keys, so no later write may run before it. No partition means all.
+            // The postponed request may be a transaction with undeclared keys, so no later write may run before it. The
+            // empty list stands for all partitions.
             self.pending.order.postpone(&[]);
         }
         routed
@@ -83,19 +101,22 @@ impl Router<'_> {
     /// Postpones a request that cannot run now, hands it back to its entry node, or rejects it.
     #[cold]
     pub(super) fn retry_or_reject(&mut self, session: &Session, error: CommandError) -> Routed {
-        // The seat's error must reach the entry node before its timeout.
-        let has_time =
-            !self.hop.is_from_peer() || self.hop.left_ms > self.plane.view.request_timeout_ms / 4;
+        // A forwarded request is not handed back in the last quarter of the timeout. Its client then gets this error,
+        // and not that of an unanswered retry.
+        let last_quarter_ms = self.plane.view.request_timeout_ms / 4;
+        let is_late = self.hop.is_from_peer() && self.hop.left_ms <= last_quarter_ms;
         let fails_fast = self.plane.batch_us < self.plane.fails_fast_until_us;
-        if !self.batch.may_postpone || !has_time || fails_fast {
-            self.plane.node.stats.peers.failed(&error.to_string());
-            // No event marks the end of an overload, so its rejections must not prolong this state.
-            if !fails_fast || error != OVERLOAD {
-                self.plane.fail_fast();
-            }
-            return Routed::Refused(error);
+        if self.batch.may_postpone && !is_late && !fails_fast {
+            return self.postpone(session, error.to_string());
         }
-        self.postpone(session, error.to_string())
+        self.plane.node.stats.peers.failed(&error.to_string());
+        // A rejection starts or renews the fail-fast state. An overload only starts it: no event marks the end of an
+        // overload, so the state must run out.
+        let is_continued_overload = fails_fast && error == OVERLOAD;
+        if !is_continued_overload {
+            self.plane.fail_fast();
+        }
+        Routed::Refused(error)
     }
 
     /// Retries a request until its timeout, and then fails it with `error`. A forwarded one goes back to its entry
@@ -107,6 +128,7 @@ impl Router<'_> {
         self.pending.order.postpone(&self.command.places.partitions);
         self.push(Waits::TooFewNodes {
             error,
+            // CLIENT REPLY may have switched this reply off.
             silent: !matches!(session.reply_mode, ReplyMode::On | ReplyMode::SkipNext),
         });
         Routed::Sent

@@ -43,9 +43,10 @@ impl Router<'_> {
     fn is_losing_seat(&self, is_unable: bool) -> bool {
         let (routing, places) = (&self.plane.view, &self.command.places);
         // A peer has just forwarded this write. So if all peers seem unreachable, this node has only just reconnected.
-        let is_cut_off = is_unable
-            && !routing.alone
-            && !routing.nodes.iter().skip(1).any(|known| known.reachable);
+        // The first entry of `nodes` is this node.
+        let mut peers = routing.nodes.iter().skip(1);
+        let is_cut_off = is_unable && !routing.alone && !peers.any(|it| it.reachable);
+        // A node that takes no writes, as with a full disk, loses its seats to owners that do.
         let can_write = |owner: NodeIndex| {
             owner != NodeIndex::ME
                 && routing.is_reachable(owner)
@@ -67,10 +68,9 @@ impl Router<'_> {
             Request::Exec => queued(session).collect(),
         };
         let (routing, node) = (&self.plane.view, &self.plane.node);
-        let writes = commands
-            .iter()
-            .filter(|(command, argv)| is_to_write(node, command, *argv));
-        let mut keys = writes.flat_map(|(command, argv)| command.keys(*argv));
+        let all = commands.iter();
+        let writing = all.filter(|(command, argv)| is_to_write(node, command, *argv));
+        let mut keys = writing.flat_map(|(command, argv)| command.keys(*argv));
         let writes = self.command.places.writes();
         keys.find_map(|key| {
             let route = routing.route_for(writes, node.keyspace.partition_of(key));
@@ -93,22 +93,22 @@ impl Router<'_> {
             .inspect(|_| self.count_unreachable())
     }
 
-    /// Returns the error if a route has too few reachable nodes. This node's copy counts even if it is not an owner. If
-    /// it admits a write on an incomplete route, it tells the node's clock so.
+    /// Returns the error if a route has too few reachable nodes. This node's copy counts even if it is not an owner.
     fn check_route(&self, route: &Route, w: u8) -> Option<CommandError> {
         let widest = self.plane.view.widest;
-        // A complete route meets any W.
+        // `short_of` is `None` if the route reaches that many nodes. One that reaches all N meets any W.
         route.short_of(widest)?;
+        // This node's own copy meets W = 1.
         let w = Some(w.min(widest)).filter(|w| *w > 1);
         let Some((w, reached)) = w.and_then(|w| route.short_of(w)) else {
-            // These few nodes may not have been enough to confirm the time.
+            // The write goes ahead, perhaps with too few peers to confirm this node's clock. It must use that clock
+            // anyway, to rank after the writes that others have made while this node was down.
             self.plane.node.time().write_despite_doubt();
             return None;
         };
-        Some(
-            format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written")
-                .into(),
-        )
+        let error =
+            format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written");
+        Some(error.into())
     }
 
     /// The W for a key: the client's choice, else the key's policy, else the cluster's default.

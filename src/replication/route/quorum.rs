@@ -40,14 +40,15 @@ pub(super) fn copies_of(fanout: &Fanout) -> SmallVec<[Copies; 1]> {
     let mut copies = SmallVec::new();
     // For each node, the number of operations queued after the current partition's.
     let mut later: SmallVec<[u64; 8]> = SmallVec::new();
-    for (left, Touched { partition, count }) in touched.iter().enumerate().rev() {
+    for (position, Touched { partition, count }) in touched.iter().enumerate().rev() {
         let route = routing.route_for(fanout.writes, *partition);
         copies.push(Copies::sent_along(route, *count, |to| {
             let index = usize::from(to.0);
             let last = fanout.batches.get(index).map_or(0, |batch| batch.last);
             last - later.get(index).unwrap_or(&0)
         }));
-        if left == 0 {
+        // No earlier partition needs `later`. Most commands write only one, and so never fill it.
+        if position == 0 {
             break;
         }
         later.resize(fanout.batches.len(), 0);
@@ -122,6 +123,7 @@ impl Router<'_> {
     ) {
         let needs_registration = !keys.stage.command.pushes.is_empty() && self.push_messages(keys);
         if let Some(deadline_us) = self.hop.deadline_us {
+            // A shadowed write is sent again with a later timestamp. The write's deadline limits that too.
             self.plane.restamps.limit(deadline_us);
         }
         let Some(fanout) = &mut keys.stage.fanout else {
@@ -132,36 +134,40 @@ impl Router<'_> {
         let routing = &fanout.view;
         let w = w.unwrap_or(routing.w).min(routing.widest);
         let dw = dw.unwrap_or(routing.dw).min(routing.widest);
-        if !copies.is_empty() && (w > 1 || dw > 0) || needs_registration {
+        // W = 1 without an fsync needs only this node's commit.
+        let needs_copies = !copies.is_empty() && (w > 1 || dw > 0);
+        if needs_copies || needs_registration {
             self.plane.wants_disk |= dw > 0;
             let synced = false;
             let wanted = WriteQuorum { w, dw, synced };
             self.push(Waits::Written { copies, wanted });
         } else {
+            // The write leaves no pending item, so the pipeline notes it for earlier reads that may run again.
             self.pending.order.note_unlisted_write();
         }
     }
 
-    /// Ends writes for whose copies no reply waits.
+    /// Ends writes for whose copies no reply waits, as with W = 1 and DW = 0.
     pub(in crate::replication) fn replicate_unawaited(&mut self, keys: &mut Locked<'_>) {
         self.await_copies(keys, Some(1), Some(0));
     }
 
     /// Makes a seated node's writes wait for `w` owners in each live layout. Fallbacks do not count.
     ///
-    /// Call it before [`Self::await_copies`], and pass that call's W as `copies`. If that W is at least `w` and no
+    /// Call it before [`Self::await_copies`], and pass that call's W as `w_any`. If that W is at least `w` and no
     /// fallback can count towards it, no second wait is needed.
-    pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8, copies: u8) {
+    pub(in crate::replication) fn require_owners(&mut self, keys: &Locked<'_>, w: u8, w_any: u8) {
         let Some(fanout) = &keys.stage.fanout else {
             return;
         };
         let routing = &fanout.view;
         let partitions = || fanout.touched.iter().rev().map(|it| it.partition);
-        if w <= copies && !partitions().any(|it| routing.route(it).may_count_fallback()) {
+        if w <= w_any && !partitions().any(|it| routing.route(it).may_count_fallback()) {
             return;
         }
         let mut copies = copies_of(fanout);
         for (partition, copies) in partitions().zip(&mut copies) {
+            // A *share* lists the nodes that count in one layout.
             let shares = routing.owner_shares(partition);
             debug_assert!(!shares.is_empty(), "a seated node has a layout");
             copies.shares = Some(shares);
@@ -246,6 +252,7 @@ impl Router<'_> {
         }
         let (node, route) = (&self.plane.node, self.plane.view.route(place.partition));
         let is_seat = route.seat == Some(NodeIndex::ME);
+        // With R = 1, this node's copy is enough if it is an owner and has lost no data.
         if quorum.r < 2 && (is_local || route.mine && !node.rebuild_state().is_partial()) {
             if !is_seat {
                 node.note_unconfirmed_read();
@@ -256,7 +263,7 @@ impl Router<'_> {
             node.note_replica_read(place.token);
         }
         let found = keys.digest_at(place, key, &self.plane.actors);
-        // A corrupt record compares as missing, so read repair replaces it.
+        // The digest of a missing key is 0. A corrupt record (`None`) compares as missing, so read repair replaces it.
         let digest = found.unwrap_or(0);
         // A local "not found" does not count if the key may have been lost, or written before this node became a
         // fallback.

@@ -31,9 +31,9 @@ fn choose_confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Opti
     let seat = route.seat.filter(|_| route.mine)?;
     // Only the seat knows the locks and the latest write.
     let fits = |to| (to == seat || seat == NodeIndex::ME) && route.owners.contains(&to);
-    batch
-        .find_peer(fits)
-        .or_else(|| best_owner(plane, route, &[]).filter(|to| fits(*to) && !plane.lags(*to)))
+    let excluded = &[];
+    let best = || best_owner(plane, route, excluded).filter(|to| fits(*to) && !plane.lags(*to));
+    batch.find_peer(fits).or_else(best)
 }
 
 impl Router<'_> {
@@ -68,20 +68,20 @@ impl Router<'_> {
     /// Makes the reply of a read wait for the batch. Returns false if its keys must be compared one by one.
     #[inline]
     pub(super) fn join_batch(&mut self, keys: &mut Locked<'_>, names: &[&[u8]]) -> bool {
-        let keys_min = if self.batch.batching == Batching::All {
-            1
-        } else {
-            2
-        };
+        let is_pipelined = self.batch.batching == Batching::All;
+        let keys_min = if is_pipelined { 1 } else { 2 };
         let quorum = self.command.quorum.unwrap_or_default();
         let timeout_ms = quorum.timeout_ms;
         let timeout_ms = timeout_ms.unwrap_or(self.plane.view.request_timeout_ms);
         if names.len() < keys_min
-            // A batch waits for its slowest seat before any key falls back.
+            // A batch waits up to the hedge delay for its slowest seat. As much must be left to compare key by key.
             || timeout_ms < 2 * SEAT_HEDGE_DELAY_US / 1_000
+            // A second run is not confirmed again.
             || self.attempt.compared
             || self.command.places.consistency != Consistency::Quorum
+            // The command has read no key.
             || keys.is_unlocked()
+            // This node has lost data, so its copy may not count.
             || self.plane.node.rebuild_state().is_partial()
         {
             return false;
@@ -92,15 +92,18 @@ impl Router<'_> {
             .get_or_insert_with(|| plane.read_batches.take());
         for name in names {
             let Some(leaf) = add_key(plane, batch, keys, name, quorum) else {
+                // A command joins with all its keys or with none.
                 batch.drop_command();
                 if let Some(empty) = pending.reads.take_if(|it| it.len() == 0) {
                     plane.read_batches.recycle(empty);
                 }
                 return false;
             };
+            // The read may run again, so the pipeline's later writes of the key must wait.
             pending.order.note_read(leaf.place);
         }
         batch.end_command(self.command.quorum);
+        // Only a timeout that the client has set is strict.
         if quorum.timeout_ms.is_none() {
             pending.allow_overtime();
         }
@@ -122,7 +125,7 @@ fn add_key(
         return None;
     }
     let place = keys.place(name);
-    // The tree still covers a record that the disk has failed to deliver. Read repair must replace it.
+    // The Merkle tree still covers a record that the disk has failed to deliver. Read repair must replace it.
     if plane.node.may_be_cold() && keys.is_unreadable(place, name) {
         return None;
     }
@@ -133,10 +136,11 @@ fn add_key(
     };
     let route = plane.view.route(place.partition);
     let to = choose_confirmer(plane, batch, route)?;
-    let is_seat = route.seat == Some(to);
-    if is_seat {
+    let asks_seat = route.seat == Some(to);
+    if asks_seat {
+        // Client-side caching must know that the value came from a replica, which may lag.
         plane.node.note_replica_read(place.token);
     }
-    batch.add_key(leaf, name, to, is_seat);
+    batch.add_key(leaf, name, to, asks_seat);
     Some(leaf)
 }

@@ -14,9 +14,16 @@ use crate::types::PartitionId;
 /// time.
 const REROUTE_US: u64 = 1_000_000;
 
-/// Partitions whose seat has refused a write: how often, and until when that counts.
+/// The partitions whose seat has recently refused a write.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(BTreeMap<PartitionId, (usize, u64)>);
+pub(crate) struct Refusals(BTreeMap<PartitionId, Refused>);
+
+#[derive(Debug)]
+struct Refused {
+    times: usize,
+    /// When writes return to the presumed seat.
+    until_us: u64,
+}
 
 impl DataPlane {
     /// Records that `by` has refused a write, which moves `coordinator` on to the next owner. Only a refusal by the
@@ -30,11 +37,13 @@ impl DataPlane {
             return;
         }
         let now_us = self.node.mono_us();
-        self.refusals.0.retain(|_, (_, until)| *until > now_us);
+        self.refusals.0.retain(|_, it| it.until_us > now_us);
         let entry = self.refusals.0.entry(partition);
-        let (times, until) = entry.or_insert((0, now_us + REROUTE_US));
-        *times += 1;
-        *until = (*until).max(now_us + REROUTE_US / 2);
+        let until_us = now_us + REROUTE_US;
+        let refused = entry.or_insert(Refused { times: 0, until_us });
+        refused.times += 1;
+        // The next owner gets at least half of that time before the choice returns to the presumed seat.
+        refused.until_us = refused.until_us.max(now_us + REROUTE_US / 2);
     }
 
     /// Whether these partitions have several seats, although a refusal may have given them one coordinator. That node
@@ -42,30 +51,30 @@ impl DataPlane {
     pub(in crate::replication) fn reroutes_across_seats(&self, partitions: &[PartitionId]) -> bool {
         let mut seats = partitions.iter().map(|at| self.seat(*at));
         let first = seats.next().flatten();
-        partitions
-            .iter()
-            .any(|at| self.coordinator(*at) != self.seat(*at))
-            && seats.any(|seat| seat != first)
+        let is_rerouted = |at: &PartitionId| self.coordinator(*at) != self.seat(*at);
+        partitions.iter().any(is_rerouted) && seats.any(|seat| seat != first)
     }
 
     /// The node to send a write to: the presumed seat, or each owner in turn after a refusal. Skips drained owners,
     /// which coordinate nothing and may stop at any time, and warming or impaired ones, which may be too slow.
     pub(in crate::replication) fn coordinator(&self, partition: PartitionId) -> Option<NodeIndex> {
         let route = self.view.route(partition);
-        let refusals = self.refusals.0.get(&partition);
-        let times = refusals.filter(|(_, until)| *until > self.batch_us);
-        let Some((times, _)) = times.filter(|_| route.seat != Some(NodeIndex::ME)) else {
-            return route.seat;
+        let is_seat = route.seat == Some(NodeIndex::ME);
+        let times = match self.refusals.0.get(&partition) {
+            // `batch_us` is the time at which the current pipeline batch began.
+            Some(it) if it.until_us > self.batch_us && !is_seat => it.times,
+            _ => return route.seat,
         };
         // The first part of the rank says that the owner is drained, warming up or impaired.
-        let rests = |owner| self.view.node(owner).is_none_or(|it| it.read_rank().0);
+        let is_slow = |owner| self.view.node(owner).is_none_or(|it| it.read_rank().0);
         let is_candidate = |owner: &&NodeIndex| {
             let other = **owner != NodeIndex::ME && Some(**owner) != route.seat;
-            other && self.is_up(**owner) && !rests(**owner)
+            other && self.is_up(**owner) && !is_slow(**owner)
         };
         let others = route.owners.iter().filter(is_candidate).copied();
         let mut all = route.seat.into_iter().chain(others);
         let count = all.clone().count();
+        // Each refusal moves on by one, round and round. Without any candidate, the result is `None`.
         all.nth(times % count.max(1))
     }
 }

@@ -25,14 +25,12 @@ impl Chooser<'_> {
     /// Whether a script or an EXEC runs as a transaction because it may write several keys. That holds at the seat too.
     pub(super) fn is_safe_compound(&self) -> bool {
         let node = &self.plane.node;
-        !self.hop.is_from_peer()
-            && match *self.request {
-                Request::Command(command, argv) => {
-                    is_compound_write(node, [(command, argv)].into_iter())
-                }
-                Request::Exec => is_compound_write(node, queued(self.session)),
-            }
-            && self.can_be_transaction(true)
+        let is_compound = || match *self.request {
+            Request::Command(it, argv) => is_compound_write(node, [(it, argv)].into_iter()),
+            Request::Exec => is_compound_write(node, queued(self.session)),
+        };
+        let is_at_risk = true;
+        !self.hop.is_from_peer() && is_compound() && self.can_be_transaction(is_at_risk)
     }
 
     /// Whether a transaction can replace this request with no other change. It cannot if the client has chosen its own
@@ -41,7 +39,8 @@ impl Chooser<'_> {
     /// `is_at_risk` says that the write is forwarded or may write several keys. Any other qualifies only under `all`.
     fn can_be_transaction(&self, is_at_risk: bool) -> bool {
         let policies = self.plane.node.keyspace.policies.load();
-        let is_special = |command: &Command, argv: Argv<'_>| {
+        let is_causal_or_local = |command: &Command, argv: Argv<'_>| {
+            // This group has the commands with contexts, such as PUTCTX.
             command.spec.group == Group::Dynamo
                 || command.keys(argv).any(|key| policies.is_local(key, None))
         };
@@ -50,17 +49,19 @@ impl Chooser<'_> {
         let has_own_plan = |it: &Command| match it.spec.plan {
             // For a blocking pop, `client.safe_pops` has already decided.
             Plan::Keyed => is_blocking_pop(it) && !covers_all,
+            // MSET, DEL and their like otherwise become subrequests.
             Plan::PerKey(_) => !covers_all,
             _ => true,
         };
         (is_at_risk || covers_all)
             && !self.hop.is_from_peer()
+            // The second run of a lost write needs the seat's check that the first has left no trace.
             && self.attempt.repeat.is_none()
             && self.plane.view.supports(Capability::DeltaIntents)
             && quorum_of(self.session) == Quorum::default()
             // `writer` is set under `CLIENT TRACKING NOLOOP`.
             && self.session.writer.is_none()
             && !matches!(self.request, Request::Command(command, _) if has_own_plan(command))
-            && !self.request.any(self.session, is_special)
+            && !self.request.any(self.session, is_causal_or_local)
     }
 }

@@ -110,6 +110,7 @@ impl Router<'_> {
     ) -> Before {
         self.command.unread.clear();
         if self.hop.deadline_us.is_some() {
+            // The caller must first have a peer confirm that this node may still serve clients (the client lease).
             if self.hop.is_unconfirmed && !keys.is_unlocked() {
                 self.declined = Some(Declined::Unconfirmed);
                 return Before::Again;
@@ -141,6 +142,7 @@ impl Router<'_> {
             return Before::Run;
         }
         let routing = Arc::clone(&self.plane.view);
+        // `consulted` has the reads of the last attempt, and `next` collects those for the next one.
         let mut next = consulted.next();
         let (selected, pending_before) = (keys.database, self.pending.len());
         // An earlier seat may have prepared a transaction on these keys. So each partition's ledger, the internal key
@@ -156,19 +158,25 @@ impl Router<'_> {
             // `reads` is the number of copies to read, this node's included.
             let (reads, needs_owner) = match routing.seats.standing(place.partition) {
                 Standing::Unseated { reads } => (reads, self.needs_owner(keys, place, key)),
+                // The route has led here, although the seat table names another node. So this node reads only if its
+                // own copy says nothing.
                 Standing::Elsewhere { .. } => (1, self.needs_owner(keys, place, key)),
+                // Another node may have taken the seat during the stall.
                 Standing::Seated { .. } if has_stalled => (routing.overlapping_reads(), false),
                 Standing::Seated { .. } => continue,
             };
             let promised = routing.seats.promised(place.partition);
+            // This node's copy is enough.
             if reads < 2 && !needs_owner {
                 continue;
             }
+            // `heard` has the keys for which some owner has answered, in any attempt.
             let heard = needs_owner.then(|| next.heard());
             if matches!(&heard, Some(it) if !it.contains(database, place)) {
                 self.command.unread.push((database, key.into()));
             }
-            // If no owner can be asked, the write goes ahead without the read.
+            // An earlier read counts only under the same epoch. Otherwise a new one starts, and the write waits for it.
+            // If no owner can be asked, the write goes ahead without it.
             let is_read = consulted.covers(place.partition, promised);
             if is_read || self.consult(keys, place, key, reads, heard) {
                 next.add(place.partition, promised);
@@ -212,6 +220,7 @@ impl Router<'_> {
             return false;
         }
         let plane = &*self.plane;
+        // The digest of a missing key is 0.
         let may_be_lost = || {
             plane.node.rebuild_state().lacks(place.partition)
                 && keys.digest_at(place, key, &plane.actors) == Some(0)
@@ -231,6 +240,7 @@ impl Router<'_> {
         heard: Option<Heard>,
     ) -> bool {
         let routing = Arc::clone(&self.plane.view);
+        // This node's copy counts only if it is an owner. At least one other owner must answer in any case.
         let own = u8::from(routing.route(place.partition).mine);
         let mut read = ReadBeforeWrite {
             wanted: reads.saturating_sub(own).max(1),

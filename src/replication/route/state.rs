@@ -44,15 +44,19 @@ pub(super) enum Origin {
     Direct,
 }
 
+/// The value of `Hop::left_ms` on a client's first attempt, when none of its timeout is used up.
+pub(super) const FULL_TIMEOUT: u64 = u64::MAX;
+
 /// How a request reached this node.
 #[derive(Default)]
 pub(super) struct Hop {
     pub(super) origin: Origin,
-    /// How much longer the entry node will wait. `u64::MAX` on a client's first attempt.
+    /// How much longer the entry node will wait, or `FULL_TIMEOUT`.
     pub(super) left_ms: u64,
     /// The time after which the request must not begin to write.
     pub(super) deadline_us: Option<u64>,
-    /// A peer must confirm the client lease before a write runs in place.
+    /// This node's *client lease*, its permission to serve clients, needs a peer's confirmation before a write runs
+    /// here (`protocol/client_lease.rs`).
     pub(super) is_unconfirmed: bool,
     /// One flag on the wire with two meanings. A write has half the usual time to begin (see `link::request_age`). For
     /// a read, the entry node has asked a second owner to confirm it (`witness.rs`).
@@ -73,7 +77,7 @@ impl Hop {
 /// What a command brings from its earlier attempts.
 #[derive(Default)]
 pub(super) struct Attempt {
-    /// The reads made before its write.
+    /// The reads of other owners that an unseated coordinator has made before its write (`seat_check.rs`).
     pub(super) consulted: Consulted,
     /// Its place in the queue for a transaction's locks.
     pub(super) ticket: Option<Arc<Ticket>>,
@@ -169,7 +173,7 @@ impl Router<'_> {
         self.command.unplaced > 0 || self.command.is_batched
     }
 
-    /// Sets the time that remains for a command that has already waited.
+    /// Sets the time that remains for a command that has already waited. Large transfers in flight extend it.
     pub fn set_left(&mut self, left: Duration) {
         self.hop.left_ms = (left + self.plane.timeout_extension()).as_millis() as u64;
     }

@@ -29,10 +29,10 @@ impl DataPlane {
     /// prepared writes.
     pub(crate) fn check_for_intents(&mut self) -> bool {
         let keyspace = &self.node.keyspace;
-        self.is_free_of_intents = self.is_free_of_intents
-            || !keyspace
-                .partition_ids()
-                .any(|at| LedgerView::of(keyspace, at, &keyspace.lock(at)).may_lock_keys());
+        let has_intent = |at| LedgerView::of(keyspace, at, &keyspace.lock(at)).may_lock_keys();
+        if !self.is_free_of_intents {
+            self.is_free_of_intents = !keyspace.partition_ids().any(has_intent);
+        }
         !self.is_free_of_intents
     }
 
@@ -63,6 +63,7 @@ impl Chooser<'_> {
         command: &Command,
         argv: Argv<'_>,
     ) -> Path {
+        // An earlier attempt has waited for a lock in vain, or the seat has handed it back.
         let has_failed = self.has_timed_out || self.attempt.was_refused;
         let mut keys = command.keys(argv);
         let only_key = keys.next().filter(|_| keys.next().is_none());
@@ -134,6 +135,7 @@ impl Router<'_> {
         }
         if let Some(key) = read.next() {
             let votes = Votes::for_key(self.plane, keys, key);
+            // The read may run again, so later writes with a hash tag wait for it (`overtakes_read` in `locate.rs`).
             self.pending.order.awaits_votes = true;
             self.push(Waits::Votes(votes));
         }
@@ -160,6 +162,7 @@ impl Router<'_> {
                 partition: fanout.touched.first()?.partition,
                 epoch,
                 copies: copies_of(fanout).pop()?,
+                // Whether this node's own copy counts already. Without a commit log, it has nothing to fsync.
                 is_durable: !needs_disk || !self.plane.node.is_logged(),
                 needs_disk,
             })
@@ -207,6 +210,7 @@ impl Router<'_> {
                 self.push(Waits::Majority(write));
             }
         }
+        // The waits above cover any quorum up to a majority, and 0 adds no further wait. `widest` is the highest N.
         let majority = self.plane.view.widest / 2 + 1;
         let [w, dw] = [w, dw].map(|asked| if asked > majority { asked } else { 0 });
         self.await_copies(keys, Some(w), Some(dw));

@@ -52,6 +52,7 @@ impl Router<'_> {
             return None;
         }
         let mut keys = command.keys(argv);
+        // The command must have exactly one key.
         let key = keys.next().filter(|_| keys.next().is_none())?;
         let (keyspace, partition) = (&plane.node.keyspace, *places.partitions.first()?);
         let route = plane.view.route(partition);
@@ -59,6 +60,7 @@ impl Router<'_> {
         if route.mine || !needs_one_more(route, to, quorum) {
             return None;
         }
+        // The best owner other than the seat, unless it is late or its link is full.
         let witness =
             best_owner(plane, route, &[to]).filter(|it| !plane.lags(*it) && !plane.is_full(*it))?;
         let token = keyspace.token_of(key);

@@ -107,10 +107,11 @@ impl Chooser<'_> {
     /// Whether the keys are in several partitions.
     fn is_spread(&self, keys: &[&[u8]]) -> bool {
         let keyspace = &self.plane.node.keyspace;
-        keys.split_first().is_some_and(|(first, rest)| {
-            rest.iter()
-                .any(|key| keyspace.partition_of(key) != keyspace.partition_of(first))
-        })
+        let Some((first, rest)) = keys.split_first() else {
+            return false;
+        };
+        rest.iter()
+            .any(|key| keyspace.partition_of(key) != keyspace.partition_of(first))
     }
 
     /// The path of a command, unless it has no local key.
@@ -121,7 +122,10 @@ impl Chooser<'_> {
         argv: Argv<'_>,
     ) -> Option<Path> {
         let keys: SmallVec<[&[u8]; 4]> = command.keys(argv).collect();
-        let local = Some(self.count_local(&keys)).filter(|it| *it > 0)?;
+        let local = self.count_local(&keys);
+        if local == 0 {
+            return None;
+        }
         let is_mixed = local < keys.len();
         let is_spread = self.is_spread(&keys);
         // Any other command can run key by key.
@@ -130,31 +134,38 @@ impl Chooser<'_> {
                 || command.write && command.spec.group == Group::Stream
                 || (command.spec.dependence)(argv) == Dependence::Conditional
         };
-        Some(
-            if is_mixed && (self.hop.is_from_peer() || !is_per_key(command)) {
-                Path::Reject(MIXED)
-            } else if is_spread && must_be_atomic() {
-                Path::Reject(SPREAD)
-            } else if is_mixed || is_spread || self.needs_connection(command, argv) {
-                self.split()
-            } else {
-                self.path_to_zone_seat(places, &keys)
-            },
-        )
+        // Only MGET, MSET and their like can be split by kind of key, and only on the client's node.
+        let may_mix = || is_per_key(command) && !self.hop.is_from_peer();
+        Some(if is_mixed && !may_mix() {
+            Path::Reject(MIXED)
+        } else if is_spread && must_be_atomic() {
+            Path::Reject(SPREAD)
+        } else if is_mixed || is_spread || self.needs_connection(command, argv) {
+            self.split()
+        } else {
+            self.path_to_zone_seat(places, &keys)
+        })
     }
 
     /// The path of an EXEC, unless it has no local key.
     pub(super) fn choose_for_local_exec(&self, places: &mut Places) -> Option<Path> {
-        let session = self.may_be_local().then_some(self.session)?;
+        if !self.may_be_local() {
+            return None;
+        }
+        let session = self.session;
         let mut keys: Vec<&[u8]> = session.watched.iter().map(|one| &*one.key).collect();
         let (mut write, mut is_unconfined) = (false, false);
         for (command, argv) in queued(session) {
             keys.extend(command.keys(argv).filter(|_| !command.own_copy));
             write |= command.write || command.publishes;
+            // Such a command needs other nodes or the client's own, so the EXEC cannot run as a whole at one seat.
             is_unconfined |=
                 is_wide(command, argv) || command.own_copy || command.is(Trait::UsesSession);
         }
-        let local = Some(self.count_local(&keys)).filter(|it| *it > 0)?;
+        let local = self.count_local(&keys);
+        if local == 0 {
+            return None;
+        }
         Some(if local < keys.len() {
             Path::Reject(MIXED)
         } else if self.is_spread(&keys) {
@@ -177,6 +188,7 @@ impl Chooser<'_> {
                 && command.keys(argv).any(|key| hash_tag(key) != key)
                 && placement(&plane.node, command, argv) != Placement::Declared
         });
+        // Tracking must know all keys that a script reads, and only a transaction would report the undeclared ones.
         if has_undeclared && self.session.is_tracking {
             return Path::Reject(UNTRACKED);
         }
@@ -220,6 +232,7 @@ impl Router<'_> {
         };
         let epoch = zone.seats.promised(partition);
         let mut consulted = std::mem::take(&mut self.attempt.consulted);
+        // A write must not overtake a postponed request of its pipeline.
         let mut must_wait = is_write && self.pending.order.has_postponed(partitions);
         // An earlier attempt may have read the other owners: under this claim to the seat, or for its read quorum.
         let is_read = consulted.covers(partition, epoch) || self.attempt.compared && !is_write;
@@ -262,7 +275,8 @@ impl Router<'_> {
         has_asked
     }
 
-    /// Makes the request's writes follow the zone's route, and skip the remote owners that are too far behind.
+    /// Makes the request's writes follow the zone's route. The `fanout` queues them for the replicas, and skips the
+    /// owners in `congested`: those of other zones that are too far behind.
     fn replicate_in_zone(&self, keys: &mut Locked<'_>, partition: PartitionId) {
         let Some(fanout) = &mut keys.stage.fanout else {
             return;

@@ -122,6 +122,7 @@ impl WaitRequest {
             }
             has_earlier |= queue.has_earlier(waiter);
             is_behind_other_node |= queue.is_behind_other_node(kind, waiter);
+            // A key that cannot be read counts as existing, which rules out `QUEUED`.
             exists |= locked.exists(key).unwrap_or(true);
         }
         let is_marked = is_behind_other_node && node.routing().supports(Capability::ExactCommits);
@@ -140,6 +141,7 @@ impl WaitRequest {
         }
     }
 
+    /// Wakes the client, if it is still connected to this node.
     pub(super) fn invite(&self, node: &Node) {
         if let Some(handle) = node.clients.get(self.waiter.client) {
             handle.invite(&Turn::unawaited());

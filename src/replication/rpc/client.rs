@@ -50,7 +50,7 @@ pub struct Members {
 }
 
 impl DataPlane {
-    /// All members.
+    /// This node and all `linked` ones, which are those in a layout that receives writes.
     pub fn members(&self) -> Members {
         let mut members = Members::default();
         for (place, known) in self.view.nodes.iter().enumerate() {

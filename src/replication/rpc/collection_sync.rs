@@ -19,6 +19,7 @@ pub(super) fn answer(
     body: &[u8],
     reply: &mut Reply<'_>,
 ) -> Option<Box<[u8]>> {
+    // The request names actors by ID, and this node's records name them by index.
     let mut intern = |actor: Actor| -> Option<ActorIndex> { node.intern_actor(actor).ok() };
     let asked = take_name(body).and_then(|of| Ok((of, decode_question(body, &mut intern)?)));
     let ((database, key), question) = match asked {
@@ -28,6 +29,7 @@ pub(super) fn answer(
             return None;
         }
     };
+    // Only `Take` writes, so only it needs room.
     if let Question::Take { .. } = question
         && let Err(refused) = node.may_merge(body.len(), locked.stage)
     {
@@ -70,6 +72,7 @@ fn answer_question(
             let taken = locked.take_cells(place, key, (&base, delta));
             match taken.map_err(|_| BadCells::Malformed)? {
                 Some(Absorbed::Known | Absorbed::Changed { .. }) => Answer::Taken(true),
+                // Nothing was merged: elements are not loaded, or this node has not seen `base`.
                 Some(Absorbed::Cold) | None => Answer::Taken(false),
             }
         }

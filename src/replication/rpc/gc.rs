@@ -35,10 +35,9 @@ use crate::version::wire::{Reader, put_varint};
 pub(super) fn encode_floors(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> {
     let mut reader = Reader::new(held);
     let next = || {
-        Some((
-            reader.bytes(wanted.len() as u64).ok()?,
-            take_summary(&mut reader)?,
-        ))
+        // All bitmaps have the same length.
+        let ids = reader.bytes(wanted.len() as u64).ok()?;
+        Some((ids, take_summary(&mut reader)?))
     };
     let held: Vec<(&[u8], Summary)> = std::iter::from_fn(next).collect();
     let mut groups: Vec<(Floor, Vec<PartitionId>)> = Vec::new();
@@ -80,10 +79,8 @@ pub(crate) fn summary(node: &Node, floor: &Floor) -> Option<Summary> {
 pub(crate) fn summaries(node: &Node, ids: impl Iterator<Item = PartitionId>) -> Vec<u8> {
     let mut groups: BTreeMap<Summary, Vec<PartitionId>> = BTreeMap::new();
     for id in ids {
-        let floor = node
-            .keyspace
-            .lock_unless_stuck(id)
-            .map(|partition| Arc::clone(&partition.floor));
+        let locked = node.keyspace.lock_unless_stuck(id);
+        let floor = locked.map(|partition| Arc::clone(&partition.floor));
         if let Some(summary) = floor.ok().and_then(|floor| summary(node, &floor)) {
             groups.entry(summary).or_default().push(id);
         }
@@ -98,13 +95,14 @@ pub(crate) fn summaries(node: &Node, ids: impl Iterator<Item = PartitionId>) -> 
 
 /// Encodes a floor, with the summary in the place of its old entries if it matches them.
 pub(crate) fn abridge(node: &Node, floor: &Floor, summary: Option<Summary>) -> Vec<u8> {
-    let Some((summary, (_, recent))) = summary.and_then(|it| Some((it, split(node, it, floor)?)))
-    else {
-        return encode_floor(node, floor);
-    };
-    let mut out = encode_floor(node, &recent);
-    put_summary(&mut out, summary);
-    out
+    if let Some(summary) = summary
+        && let Some((_old, recent)) = split(node, summary, floor)
+    {
+        let mut out = encode_floor(node, &recent);
+        put_summary(&mut out, summary);
+        return out;
+    }
+    encode_floor(node, floor)
 }
 
 /// Reverses [`abridge`] with the old entries of `ours`. Returns `None` if those do not match the summary, or if the
@@ -164,6 +162,7 @@ pub fn encode_floor(node: &Node, floor: &Floor) -> Vec<u8> {
     let named: Vec<_> = named.collect();
     drop(actors);
     let mut out = Vec::new();
+    // A floor has the same encoding as a flush's marker.
     put_marker(&mut out, &named);
     out
 }

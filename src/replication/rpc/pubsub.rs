@@ -26,6 +26,7 @@ impl DataPlane {
         mut awaits: impl FnMut(NodeIndex, u64),
     ) {
         let (call, message) = (PushMessage::call(push), &push.entry.message);
+        // Index 0 is this node. `is_linked` says that a connection is up, and `linked` that the peer is in a layout.
         for to in (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16)) {
             let has_room = self.is_linked(to) && !self.is_congested(to);
             let Some(peer) = self.view.node(to).filter(|it| it.linked && has_room) else {
@@ -77,6 +78,7 @@ impl DataPlane {
             awaits(to, number, pending);
         });
         let quorum = Bus(&self.node).registration_quorum(&self.view);
+        // With a quorum of 0, messages need no registration.
         if quorum > 0 {
             requests.retain(|(to, _)| self.is_member(*to));
             pending.await_registration(requests, quorum);

@@ -22,6 +22,7 @@ pub(crate) struct Inquiry {
     pub(crate) ids: Vec<RequestId>,
 }
 
+/// One word: the seat (16 bytes), the age (varint), `spreads` (1 byte) and the IDs (16 bytes each).
 impl Arguments for Inquiry {
     fn to_words(&self) -> Words {
         let mut out = self.seat.0.to_le_bytes().to_vec();
@@ -47,6 +48,7 @@ impl Arguments for Inquiry {
     }
 }
 
+/// Each report has one byte each for its holding, its W and its flags, and then its reply with a length.
 impl Response for Vec<Report> {
     fn write(&self, out: &mut Reply<'_>) {
         let mut body = Vec::new();

@@ -55,6 +55,7 @@ impl Confirmations {
     /// Plans the requests for a run that has ended. `None`: some key cannot be confirmed now.
     pub(crate) fn plan(plane: &DataPlane, read_set: &ReadSet) -> Option<Self> {
         let node = &plane.node;
+        // A node that has lost data cannot count as a copy. Versions do not show that a key has expired since the run.
         if !node.rebuild_state().may_vote() || read_set.has_expired(node.clock.wall()) {
             return None;
         }
@@ -64,8 +65,9 @@ impl Confirmations {
                 return None;
             }
             let confirmer = confirmers.entry(key.place.partition);
-            let Confirmer { promise, peer } =
-                (*confirmer.or_insert_with_key(|at| Confirmer::of(plane, *at)))?;
+            let confirmer = *confirmer.or_insert_with_key(|at| Confirmer::of(plane, *at));
+            let Confirmer { promise, peer } = confirmer?;
+            // The seat always checks the key, because only it knows the locks. That includes this node.
             let own = (promise.node == node.id).then_some(NodeIndex::ME);
             for to in own.into_iter().chain([peer]) {
                 let request = plan.0.entry(to).or_default();

@@ -17,27 +17,28 @@ pub(super) fn check(node: &Node, keys: &mut Locked<'_>, step: &Step) -> Result<(
         Step::Record { proposal } => (&proposal.writes, 2),
         _ => return Ok(()),
     };
-    let each = writes
-        .effects
-        .iter()
-        .map(|it| it.bytes() + rewritten_bytes(keys, it));
-    let bytes: usize = each.sum();
+    let added = |it: &Effect| it.bytes() + rewritten_bytes(keys, it);
+    let bytes: usize = writes.effects.iter().map(added).sum();
     node.disk_room(keys.stage).check(copies * bytes)
 }
 
 /// The length of the stored values to which an effect gives a new version.
 fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
+    // No old value survives, and the caller counts the new one.
     if effect.replaces() {
         return 0;
     }
     let key = select(keys, &effect.key);
+    // One request covers all fields of the effect, so its result is kept.
     let mut are_fields_cold = None;
     let each = effect.operations.iter().map(|operation| match operation {
+        // The whole string is stored again, and a piece may extend it.
         Operation::Patch { pieces, .. } => {
             let ends = pieces.iter().map(|(at, bytes)| *at as usize + bytes.len());
             ends.fold(keys.record_len(key), usize::max)
         }
         Operation::Expire { .. } | Operation::Touch => keys.record_len(key),
+        // The effect does not carry the field's value, so the stored one is written again.
         Operation::ExpireField {
             name, value: None, ..
         } => {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use self::survey::survey;
+use super::strong::Admission;
 use super::{ColdKeys, Participant, SEAT_MOVING, Tenure, Wait, is_seated};
 use crate::commands::{ReplayRoom, apply_effects};
 use crate::membership::Capability;
@@ -63,7 +64,8 @@ impl<'a> Seat<'a> {
     /// Runs a step. The caller has loaded its keys and the ledger. `intent` is the intent to apply, if the step
     /// resolves a committed transaction. `room` holds the session of any command that the seat replays.
     ///
-    /// `state` is what the step keeps between its attempts.
+    /// `state` is what the step keeps between its attempts. Once the replicas have replied, `Participant::finalize`
+    /// checks `state.tenure`, and releases the key locks if `state.releases` is set.
     pub(super) fn carry_out(
         &self,
         state: &mut Participant,
@@ -72,17 +74,19 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        // Once the deltas have W, only the removal of the intent is left, which needs no majority.
-        if state.merged.is_none()
-            && let Some(tried) = self.check_strong(state, router, intent.is_some())
-        {
-            return tried;
-        }
         let partition = state.partition;
-        // `check_strong` has applied a stricter test.
+        // With `merged`, the writes have W. Only the removal of the intent is left, which needs no majority.
+        if state.merged.is_none() {
+            match self.admit_strong(partition, &state.step) {
+                Admission::Ordinary => {}
+                Admission::Strong(epoch) => {
+                    self.confirm_strong(state, router, epoch, intent.is_some())?;
+                }
+                Admission::Denied(answer) => return Ok(answer),
+            }
+        }
+        // For a strong step, `admit_strong` has applied a stricter test.
         let is_seated = self.terms.is_strong || is_seated(self.routing, partition);
-        // A decision counts only if this node still has this claim when the replicas have replied.
-        let tenure = Some(Tenure::of(self.routing, partition));
         // Most steps return from their arm. The others only write the ledger, and share the replication at the end.
         let written = match &mut state.step {
             Step::Lock { keys: wanted } => {
@@ -90,6 +94,7 @@ impl<'a> Seat<'a> {
             }
             Step::Validate { reads, confirms } => {
                 state.releases = true;
+                // The transaction has no effects in this partition.
                 if !self.validate(&mut keys, partition, reads, &[]) {
                     return Ok(Answer::retry(CONTENDED));
                 }
@@ -101,6 +106,7 @@ impl<'a> Seat<'a> {
                         "invariant 16: a strong read waits for a majority to confirm the epoch"
                     );
                 }
+                // R owners must hold what was read. The run after a read repair does not ask them again.
                 if *confirms && !state.has_asked_replicas {
                     let read = reads.iter().map(|(key, _)| key);
                     let stored = read.filter(|key| !key.is_whole_partition());
@@ -130,6 +136,7 @@ impl<'a> Seat<'a> {
             }
             &mut Step::Survey { locks } => return survey(self, state, &mut keys, router, locks),
             Step::LockPartition => return self.lock_partition(state, &mut keys),
+            // An unseated node may lack acknowledged writes. Only a *sloppy* transaction accepts that risk.
             Step::Prepare { .. } | Step::LockAndPrepare { .. } | Step::PrepareFlush { .. }
                 if !is_seated && !self.terms.is_sloppy =>
             {
@@ -146,7 +153,8 @@ impl<'a> Seat<'a> {
                 proposal,
                 is_strict,
             } => {
-                state.tenure = tenure;
+                // A decision counts only if this node still has this claim when the replicas have replied.
+                state.tenure = Some(Tenure::of(self.routing, partition));
                 let decided = self.decide(&mut keys, partition, proposal);
                 if *is_strict {
                     self.require_owners(&keys, router);
@@ -191,12 +199,16 @@ impl<'a> Seat<'a> {
     }
 
     /// Renews the lease of the transaction's key locks in this partition, and keeps older transactions from taking
-    /// them. Returns false, and changes nothing, if it has lost one of `locks`. A caller with none to check passes
-    /// none.
+    /// them. Returns false, and changes nothing, if it has lost one of `locks`.
     fn pin(&self, partition: PartitionId, locks: impl Iterator<Item = LockId>) -> bool {
         let until = MonoMs(self.node.mono_ms().saturating_add(self.terms.lease_ms));
         let branch = self.terms.branch(partition);
         self.node.transactions.locks.pin(branch, locks, until)
+    }
+
+    /// Like `pin`, without checking for any particular lock.
+    fn renew_lease(&self, partition: PartitionId) -> bool {
+        self.pin(partition, std::iter::empty())
     }
 
     /// Makes the step's answer wait for the quorum of what it has written.
@@ -258,7 +270,9 @@ impl<'a> Seat<'a> {
             .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
+        // The meter refuses copies for which this node has no memory.
         let mut meter = Meter::default();
+        // The form in which a part of a stream is copied. Older members know only `Split`.
         let form = if self.routing.supports(Capability::SparseExcerpts) {
             StreamExcerpt::REMOTE
         } else {
@@ -318,7 +332,8 @@ impl<'a> Seat<'a> {
         is_valid
     }
 
-    /// Whether all keys are as the executor read them. If so, the transaction now has their locks.
+    /// Whether all keys are as the executor read them: those that it has locked (`writes.reads`), and its guesses. If
+    /// so, the transaction now has the locks of both.
     fn validate_and_lock(
         &self,
         keys: &mut Locked<'_>,
@@ -340,8 +355,9 @@ impl<'a> Seat<'a> {
                 _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
                 _ => return Ok(false),
             }
-            // A digest does not show that a field has expired since the run.
             let name = select(keys, &want.key);
+            // A digest does not show that a field has expired since the run. So a guess that has only a digest fails
+            // for any hash whose fields can expire.
             if guess.content.digest().is_some()
                 && matches!(keys.shown_collection(name), Ok(Some(it)) if it.field_deadlines().is_some())
             {
@@ -351,7 +367,7 @@ impl<'a> Seat<'a> {
         // This includes the keys that are locked already, because another seat may have left an intent on them. The
         // ticket is not kept, so a conflict fails the step instead of queueing it.
         let acquired = self.acquire(keys, partition, &mut None, writes.keys_with(guesses));
-        Ok(acquired.is_ok() && self.pin(partition, std::iter::empty()))
+        Ok(acquired.is_ok() && self.renew_lease(partition))
     }
 
     /// Applies the effects at the transaction's time, and calls `finish` with their replies under the same lock.
@@ -390,9 +406,8 @@ impl<'a> Seat<'a> {
         load(&mut keys, &writes.effects)?;
         if let Some(forgets) = pop_forgets {
             let decision = Decision::of_pop(partition, Verdict::Commit);
-            let old = Ledger::new(&mut keys, partition)
-                .view()
-                .decisions_of(forgets);
+            let ledger = Ledger::new(&mut keys, partition).view();
+            let old = ledger.decisions_of(forgets);
             let field = self.decision_field(partition);
             let stored = Ledger::new(&mut keys, partition).replace(&old, field, &decision);
             if let Err(refusal) = stored {
@@ -425,6 +440,7 @@ impl<'a> Seat<'a> {
             return Ok(Answer::retry(SEAT_MOVING));
         }
         self.acquire(keys, partition, &mut state.ticket, popped())?;
+        // The first run only reads all reachable owners. The second one decides.
         if !std::mem::replace(&mut state.has_asked_replicas, true) {
             // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
             // its decision.
@@ -435,7 +451,7 @@ impl<'a> Seat<'a> {
             return Err(Wait::Replicas);
         }
         load(keys, effects)?;
-        self.pin(partition, std::iter::empty());
+        self.renew_lease(partition);
         state.releases = true;
         let verdict = Verdict::Abort;
         let answer = self.decide(keys, partition, &Decision::of_pop(partition, verdict));
@@ -459,6 +475,7 @@ impl<'a> Seat<'a> {
         proposal: &Decision,
     ) -> Result<Answer, Refusal> {
         let (ledger, id) = (Ledger::new(keys, partition).view(), self.id());
+        // The proposal is only a default: `decide` prefers a stored verdict.
         let stored = ledger.verdicts_of(id).map_err(|_| CodecError::Unknown)?;
         let is_certain = self.knows_verdict(ledger);
         let has_intent = ledger.intent(id).is_some();
@@ -494,19 +511,18 @@ fn load_with_late<'e>(
     let mut cold = ColdKeys::new();
     for (effect, is_late) in effects {
         let name = select(keys, &effect.key);
-        if cold.contains(&(effect.key.database, effect.key.name.clone()))
-            || keys.partly(name).is_none()
-        {
+        let id = (effect.key.database, effect.key.name.clone());
+        // The key's header is in memory, so only a partly loaded collection can lack anything.
+        if cold.contains(&id) || keys.partly(name).is_none() {
             continue;
         }
-        let is_cold = if is_late || effect.replays() {
-            keys.request_whole(name).is_pending()
+        let readiness = if is_late || effect.replays() {
+            keys.request_whole(name)
         } else {
             keys.request_cells(name, effect.elements().into_iter())
-                .is_pending()
         };
-        if is_cold {
-            cold.insert((effect.key.database, effect.key.name.clone()));
+        if readiness.is_pending() {
+            cold.insert(id);
         }
     }
     if cold.is_empty() {

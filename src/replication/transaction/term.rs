@@ -78,6 +78,7 @@ impl StepContext<'_> {
         let node = Arc::clone(&self.plane.node);
         let routing = Arc::clone(&self.plane.view);
         let now = node.clock.wall();
+        // The database is a placeholder: each write selects its own.
         let mut keys = Locked::new(&node.keyspace, Database(0), now, self.write_batch);
         keys.lock_unless_stuck(partition)
             .map_err(|_| Halt::Unable)?;
@@ -219,6 +220,7 @@ impl MergedEntry {
                 ..write
             };
             let timed_out = false;
+            // `None` means that the wait has no outcome yet.
             write.advance(plane, timed_out).is_none()
         })
     }

@@ -9,9 +9,27 @@
 //! The guarantee is that no client keeps a stale value for good. An extra invalidation is always allowed, so a node
 //! that may have missed a notice invalidates all keys. The *driver* (`server/tracking.rs`) does the reading of feeds.
 //!
-//! Normally only the seat reports a write or an expiry. But a lagging replica can show the old value after that report,
-//! and the client would cache it again. So a replica that may have done so reports the change too, for `SKEW_MS`. An
-//! *echo* is the seat's write as a replica merges it.
+//! # Lagging replicas
+//!
+//! Normally only the seat reports a write or an expiry. A replica that merges the seat's write (an *echo*) is silent.
+//! That is safe while the seat *confirms* each read of the replica's copy, by taking part in its quorum. Otherwise:
+//!
+//! ```text
+//!   1. The seat writes k = new and reports k. The client drops k from its cache.
+//!   2. The client reads k at a replica with R = 1, gets the old value and caches it.
+//!   3. The replica merges k = new. Unless it reports k too, the client keeps the old value for good.
+//! ```
+//!
+//! In step 2 the replica cannot know what the seat has reported, but no such change is later than the seat's clock. So
+//! it sets a bound `SKEW_MS` ahead of its own clock, and reports the changes up to that time too. There are two bounds:
+//!
+//! | Bound | Raised by | Makes this replica report |
+//! |---|---|---|
+//! | `echoes_until` | An unconfirmed read, or a move of a seat | Echoes (`Notices::written`) and expiries of all keys |
+//! | `shown_until` | Any read of a key at a replica | The expiry of that key (`may_have_shown`) |
+//!
+//! The second is needed because a replica with a slow clock can show a key whose expiry the seat has reported. The seat
+//! confirms that read, since both hold the same versions.
 
 mod notices;
 mod table;
@@ -35,7 +53,11 @@ use crate::session::Session;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, Token, WallMs};
 
-/// How far the clock of a seat may be ahead of this node's when this node answers an unconfirmed read.
+/// How far a seat's clock is assumed to be ahead of this node's, at most.
+///
+/// Frames between nodes carry hybrid time. So a read through the client's own node moves this node's clock past every
+/// write that was reported to that client, whatever the skew. A client that reads through another node (BCAST) does
+/// rely on this limit, and can miss an invalidation beyond it.
 const SKEW_MS: u64 = 10_000;
 
 /// The limit on entries in `Tracking::expiring`. Above it, the node clears them and invalidates all keys.
@@ -64,11 +86,10 @@ pub(crate) struct Tracking {
     /// key sees their new values.
     has_clients: AtomicBool,
     has_feed: AtomicBool,
-    /// Normally only the seat reports a write. This replica also reports writes with timestamps up to this one: see
-    /// `Node::note_unconfirmed_read`.
+    /// The hybrid time up to which this replica reports echoes and expiries. It only rises, and needs no reset, because
+    /// the times of new changes pass it.
     echoes_until: AtomicU64,
-    /// This replica also reports a key's expiry, if its time is at most the hybrid time in the slot of the key's token.
-    /// `Node::note_replica_read` raises the slots.
+    /// The same for the expiry of single keys, in slots by the key's token. It is allocated at its first use.
     shown_until: OnceLock<Box<[AtomicU64]>>,
     table: Mutex<Table>,
     /// `None` while no peer reads it. `has_feed` says whether it exists.
@@ -106,11 +127,10 @@ impl Tracking {
         if is_planted(Wrong::LaggingReplicaIsSilent) {
             return false;
         }
-        let until = self
-            .shown_slot(token)
-            .load(Relaxed)
-            .max(self.echoes_until.load(Relaxed));
-        Hlc::from_wall(expiry).0 <= until
+        // A read of this key may have shown it, and so may any unconfirmed read, whose key is not recorded.
+        let for_this_key = self.shown_slot(token).load(Relaxed);
+        let for_all_keys = self.echoes_until.load(Relaxed);
+        Hlc::from_wall(expiry).0 <= for_this_key.max(for_all_keys)
     }
 
     /// Sets `tracking-table-max-keys`.
@@ -140,6 +160,7 @@ impl Tracking {
     }
 
     /// Asks for an immediate read of a peer's feed. The receiver closes once its notices have been delivered.
+    /// Returns `None` if this node does not read that peer's feed.
     pub(crate) fn request_read(&self, peer: NodeId) -> Option<oneshot::Receiver<()>> {
         let source = Arc::clone(self.sources.lock().get(&peer)?);
         let (sender, receiver) = oneshot::channel();
@@ -163,6 +184,7 @@ impl Tracking {
     /// Delivers the encoded notices of local changes to this node's clients, and appends them to the feed.
     fn publish(&self, notices: &[u8]) {
         if self.has_clients() {
+            // Malformed bytes decode to `None`, which invalidates all keys and so is safe.
             self.invalidate(Notice::decode_all(notices).as_deref());
         }
         self.change_feed(|feed| feed.append(notices));
@@ -200,11 +222,13 @@ impl Tracking {
             expiring.clear();
             self.publish_all();
         }
-        for (_, key) in expiring.extract_if(..(WallMs(now.0 + 1), Vec::new()), |_| true) {
+        let first_not_due = (WallMs(now.0 + 1), Vec::new());
+        for (_, key) in expiring.extract_if(..first_not_due, |_| true) {
             self.publish_key(&key);
         }
     }
 
+    /// Changes the feed if it is open, and wakes the driver to tell its readers.
     fn change_feed(&self, change: impl FnOnce(&mut Feed)) {
         if let Some(feed) = &mut *self.feed.lock() {
             change(feed);
@@ -220,6 +244,7 @@ impl Tracking {
         let feed = feed.get_or_insert_with(|| {
             self.has_feed.store(true, Relaxed);
             self.work.notify_one();
+            // Positions start at random, so a reader with a position from an earlier feed gets a gap.
             Feed::new(random_u64())
         });
         feed.read(reader, position, now)
@@ -262,8 +287,11 @@ impl Node {
 
 /// Raises `until` to the latest time that a seat's clock can show now.
 fn extend_reports(node: &Node, until: &AtomicU64) {
-    let now = node.keyspace.clock.last().wall().0.max(node.clock.wall().0);
-    let latest = Hlc::from_wall(WallMs(now + SKEW_MS));
+    // The hybrid clock has the latest time that a peer has shown, but lags the wall clock on an idle node.
+    let hybrid_ms = node.keyspace.clock.last().wall().0;
+    let now_ms = hybrid_ms.max(node.clock.wall().0);
+    let latest = Hlc::from_wall(WallMs(now_ms + SKEW_MS));
+    // Load first, so that most reads write no shared memory.
     if until.load(Relaxed) < latest.0 {
         until.fetch_max(latest.0, Relaxed);
     }
@@ -272,11 +300,13 @@ fn extend_reports(node: &Node, until: &AtomicU64) {
 /// The peers whose feeds this node must read.
 pub(crate) fn tracked_peers(node: &Node) -> Vec<NodeId> {
     let routing = node.routing();
+    // The first node is this one. A `linked` peer is in a layout that receives writes.
     let linked = routing.nodes.iter().skip(1).filter(|known| known.linked);
     linked.map(|known| known.id).collect()
 }
 
-/// Whether this node has tried to read the feed of every peer.
+/// Whether this node has tried to read the feed of every peer. Each first read invalidates all keys, so CLIENT TRACKING
+/// ON waits for this to spare its client that.
 pub(crate) fn has_tried_feeds(node: &Node) -> bool {
     let sources = node.keyspace.tracking.sources.lock();
     let is_tried = |peer| {
@@ -293,11 +323,13 @@ pub(crate) fn start_tracking(node: &Node, session: &mut Session) {
     let options = handle.with_tracker(|it| (it.no_loop, it.prefixes.clone()));
     let (no_loop, prefixes) = options.unwrap_or_default();
     session.is_tracking = true;
+    // A client with NOLOOP wants no invalidation for its own writes, so their notices name it.
     session.writer = no_loop.then_some((node.id, handle.id));
     let default = Arc::clone(&node.users.default);
     let client = Client::new(Arc::clone(handle), session.writer, prefixes, default);
     let mut table = tracking.table.lock();
     table.add(client);
+    // The flag changes under the table's lock, so the two agree. The first client makes the driver read the feeds.
     if !tracking.has_clients.swap(true, Relaxed) {
         tracking.work.notify_one();
     }

@@ -51,6 +51,7 @@ impl Client {
         }
     }
 
+    /// Whether this client has NOLOOP, and made the change whose notice names `writer`.
     fn has_written(&self, writer: Option<Writer>) -> bool {
         writer.is_some() && writer == self.writer
     }
@@ -153,13 +154,11 @@ impl Table {
 
     /// Whether the client's own write of this key would invalidate it for that client.
     pub(super) fn reports_own_write(&self, id: u64, key: &[u8]) -> bool {
-        let has_read = self
-            .keys
-            .get(key)
-            .is_some_and(|ids| ids.binary_search(&id).is_ok());
-        let client = self.clients.get(&id).filter(|it| it.writer.is_none());
-        client
-            .is_some_and(|it| has_read || it.prefixes.iter().any(|prefix| key.starts_with(prefix)))
+        let readers = self.keys.get(key);
+        let has_read = readers.is_some_and(|ids| ids.binary_search(&id).is_ok());
+        let has_prefix = |client: &Client| client.prefixes.iter().any(|it| key.starts_with(it));
+        let without_no_loop = self.clients.get(&id).filter(|it| it.writer.is_none());
+        without_no_loop.is_some_and(|it| has_read || has_prefix(it))
     }
 
     pub(super) fn remember_groups(&mut self) {
@@ -183,7 +182,8 @@ impl Table {
             return;
         }
         self.items -= readers.len();
-        // Without this, a key that never changes would collect the ID of every connection that ever read it.
+        // Drop the clients that have left before the list must grow. Otherwise a key that never changes would collect
+        // the ID of every connection that ever read it.
         if readers.len() == readers.capacity() {
             readers.retain(|id| self.clients.contains_key(id));
         }
@@ -216,6 +216,7 @@ impl Table {
                 client.invalidate(Some(&[key]));
                 false
             }
+            // The client has stopped tracking, or has changed to BCAST.
             _ => false,
         });
         if !readers.is_empty() {
@@ -236,7 +237,9 @@ impl Table {
         let mut changed: BTreeMap<&[u8], Option<Writer>> = BTreeMap::new();
         for notice in notices {
             let writer = changed.entry(notice.key).or_insert(notice.writer);
-            *writer = writer.filter(|_| *writer == notice.writer);
+            if *writer != notice.writer {
+                *writer = None;
+            }
         }
         for (prefix, ids) in &self.prefixes {
             let from = changed.range::<[u8], _>((Included(&**prefix), Unbounded));

@@ -30,12 +30,14 @@ impl Partition {
         for (_, space) in self.spaces_mut() {
             emptied.add(space.empty());
         }
-        // A later write's history must not cover the dropped dots, or it would supersede them. If this incarnation
-        // wrote nothing here, none of them are its own.
+        // A write normally claims to supersede all earlier writes of its key by this actor. `last_dropped` stops that
+        // for the dropped ones, which other owners still hold. It is not needed if the partition has had no write since
+        // the node started (`newest` is 0).
         if self.spaces().any(|(_, space)| space.newest > Hlc(0)) {
             self.last_dropped = Some(last);
         }
         self.floor = std::sync::Arc::default();
+        // This drops the filter of cold keys and increments `evictions`.
         self.drop_filter();
         // The empty memtable is now the whole partition, although the LSM tree has records until the next flush.
         self.complete = true;
@@ -46,7 +48,8 @@ impl Partition {
 
 impl Keyspace {
     /// Releases a partition if it has data and `is_allowed` returns true. That runs under the lock, because the node
-    /// may just have accepted a write that it must keep. After a log error, nothing is dropped.
+    /// may just have accepted a write that it must keep. Returns whether it was released. After a log error, nothing is
+    /// dropped.
     pub fn let_go(
         &self,
         id: PartitionId,
@@ -62,9 +65,11 @@ impl Keyspace {
         if let Some(durable) = durable {
             durable.log_given_up(id)?;
         }
+        // The commit log can hold a string as a patch of an earlier version. This keeps it from patching a dropped one.
         self.resets.fetch_add(1, Ordering::Release);
         let mut emptied = Emptied::of(self);
         partition.empty(self.clock.last(), durable.is_some(), &mut emptied);
+        // Tell tombstone GC that a floor is gone.
         self.floors.lose();
         drop((logging, partition));
         tracing::debug!(

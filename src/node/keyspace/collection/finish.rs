@@ -12,7 +12,7 @@
 //!
 //! | Where | What it tracks |
 //! |---|---|
-//! | `space.hashes` | The Merkle tree. Trees `enter` and `leave` it, and `toggle` adds or removes any other record |
+//! | `space.hashes` | The Merkle tree. The tree form uses `enter` and `leave`. `toggle` adds or removes other records |
 //! | `space.expiring` | The keys by expiry time. A collection remembers its own time there (`indexed`) |
 //! | `space.count_write` | The number of keys. The flag `COUNTED` marks the entries that it includes |
 //! | `table_bytes` | The memtable's size. A collection remembers its share (`settled_bytes`) |
@@ -79,6 +79,7 @@ impl Locked<'_> {
         author: Author,
     ) {
         let keyspace = self.keyspace;
+        // A random number tells this lifetime of the collection from earlier ones under the same key.
         let generation = self.stage.sampler.bits();
         let collection = {
             let actors = keyspace.actors.read();
@@ -87,7 +88,8 @@ impl Locked<'_> {
         };
         observer::changing(self, place, key);
         let write = CollectionWrite::new(self, place, key, last, author);
-        self.store_collection(write, (None, Box::new(collection)), Shape::Record(encoded));
+        let without_slot = (None, Box::new(collection));
+        self.store_collection(write, without_slot, Shape::Record(encoded));
     }
 
     /// Stores a changed collection. `shape` is the change, for the write batch.
@@ -146,18 +148,22 @@ impl<'k> CollectionWrite<'k> {
     ) {
         let token = self.place.token;
         let space = partition.space_mut(self.database);
+        // Open snapshots and search indexes must learn of a change before it happens.
         space.will_change(token, self.key);
         // The cached view of the unexpired elements is now out of date.
         collection.forget_survivors();
         space.newest = space.newest.max(self.last);
+        // Clients that block on this key are listed in `invited`, and woken after the command.
         let waiting = &mut space.waiting;
         let invited = &mut write_batch.invited;
         waiting.wake_changed(self.key, &collection, self.now, invited);
         if pack(&mut collection, self.database) {
             return self.store_packed(space, write_batch, collection, shape);
         }
+        // Schedule the expiry of hash fields. Only the tree form has field TTLs.
         space.field_checks.changed(token, &mut collection, self.now);
-        if let Some(number) = self.number.filter(|_| !collection.is_plain()) {
+        let has_elements = !collection.is_plain();
+        if has_elements && let Some(number) = self.number {
             let count_change = self.store_in_place(space, write_batch, number, collection, shape);
             space.count_write(token, count_change);
             return write_batch.add(self.key_ref(), shape, count_change, self.last);
@@ -182,6 +188,7 @@ impl<'k> CollectionWrite<'k> {
         if self.number.is_some() {
             space.hashes.leave(token, &collection);
         }
+        // `index` notes the new expiry time in the collection, and returns the old one, which must leave the index.
         let indexed = self.deadline.filter(|_| !collection.is_plain());
         if let Some(at) = collection.index(indexed) {
             space.expiring.remove(&(at, token));
@@ -215,14 +222,14 @@ impl<'k> CollectionWrite<'k> {
     ) {
         let (token, logged) = (self.place.token, write_batch.logged);
         // The first byte tells a reference to the slab from a plain record.
-        let kind = if encoded.first() == record::collection_mark(0).first() {
+        let collection_flag = if encoded.first() == record::collection_mark(0).first() {
             entry::COLLECTION
         } else {
             0
         };
         let counted = if live { entry::COUNTED } else { 0 };
         let dirty = if logged { entry::DIRTY } else { 0 };
-        let set = self.author.flag() | dirty | counted | kind;
+        let set = self.author.flag() | dirty | counted | collection_flag;
         let fill = |bytes: &mut [u8]| bytes.copy_from_slice(encoded);
         if let Some(mut found) = space.table.get_mut(token, self.key, logged) {
             unindex(&mut space.expiring, found, token);
@@ -230,6 +237,7 @@ impl<'k> CollectionWrite<'k> {
             // caller has done that.
             if self.number.is_none() && is_tree(found) {
                 drop_collection(space, token, self.key, write_batch);
+                // That call has borrowed all of `space`, so the entry needs another lookup.
                 let again = space.table.get_mut(token, self.key, logged);
                 found = again.expect("the entry stays");
             } else if self.number.is_none() {
@@ -239,12 +247,12 @@ impl<'k> CollectionWrite<'k> {
             let was_dirty = found.is(entry::DIRTY);
             self.used.write(found);
             found.set_record(encoded.len(), fill);
-            let clear = entry::COUNTED | entry::MINE | entry::COLLECTION;
-            found.change_state(set, entry::ABSENT | clear & !set);
+            let outdated = entry::ABSENT | entry::COUNTED | entry::MINE | entry::COLLECTION;
+            found.change_state(set, outdated);
             write_batch.table_bytes += found.bytes() as isize - before;
             if logged {
-                write_batch.dirty_bytes +=
-                    found.bytes() as isize - if was_dirty { before } else { 0 };
+                let dirty_before = if was_dirty { before } else { 0 };
+                write_batch.dirty_bytes += found.bytes() as isize - dirty_before;
             }
         } else {
             let mut entry = Entry::new(self.key, set, encoded.len(), fill);
@@ -350,6 +358,7 @@ impl<'k> CollectionWrite<'k> {
     ) -> i8 {
         let (Shape::Delta(bytes) | Shape::Record(bytes)) = shape;
         let (token, logged) = (self.place.token, write_batch.logged);
+        // `leave` removes the digest that the collection had at its last `enter`, so the pair swaps old for new.
         space.hashes.leave(token, &collection);
         space.hashes.enter(token, &mut collection);
         if collection.indexed() != self.deadline {
@@ -367,6 +376,7 @@ impl<'k> CollectionWrite<'k> {
             write_batch.dirty_bytes += bytes.len() as isize;
         }
         space.collections.give_back(number, collection);
+        // The entry's record is only the slab index, which stays. At most its flags and its access time change.
         if self.is_noted {
             return 0;
         }
@@ -379,7 +389,7 @@ impl<'k> CollectionWrite<'k> {
         }
         let set = changed_state(self.author, logged);
         self.used.write(found);
-        found.change_state(set, (entry::ABSENT | entry::MINE) & !set);
+        found.change_state(set, entry::ABSENT | entry::MINE);
         count_change
     }
 }

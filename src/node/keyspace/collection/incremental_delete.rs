@@ -55,6 +55,7 @@ impl IncrementalDeletes {
         if !ours.has_sieve() {
             self.0.lock().insert((database, key.into()));
         } else if ours.sieve_idle_ms(now, Some(arrival)) > Some(REPLACEABLE_MS) {
+            // Another delete's scan has stalled. This delete's own scan gives `None`, so it is never replaced.
             free(ours.take_sieve());
         }
         if ours.is_sifted_for(arrival, now) {
@@ -77,7 +78,9 @@ impl Keyspace {
                 Some(ours) if ours.sieve_idle_ms(now, None) > Some(ABANDONED_MS) => {
                     free(ours.take_sieve());
                 }
+                // The scan is still in use, so its key stays listed.
                 Some(ours) if ours.has_sieve() => continue,
+                // The scan or its collection is gone.
                 _ => {}
             }
             self.incremental_deletes.0.lock().remove(name);
@@ -115,6 +118,7 @@ impl Locked<'_> {
     pub fn absorb_at_once(&mut self, incoming: &Incoming<'_>) -> Result<Absorbed, NotAbsorbed> {
         self.at_once((incoming.place, incoming.key), |keys| {
             let absorbed = keys.absorb(incoming);
+            // The key is loaded, so `Cold` means that the merge has requested a scan.
             (absorbed != Ok(Absorbed::Cold)).then_some(absorbed)
         })
         .unwrap_or(Ok(Absorbed::Cold))
@@ -147,6 +151,7 @@ fn sift(keyspace: &Keyspace, partition: &mut Partition, key_ref: KeyRef<'_>, now
     ours.is_some_and(|ours| ours.sift(now, &keyspace.actors.read()))
 }
 
+/// The key's collection if it is a large one, which is stored outside its memtable entry.
 fn collection<'p>(partition: &'p mut Partition, key_ref: KeyRef<'_>) -> Option<&'p mut Collection> {
     let database = key_ref.database;
     let space = partition.space(database)?;

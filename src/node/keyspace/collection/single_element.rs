@@ -69,6 +69,7 @@ impl Locked<'_> {
             return None;
         }
         write_batch.scratch.packed.clear();
+        // This assigns the dot and builds the new record in the buffer. It declines a record that it cannot patch.
         let applied = put.apply(found.record(), tick, &mut write_batch.scratch.packed)?;
         // The buffer holds the new record. The delta follows it, if the log or a replica needs one.
         let mut buffer = std::mem::take(&mut write_batch.scratch.packed);
@@ -88,7 +89,8 @@ impl Locked<'_> {
             space.hashes.toggle(token, record);
             found.set_record(length, |to| to.copy_from_slice(record));
             space.newest = space.newest.max(write.last);
-            write_batch.add(write.key_ref(), Shape::Delta(delta), 0, write.last);
+            let new_keys = 0;
+            write_batch.add(write.key_ref(), Shape::Delta(delta), new_keys, write.last);
         } else {
             let digests = KnownDigests::default();
             write.install_packed(space, write_batch, record, digests, Shape::Delta(delta));
@@ -126,6 +128,8 @@ impl Locked<'_> {
         {
             return None;
         }
+        // An element is named by its *position*, which sorts it and ends in its dot. `next_to` derives the new one from
+        // the first 8 bytes of the end's, if it can. It returns those bytes as a number, and the full position.
         let (end, _) = list.end_position(is_last)?;
         let may_extend = true;
         let mint = mint(list.clock(), actor, tick(), may_extend);

@@ -40,9 +40,11 @@ impl Locked<'_> {
             // After a restart, replay begins with the floor of the last flush. That must cover the actor too, or a
             // logged copy of a removed element would come back. Without a disk there is no replay.
             let flushed = floors.flushed();
-            let replayed = flushed
-                .as_ref()
-                .map_or(floor, |all| all.get(&partition).unwrap_or(Floor::NONE));
+            let replayed = match &flushed {
+                Some(floors) => floors.get(&partition).unwrap_or(Floor::NONE),
+                None => floor,
+            };
+            // An actor is dropped only if all three cover it.
             collection.trim_clock(&[floor, replayed, &*retired]);
         }
         if collection.has_long_clock() {

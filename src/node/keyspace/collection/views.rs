@@ -57,11 +57,11 @@ pub fn scan_reach(kind: Kind, cursor: u64, count: usize) -> Reach {
 /// One step of a scan. A cursor is 1 plus the top bits of an element's hash, so 0 can mean both the start and the end.
 fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan {
     let start = place_of(cursor);
-    // In a partly loaded collection, stop at the end of the loaded range.
-    let known = collection.known_until(kind, start);
-    let total = collection.elements_before(kind, |prefix, _| prefix <= known);
+    // In a partly loaded collection, stop at the last hash of the loaded range.
+    let loaded_until = collection.known_until(kind, start);
+    let loaded_end = collection.elements_before(kind, |prefix, _| prefix <= loaded_until);
     let from = collection.elements_before(kind, |prefix, _| prefix < start);
-    let mut to = from.saturating_add(count.max(1)).min(total);
+    let mut to = from.saturating_add(count.max(1)).min(loaded_end);
     let top_bits_at = |rank: usize| {
         use crate::datatypes::ordered::Item as _;
         let element = collection.element_at(kind, rank)?;
@@ -69,13 +69,14 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
     };
     // Return all elements that share a cursor in the same step.
     let last = to.checked_sub(1).and_then(top_bits_at);
-    while to < total && top_bits_at(to) == last {
+    while to < loaded_end && top_bits_at(to) == last {
         to += 1;
     }
+    let has_more_on_disk = loaded_until < u64::MAX;
     let cursor = match top_bits_at(to) {
-        Some(next) if to < total => next + 1,
+        Some(next) if to < loaded_end => next + 1,
         // Continue just after the loaded range: add 1 for the next hash, and 1 as every cursor does.
-        _ if known < u64::MAX => (known >> CURSOR_SHIFT) + 2,
+        _ if has_more_on_disk => (loaded_until >> CURSOR_SHIFT) + 2,
         _ => 0,
     };
     Scan {
@@ -104,8 +105,8 @@ impl Locked<'_> {
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> Result<SmallVec<[Option<SetView<'_>>; 4]>, Refusal> {
         let mut found: SmallVec<[(&[u8], Option<Place>); 4]> = SmallVec::new();
-        // Each lookup discards the packed set that the last one has opened. So collect those first, and borrow
-        // afterwards.
+        // A lookup decodes a packed set into `self.opened`, and the next lookup discards it. So the first pass saves
+        // those sets, and the second borrows all views at once.
         let mut packed = Vec::new();
         for key in keys {
             let is_there = self.collection(key, Kind::Set)?.is_some();
@@ -134,7 +135,8 @@ impl Locked<'_> {
     pub fn any_members(&mut self, key: &[u8]) -> Option<(&Collection, Kind)> {
         let kind = self.kind(key).ok().flatten();
         let kind = kind.filter(|kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
-        Some((self.collection(key, kind).ok()??, kind))
+        let collection = self.collection(key, kind).ok().flatten()?;
+        Some((collection, kind))
     }
 
     /// A list to read.
@@ -148,6 +150,7 @@ impl Locked<'_> {
         let (place, database) = (self.place(key), self.database);
         let space = self.partition_mut(place.partition).space_mut(database);
         let found = space.table.get(place.token, key);
+        // Only the tree form can be partly loaded. Its record holds its index in `collections`.
         if let Some(Ok(Peek::Collection(number))) = found.map(|found| record::peek(found.record()))
             && let Some(collection) = space.collections.get_mut(number)
         {
@@ -268,7 +271,7 @@ impl<'v> SetView<'v> {
         self.0.count(Kind::Set)
     }
 
-    /// The count that SCARD returns.
+    /// The count that SCARD returns. It differs from `len` only under an injected bug.
     pub fn cardinality(&self) -> usize {
         self.0.cardinality(Kind::Set)
     }

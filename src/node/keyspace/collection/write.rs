@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //!
-//! - A removal is always followed by a new dot, if necessary one without a version (counterexample G1).
+//! - A removal is always followed by a new dot, if necessary one without a version. So the history of its delta
+//!   always has a time that is new to the other replicas (counterexample G1).
 //! - Changes are batched even if the command fails halfway, so the memtable, the log and the replicas agree.
 //! - A collection without elements ceases to exist.
 //!
@@ -60,7 +61,8 @@ pub struct Change<'c, 'a> {
     number: Option<u32>,
     /// The memtable entry already has the flags and the access time that this write would set.
     is_noted: bool,
-    /// The next dot's interval may extend back to this actor's previous dot.
+    /// The next dot's interval may extend back to this actor's previous dot. That is wrong if the node has dropped a
+    /// write in between: other replicas would take that write as removed.
     extend: bool,
     /// What the delta adds to the key's clock.
     history: History,
@@ -70,19 +72,19 @@ pub struct Change<'c, 'a> {
     changed: SmallVec<[Brief; 5]>,
     /// The versions of the first `changed` elements, as long as each change was a plain put. This saves their lookups.
     written: SmallVec<[Written; WRITTEN_MAX]>,
-    /// All changed elements are new.
+    /// All changed elements are new, so the delta of a new collection can be encoded without lookups.
     adds_only: bool,
     /// This write has put all elements of a new collection, and `changed` does not list them.
     is_filled: bool,
     /// The singleton cells that were changed or removed.
     single: SmallVec<[Kind; 1]>,
-    /// Something was put or removed.
+    /// Something was put or removed. Otherwise `finish` only gives the collection back.
     touched: bool,
     /// This write has created the collection.
     begun: bool,
-    /// The deadline was a leftover of a deleted collection before this write.
+    /// At the opening, the key still had the deadline of a deleted collection, which must not apply to this write.
     has_leftover: bool,
-    /// An element was removed, and no dot has been assigned since.
+    /// An element was removed, and no dot has been assigned since. `touch` sets it, and `mint` clears it.
     needs_dot: bool,
     /// The latest timestamp that this write has assigned.
     last: Hlc,
@@ -178,6 +180,7 @@ impl Change<'_, '_> {
         let count = self.changed.len();
         let is_cached = self.has_consumer && count == self.written.len() && count < WRITTEN_MAX;
         let cached = is_cached.then(|| value.clone());
+        // `replaced` is what the element held before. `created` keeps the fields of a small hash in insertion order.
         let (replaced, created) =
             collection.put_dated(kind, element, value, mint, settled, note_superseded);
         // `Written` has no room for an earlier timestamp or for the state of a replaced counter, so those are not
@@ -214,9 +217,13 @@ impl Change<'_, '_> {
         let mint = self.mint();
         self.adds_only = false;
         let (kind, keyspace) = (self.kind, self.locked.keyspace);
+        // A counter is a sum of *runs*, each with one actor's consecutive increments. `RunRules` says when a run may be
+        // continued or folded into another. No other node can change the versions below `settled`, and the `retired`
+        // actors write no more.
         let settled = self.locked.settled(self.place.partition);
         let settled = settled.as_deref().unwrap_or(Floor::NONE);
         let retired = self.locked.retired(self.place.partition);
+        // A single node has no `fanout`, and so no older member to consider.
         let fanout = self.locked.stage.fanout.as_ref();
         let has_exact_scores = fanout.is_none_or(|it| it.view.supports(Capability::ExactReplies));
         let (collection, history) = self.parts();
@@ -280,6 +287,7 @@ impl Change<'_, '_> {
         let removed = collection.take(kind, element, note_superseded(has_consumer, history))?;
         self.note(element);
         if kind == Kind::Hash {
+            // If a transaction puts the field again, it comes last in the insertion order.
             self.displace(element);
         }
         self.touch();
@@ -292,7 +300,7 @@ impl Change<'_, '_> {
         (self.adds_only, self.needs_dot, self.touched) = (false, true, true);
     }
 
-    /// The rank of a random element. See [`Locked::draw`].
+    /// The rank of a loaded element, chosen by the random number `chance`. See [`Locked::draw`].
     #[inline]
     pub fn draw(&mut self, chance: u64) -> usize {
         let kind = self.kind;
@@ -321,6 +329,7 @@ impl Change<'_, '_> {
         // Read this first, because the next steps can assign dots too.
         let has_put = self.first.is_some();
         if self.touched {
+            // Drop the TTL of an emptied collection, or make the TTL cover this write.
             self.settle_deadline();
         }
         if is_planted(Wrong::RemovalMintsNothing) && std::mem::take(&mut self.needs_dot) {
@@ -328,6 +337,7 @@ impl Change<'_, '_> {
         }
         if self.needs_dot {
             let mint = self.mint();
+            // The dot enters only the clock.
             self.parts().0.cover(mint);
         }
         // There is none if the opening has failed.
@@ -338,29 +348,28 @@ impl Change<'_, '_> {
             let lent = (self.number, collection);
             return self.space().collections.restore(lent);
         }
-        let bytes = if let Some(draft) = &mut self.locked.stage.command.draft {
-            if self.is_filled {
-                draft.mark_filled(self.locked.database, self.key);
-            }
-            let elements = self.changed.iter().map(|element| &**element);
-            draft.mark_written(self.locked.database, self.key, self.kind, elements, has_put);
-            Vec::new()
-        } else {
-            self.encode_delta(&collection)
-        };
-        self.locked
-            .trim_clock(self.place.partition, &mut collection);
-        let mut write = CollectionWrite::new(
-            self.locked,
-            self.place,
-            self.key,
-            self.last,
-            Author::ThisNode,
-        );
+        let delta = self.draft_or_encode(&collection, has_put);
+        let (locked, place) = (&mut *self.locked, self.place);
+        locked.trim_clock(place.partition, &mut collection);
+        let mut write = CollectionWrite::new(locked, place, self.key, self.last, Author::ThisNode);
         write.is_noted = self.is_noted;
-        self.locked
-            .store_collection(write, (self.number, collection), Shape::Delta(&bytes));
-        self.locked.stage.scratch.keep_delta(bytes);
+        locked.store_collection(write, (self.number, collection), Shape::Delta(&delta));
+        // The next write reuses the buffer.
+        locked.stage.scratch.keep_delta(delta);
+    }
+
+    /// Returns the encoded delta. On a transaction's copy, the draft records the changes instead, and the delta is
+    /// empty.
+    fn draft_or_encode(&mut self, collection: &Collection, has_put: bool) -> Vec<u8> {
+        let Some(draft) = &mut self.locked.stage.command.draft else {
+            return self.encode_delta(collection);
+        };
+        if self.is_filled {
+            draft.mark_filled(self.locked.database, self.key);
+        }
+        let elements = self.changed.iter().map(|element| &**element);
+        draft.mark_written(self.locked.database, self.key, self.kind, elements, has_put);
+        Vec::new()
     }
 }
 

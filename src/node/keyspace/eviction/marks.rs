@@ -26,14 +26,13 @@ impl Locked<'_> {
         }
         let policy = keyspace.policies.load().of(key);
         let fanout = self.stage.fanout.as_ref();
-        // The tombstone of a strong key always stays, and a policy with a TTL says as much as the mark. An older member
-        // could refuse a mark. A transaction's copy is never stored.
-        self.stage.logged
-            && fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks))
-            && !self.runs_on_copies()
-            && !keyspace.floors.is_alone()
-            && !policy.strong
-            && policy.ttl_seconds.is_none()
+        // A transaction's copy is never stored.
+        let is_on_disk = self.stage.logged && !self.runs_on_copies();
+        // The tombstone of a strong key always stays, and a policy with a TTL says as much as the mark.
+        let is_useful = !policy.strong && policy.ttl_seconds.is_none();
+        // An older member could refuse a mark.
+        let is_supported = || fanout.is_none_or(|it| it.view.supports(Capability::VolatileMarks));
+        is_on_disk && !keyspace.floors.is_alone() && is_useful && is_supported()
     }
 
     /// Whether the removal of the key, as it is now, needs the mark.
@@ -72,7 +71,9 @@ impl Locked<'_> {
         if record.has_volatile_mark() && record.has_value() {
             record.to_mut().unmark_volatile();
         }
-        if !self.marks_removals_of(key) || record.has_value() || !self.is_volatile(place, key) {
+        // `record` is not stored yet, so `is_volatile` still sees the TTL that it removes.
+        let is_markable_removal = self.marks_removals_of(key) && !record.has_value();
+        if !is_markable_removal || !self.is_volatile(place, key) {
             return None;
         }
         let mint = self.mint_for(place, key, record.history());

@@ -67,12 +67,12 @@ impl Space {
             }
             self.pins = Some(Box::new(pins));
         }
-        let dead = self
-            .table
-            .slots_of(token)
-            .filter(|slot| !slot.entry.is(entry::COUNTED));
+        // An entry that is not in the key count is a tombstone. If the key lives again, the size 0 removes its pin.
+        let slots = self.table.slots_of(token);
+        let dead = slots.filter(|slot| !slot.entry.is(entry::COUNTED));
         let bytes: u64 = dead.map(|slot| slot.entry.bytes() as u64).sum();
-        self.pins.as_mut().is_some_and(|it| it.set(token, bytes)) && bytes > 0
+        let predates_outage = self.pins.as_mut().is_some_and(|it| it.set(token, bytes));
+        predates_outage && bytes > 0
     }
 
     /// Returns the pinned tombstones to the queue. With time 0, each is due as soon as it reaches the front.
@@ -94,13 +94,14 @@ impl Node {
         let mut outages = eviction.pressure.outages.lock();
         let absent = self.routing().absent_members().map(|it| it.id).collect();
         outages.observe(absent, self.keyspace.clock.last(), horizon);
-        // GC moves the horizon only on demand, so ask for that if the outage waits for nothing else.
         if eviction.is_on() {
-            floors
-                .awaits_horizon
-                .fetch_or(outages.is_healing(), Relaxed);
+            // GC moves the horizon only on demand, so ask for that if the outage waits for nothing else.
+            let all_are_back = outages.is_healing();
+            floors.awaits_horizon.fetch_or(all_are_back, Relaxed);
             let pinned = eviction.pressure.pinned_bytes.load(Relaxed);
-            if pinned / PINNED_FACTOR_MAX > eviction.bound.load(Relaxed) && outages.abandon() {
+            let is_excessive = pinned / PINNED_FACTOR_MAX > eviction.bound.load(Relaxed);
+            // `abandon` ends the outage early. `count_dead` then unpins its tombstones.
+            if is_excessive && outages.abandon() {
                 tracing::warn!(
                     "no memory for the deletes that other members have missed; restart those members, or deleted \
                      keys can return"

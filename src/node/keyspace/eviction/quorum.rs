@@ -34,6 +34,7 @@ pub(crate) struct Evidence {
 /// The quorums of a client whose write waits for room on the disk.
 #[derive(Clone, Copy, Debug)]
 struct Lent {
+    /// `None` leaves the key's own R in force.
     r: Option<u8>,
     w: u8,
     until_ms: u64,
@@ -103,12 +104,13 @@ impl RemovalQuorum {
     fn new(node: &Node, counts: impl Fn(NodeIndex) -> bool) -> Self {
         let lent = *Evidence::of(node).lent.lock();
         let routing = node.shared_routing();
-        // Index 0 is this node.
+        // Skip index 0, which is this node. A `linked` node is in a layout that receives writes.
         let all = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
         let members = all.filter(|(_, known)| known.linked).map(|(peer, _)| peer);
         let (peers, absent): (Vec<_>, Vec<_>) =
             members.partition(|peer| routing.is_reachable(*peer) && counts(*peer));
-        let is_complete = routing.alone || absent.is_empty() && routing.has_layout();
+        // Without a layout the members are unknown, so an empty `absent` proves nothing.
+        let is_complete = routing.alone || (absent.is_empty() && routing.has_layout());
         inject!(Wrong::EvictionNeedsNoQuorum, is_complete = true);
         Self {
             is_complete,
@@ -134,12 +136,15 @@ impl RemovalQuorum {
         let mut r = policy.r.unwrap_or(routing.r);
         let mut w = policy.w.unwrap_or(routing.w);
         if let Some(lent) = self.lent {
+            // Lent quorums can only lower the key's own.
             (r, w) = (r.min(lent.r.unwrap_or(r)), w.min(lent.w));
         }
         if self.is_majority {
+            // The majority accepts writes of this key, so it must be able to make room for them.
             r = 1;
         }
         let route = routing.route_of_key(keyspace, key, None);
+        // A small cluster can have fewer owners than the configured quorum.
         let needed = |quorum: u8| usize::from(quorum).min(route.owners.len()).max(1);
         let counts = |node: &NodeIndex| *node == NodeIndex::ME || self.peers.contains(node);
         let owners = route.owners.iter().filter(|it| counts(it)).count();

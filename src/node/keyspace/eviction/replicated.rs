@@ -72,19 +72,19 @@ const SILENCE_MAX_MS: u64 = 3_000;
 pub(crate) struct Pressure {
     /// Notified while the node is above its limit.
     pub(crate) is_over: Notify,
-    /// The last round found nothing that the policy allows to evict.
+    /// The last round found nothing that the policy allows to evict. `nominate` writes it, and `admit` reads it.
     is_exhausted: AtomicBool,
     /// A moving average of the victims' key lengths. A tombstone keeps its key.
     key_bytes: AtomicU64,
     /// Take no other lock while holding this one.
     pub(in crate::node) outages: Mutex<Outages>,
-    /// The number of tombstones that are not pinned.
+    /// The number of tombstones that are not pinned. `count_dead` updates it and `pinned_bytes`.
     pub(in crate::node) queued: AtomicU64,
     pub(in crate::node) pinned_bytes: AtomicU64,
     pub(super) evidence: Evidence,
 }
 
-// `Eviction` is released with this trait, which parking_lot's mutex lacks.
+// The public type `Eviction` contains this one and must keep this trait, which parking_lot's mutex lacks.
 impl std::panic::RefUnwindSafe for Pressure {}
 
 /// A seat's answer for one nominee. The discriminant is its byte on the wire.
@@ -176,7 +176,7 @@ impl<'a> Evictor<'a> {
             return Room::Enough;
         }
         pressure.is_over.notify_one();
-        // The keys or the policy may have changed since the last round.
+        // The keys or the policy may have changed since the last round, so look for one victim before refusing.
         if pressure.is_exhausted.load(Relaxed) && self.choose(1).is_empty() {
             // Pinned tombstones must not cause a refusal, so they do not count.
             let allowed =
@@ -187,13 +187,22 @@ impl<'a> Evictor<'a> {
                 Room::Enough
             };
         }
-        if length == 0 || !self.overflows() {
-            return Room::Growing;
+        if length > 0 && self.overflows() {
+            self.evict_own_keys(length);
         }
+        Room::Growing
+    }
+
+    /// Evicts about `wanted` bytes from the partitions whose seat this node holds. Stops at the first failure.
+    fn evict_own_keys(&mut self, wanted: usize) {
+        let keyspace = &self.node.keyspace;
         let (seats, mut freed) = (self.seats_shared_with(NodeIndex::ME), 0);
         for _ in 0..ROUND_KEYS {
-            let victim = (freed < length).then(|| self.search(&seats).best);
-            let Some(victim) = victim.flatten().filter(|victim| self.evict(victim)) else {
+            if freed >= wanted {
+                break;
+            }
+            let victim = self.search(&seats).best;
+            let Some(victim) = victim.filter(|victim| self.evict(victim)) else {
                 break;
             };
             freed += victim.bytes;
@@ -204,7 +213,6 @@ impl<'a> Evictor<'a> {
                 forget_first(keyspace, self.write_batch, victim.id, until, outage);
             }
         }
-        Room::Growing
     }
 
     /// Begins a round: drops surplus tombstones, and returns the nominees of each seat. `None`: there is no excess.
@@ -214,6 +222,7 @@ impl<'a> Evictor<'a> {
         }
         let keyspace = &self.node.keyspace;
         let pressure = &keyspace.eviction.pressure;
+        // Refresh the counts that `surplus_tombstones` reads.
         count_dead(keyspace);
         // Surplus tombstones that remain will be dropped soon, so no keys are evicted for their bytes.
         let undropped = self.drop_tombstones(self.surplus_tombstones(), self.overflows());
@@ -231,20 +240,17 @@ impl<'a> Evictor<'a> {
         if is_exhausted {
             // Before refusing writes, try tombstones of any age. The node is exhausted only if none of them could go,
             // and no long script hides candidates behind its locks.
-            let count = wanted.div_ceil(DEAD_BYTES);
-            is_exhausted = self.drop_tombstones(count, true) == count
-                && keyspace.long_scripts.any_holder().is_none();
+            let (count, of_any_age) = (wanted.div_ceil(DEAD_BYTES), true);
+            let has_dropped_none = self.drop_tombstones(count, of_any_age) == count;
+            is_exhausted = has_dropped_none && keyspace.long_scripts.any_holder().is_none();
         }
         pressure.is_exhausted.store(is_exhausted, Relaxed);
         let mut by_seat: BTreeMap<NodeIndex, Vec<Key>> = BTreeMap::new();
         for key in nominees {
             let route = self.routing.route(keyspace.partition_of(&key.name));
             // The seat's removal reaches only owners, so a node that is not an owner handles its copy itself.
-            let seat = route.seat.filter(|_| route.kept());
-            by_seat
-                .entry(seat.unwrap_or(NodeIndex::ME))
-                .or_default()
-                .push(key);
+            let seat = route.seat.filter(|_| route.kept()).unwrap_or(NodeIndex::ME);
+            by_seat.entry(seat).or_default().push(key);
         }
         Some(by_seat)
     }
@@ -254,16 +260,15 @@ impl<'a> Evictor<'a> {
         let keyspace = &self.node.keyspace;
         let (mut chosen, mut bytes, mut failures) = (BTreeSet::new(), 0, 0);
         while bytes < wanted && chosen.len() < ROUND_KEYS && failures <= TRIES {
-            let victim = self
-                .begin_search(Breadth::after(failures))
-                .anywhere(&mut self.sampler);
+            let search = self.begin_search(Breadth::after(failures));
+            let victim = search.anywhere(&mut self.sampler);
+            // A key that is chosen already counts as a failure, so the loop ends when few keys are left.
             match victim.filter(|it| chosen.insert(Key::new(it.database, &it.key))) {
                 Some(victim) => {
                     let average = &keyspace.eviction.pressure.key_bytes;
-                    average.store(
-                        (7 * average.load(Relaxed) + victim.key.len() as u64) / 8,
-                        Relaxed,
-                    );
+                    // Each victim has a weight of one eighth.
+                    let updated = (7 * average.load(Relaxed) + victim.key.len() as u64) / 8;
+                    average.store(updated, Relaxed);
                     (bytes, failures) = (bytes + victim.bytes as u64, 0);
                 }
                 None => failures += 1,
@@ -275,11 +280,11 @@ impl<'a> Evictor<'a> {
     /// Evicts the nominees of node `from`, as their seat. Only the seat sees the reads from all nodes, so it may
     /// instead evict an idler key that `from` stores.
     pub(crate) fn serve(&mut self, from: NodeId, nominees: &[Key]) -> Vec<Verdict> {
-        let peer = self
-            .routing
-            .index_of(from)
-            .filter(|it| *it != NodeIndex::ME);
-        let rivals = peer.map_or_else(Vec::new, |peer| self.seats_shared_with(peer));
+        // The partitions in which to look for idler keys. This node has already rated its own nominees.
+        let rivals = match self.routing.index_of(from) {
+            Some(peer) if peer != NodeIndex::ME => self.seats_shared_with(peer),
+            _ => Vec::new(),
+        };
         let keyspace = &self.node.keyspace;
         let decide = |key: &Key| {
             if !is_seat(&self.routing, keyspace.partition_of(&key.name)) {
@@ -312,6 +317,7 @@ impl<'a> Evictor<'a> {
                 }
                 true
             }
+            // The excess is still small enough to wait for a later round.
             Verdict::Declined if !self.overflows() => false,
             // A seat must never lack a key that a replica has, so check the latest routing table under the lock.
             Verdict::Declined | Verdict::Unknown => {
@@ -379,21 +385,21 @@ impl<'a> Evictor<'a> {
     fn surplus_tombstones(&self) -> u64 {
         let keyspace = &self.node.keyspace;
         let pressure = &keyspace.eviction.pressure;
-        // In an outage, pins protect the tombstones that matter.
-        let share =
-            if keyspace.floors.have_all_heard() || pressure.outages.lock().current().is_some() {
-                HEALTHY_DEAD_SHARE
-            } else {
-                DEAD_SHARE
-            };
-        pressure
-            .queued
-            .load(Relaxed)
-            .saturating_sub(self.limit / share / self.tombstone_bytes())
+        // Few tombstones are needed if all members have the deletes, or if pins protect those that matter.
+        let needs_few =
+            keyspace.floors.have_all_heard() || pressure.outages.lock().current().is_some();
+        let share = if needs_few {
+            HEALTHY_DEAD_SHARE
+        } else {
+            DEAD_SHARE
+        };
+        let allowed = self.limit / share / self.tombstone_bytes();
+        pressure.queued.load(Relaxed).saturating_sub(allowed)
     }
 
     /// The longest time for which a reachable peer has owed an answer. Its outage may have begun unnoticed.
     fn silence_ms(&self) -> u64 {
+        // Index 0 is this node.
         let peers = (1..self.routing.nodes.len() as u16).map(NodeIndex);
         let contacts = peers
             .filter(|it| self.routing.is_reachable(*it))
@@ -407,10 +413,12 @@ impl<'a> Evictor<'a> {
             .unwrap_or(0)
     }
 
-    /// The latest timestamp that had this age when all reachable peers still answered.
+    /// The time up to which a tombstone counts as `age_ms` old. The time for which a peer has been silent does not
+    /// count, because that peer may have received nothing meanwhile.
     fn time_of_age(&self, age_ms: u64) -> Hlc {
         let now = self.node.keyspace.tick(self.node.clock.wall());
         match age_ms + self.silence_ms() {
+            // Rounding down to a millisecond would exclude the newest tombstones.
             0 => now,
             age_ms => Hlc::from_wall(WallMs(now.wall().0.saturating_sub(age_ms))),
         }
@@ -477,7 +485,8 @@ pub(crate) fn evict_stored(
     role: Role,
 ) -> bool {
     let id = node.keyspace.partition_of(&key.name);
-    // A write from any other node would dispute the seat. The missed lists deliver it as a repair.
+    // Replicas would take a write from any node but the coordinator as a dispute of the seat. So such a node defers the
+    // removal: it only notes the key as missed by the other owners, and repair sends it later.
     let was_deferring = write_batch.set_deferring(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
         && evict_everywhere(node, write_batch, routing, quorum, key.database, &key.name);
@@ -509,7 +518,8 @@ fn evict_everywhere(
     if prepared.contains(&LockId { database, token }) || !keys.is_evictable(key) {
         return false;
     }
-    // The removal is no part of the command that caused it, and no reply waits for it.
+    // Replicate the removal, and then restore the batch's mode and write count. The removal is no part of the command
+    // that caused it, so that command must not appear to have written, or wait for it.
     let was_on = keys.stage.is_replicating();
     let writes = keys.stage.writes;
     keys.stage.fan_out(true);
@@ -541,10 +551,8 @@ impl Search<'_> {
             .lock_unless_busy(id)
             .map_err(|_| Verdict::Declined)?;
         let space = partition.space(key.database).ok_or(Verdict::Unknown)?;
-        let slot = space
-            .table
-            .slots_of(token)
-            .find(|slot| slot.entry.key() == &*key.name);
+        let mut slots = space.table.slots_of(token);
+        let slot = slots.find(|slot| slot.entry.key() == &*key.name);
         let slot = slot.ok_or(Verdict::Unknown)?;
         if !super::is_candidate(slot) {
             // The seat already has a tombstone.
@@ -568,6 +576,7 @@ impl Locked<'_> {
             return false;
         }
         let space = self.partition(place.partition).space(self.database);
+        // A `volatile-*` policy evicts only keys with a TTL.
         !eviction.policy().only_volatile()
             || space.is_some_and(|space| {
                 let mut slots = space.table.slots_of(place.token);
@@ -575,13 +584,15 @@ impl Locked<'_> {
             })
     }
 
-    /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a sibling.
+    /// Removes every version of a key. Unlike DEL it adds none, so it cannot hide a concurrent write or become a
+    /// sibling.
     fn evict(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
         let found = self.entry_at(place, key);
         if !found.is_some_and(|found| found.is(entry::COUNTED)) {
             return false;
         }
+        // Only the key's history is needed. A collection has that in its header, so no elements are copied.
         let header = self.collection_header(place, key);
         let Some(seen) = header.or_else(|| self.record(key).ok()) else {
             return false;
@@ -593,6 +604,7 @@ impl Locked<'_> {
             // The simulator cannot list the elements that are on disk.
             crate::node::sim_hooks::observer::has_seen(self, key, removal.history());
         }
+        // Like every removal, it takes a dot, which enters only the history.
         let mint = self.mint_for(place, key, removal.history());
         removal.cover(mint);
         self.put_record(place, key, &removal, mint.dot.hlc);

@@ -59,6 +59,7 @@ impl TombstoneRules<'_> {
     /// `None`: the tombstone must stay.
     pub(in crate::node) fn risk(&self, key: &Key, dead: &Record) -> Option<Risk> {
         let deleted = dead.history().last();
+        // The internal database holds the state of transactions, which is never cached data.
         if deleted > self.until || key.database == Database::INTERNAL {
             return None;
         }
@@ -70,23 +71,25 @@ impl TombstoneRules<'_> {
         if !was_evictable {
             return None;
         }
-        // The floor's entries for the actors whose writes in this record it does not cover.
+        // Find the actors whose writes in this record go beyond the floor, and take the floor's time for each.
         let too_low = dead.history().iter().filter_map(|(actor, interval)| {
-            Some(self.floor.get(actor).unwrap_or_default()).filter(|floor| *floor < interval.to)
+            let covered_until = self.floor.get(actor).unwrap_or_default();
+            (covered_until < interval.to).then_some(covered_until)
         });
-        let old_value = too_low.min().map(|floor| Risk::OldValue { floor });
-        Some(old_value.unwrap_or(Risk::ConcurrentWrite { deleted }))
+        match too_low.min() {
+            Some(floor) => Some(Risk::OldValue { floor }),
+            None => Some(Risk::ConcurrentWrite { deleted }),
+        }
     }
 
     /// Whether normal GC would drop it. The replay bound, if any, ensures that a restart cannot bring the value back.
     fn is_collectable(&self, dead: &Record) -> bool {
         let floors = &self.keyspace.floors;
         let covers = |floor: &Floor| dead.is_forgettable(floor, floors.have_all_heard(), self.now);
-        covers(self.floor)
-            && floors
-                .replay_bound()
-                .is_none_or(|bound| bound.get(&self.id).is_some_and(covers))
-            && floors.has_ended_everywhere(dead, self.now)
+        let bound = floors.replay_bound();
+        let is_safe_in_replay = bound.is_none_or(|it| it.get(&self.id).is_some_and(covers));
+        // The last test is that of the horizon.
+        covers(self.floor) && is_safe_in_replay && floors.has_ended_everywhere(dead, self.now)
     }
 
     /// Whether the policy could have evicted the key while it lived. Only such a key is treated as cached data.

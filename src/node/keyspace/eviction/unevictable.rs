@@ -14,6 +14,7 @@ const SAMPLES: usize = 16;
 
 /// The bytes of the keys without a TTL. `None` if a script holds a partition.
 pub(crate) fn unevictable_bytes(keyspace: &Keyspace) -> Option<u64> {
+    // Subtract from the total all that can be freed: the tombstones (`dead`), and the keys with a TTL.
     let mut evictable = keyspace.sums.dead.load(Relaxed) * DEAD_BYTES;
     for id in keyspace.partition_ids() {
         let partition = keyspace.lock_unless_busy(id).ok()?;
@@ -32,6 +33,7 @@ fn expiring_bytes(space: &Space) -> u64 {
     bytes * space.expiring.len() as u64 / count
 }
 
+/// The bytes of the live keys with this hash that have a TTL, including elements that are stored outside the entry.
 fn bytes_of(space: &Space, token: Token) -> u64 {
     let slots = space.table.slots_of(token);
     let expiring = slots.filter(|slot| is_candidate(slot) && expiry_of(space, slot).is_some());

@@ -123,6 +123,7 @@ impl Eviction {
 pub(in crate::node) const LFU_START: u32 = 5;
 /// Minutes for one step of decay.
 const LFU_DECAY_MINUTES: u32 = 1;
+/// Redis's `lfu-log-factor`: each step of the frequency takes about this many more accesses than the one before.
 const LFU_FACTOR: u32 = 10;
 
 /// Records an access in an entry. LRU stores the time in seconds. LFU stores Redis's logarithmic counter: 16 bits of
@@ -204,8 +205,10 @@ pub fn idleness(
         EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => {
             255 - u64::from(decayed(entry.used(), now))
         }
+        // The soonest expiry ranks highest, and a key without one lowest.
         EvictionPolicy::VolatileTtl => u64::MAX - expiry_ms.unwrap_or(u64::MAX),
         EvictionPolicy::AllKeysRandom | EvictionPolicy::VolatileRandom => sampler.bits(),
+        // LRU: the seconds since the last access.
         _ => u64::from(now.wrapping_sub(entry.used())),
     }
 }

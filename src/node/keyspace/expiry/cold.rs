@@ -17,7 +17,8 @@ use crate::types::{Token, WallMs};
 /// About 100,000 keys. Later deadlines are left to the GC scan.
 const BYTES_MAX: usize = 8 << 20;
 
-/// A key that is evicted this long after its deadline waits for its seat or for a heal. Another load would not help.
+/// A key that leaves the cache this long after its deadline is not listed. Its removal waits for its seat or for the
+/// end of a network partition, so another load would not help.
 const OVERDUE_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -38,7 +39,8 @@ impl ColdDeadlines {
     /// Lists a key that leaves the cache. A full list drops its latest deadlines.
     pub(in crate::node) fn add(&self, key: Key, deadline: WallMs, now: WallMs) {
         let (state, bytes) = (&mut *self.0.lock(), bytes_of(&key));
-        if now.0 < deadline.0.saturating_add(OVERDUE_MS) && state.keys.insert((deadline, key)) {
+        let is_worth_loading = now.0 < deadline.0.saturating_add(OVERDUE_MS);
+        if is_worth_loading && state.keys.insert((deadline, key)) {
             state.bytes += bytes;
         }
         while state.bytes > BYTES_MAX
@@ -51,10 +53,10 @@ impl ColdDeadlines {
     /// Takes a key whose deadline has passed. It may have been written since.
     pub(crate) fn pop_due(&self, now: WallMs) -> Option<Key> {
         let mut state = self.0.lock();
-        state
-            .keys
-            .first()
-            .filter(|(deadline, _)| *deadline <= now)?;
+        let (soonest, _) = state.keys.first()?;
+        if *soonest > now {
+            return None;
+        }
         let (_, key) = state.keys.pop_first()?;
         state.bytes -= bytes_of(&key);
         Some(key)
@@ -63,10 +65,9 @@ impl ColdDeadlines {
 
 /// When a resident key or one of its fields expires.
 pub(in crate::node) fn next_deadline(space: &Space, token: Token, key: &[u8]) -> Option<WallMs> {
-    let found = space
-        .table
-        .get(token, key)
-        .filter(|it| it.is(entry::COUNTED))?;
+    // Only a key that is still in the key count has a value that can expire.
+    let found = space.table.get(token, key);
+    let found = found.filter(|it| it.is(entry::COUNTED))?;
     match record::peek(found.record()).ok()? {
         Peek::Simple(simple) => simple.expiry,
         Peek::Packed => packed_deadline(found.record()),
@@ -74,6 +75,7 @@ pub(in crate::node) fn next_deadline(space: &Space, token: Token, key: &[u8]) ->
         Peek::Collection(number) => {
             let collection = space.collections.get(number)?;
             let fields = collection.field_deadlines().map(|it| it.first);
+            // `indexed` is the expiry time of the key itself.
             fields.into_iter().chain(collection.indexed()).min()
         }
     }

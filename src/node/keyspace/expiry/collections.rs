@@ -64,8 +64,9 @@ impl Space {
         now: WallMs,
     ) -> Option<WallMs> {
         let found = self.table.get(token, key)?;
+        // A large collection is stored outside its entry, and a small one is packed into it.
         let deadline = match self.standing_for(found) {
-            Some(tree) => tree.indexed(),
+            Some(large) => large.indexed(),
             None => packed_deadline(found.record()),
         };
         let since = deadline.filter(|at| *at <= now)?;
@@ -88,6 +89,7 @@ impl Locked<'_> {
         if !collection.deadline(actors).is_some_and(is_due) {
             return Ended::Not;
         }
+        // Unless it is in memory, this starts a load of what decides whether the key exists.
         if self.request_header_at(place, key).is_pending() {
             return Ended::Cold;
         }
@@ -102,14 +104,15 @@ impl Locked<'_> {
         };
         let actors = || self.keyspace.actors.read().clone();
         let visible = collection.visible(self.now, actors);
-        // What is left is the clock, which removes the elements on all replicas, and any survivors. Survivors whose own
-        // field TTLs have all ended go too.
+        // The new record keeps the clock, which removes every element that the record lacks, on all replicas.
         let mut left = if visible.has_only_expired_fields(self.now) {
+            // Any survivors have expired by their own field TTLs, so keep no element.
             collection.without_parts()
         } else {
+            // Keep the survivors.
             collection.past_deadline(&self.keyspace.actors.read())
         };
-        // Every removal takes a dot. Otherwise GC could collect it before it has reached the other owners.
+        // Like every removal, it takes a dot. `cover` adds that to the history, without a version.
         let mint = self.mint_for(place, key, left.history());
         left.cover(mint);
         self.put_record(place, key, &left, mint.dot.hlc);

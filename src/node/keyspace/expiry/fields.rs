@@ -47,6 +47,7 @@ impl FieldChecks {
     /// Schedules an immediate check of a hash that has entered the memtable, if it has had field TTLs.
     pub(in crate::node) fn loaded(&mut self, token: Token, hash: &mut Collection) {
         if let Some(check) = hash.field_check() {
+            // Forget any earlier plan, which could keep `schedule` from adding an entry. Time 0 is always due.
             *check = None;
             self.schedule(token, hash, WallMs(0));
         }
@@ -54,9 +55,10 @@ impl FieldChecks {
 
     /// Schedules a check for `at`, unless an earlier one is scheduled.
     fn schedule(&mut self, token: Token, hash: &mut Collection, at: WallMs) {
-        // This is `None` for a hash without an index of field TTLs.
-        let check = hash.field_check();
-        if let Some(check) = check.filter(|check| check.is_none_or(|planned| at < planned)) {
+        // `field_check` is where the hash stores its time. A hash without an index of field TTLs has no such place.
+        if let Some(check) = hash.field_check()
+            && check.is_none_or(|planned| at < planned)
+        {
             *check = Some(at);
             self.0.insert((at, token));
         }
@@ -87,15 +89,17 @@ impl Space {
                 let Some(hash) = number.and_then(|number| self.collections.get_mut(number)) else {
                     continue;
                 };
-                // Skip an outdated entry.
-                let check = hash.field_check();
-                if check.and_then(|it| it.take_if(|it| *it == at)).is_none() {
-                    continue;
+                match hash.field_check() {
+                    // Clear the planned time, so that a later one can be scheduled below.
+                    Some(planned) if *planned == Some(at) => *planned = None,
+                    // The entry is outdated.
+                    _ => continue,
                 }
                 // Nothing may be due, because the earliest field can have been removed or extended since.
                 if hash.field_deadlines().is_none_or(|it| it.first > now) {
                     self.field_checks.changed(token, hash, now);
                 } else if is_held(token) {
+                    // Retry in the next pass. With `now`, this loop would pop the entry again.
                     self.field_checks.schedule(token, hash, WallMs(now.0 + 1));
                 } else {
                     let again = WallMs(now.0 + RECHECK_MS);
@@ -111,7 +115,9 @@ impl Space {
 /// What has expired of a collection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Expired {
+    /// The key's own TTL has ended, and no element survives.
     Key,
+    /// Every field of the hash has expired, so the key must be deleted.
     AllFields,
     /// The operation that removes some fields.
     Fields(Operation),
@@ -121,22 +127,22 @@ pub(crate) enum Expired {
 
 impl Locked<'_> {
     /// Finds what active expiry would remove from a collection, with at most `limit` fields. It writes nothing, but
-    /// may request a load, and then returns [`Expired::Cold`].
+    /// may request a load, and then returns [`Expired::Cold`]. `None`: there is nothing to remove.
     pub(crate) fn expired_part(&mut self, key: &[u8], limit: usize) -> Option<Expired> {
         let (place, now) = (self.place(key), self.now);
         let deadline = self
             .collection_at(place, key)?
             .deadline(|| self.keyspace.actors.read().clone());
         if deadline.is_some_and(|at| at <= now) {
-            // With no cells named, this asks only for what decides whether the key exists.
+            // Load what decides whether the key exists. It still does if it has elements that its TTL does not cover.
             if self.request_header(key).is_pending() {
                 return Some(Expired::Cold);
             }
-            return (!self.exists(key).ok()?).then_some(Expired::Key);
+            return (self.exists(key) == Ok(false)).then_some(Expired::Key);
         }
-        self.tree_at(place, key)?
-            .field_deadlines()
-            .filter(|it| it.first <= now)?;
+        if self.tree_at(place, key)?.field_deadlines()?.first > now {
+            return None;
+        }
         let readiness = self.request_reach(key, |hash| reach_of_reclaim(hash, now));
         if readiness.is_pending() {
             return Some(Expired::Cold);
@@ -145,11 +151,8 @@ impl Locked<'_> {
         if hash.has_only_expired_fields(now) {
             return Some(Expired::AllFields);
         }
-        let fields: Vec<Box<[u8]>> = hash
-            .expired_fields(now)
-            .take(limit)
-            .map(|field| field.to_vec().into())
-            .collect();
+        let expired = hash.expired_fields(now).take(limit);
+        let fields: Vec<Box<[u8]>> = expired.map(|field| field.to_vec().into()).collect();
         (!fields.is_empty()).then_some(Expired::Fields(Operation::Remove {
             kind: Kind::Hash,
             names: fields,
@@ -165,7 +168,8 @@ impl Locked<'_> {
         let database = self.database;
         let deadlines = self
             .tree_at(place, key)
-            // A write would delete an expired hash before its grace period is over.
+            // Skip a hash whose own TTL has ended. A write would delete it at once, but that delete must wait in case
+            // an extension of the TTL is still on its way.
             .filter(|hash| !hash.has_expired(now, || self.keyspace.actors.read().clone()))
             .and_then(Collection::field_deadlines);
         if deadlines.is_none_or(|deadlines| deadlines.first > now) {
@@ -208,9 +212,11 @@ impl Locked<'_> {
 /// memory.
 fn reach_of_reclaim(hash: &Collection, now: WallMs) -> Reach {
     if hash.expired_count(now) > 0 || hash.has_only_expired_fields(now) {
+        // The header is always in memory, so this loads nothing.
         return Reach::Head;
     }
     // A hash keeps the expiry times of its fields in the score index. So this loads the fields that expired first.
-    let earliest = Span::expired(now).limited(false, READ_FIELDS);
+    let from_back = false;
+    let earliest = Span::expired(now).limited(from_back, READ_FIELDS);
     Reach::Lacked(vec![Lack::Scores(earliest)])
 }

@@ -27,9 +27,11 @@ pub(super) struct GcPass<'k> {
     old_until: Hlc,
     /// Later tombstones may still meet a concurrent write, so the pass does not examine them.
     stable_until: Hlc,
-    /// All nodes have long been reachable.
+    /// Every node has seen the older deletes. Until then, a deleted counter keeps its tombstone, because a node that
+    /// has missed the delete may still increment it.
     have_all_heard: bool,
-    /// With eviction on, this replaces the partitions' floors. It covers what all owners have.
+    /// With eviction on, this replaces the partitions' floors, which are lost whenever a copy is dropped. It covers the
+    /// writes that have reached all owners.
     everywhere: Option<Arc<Floor>>,
     /// On a single node, the floors below which a restart replays no write.
     replay_bounds: Option<Arc<Floors>>,
@@ -54,7 +56,8 @@ impl<'k> GcPass<'k> {
             have_all_heard: floors.have_all_heard(),
             everywhere: keyspace.everywhere(),
             replay_bounds: floors.replay_bound(),
-            // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.
+            // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the
+            // memtable.
             stable_until: if has_disk {
                 old_until
             } else {
@@ -73,6 +76,8 @@ impl<'k> GcPass<'k> {
             return self.old_until.min(self.keyspace.clock.last());
         }
         let floor = self.floor_of(partition);
+        // The queue has one time for each tombstone, but the floor has one for each actor. This node's own time stands
+        // in for them. That is only an estimate, which is safe because `may_drop` checks each actor.
         let covered_until = match floor.get(self.keyspace.actor()) {
             // After dropping records, the node has no floor for its own writes, and uses the other actors' instead.
             None if partition.last_dropped.is_some() => floor.iter().map(|(_, hlc)| hlc).max(),
@@ -84,10 +89,8 @@ impl<'k> GcPass<'k> {
 
     pub(super) fn rule_for(&self, id: PartitionId, partition: &Partition) -> GcRule<'_> {
         // A partition that has dropped records logs no floors, so its bound would never rise.
-        let bounds = self
-            .replay_bounds
-            .as_ref()
-            .filter(|_| partition.last_dropped.is_none());
+        let logs_floors = partition.last_dropped.is_none();
+        let bounds = self.replay_bounds.as_ref().filter(|_| logs_floors);
         GcRule {
             pass: self,
             floor: Arc::clone(self.floor_of(partition)),
@@ -97,8 +100,7 @@ impl<'k> GcPass<'k> {
 }
 
 impl GcRule<'_> {
-    /// Whether this tombstone may go. If the floor is too low for it, its writer may have ended, so this asks the
-    /// retirement of dead actors to raise the floor.
+    /// Whether this tombstone may go.
     pub(super) fn may_drop(&self, tombstone: &Record) -> bool {
         let GcPass {
             keyspace,
@@ -110,13 +112,14 @@ impl GcRule<'_> {
         let covers = |floor: &Floor| tombstone.is_forgettable(floor, have_all_heard, now);
         let is_covered = covers(&self.floor) && self.replay_bound.is_none_or(covers);
         if !is_covered {
-            floors
-                .retirement
-                .want_covered(tombstone.history(), &self.floor);
+            // The writer may be a process that has ended. Ask the retirement of such actors to raise the floor over it.
+            let retirement = &floors.retirement;
+            retirement.want_covered(tombstone.history(), &self.floor);
         }
         if injected_bugs::forgets(have_all_heard) {
             return true;
         }
+        // The second condition: the horizon has passed it, and its TTL, if any, has ended on every node's clock.
         let may_drop = is_covered && floors.has_ended_everywhere(tombstone, now);
         assert!(
             !may_drop || tombstone.dots().all(|dot| self.floor.covers(dot)),

@@ -85,6 +85,7 @@ impl Deadlines {
     pub fn first(&self) -> Option<(WallMs, Token)> {
         let (soonest, mut number) = (self.subtree_earliest(0), 0);
         if soonest == NEVER {
+            // The index is empty, or all entries have this very time. The descent could not tell those from none.
             return self.entries().next();
         }
         loop {
@@ -93,7 +94,8 @@ impl Deadlines {
                 return bucket.entries.iter().min().copied();
             }
             let left = 2 * number + 1;
-            number = left + usize::from(self.subtree_earliest(left) != soonest);
+            let is_in_left = self.subtree_earliest(left) == soonest;
+            number = if is_in_left { left } else { left + 1 };
         }
     }
 
@@ -107,6 +109,7 @@ impl Deadlines {
 
     /// The tokens whose deadline has passed. It visits only the subtrees that have some.
     pub(in crate::node::keyspace) fn due(&self, now: WallMs) -> impl Iterator<Item = Token> {
+        // A depth-first search from the root. Each step pops the stack until it finds a subtree with a due entry.
         let mut open = vec![0];
         let buckets = std::iter::from_fn(move || {
             let number =
@@ -120,6 +123,7 @@ impl Deadlines {
 
     /// An entry that `chance` selects. A random `chance` samples almost uniformly.
     pub fn sample(&self, chance: u64) -> Option<(WallMs, Token)> {
+        // The low bits choose a bucket, or the next one that has entries. The high bits choose an entry in it.
         let (before, from) = self.buckets.split_at(self.bucket_of(Token(chance)));
         let mut all = from.iter().chain(before).map(|bucket| &bucket.entries);
         let entries = all.find(|entries| !entries.is_empty())?;
@@ -189,6 +193,7 @@ impl Deadlines {
     #[cold]
     fn grow(&mut self) {
         let number = self.buckets.len();
+        // The new bucket does not exist yet, so `bucket_of` maps its number to the bucket that must be split.
         let source = self.bucket_of(Token(number as u64));
         let mask = (number + 1).next_power_of_two() - 1;
         let mut entries = Vec::new();
@@ -220,6 +225,7 @@ impl Deadlines {
             target.entries.append(&mut last.entries);
             target.entries.shrink_to_fit();
         }
+        // The removed bucket's parent has lost a child, and the target has gained entries.
         self.update_ancestors((number - 1) / 2);
         self.update(target);
         if number < self.buckets.capacity() / 4 {
@@ -240,15 +246,13 @@ impl Deadlines {
     fn update_ancestors(&mut self, mut number: usize) {
         loop {
             let left = 2 * number + 1;
-            let below = self
-                .subtree_earliest(left)
-                .min(self.subtree_earliest(left + 1));
+            let [in_left, in_right] = [left, left + 1].map(|child| self.subtree_earliest(child));
             let Some(bucket) = self.buckets.get_mut(number) else {
                 return;
             };
-            let earliest = below.min(bucket.earliest);
-            if std::mem::replace(&mut bucket.subtree_earliest, earliest) == earliest || number == 0
-            {
+            let earliest = bucket.earliest.min(in_left).min(in_right);
+            let before = std::mem::replace(&mut bucket.subtree_earliest, earliest);
+            if before == earliest || number == 0 {
                 return;
             }
             number = (number - 1) / 2;

@@ -49,8 +49,11 @@ impl Doubt {
     /// How far hybrid time may follow the wall clock.
     pub(super) fn wall_max(self) -> WallMs {
         match (self.passed, self.has_written) {
+            // No write needs the wall clock yet. Without data the bound is 0, so hybrid time only counts up.
             (passed, false) => passed.unwrap_or_default(),
+            // Writes need the wall clock, but a wrong one must not take the node so far that its peers refuse it.
             (Some(passed), true) => WallMs(passed.0 + WRITE_AHEAD_MAX_MS),
+            // No known time can serve as a base, so there is no bound.
             (None, true) => Hlc(u64::MAX).wall(),
         }
     }
@@ -72,6 +75,7 @@ impl HybridClock {
         });
     }
 
+    /// Records what the node has learned since its start. A doubt that has ended does not return.
     pub(crate) fn narrow_doubt(&self, passed: Option<WallMs>, has_heard_peers: bool) {
         self.change_doubt(|doubt| {
             Some(Doubt {
@@ -90,19 +94,19 @@ impl HybridClock {
     pub(super) fn change_doubt(&self, change: impl FnOnce(Option<Doubt>) -> Option<Doubt>) {
         let mut doubt = self.doubt.lock();
         *doubt = change(*doubt);
-        let most = doubt.map_or(u64::MAX, |it| Hlc::from_wall(it.wall_max()).0);
-        self.wall_limit
-            .store(self.limit.load(Relaxed).min(most), Relaxed);
-        self.awaits_write
-            .store(doubt.is_some_and(|it| !it.has_written), Relaxed);
+        let leased = self.limit.load(Relaxed);
+        let wall_limit = doubt.map_or(leased, |it| leased.min(Hlc::from_wall(it.wall_max()).0));
+        self.wall_limit.store(wall_limit, Relaxed);
+        let awaits_write = doubt.is_some_and(|it| !it.has_written);
+        self.awaits_write.store(awaits_write, Relaxed);
     }
 
-    /// The part of `wall` that hybrid time may follow.
+    /// `wall`, capped at the time that hybrid time may follow.
     pub(in crate::node) fn followed(&self, wall: WallMs) -> WallMs {
         self.doubt().map_or(wall, |it| it.wall_max().min(wall))
     }
 
-    /// The part of `wall` that has certainly passed.
+    /// `wall`, capped at the time that has certainly passed. A node that has started without data has no cap.
     pub(in crate::node) fn certain(&self, wall: WallMs) -> WallMs {
         if is_planted(Wrong::UnconfirmedClockExpires) {
             return wall;
@@ -144,7 +148,8 @@ impl NodeTime<'_> {
                 ..doubt?
             })
         };
-        // The lease comes first, so that the writes of other workers wait for it too.
+        // Extend the lease before `change_doubt` clears `awaits_write`. Until then, the writes of other workers come
+        // here and wait too, instead of taking a timestamp that is too low.
         if let Some(doubt) = written(clock.doubt()) {
             self.reach(self.0.clock.wall().min(doubt.wall_max()));
         }

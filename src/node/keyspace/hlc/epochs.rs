@@ -37,6 +37,7 @@ impl NodeTime<'_> {
         if now > known {
             return now;
         }
+        // Hybrid time has not passed all epochs, for example just after a restart. Count on from the latest.
         self.raise_epoch_time(known.next());
         known.next()
     }
@@ -46,6 +47,7 @@ impl NodeTime<'_> {
         if is_planted(Wrong::TimesStayAtHome) {
             return;
         }
+        // An earlier time needs no record, because hybrid time covers it.
         if time > self.hybrid().last() {
             self.raise_epoch_time(time);
         }
@@ -66,9 +68,11 @@ impl NodeTime<'_> {
     pub(crate) fn epoch_time_to_send(self) -> Option<Hlc> {
         let (time, clock) = (self.0.keyspace.epoch_time(), self.hybrid());
         if time > clock.last() && self.0.routing().has_older(Capability::EpochClock) {
-            // An older member takes its epochs from hybrid time. A refusal for skew is reported where frames arrive.
+            // A member of an older release has no epoch clock, so hybrid time must cover the epoch for it. This fails
+            // only for too much skew, which is reported where frames arrive.
             let _ = self.advance_to(time);
         }
+        // Compare again, because hybrid time may just have advanced.
         (time > clock.last()).then_some(time)
     }
 }

@@ -57,7 +57,8 @@ impl Locked<'_> {
         excerpt.learn_items(kind, items, dot, &keyspace.actors.read())
     }
 
-    /// Gives the excerpt of a key all elements that it lacks, from the collection in the state of the excerpt.
+    /// Gives the excerpt of a key all elements that it lacks. `whole` is the collection as it was when the excerpt was
+    /// taken.
     pub(in crate::node) fn complete_excerpt(
         &mut self,
         key: &[u8],
@@ -69,7 +70,7 @@ impl Locked<'_> {
         is_complete.then_some(()).ok_or(CodecError::Unknown)
     }
 
-    /// The collection of a key unless it is packed, for a change that is no write.
+    /// The collection of a key unless it is packed, for a change that needs no dot and no log entry.
     pub(in crate::node) fn tree_mut(&mut self, key: &[u8]) -> Option<&mut Collection> {
         let place = self.place(key);
         let number = self.number_of(place, key)?;
@@ -79,19 +80,23 @@ impl Locked<'_> {
     /// Takes the encoded changes of a key's excerpt. Returns `None` if the key no longer holds the excerpt `serial`.
     pub fn take_changes(&mut self, key: &[u8], serial: u64) -> Option<Vec<u8>> {
         let collection = self.tree_mut(key)?;
-        (collection.serial() == Some(serial)).then(|| collection.take_changes())?
+        if collection.serial() != Some(serial) {
+            return None;
+        }
+        collection.take_changes()
     }
 
     /// The key's visible collection, which may be only partly loaded.
     pub fn shown_collection(&mut self, key: &[u8]) -> Result<Option<&Collection>, Refusal> {
-        let (place, kind) = (self.place(key), self.kind(key)?);
+        let place = self.place(key);
+        if self.kind(key)?.is_none() {
+            return Ok(None);
+        }
         // A packed collection is decoded for each read. The guard keeps it, so that the result can borrow from it.
-        if let Some(Cow::Owned(opened)) = kind.and_then(|_| self.collection_at(place, key)) {
+        if let Some(Cow::Owned(opened)) = self.collection_at(place, key) {
             self.opened = vec![opened];
             return Ok(self.opened.last().map(|it| self.visible(it)));
         }
-        Ok(kind
-            .and(self.tree_at(place, key))
-            .map(|it| self.visible(it)))
+        Ok(self.tree_at(place, key).map(|it| self.visible(it)))
     }
 }

@@ -70,6 +70,7 @@ impl Locked<'_> {
         let versions = match record::peek(found.record())? {
             Peek::Simple(simple) => return Ok(show_simple(simple, now)),
             Peek::General => {
+                // One version with a history of several actors needs no decoding either.
                 if let Some(plain) = record::plain(found.record())? {
                     return Ok(show_simple(plain.version, now));
                 }
@@ -86,6 +87,7 @@ impl Locked<'_> {
                     Some(Kind::String) => collection.single().to_vec(),
                     Some(_) => return Err(Refusal::WrongType),
                 };
+                // A read needs only the versions, so the history can be empty.
                 Record::from_parts(History::default(), string)
             }
         };
@@ -107,6 +109,7 @@ impl Locked<'_> {
             return Ok(collection.record());
         }
         let decoded = record::decode(found.record())?;
+        // The expiry of one sibling can change the value, so schedule an invalidation for the clients that cache it.
         let tracking = &self.keyspace.tracking;
         tracking.note_siblings(key, &decoded, self.now);
         Ok(decoded)
@@ -155,11 +158,13 @@ impl Locked<'_> {
             Peek::Collection(number) => collections.get(number),
             Peek::Packed => {
                 let opened = Collection::open(found.record(), *keyspace.element_key())?;
+                // The guard keeps it for the result to borrow. A bare `push` would allocate room for several.
                 self.opened.reserve_exact(1);
                 self.opened.push(opened);
                 self.opened.last()
             }
             Peek::Simple(_) | Peek::General => {
+                // A string gives WRONGTYPE, unless it is deleted or has expired.
                 let decoded = record::decode(found.record())?;
                 return match keyspace.shown_kind(key, &decoded, now)? {
                     Some(shown) if shown != kind => Err(Refusal::WrongType),
@@ -193,8 +198,10 @@ fn show_general<'r>(
     access: Access,
     now: WallMs,
 ) -> Result<Option<Shown<'r>>, Refusal> {
+    // As in `Locked::record`, caching clients must hear when a sibling expires.
     keyspace.tracking.note_siblings(key, decoded, now);
     if decoded.has_conflict(now) {
+        // Combine the siblings if they are HyperLogLogs, or if the key's policy has a merge function.
         decoded.unite_hyperloglogs(now, &keyspace.actors.read());
         keyspace.merge_siblings(key, decoded, now)?;
     }
@@ -210,6 +217,7 @@ fn show_general<'r>(
         }
         keyspace.sums.conflicts_masked.fetch_add(1, Relaxed);
     }
+    // If the latest version is a delete or has expired, the key is missing even if an older sibling is live.
     let winner = decoded.winner(&actors).filter(|it| it.is_live(now));
     let shown = winner.and_then(|it| Some((it.value.as_deref()?, it.expiry)));
     Ok(shown.map(|(value, expiry)| Shown { value, expiry }))

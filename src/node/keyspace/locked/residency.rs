@@ -82,9 +82,10 @@ impl Locked<'_> {
         let owned = |(kind, name): (Kind, &[u8])| (kind, Box::<[u8]>::from(name));
         let lack = match self.residency(place, key) {
             Residency::Here(_) | Residency::Absent => return Readiness::Ready,
+            // A load is running. The caller's retry requests whatever is still missing after it.
             Residency::Loading => return Readiness::Pending,
             Residency::Cold => Some(Lack::Cells(cells.map(owned).collect())),
-            // After a FLUSHDB or an expiry, the header may not say which cells are left.
+            // A FLUSHDB (`is_doubtful`) or an expiry has removed some cells, and only a full load shows which are left.
             Residency::Partly(it) if it.is_doubtful() || self.outlives_its_deadline(it) => {
                 Some(Lack::All)
             }
@@ -112,6 +113,7 @@ impl Locked<'_> {
         if self.request_header_at(place, key).is_pending() {
             return Readiness::Pending;
         }
+        // With the header loaded, any other key is complete or missing.
         let Residency::Partly(collection) = self.residency(place, key) else {
             return Readiness::Ready;
         };
@@ -119,7 +121,7 @@ impl Locked<'_> {
         self.request(place, key, lack)
     }
 
-    /// Notes the missing part, if there is one, in place of the key's earlier request.
+    /// Notes the missing part (`lack`) in place of the key's earlier request. With `None`, the key is ready.
     fn request(&mut self, place: Place, key: &[u8], lack: Option<Lack>) -> Readiness {
         let Some(lack) = lack else {
             return Readiness::Ready;

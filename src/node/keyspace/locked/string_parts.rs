@@ -33,7 +33,7 @@ impl StringView<'_> {
         }
     }
 
-    /// The bytes of a range, as far as the string reaches.
+    /// The bytes of a range, as far as the string reaches. An excerpt notes the ranges that it still has to fetch.
     pub(crate) fn read(&mut self, range: Range<usize>) -> Cow<'_, [u8]> {
         let end = range.end.min(self.len());
         let range = range.start.min(end)..end;
@@ -88,6 +88,8 @@ impl Locked<'_> {
         if draft.sources.strings.is_empty() {
             return None;
         }
+        // The key must still hold the placeholder. A client could write those same bytes, so `is_replaced` is checked
+        // too.
         let shown = self.peek(key).ok()?;
         let Shown { expiry, .. } = shown.filter(|it| it.value == StringExcerpt::PLACEHOLDER)?;
         let strings = &mut self.stage.command.draft.as_mut()?.sources.strings;

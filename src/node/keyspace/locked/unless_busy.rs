@@ -26,6 +26,7 @@ impl Locked<'_> {
     /// methods do.
     #[inline]
     pub(crate) fn lock_unless_stuck(&mut self, id: PartitionId) -> Result<(), Busy> {
+        // This is the cached location of the last key, which `remember_place` sets.
         self.last_place = None;
         self.guards.clear();
         self.guards.push((id, self.keyspace.lock_unless_stuck(id)?));

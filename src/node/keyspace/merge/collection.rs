@@ -15,9 +15,14 @@
 //! - An `Arrival` is a decoded delta or full record, and a *clock* is a collection's causal history.
 //! - A small collection is *packed* into its record. A large one is stored in a slab, under a `number`.
 //! - A merge *lends* the collection from the memtable, and must then store or restore it.
+//! - A *generation* is a random ID for one lifetime of a collection. Elements on disk with another one are deleted.
 //! - A *sieve* is an incremental delete: a scan in chunks for the elements that survive a record with few cells.
 //! - A dot that the GC *floor* covers has been seen here, and one that the FLUSHDB *marker* covers is deleted. Neither
 //!   may be added again, so the fast paths leave both to the general merge.
+//!
+//! Each path encodes the change for the write batch, which needs it if it `has_consumer`, such as the commit log. Each
+//! ends with `detect_rollback`: if the peer has a later dot (`top`) of this node's own actor than this node had, then
+//! this node may have lost data.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -55,9 +60,9 @@ impl Locked<'_> {
             return Ok(Absorbed::Changed { hidden: false });
         }
         let mut delta = translated_delta(incoming.record, incoming.actors)?;
-        // A deleted collection may have left its TTL here, which the sender has collected. It must not end the new
-        // elements.
-        if let Some(stored) = self.record_bytes_at(incoming.place, incoming.key)
+        // A deleted collection may have left its TTL here, in a `General` record. If the sender has collected that, its
+        // delta does not mention it. The old TTL must not expire the new elements.
+        if let Some(stored) = self.record_bytes_at(place, key)
             && record::peek(stored) == Ok(Peek::General)
         {
             delta.supersede_ttl_of(&record::decode(stored)?);
@@ -104,15 +109,17 @@ impl Locked<'_> {
             let mut dots = elements.iter().map(Element::dot);
             !dots.any(|dot| ours.history().covers(dot) || floor.covers(dot) || marker.covers(dot))
         });
+        // The rest of the delta, without the elements, takes the general merge.
         let arrival = Delta {
             history: filling.history,
             cells: filling.others,
         };
         // A fill only adds. So the key must have no elements, and no old TTL that the delta would have to remove.
-        (are_new && !Collection::is_needed_for(&ours) && !arrival.omits_ttl_of(&ours)).then(|| {
-            let shape = Shape::Delta(&encoded);
-            self.merge_arrival(place, key, arrival.into(), Some(elements), shape)
-        })
+        if !are_new || Collection::is_needed_for(&ours) || arrival.omits_ttl_of(&ours) {
+            return None;
+        }
+        let shape = Shape::Delta(&encoded);
+        Some(self.merge_arrival(place, key, arrival.into(), Some(elements), shape))
     }
 
     /// Requests what [`Self::absorb`] needs of the key. Nothing is merged.
@@ -121,23 +128,24 @@ impl Locked<'_> {
         if self.request_header_at(place, key).is_pending() {
             return Readiness::Pending;
         }
+        // Only a large collection can need more than its header.
         let Some(number) = self.number_of(place, key) else {
             return Readiness::Ready;
         };
-        let keyspace = self.keyspace;
-        let database = self.database;
-        let now = self.now;
+        let (scans, database, now) = (&self.keyspace.incremental_deletes, self.database, self.now);
         let floor = self.floor_at(place.partition);
         let ours = self.space_mut(place.partition).collections.get_mut(number);
-        match (ours, incoming.decode().map(Arrival::from)) {
-            (Some(ours), Ok(arrival)) if !arrival.replaces(ours, &floor) => {
-                if ours.needs_sieve(&arrival) {
-                    let scans = &keyspace.incremental_deletes;
-                    return scans.request_scan(database, key, ours, &arrival, now);
-                }
-                self.request_whole(key)
-            }
-            _ => Readiness::Ready,
+        let (Some(ours), Ok(arrival)) = (ours, incoming.decode().map(Arrival::from)) else {
+            // The merge itself reports a record that does not decode.
+            return Readiness::Ready;
+        };
+        if arrival.replaces(ours, &floor) {
+            // No element survives, so none needs to be loaded.
+            Readiness::Ready
+        } else if ours.needs_sieve(&arrival) {
+            scans.request_scan(database, key, ours, &arrival, now)
+        } else {
+            self.request_whole(key)
         }
     }
 
@@ -166,6 +174,7 @@ impl Locked<'_> {
         // Without an entry, the key is known to be missing only if the partition has no cold keys.
         let is_new = found.map_or(is_complete, |found| found.is(ABSENT));
         let lent = if is_new {
+            // A new collection starts packed, so it has no slab number.
             let mut new = Box::new(Collection::new(History::default(), 0, *element_key));
             new.begin_packed(puts.kind);
             Some((None, new))
@@ -198,15 +207,18 @@ impl Locked<'_> {
     /// Merges new values for the fields of a packed hash, without opening it. Returns false, and changes nothing, if
     /// [`Puts::overwrite`] does not apply.
     fn try_merge_overwrites(&mut self, place: Place, key: &[u8], puts: &Puts<'_>) -> bool {
+        // The author is corrected below, once the entry is found.
         let mut write = CollectionWrite::new(self, place, key, puts.history.last(), Author::Others);
         let (token, me) = (place.token, self.keyspace.actor());
         let (partition, write_batch) = self.partition_and_write_batch(place.partition);
         let space = partition.space_mut(write.database);
         let found = space.table.get(token, key);
+        // This path neither creates a key nor wakes blocked clients.
         let Some(found) = found.filter(|it| !it.is(ABSENT) && !space.waiting.has_waiters(key))
         else {
             return false;
         };
+        // The merged record is built in a reused buffer, which both exits give back.
         let mut buffer = std::mem::take(&mut write_batch.scratch.packed);
         let Some(merged) = puts.overwrite(found.record(), &mut buffer) else {
             write_batch.scratch.packed = buffer;
@@ -340,11 +352,12 @@ impl Locked<'_> {
             let made = Collection::from_record(ours, generation, element_key, &actors);
             (None, Box::new(made))
         };
-        // 3. Merge: by dropping all elements, element by element, or after a sieve.
+        // 3. Merge: by dropping all elements, element by element, or after a sieve. The sender's floor is passed as
+        //    `NONE`, because whatever it has sent of that is in the arrival's history.
         let last = arrival.history.last();
         let me = keyspace.actor();
         let (our_latest, their_latest) = (collection.clock().top(me), arrival.history.top(me));
-        let mut unchanged = Absorbed::Known;
+        let mut outcome_if_unchanged = Absorbed::Known;
         let scans = &keyspace.incremental_deletes;
         let mut drop_old = |gone| space.drop_generation(key, gone);
         let needs_sieve = collection.needs_sieve(&arrival);
@@ -364,13 +377,13 @@ impl Locked<'_> {
             collection.merge_sifted(&floor, (arrival, generation), &actors, drop_old)
         } else {
             // The scan has not finished, so the caller must retry.
-            unchanged = Absorbed::Cold;
+            outcome_if_unchanged = Absorbed::Cold;
             false
         };
         drop(actors);
         if !changed {
             space.collections.restore((number, collection));
-            return Ok(unchanged);
+            return Ok(outcome_if_unchanged);
         }
         // 4. Log and store the result.
         if let Some(dead) = &stale_ttl {

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::Incoming;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
-use crate::record::{self, Peek, Record};
+use crate::record::{self, Collection, Peek, Record};
 use crate::types::{Actor, ActorIndex};
 use crate::version::{Dot, Floor};
 
@@ -53,17 +53,20 @@ impl Locked<'_> {
         let bytes = self.record_bytes_at(place, key)?;
         match record::peek(bytes) {
             Ok(Peek::Collection(_) | Peek::Packed) => {
-                let collection = self.collection_at(place, key)?;
-                // The receiver would treat the unloaded elements as removed.
-                let whole = Some(collection).filter(|collection| !collection.is_partial());
                 let mut encoded = Vec::new();
-                whole?.encode_record(&mut encoded);
+                self.whole_collection(place, key)?
+                    .encode_record(&mut encoded);
                 Some(Cow::Owned(encoded))
             }
             Ok(Peek::Simple(_) | Peek::General) => Some(Cow::Borrowed(bytes)),
             // A peer could not decode it either.
             Err(_) => None,
         }
+    }
+
+    /// A key's collection, unless it is partly loaded. The receiver would treat the unloaded elements as removed.
+    fn whole_collection(&self, place: Place, key: &[u8]) -> Option<Cow<'_, Collection>> {
+        self.collection_at(place, key).filter(|it| !it.is_partial())
     }
 
     /// Like [`Self::encoded_at`], with the floor added to the history, for an owner whose copy differs. For a missing
@@ -80,6 +83,7 @@ impl Locked<'_> {
         }
         let indexes: BTreeSet<ActorIndex> = if let Some(collection) = self.collection_at(place, key)
         {
+            // The elements may not be loaded, but the history (`clock`) names all their actors.
             collection.clock().iter().map(|(actor, _)| actor).collect()
         } else {
             let dots = self.dots_at(place, key).ok()?;
@@ -99,22 +103,18 @@ impl Locked<'_> {
         if floor.is_empty() {
             return self.encoded_at(place, key).map(Cow::into_owned);
         }
-        let bytes = self.record_bytes_at(place, key);
-        let record = match bytes.map(|bytes| (record::peek(bytes), bytes)) {
-            Some((Ok(Peek::Collection(_) | Peek::Packed), _)) => {
-                let collection = self.collection_at(place, key)?;
-                // The receiver would treat the unloaded elements as removed.
-                let whole = Some(collection).filter(|collection| !collection.is_partial());
-                whole?.record()
-            }
-            Some((_, bytes)) => record::decode(bytes).ok()?,
-            None => Record::default(),
+        let Some(bytes) = self.record_bytes_at(place, key) else {
+            return Some(with_floor(Record::default(), floor));
+        };
+        let record = match record::peek(bytes) {
+            Ok(Peek::Collection(_) | Peek::Packed) => self.whole_collection(place, key)?.record(),
+            _ => record::decode(bytes).ok()?,
         };
         Some(with_floor(record, floor))
     }
 
     /// Our copy of a key, for the peer that sent `theirs`. Its history includes the peer's dots that our floor covers,
-    /// even if no record is left here.
+    /// even if no record is left here. `None`: there is nothing to send, or a record does not decode.
     pub fn copy_against(&self, theirs: &Incoming<'_>) -> Option<Vec<u8>> {
         let Incoming { place, key, .. } = *theirs;
         let ours = self.encoded_at(place, key);
@@ -151,7 +151,7 @@ impl Locked<'_> {
         let Some(bytes) = self.record_bytes_at(incoming.place, incoming.key) else {
             return false;
         };
-        // Only a string with several versions can shadow one.
+        // Shadowing needs a string with several versions. That has the `General` encoding, and no single (`plain`) dot.
         if !matches!(record::peek(bytes), Ok(Peek::General)) || record::plain_dot(bytes).is_some() {
             return false;
         }

@@ -24,6 +24,7 @@ pub(super) fn compare(
     ours: Option<&Peek<'_>>,
     theirs: &Simple<'_>,
 ) -> Verdict {
+    // A FLUSHDB has deleted their version.
     if locked.is_flushed_dot(theirs.dot) {
         return Verdict::KeepOurs;
     }
@@ -39,6 +40,7 @@ pub(super) fn compare(
         None => Verdict::TakeTheirs,
         Some(Peek::Simple(ours)) if ours.dot.actor == theirs.dot.actor => {
             // Expiry drops a value and keeps its dot. Of two equal dots, the one without a value is the later state.
+            // `None` is less than any value.
             let is_reaped = theirs.dot == ours.dot && theirs.value < ours.value;
             if theirs.dot.hlc > ours.dot.hlc || is_reaped {
                 Verdict::TakeTheirs

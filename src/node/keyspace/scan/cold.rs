@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{RangeQuery, Select, Stretch, behind};
+use super::{RangeQuery, Select, Stretch, next_boundary};
 use crate::node::keyspace::Keyspace;
 use crate::node::storage::{DiskEngine, surviving_flushdb};
 use crate::record::Kind;
@@ -58,6 +58,7 @@ impl<'a> ColdScan<'a> {
         hot: &BTreeSet<&[u8]>,
     ) -> (Stretch, bool) {
         let query = self.query;
+        // `end` is exclusive, and `token_range` takes the last token to include.
         let last = end.map_or(Token(u64::MAX), |end| Token(end.0.saturating_sub(1)));
         let (low, high) = token_range(query.id, self.database, query.from, last);
         let (mut stopped, mut last_seen, mut looked) = (None, None, 0);
@@ -65,10 +66,10 @@ impl<'a> ColdScan<'a> {
             let Some(parsed) = parse_record_key(name) else {
                 return ControlFlow::Continue(());
             };
-            // Once the budget is used, stop where a cursor can point. A cursor has only a token's top bits, and
-            // `behind` gives the first token with the next ones.
-            if (self.keys.len() >= query.wanted || looked >= query.left)
-                && let Some(boundary) = last_seen.and_then(behind)
+            // Once the budget is used, stop at the next token to which a cursor can point: it has only the top bits.
+            let is_budget_used = self.keys.len() >= query.wanted || looked >= query.left;
+            if is_budget_used
+                && let Some(boundary) = last_seen.and_then(next_boundary)
                 && parsed.token >= boundary
             {
                 stopped = Some(boundary);

@@ -54,15 +54,16 @@ impl Wanted {
             Some(leaves) => leaves.next(from)?,
             None => from,
         };
-        let inside = self.stretch.to.is_none_or(|to| next < to);
-        // Skip the numbers between the last configured database and the internal one.
+        let is_before_end = self.stretch.to.is_none_or(|to| next < to);
+        // The internal database is always number 16. With fewer configured databases, skip the unused numbers before
+        // it.
         if (self.databases..Database::INTERNAL.0).contains(&next.database.0) {
             return self.next(Place {
                 database: Database::INTERNAL,
                 token: Token(0),
             });
         }
-        (inside && next.database <= Database::last(self.databases)).then_some(next)
+        (is_before_end && next.database <= Database::last(self.databases)).then_some(next)
     }
 
     /// Whether a location at or after the start is requested.
@@ -81,6 +82,7 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         actors: &[Actor],
     ) -> Option<HeldPage> {
+        // While the page is filled, its `end` is the next place to read.
         let mut page = HeldPage {
             end: wanted.next(wanted.stretch.from),
             ..HeldPage::default()
@@ -115,7 +117,7 @@ impl Locked<'_> {
 
 /// The records of one database from some token on.
 ///
-/// Invariant: once the memtable and the tree are read, `found` has every wanted record before `end`, and no later one.
+/// Invariant: once the memtable and the disk are read, `found` has every wanted record before `end`, and no later one.
 #[derive(Default)]
 struct Digests {
     found: Vec<Found>,
@@ -135,7 +137,7 @@ impl Digests {
 
 /// Reads one memtable page from `start`, and about `items` cold records in its range. `None` is a read error.
 ///
-/// The tree is read after the memtable, so a record that moves between them is not missed.
+/// The LSM tree is read after the memtable, so a record that moves between them is not missed.
 fn read_digests(
     locked: &mut Locked<'_>,
     wanted: &Wanted,
@@ -147,7 +149,7 @@ fn read_digests(
     let database = start.database;
     let is_wanted = |token| wanted.has(Place { database, token });
     let mut read = Digests::default();
-    // Keys that are gone, although the tree has them until the next flush.
+    // Keys that are gone, although the LSM tree has them until the next flush.
     let mut gone: BTreeSet<Vec<u8>> = BTreeSet::new();
     let needs_disk = locked.with_partition(wanted.partition, |partition| {
         let Some(space) = partition.space(database) else {
@@ -165,7 +167,7 @@ fn read_digests(
                 read.found.push((slot.token, key, digest));
             }
         }
-        // A `complete` partition has no cold keys, but a key that is being loaded is still only in the tree.
+        // A `complete` partition has no cold keys, but a key that is being loaded is still only on disk.
         !partition.complete || slots.iter().any(|slot| slot.entry.is(entry::LOADING))
     });
     let Some(durable) = durable.filter(|_| needs_disk) else {
@@ -174,7 +176,7 @@ fn read_digests(
     // Limit the disk read to the requested leaves.
     let leaves = wanted.stretch.leaves.as_ref();
     read.truncate(leaves.and_then(|leaves| leaves.end(start)));
-    // The memtable takes precedence, so the tree's records of its keys are skipped.
+    // The memtable takes precedence, so the LSM tree's records of its keys are skipped.
     let hot: BTreeSet<&[u8]> = read.found.iter().map(|(_, key, _)| &**key).collect();
     let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
     let range = TokenRange {
@@ -213,17 +215,18 @@ impl Node {
     pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
         let node = Arc::clone(self);
         let job = move || {
+            // Locking needs a write batch, although nothing is written.
             let mut write_batch = WriteBatch::unlogged();
             node.held_now(&wanted, &mut write_batch)
         };
         match self.durable.as_ref().filter(|_| self.may_be_cold()) {
             Some(durable) => durable.run_blocking(job).await.flatten(),
-            // This can block on the tree only if the node's first eviction happens just now.
+            // This can block on the disk only if the node's first eviction happens just now.
             None => job(),
         }
     }
 
-    /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from the tree.
+    /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from disk.
     pub fn held_now(&self, wanted: &Wanted, write_batch: &mut WriteBatch) -> Option<HeldPage> {
         let actors = self.keyspace.actors.lock().entries().to_vec();
         let now = self.clock.wall();

@@ -22,7 +22,7 @@ use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::storage::DiskEngine;
 use crate::record::Collection;
 use crate::record::collection::Lack;
-use crate::store::table::{Slot, entry};
+use crate::store::table::entry;
 use crate::types::{KeyLocation, PartitionId, Token, WallMs};
 
 /// One step reads about this many entries of the LSM tree. Evictions wait for it.
@@ -89,15 +89,16 @@ pub(in crate::node) fn step(keyspace: &Keyspace, durable: &DiskEngine, id: Parti
     let scan = ColdScan::new(keyspace, at.database, WallMs(0), &query);
     let (mut cold, is_readable) = scan.run(durable, page_end, &BTreeSet::new());
     let mut partition = keyspace.lock(id);
-    // What the tree had is still current, unless a key has left the memtable or a marker has grown.
+    // The list is stale if a key has left the memtable, a FLUSHDB marker has grown, or the recount has moved.
     if partition.evictions == evictions
         && Arc::ptr_eq(&flushed, &keyspace.flushed.load())
         && position(id, &partition) == Some(at)
     {
-        // The tree keeps the records of a released partition until the next ingestion.
+        // This node has released the partition. Its records stay on disk until the next flush, and do not count.
         if partition.given_up.is_some() {
             cold.keys.clear();
         }
+        // The scan has an end of its own only if it has stopped early.
         cold.end = cold.end.or(page_end);
         advance(partition.space_mut(at.database), &cold, is_readable);
     }
@@ -115,20 +116,16 @@ fn position(id: PartitionId, partition: &Partition) -> Option<KeyLocation> {
 /// Completes the partly loaded collections of one page that a FLUSHDB may have emptied.
 fn load_doubtful(durable: &DiskEngine, partition: &mut Partition, at: KeyLocation) {
     let space = &*partition.space_mut(at.database);
-    let is_doubtful = |it: &&Slot| {
-        space
-            .standing_for(&it.entry)
-            .is_some_and(Collection::is_doubtful)
-    };
-    let doubtful = space.table.page(at.token).filter(is_doubtful);
-    let doubtful: Vec<(Token, Box<[u8]>)> = doubtful
-        .map(|it| (it.token, it.entry.key().into()))
-        .collect();
+    let mut doubtful: Vec<(Token, Box<[u8]>)> = Vec::new();
+    for slot in space.table.page(at.token) {
+        let collection = space.standing_for(&slot.entry);
+        if collection.is_some_and(Collection::is_doubtful) {
+            doubtful.push((slot.token, slot.entry.key().into()));
+        }
+    }
     for (token, key) in doubtful {
-        partition
-            .space_mut(at.database)
-            .wanted
-            .insert(key.clone(), Lack::All);
+        let load_requests = &mut partition.space_mut(at.database).wanted;
+        load_requests.insert(key.clone(), Lack::All);
         // The loader reports an error, and the key then counts as it is.
         let _ = durable.read_in_place(partition, KeyLocation { token, ..at }.with_key(&key));
     }
@@ -151,6 +148,7 @@ fn advance(space: &mut Space, cold: &Stretch, is_readable: bool) {
         recount.keys += hot.filter(|it| it.entry.is(entry::COUNTED)).count() as u64;
         page = space.table.page_end(from);
     }
+    // A key on disk counts only if the memtable has no record of it. A `LOADING` entry is just a placeholder.
     for (token, key, _) in &cold.keys {
         let found = space.table.get(*token, key);
         recount.keys += u64::from(found.is_none_or(|it| it.is(entry::LOADING)));

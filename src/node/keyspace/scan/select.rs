@@ -9,7 +9,7 @@ use crate::json::MARKER;
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::record::collection::stored::Head;
-use crate::record::{self, Cell, Kind, Peek, Record, Simple};
+use crate::record::{self, Cell, Kind, Peek, Record};
 use crate::store::table::{Entry, entry};
 use crate::types::WallMs;
 use crate::version::History;
@@ -45,6 +45,7 @@ impl Select<'_> {
         found: &Entry,
         now: WallMs,
     ) -> Option<Kind> {
+        // Skip tombstones, which are not counted, and placeholders.
         if !found.is(entry::COUNTED) || found.is(entry::ABSENT | entry::LOADING) {
             return None;
         }
@@ -97,11 +98,14 @@ impl Select<'_> {
         }
     }
 
-    /// A key that does not decode is listed as a string. A client that copies all keys then gets an error for it, instead
-    /// of missing it.
+    /// A key that does not decode is listed as a string. A client that copies all keys then gets an error for it,
+    /// instead of missing it.
     fn of_undecodable(self) -> Option<Kind> {
-        self.of_value(b"")
-            .filter(|_| !matches!(self, Self::Conflicts(_)))
+        match self {
+            Self::Live | Self::Counted => Some(Kind::String),
+            Self::Strings { are_documents } => (!are_documents).then_some(Kind::String),
+            Self::Conflicts(_) => None,
+        }
     }
 
     /// Judges a live string by its value.
@@ -146,42 +150,44 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         match (self, peeked) {
+            // The count ignores expiry times and types.
             (Self::Counted, Peek::Simple(simple)) => simple.value.map(|_| Kind::String),
             (Self::Counted, _) => record::decode(bytes)
                 .is_ok_and(|it| it.has_value())
                 .then_some(Kind::String),
-            (Self::Live | Self::Strings { .. }, Peek::Simple(Simple { expiry, value, .. })) => {
-                self.of_value(value.filter(|_| expiry.is_none_or(|at| now < at))?)
-            }
-            (Self::Live | Self::Strings { .. }, _) => {
-                let Ok(decoded) = record::decode(bytes) else {
-                    return self.of_undecodable();
-                };
-                // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
-                let merged = keyspace
-                    .merge_function(key, &decoded, now)
-                    .map(|_| Kind::String);
-                let shown = merged.or_else(|| decoded.shown_kind(now, &keyspace.actors.read()));
-                match (self, shown?) {
-                    (Self::Live, kind) => Some(kind),
-                    (_, Kind::String) => self.of_strings(keyspace, key, decoded, now),
-                    _ => None,
-                }
-            }
             (Self::Conflicts(_), Peek::Simple(_)) => None,
             (Self::Conflicts(_), _) if record::plain_dot(bytes).is_some() => None,
             (Self::Conflicts(_), _) => conflict_in(keyspace, record::decode(bytes).ok()?, now),
+            // `Live` and `Strings` go by what a client sees.
+            (_, Peek::Simple(simple)) if simple.expiry.is_some_and(|at| at <= now) => None,
+            (_, Peek::Simple(simple)) => self.of_value(simple.value?),
+            _ => self.of_shown(keyspace, key, bytes, now),
+        }
+    }
+
+    /// Judges a record that needs decoding by the type that it shows, for `Live` and `Strings`.
+    fn of_shown(self, keyspace: &Keyspace, key: &[u8], bytes: &[u8], now: WallMs) -> Option<Kind> {
+        let Ok(decoded) = record::decode(bytes) else {
+            return self.of_undecodable();
+        };
+        let shown = match keyspace.merge_function(key, &decoded, now) {
+            // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
+            Some(_) => Kind::String,
+            None => decoded.shown_kind(now, &keyspace.actors.read())?,
+        };
+        match (self, shown) {
+            (Self::Live, kind) => Some(kind),
+            (_, Kind::String) => self.of_strings(keyspace, key, decoded, now),
+            _ => None,
         }
     }
 }
 
-/// A collection can have strings beside it, after concurrent writes of different types.
+/// The string versions among a collection's `single` cells. It has some after concurrent writes of different types.
 fn strings_of(cells: &[Cell]) -> Option<Record> {
     let strings = cells.iter().find(|cell| cell.kind == Kind::String)?;
-    Some(Record::from_parts(
-        History::default(),
-        vec![strings.clone()],
-    ))
+    let cells = vec![strings.clone()];
+    Some(Record::from_parts(History::default(), cells))
 }
 
 fn conflict_among(keyspace: &Keyspace, cells: &[Cell], now: WallMs) -> Option<Kind> {

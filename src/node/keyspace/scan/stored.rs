@@ -3,9 +3,9 @@
 //! Partition sync and the Merkle trees use them. A collection's digest is computed while its cells stream past, without
 //! building the collection.
 //!
-//! The tree is ordered by the keys' hashes (*tokens*). A large collection is a header, followed by one *cell* for each
-//! element. The tree can still hold deleted data, which must not count: cells of an earlier lifetime (*generation*) of
-//! the key, and versions that the FLUSHDB *marker* covers.
+//! The LSM tree is ordered by the keys' hashes (*tokens*). A large collection is a header, followed by one *cell* for
+//! each element. The disk can still hold deleted data, which must not count: cells of an earlier lifetime
+//! (*generation*) of the key, and versions that the FLUSHDB *marker* covers.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -95,6 +95,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Lists a record, or opens a collection at its header. Skips a key that is `known`, or that a FLUSHDB has deleted.
     fn add_record(&mut self, at: &RecordKey<'_>, value: &[u8], known: impl Fn(&[u8]) -> bool) {
         let Some((key, bytes)) = parse_record_value(at.name, value) else {
             return;
@@ -106,16 +107,14 @@ impl Reading<'_> {
             return;
         };
         let bytes = &*left;
-        match Head::is(bytes).then(|| Head::decode(bytes)) {
-            Some(Ok(head)) => {
-                let digest = StoredDigest::of(&head, self.marker);
-                self.open = Some((at.token, key.to_vec(), head.generation, digest));
-            }
-            Some(Err(_)) => self.found.push((at.token, key.to_vec(), None)),
-            None => {
-                let digest = digest_of(bytes, self.actors);
-                self.found.push((at.token, key.to_vec(), digest));
-            }
+        if !Head::is(bytes) {
+            let digest = digest_of(bytes, self.actors);
+            self.found.push((at.token, key.to_vec(), digest));
+        } else if let Ok(head) = Head::decode(bytes) {
+            let digest = StoredDigest::of(&head, self.marker);
+            self.open = Some((at.token, key.to_vec(), head.generation, digest));
+        } else {
+            self.found.push((at.token, key.to_vec(), None));
         }
     }
 
@@ -124,13 +123,13 @@ impl Reading<'_> {
         let Some((_, _, generation, digest)) = &mut self.open else {
             return;
         };
-        // `digest.cell` adds the cell. If it does not decode, the collection is closed and listed without a digest.
-        if let Some(cell) = parse_cell_name(rest)
-            && cell.generation == *generation
-            && parse_record_value(cell.name, value)
-                .is_none_or(|(_, bytes)| digest.cell(bytes).is_err())
-            && let Some((token, key, ..)) = self.open.take()
-        {
+        let Some(cell) = parse_cell_name(rest).filter(|it| it.generation == *generation) else {
+            return;
+        };
+        let parsed = parse_record_value(cell.name, value);
+        let is_added = parsed.is_some_and(|(_, versions)| digest.cell(versions).is_ok());
+        // If a cell does not decode, the collection is closed and listed without a digest.
+        if !is_added && let Some((token, key, ..)) = self.open.take() {
             self.found.push((token, key, None));
         }
     }

@@ -22,12 +22,10 @@ impl Space {
 
     /// Like [`Self::shown_keys`], without any expired key that is in memory.
     pub(crate) fn live_keys(&self, keyspace: &Keyspace, now: WallMs) -> u64 {
-        let due = self
-            .expiring
-            .due(now)
-            .filter(|it| !self.hidden.contains(it));
-        let (due, mut keys): (BTreeSet<Token>, u64) = (due.collect(), self.shown_keys());
-        for token in due {
+        let due: BTreeSet<Token> = self.expiring.due(now).collect();
+        let mut keys = self.shown_keys();
+        // The hidden ones are already subtracted.
+        for &token in due.difference(&self.hidden) {
             for key in self.table.keys_of(token) {
                 keys = keys.saturating_sub(self.is_unreaped(keyspace, token, &key, now).into());
             }
@@ -57,7 +55,7 @@ impl Space {
     ) -> Option<bool> {
         let keys = self.table.keys_of(token).into_iter();
         keys.map(|key| self.is_unreaped(keyspace, token, &key, now))
-            .max()
+            .reduce(|any, next| any || next)
     }
 
     /// Whether a key counts although clients cannot see it.
@@ -65,8 +63,10 @@ impl Space {
         self.table.get(token, key).is_some_and(|found| {
             // If the TTL covers only some elements, survivors may be on disk. Such a collection is taken to exist.
             let partial = self.standing_for(found).filter(|it| it.is_partial());
+            let may_survive =
+                || partial.is_some_and(|it| it.is_ruled_in_part(&keyspace.actors.read()));
             found.is(entry::COUNTED)
-                && !partial.is_some_and(|it| it.is_ruled_in_part(&keyspace.actors.read()))
+                && !may_survive()
                 && Select::Live.in_table(keyspace, self, found, now).is_none()
         })
     }

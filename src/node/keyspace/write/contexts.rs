@@ -67,14 +67,14 @@ impl Locked<'_> {
         expiry: Option<WallMs>,
     ) -> Result<(Record, Dot), Refusal> {
         let place = self.place(key);
-        let collection = self.tree_at(place, key);
-        if let Some(seen) = collection.filter(|one| one.is_all_seen_by(context)) {
-            let clock = seen.clock().clone();
+        let large_collection = self.tree_at(place, key);
+        if let Some(covered) = large_collection.filter(|it| it.is_all_seen_by(context)) {
+            let clock = covered.clock().clone();
             return Ok(self.write_over_all(place, key, clock, context, value, expiry));
         }
         let mut record = self.record(key)?;
-        // A counter has increments that the client has not seen. Its total becomes a value of its own, and so a
-        // sibling.
+        // If the key is a counter with increments that the client has not seen, they must survive. So `settle` first
+        // writes the total as a value with a new dot (`mint`), which stays as a sibling.
         if record.has_runs_beyond(context) {
             let mint = self.mint_for(place, key, record.history());
             record.settle(mint, &self.keyspace.actors.read());
@@ -129,6 +129,7 @@ impl Locked<'_> {
         let mut record = Record::from_parts(clock, Vec::new());
         match value.map(|value| Payload::value(value.to_vec()).expiring(expiry)) {
             Some(payload) => record.overwrite(mint, Kind::String, Bytes::new(), payload),
+            // The history alone supersedes the elements, so a delete needs no tombstone.
             None => record.cover(mint),
         }
         record.backdate(mint.dot, self.backdated);
@@ -172,14 +173,16 @@ impl Locked<'_> {
         let delete = Record::from_parts(arrival.history.clone(), Vec::new());
         record::encode(&delete, &mut encoded);
         let floor = self.floor_at(place.partition);
+        // If many elements are removed, the survivors get this random ID, and the old generation is dropped at once.
         let generation = self.stage.sampler.bits();
         let space = self.partition_mut(place.partition).space_mut(database);
         space.will_change(place.token, key);
         let mut ours = space.collections.lend(number)?;
-        let end = |gone| space.drop_generation(key, gone);
-        ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), end);
+        let free = |gone| space.drop_generation(key, gone);
+        ours.merge_sifted(&floor, (arrival, generation), &keyspace.actors.read(), free);
         // This log entry tells a replay to merge the next record with the stored key, instead of replacing it.
         self.stage.add_opaque(EntryKind::BESIDE, &[]);
+        // As in `put_exact`, the delete must keep its dot.
         self.stage.set_exact(true);
         let write = CollectionWrite::new(self, place, key, mint.dot.hlc, Author::ThisNode);
         self.store_collection(write, (Some(number), ours), Shape::Record(&encoded));
@@ -187,7 +190,7 @@ impl Locked<'_> {
         Some(mint.dot)
     }
 
-    /// Like [`Self::delete_seen`], for a caller that cannot retry.
+    /// Like [`Self::delete_seen`], for a caller that cannot retry. It finishes the scan under the lock.
     pub fn delete_seen_at_once(&mut self, key: &[u8], context: &History) -> Option<Dot> {
         let place = self.place(key);
         self.at_once((place, key), |keys| keys.delete_seen(key, context))

@@ -44,17 +44,17 @@ impl<'r> Found<'r> {
                 && locked.policy_expiry(key).is_none();
             return Ok(if is_fast { Self::Nothing } else { Self::Other });
         };
-        Ok(match record::peek(found.record())? {
-            Peek::Simple(simple)
-                if simple.value.is_some()
-                    && simple.expiry.is_none_or(|at| locked.now < at)
-                    && locked.may_extend(place, key, Author::of(Some(found)))
-                    && simple.dot.actor == locked.keyspace.actor() =>
-            {
-                Self::Ours(simple)
-            }
-            _ => Self::Other,
-        })
+        let Peek::Simple(simple) = record::peek(found.record())? else {
+            return Ok(Self::Other);
+        };
+        let is_live = simple.value.is_some() && simple.expiry.is_none_or(|at| locked.now < at);
+        let is_fast = is_live
+            && locked.may_extend(place, key, Author::of(Some(found)))
+            && simple.dot.actor == locked.keyspace.actor();
+        if is_fast {
+            return Ok(Self::Ours(simple));
+        }
+        Ok(Self::Other)
     }
 }
 
@@ -120,22 +120,22 @@ impl Locked<'_> {
     /// EXPIRE of a counter that only this node has written, without decoding it. Returns false for any other key.
     pub(super) fn expire_counter(&mut self, key: &[u8], at: WallMs) -> Result<bool, Refusal> {
         let place = self.place(key);
-        let Found::Ours(Simple {
-            dot,
-            value: Some(value),
-            counted: Some(mut counted),
-            ..
-        }) = Found::at(self, place, key)?
-        else {
+        let Found::Ours(old) = Found::at(self, place, key)? else {
             return Ok(false);
         };
+        let (Some(value), Some(mut counted)) = (old.value, old.counted) else {
+            return Ok(false);
+        };
+        let actor = old.dot.actor;
+        // The digits are copied, because the write replaces the record that holds them.
         let digits = smallvec::SmallVec::<[u8; 24]>::from_slice(value);
         let hlc = self.tick();
-        // The base value gets a new dot, and keeps its LWW timestamp.
+        // The TTL belongs to the base value, which gets a new dot and keeps its LWW timestamp. If there was none, the
+        // timestamp 0 lets any concurrent SET win.
         let stamp = counted.below.map_or(Hlc(0), |below| below.stamp);
         counted.below = Some(Below { hlc, stamp });
         let simple = Simple {
-            dot: Dot::new(dot.actor, hlc),
+            dot: Dot::new(actor, hlc),
             stamp: hlc,
             expiry: Some(at),
             value: Some(&digits),
@@ -157,6 +157,7 @@ impl Locked<'_> {
             _ => return,
         };
         let database = self.database;
+        // A string has no elements, so the element's name is empty.
         self.stage
             .draft()
             .mark_incremented(database, key, Kind::String, b"", before.as_ref());
@@ -173,9 +174,7 @@ impl Locked<'_> {
     ) -> Result<i64, E> {
         let place = self.place(key);
         // 1. Compute the total from what readers see. Nothing is written if that fails.
-        let shown = self
-            .get(key)?
-            .map(|shown| (shown.value.to_vec(), shown.expiry));
+        let shown = self.get(key)?.map(|it| (it.value.to_vec(), it.expiry));
         let before = shown.as_ref().map_or(&b"0"[..], |(value, _)| value);
         let total = sum(before)?;
         // 2. If a merge function has produced that value from siblings, store its result.
@@ -206,9 +205,10 @@ impl Locked<'_> {
         }
         // A TTL needs a base value to attach to. A missing key has none, and folding replaces the old one.
         let ttl_needs_base = expiry.is_some() && (shown.is_none() || folds);
-        // Readers see the merge function's result, so it replaces the siblings. A key with other dead siblings gets no
-        // base value for them: it would outrank a concurrent SET, but only until they are collected.
-        let needs_base = ttl_needs_base || siblings > 1 && is_merged;
+        // Readers see the merge function's result, so it replaces the siblings. Without a function, dead siblings get
+        // no base value: it would outrank a concurrent SET, which would then win or lose depending on when GC ran.
+        let replaces_siblings = is_merged && siblings > 1;
+        let needs_base = ttl_needs_base || replaces_siblings;
         if needs_base {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);
@@ -220,6 +220,7 @@ impl Locked<'_> {
         }
         let mint = self.mint_for(place, key, record.history());
         let actors = self.keyspace.actors.read();
+        // The tag of an earlier intent is needed while a later seat could apply that intent again.
         let tags = IntentTags {
             new: tag,
             is_unconfirmed: &|intent| self.keyspace.unconfirmed.contains(intent),
@@ -227,6 +228,7 @@ impl Locked<'_> {
         let starts_from_zero = shown.is_none() && !needs_base;
         record.increment_with(mint, total, starts_from_zero, settled, tags, &actors);
         if siblings > 1 {
+            // The total builds on the winning sibling, so the losing values can go.
             record.drop_shadowed(mint.dot, &actors);
         }
         drop(actors);

@@ -131,7 +131,8 @@ impl Write<'_> {
     ) {
         let space = partition.space_mut(self.database);
         let add = |batch: &mut WriteBatch, entry: &Entry, by| self.add_to_batch(batch, entry, by);
-        self.install(space, write_batch, content, 0, KnownDigests::default(), add);
+        let (no_flags, unknown) = (0, KnownDigests::default());
+        self.install(space, write_batch, content, no_flags, unknown, add);
     }
 
     /// Puts the record into the memtable. `add_to_batch` gets the new entry and the change in the key count (-1, 0 or
@@ -152,11 +153,13 @@ impl Write<'_> {
         space.newest = space.newest.max(self.hlc);
         let counted = if self.live { entry::COUNTED } else { 0 };
         let dirty = if write_batch.logged { entry::DIRTY } else { 0 };
-        let set = extra_flags | self.author.flag() | dirty | counted;
+        let flags = extra_flags | self.author.flag() | dirty | counted;
         let mut count_change = i8::from(self.live);
         // An unchanged expiry time stays in the index, because a search of that index misses the CPU cache.
         let mut keeps_expiry = false;
+        // With a commit log (`logged`), this lookup also tells the next flush to visit the entry.
         if let Some(mut found) = space.table.get_mut(token, self.key, write_batch.logged) {
+            // Take the old record out of the count, the expiry index and the Merkle tree (`hashes`).
             let old_bytes = found.bytes();
             count_change -= i8::from(found.is(entry::COUNTED));
             keeps_expiry = self.live
@@ -178,11 +181,13 @@ impl Write<'_> {
             } else {
                 space.hashes.toggle_known(token, found.record(), old);
             }
+            // Note the access for eviction, and put the new record in.
             self.used.write(found);
             content.replace_in(found);
             space.hashes.toggle_known(token, found.record(), new);
+            // Set the new flags, and clear those that only described the old record.
             let of_old_record = entry::COUNTED | entry::MINE | entry::COLLECTION;
-            found.change_state(set, entry::ABSENT | (of_old_record & !set));
+            found.change_state(flags, entry::ABSENT | (of_old_record & !flags));
             write_batch.table_bytes += found.bytes() as isize - old_bytes as isize;
             if write_batch.logged {
                 let dirty_before = if was_dirty { old_bytes } else { 0 };
@@ -190,7 +195,8 @@ impl Write<'_> {
             }
             add_to_batch(write_batch, found, count_change);
         } else {
-            let mut entry = content.into_entry(self.key, set);
+            // The key has no entry, so there is nothing to take out.
+            let mut entry = content.into_entry(self.key, flags);
             entry.set_used(self.used.first());
             space.hashes.toggle_known(token, entry.record(), new);
             write_batch.table_bytes += entry.bytes() as isize;

@@ -43,7 +43,7 @@ pub(in crate::node) struct Outline {
 impl Outline {
     /// `None` unless the record is a string with one version, which has a value and is no counter.
     pub(in crate::node) fn of(record: &[u8]) -> Option<Self> {
-        let plain = record::plain(record).ok()??;
+        let plain = record::plain(record).ok().flatten()?;
         let length = plain.version.value?.len();
         Some(Self {
             hollow: plain.hollow(),
@@ -109,15 +109,16 @@ impl Locked<'_> {
         // A patch that makes no new version is a question: does this node hold both a prepared transaction's patch and
         // its base (`node/transaction/bases.rs`)?
         if patch.made == patch.changed {
-            let is_holder = holds_base(self, place, key, patch.changed);
-            return is_holder
-                .then_some(Absorbed::Known)
-                .ok_or(NotAbsorbed::Unfounded);
+            if holds_base(self, place, key, patch.changed) {
+                return Ok(Absorbed::Known);
+            }
+            return Err(NotAbsorbed::Unfounded);
         }
         let merged = LongString::at(self, key).merge_in_place(place, &patch);
         if merged.is_some() {
             return Ok(Absorbed::Changed { hidden: false });
         }
+        // Otherwise build the full value. That needs the base as our only version, unless the patch is a duplicate.
         let here = self.record_bytes_at(place, key).map(record::plain);
         let base = match here.transpose()?.flatten() {
             Some(here) if here.version.dot == patch.changed => here.version.value,
@@ -231,11 +232,10 @@ impl<'l, 'a> LongString<'l, 'a> {
         author: Author,
     ) {
         // If a prepared transaction holds a patch to the old value, save that value before it is replaced.
-        self.locked
-            .keep_base(place, self.key, |dot| hollow.history.covers(dot));
-        let mut write = self
-            .locked
-            .write_of(place, self.key, &hollow.version, author);
+        let (locked, key) = (&mut *self.locked, self.key);
+        locked.keep_base(place, key, |dot| hollow.history.covers(dot));
+        let mut write = locked.write_of(place, key, &hollow.version, author);
+        // The history may reach beyond the version. A FLUSHDB must cover that too before it drops the record.
         write.hlc = write.hlc.max(hollow.history.last());
         if !hollow.is_simple() {
             hollow.history = Trimmer::at(self.locked, place).trimmed(hollow.history);
@@ -264,11 +264,11 @@ impl<'l, 'a> LongString<'l, 'a> {
     pub(in crate::node) fn outline(&mut self) -> Option<Outline> {
         let place = self.locked.place(self.key);
         let record = self.locked.record_bytes_at(place, self.key);
-        Outline::of(record.filter(|it| it.len() >= LONG_BYTES)?).filter(|it| {
-            let expiry = it.hollow.version.expiry;
-            expiry.is_none_or(|at| self.locked.now < at)
-                && self.locked.keyspace.policies.load().of(self.key).conflict != Conflict::Siblings
-        })
+        let outline = Outline::of(record.filter(|it| it.len() >= LONG_BYTES)?)?;
+        let expiry = outline.hollow.version.expiry;
+        let is_live = expiry.is_none_or(|at| self.locked.now < at);
+        let policy = self.locked.keyspace.policies.load().of(self.key);
+        (is_live && policy.conflict != Conflict::Siblings).then_some(outline)
     }
 
     /// Like [`Self::outline`], with a reference to the value. While that exists, an edit must copy the value.
@@ -276,6 +276,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         let outline = self.outline()?;
         let place = self.locked.place(self.key);
         let space = self.locked.space_mut(place.partition);
+        // Sharing does not make the entry dirty, hence `false`. The value is the last part of the record.
         let record = space.table.get_mut(place.token, self.key, false)?.share();
         let value = record.slice(record.len() - outline.length..);
         Some((outline, value))

@@ -30,19 +30,16 @@ pub(super) fn try_overwrite_plain(
     let Some(bytes) = locked.record_bytes_at(place, key) else {
         return Ok(false);
     };
-    let Some(Plain {
-        mut history,
-        version,
-    }) = record::plain(bytes)?
-    else {
+    let Some(old) = record::plain(bytes)? else {
         return Ok(false);
     };
     // Trimming could drop the old version's dot from the new history. Other owners would then not learn that it is
     // superseded.
-    if locked.floor_covers(place, version.dot) {
+    if locked.floor_covers(place, old.version.dot) {
         return Ok(false);
     }
     // The new version gets a fresh dot. It inherits the old history, and so supersedes the old version.
+    let mut history = old.history;
     let mint = locked.mint_for(place, key, &history);
     history.insert(mint.dot.actor, mint.interval());
     let version = new.with_dot(mint.dot);
@@ -74,8 +71,8 @@ pub(in crate::node::keyspace) fn merge_plain(
     let old = ours.version.dot;
     let supersedes = history.covers(old) && !ours.history.covers(dot);
     // Expiry drops a value and keeps its dot. So the same dot is news only if their value is gone and ours is not.
-    let is_duplicate =
-        dot == old && (theirs.version.value.is_some() || ours.version.value.is_none());
+    let brings_expiry = theirs.version.value.is_none() && ours.version.value.is_some();
+    let is_duplicate = dot == old && !brings_expiry;
     let is_already_seen = ours.history.covers(dot) || locked.floor_covers(place, dot);
     // Their version was superseded here, and their history does not supersede ours.
     let is_late = is_already_seen && dot != old && !history.covers(old);
@@ -116,6 +113,7 @@ fn put_plain(
     // If an intent holds a patch to the old value, save that value before it is replaced.
     locked.keep_base(place, key, |dot| history.covers(dot));
     let mut write = locked.write_of(place, key, &version, author);
+    // The history may reach beyond the version. A FLUSHDB must cover that too before it drops the record.
     write.hlc = write.hlc.max(history.last());
     let history = Trimmer::at(locked, place).trimmed(history);
     let plain = Plain { history, version };

@@ -16,6 +16,7 @@ impl Locked<'_> {
     /// The expiry time that the key's policy gives to a write without a TTL.
     pub fn policy_expiry(&self, key: &[u8]) -> Option<WallMs> {
         let ttl = self.keyspace.policies.load().of(key).ttl_seconds;
+        // Transaction ledgers must not expire, even if a policy's prefix matches their keys.
         let ttl = ttl.filter(|_| self.database != Database::INTERNAL)?;
         Some(WallMs(self.now.0.saturating_add(ttl.saturating_mul(1_000))))
     }
@@ -24,12 +25,14 @@ impl Locked<'_> {
     /// whether the key exists.
     pub fn set_expiry(&mut self, key: &[u8], expiry: Option<WallMs>) -> Result<bool, Refusal> {
         // Two fast paths avoid decoding the record: a counter of this node, and a long string.
+        // The first does not apply to a transaction's copy of the key.
         if let Some(at) = expiry
             && !self.runs_on_copies()
             && self.expire_counter(key, at)?
         {
             return Ok(true);
         }
+        // An edit without pieces changes only the expiry time.
         if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {
             return Ok(true);
         }

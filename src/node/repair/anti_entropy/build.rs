@@ -14,12 +14,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{GrowingTree, UNREADABLE};
+use super::{GrowingTree, UNREADABLE, is_extra};
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::scan::{TokenRange, read_stored};
 use crate::node::storage::DiskEngine;
-use crate::protocol::anti_entropy::{HashTree, contribution};
+use crate::protocol::anti_entropy::HashTree;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
 use crate::types::{Database, PartitionId, Token};
@@ -41,6 +41,8 @@ pub enum Hashing {
 /// A cold record's token, key and digest. The digest is `None` if the record does not decode.
 type Found = (Token, Vec<u8>, Option<u64>);
 
+const NO_COLD_RECORDS: &[Found] = &[];
+
 impl Keyspace {
     /// Adds one memtable page to a partition's trees.
     pub fn hash_page(&self, id: PartitionId, databases: u8) -> Hashing {
@@ -61,21 +63,21 @@ impl Keyspace {
             from,
             to,
         };
-        space.hash_range(at, self, &[]);
+        space.hash_range(at, self, NO_COLD_RECORDS);
         // There can be many databases beyond the first 16, and callers pause after each step. So this step also
         // completes all of those that are empty.
-        for database in Database::replicated(databases).filter(|it| *it > Database::INTERNAL) {
-            if partition
-                .space(database)
-                .is_some_and(|it| it.hashes.0.is_none() && it.table.is_empty())
-            {
+        let is_unbuilt_and_empty = |it: &Space| it.hashes.0.is_none() && it.table.is_empty();
+        for database in Database::replicated(databases).filter(|it| is_extra(*it)) {
+            if partition.space(database).is_some_and(is_unbuilt_and_empty) {
                 let all = TokenRange {
                     database,
                     from: Token(0),
                     to: None,
                     ..at
                 };
-                partition.space_mut(database).hash_range(all, self, &[]);
+                partition
+                    .space_mut(database)
+                    .hash_range(all, self, NO_COLD_RECORDS);
             }
         }
         Hashing::Going
@@ -98,6 +100,7 @@ impl Keyspace {
         databases: u8,
         durable: &DiskEngine,
     ) -> Option<Hashing> {
+        // 1. Choose the range. The count of evictions and the FLUSHDB markers (`flushed`) are compared in phase 3.
         let (at, evictions) = {
             let partition = self.lock(id);
             let Some((database, from)) = partition.unhashed(databases) else {
@@ -120,22 +123,24 @@ impl Keyspace {
         };
         let flushed = self.flushed.load_full();
         let actors = self.actors.read().entries().to_vec();
+        // 2. Read it. No key is skipped, because only phase 3 knows which ones the memtable has.
         let read = read_stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
         let Some((cold, stopped)) = read else {
             return Some(Hashing::Cold);
         };
         let TokenRange { database, from, .. } = at;
         let mut partition = self.lock(id);
-        // The records are stale after an eviction or a FLUSHDB, or if the build is no longer at `from`.
+        // 3. Add it. The records are stale after an eviction or a FLUSHDB, or if the build is no longer at `from`.
         let is_current = partition.evictions == evictions
             && partition.unhashed(databases) == Some((database, from))
             && Arc::ptr_eq(&flushed, &self.flushed.load());
         if is_current {
+            // The read stops before the end of the range once it has `COLD_RECORDS`.
             let to = stopped.or(at.to);
             let space = partition.space_mut(database);
             space.hash_range(TokenRange { to, ..at }, self, &cold);
             let is_rest_empty = to.is_none() && cold.is_empty() && space.table.is_empty();
-            if database > Database::INTERNAL && is_rest_empty {
+            if is_extra(database) && is_rest_empty {
                 return None;
             }
         }
@@ -144,7 +149,7 @@ impl Keyspace {
 }
 
 impl Space {
-    /// Adds all keys between two tokens to the tree. The memtable takes precedence over `cold`.
+    /// Adds all keys between two tokens to the Merkle tree. The memtable takes precedence over `cold`.
     fn hash_range(&mut self, at: TokenRange, keyspace: &Keyspace, cold: &[Found]) {
         let (database, to) = (at.database, at.to);
         let (table, collections) = (&self.table, &mut self.collections);
@@ -152,18 +157,21 @@ impl Space {
         let begin = || Box::new(GrowingTree::new(database, tree, &keyspace.actors));
         let growing = self.hashes.0.get_or_insert_with(begin);
         let mut resident: BTreeSet<&[u8]> = BTreeSet::new();
+        let is_in_range = |token: &Token| to.is_none_or(|to| *token < to);
+        // The range was one page, but that may have been split while the lock was released.
         let mut next = Some(at.from);
-        while let Some(from) = next.filter(|from| to.is_none_or(|to| *from < to)) {
+        while let Some(from) = next.filter(is_in_range) {
             let (slots, end) = table.page_sorted(from);
             for slot in slots {
                 // A key that is being loaded still counts as cold.
-                if to.is_some_and(|to| slot.token >= to) || slot.entry.is(entry::LOADING) {
+                if !is_in_range(&slot.token) || slot.entry.is(entry::LOADING) {
                     continue;
                 }
                 if !cold.is_empty() {
                     resident.insert(slot.entry.key());
                 }
                 match record::peek(slot.entry.record()) {
+                    // A large collection is stored apart from its entry, and must remember its digest.
                     Ok(Peek::Collection(number)) => {
                         if let Some(collection) = collections.get_mut(number) {
                             growing.enter(slot.token, collection);
@@ -176,10 +184,7 @@ impl Space {
         }
         for (token, key, digest) in cold {
             if !resident.contains(key.as_slice()) {
-                let digest = digest.unwrap_or(UNREADABLE);
-                growing
-                    .tree
-                    .toggle(*token, contribution(database, *token, digest));
+                growing.toggle_digest(*token, digest.unwrap_or(UNREADABLE));
             }
         }
         growing.upto = to;

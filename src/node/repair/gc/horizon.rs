@@ -22,7 +22,8 @@ use crate::version::Floor;
 impl Floors {
     /// Records whether unreachable members can be accepting writes. `last` is this node's latest hybrid time.
     pub(crate) fn observe_split(&self, now_ms: u64, is_split: bool, last: Hlc) {
-        if !self.was_split.swap(is_split, Relaxed) && is_split {
+        let was_split = self.was_split.swap(is_split, Relaxed);
+        if is_split && !was_split {
             self.split_at.store(last.0, Relaxed);
         }
         self.horizon.lock().observe(now_ms, is_split);
@@ -73,6 +74,7 @@ impl Floors {
         floor: &Floor,
         now: WallMs,
     ) -> bool {
+        // `false` is the cautious choice: it does not assume that all nodes have seen the record's notes on counters.
         matches!(record.cells(), [only] if only.kind == Kind::Deadline)
             && record.is_forgettable(floor, false, now)
             && self.is_stable(record, now)
@@ -82,7 +84,8 @@ impl Floors {
 impl RoutingTable {
     /// The unreachable members that may return.
     pub(in crate::node) fn absent_members(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
-        // The first entry is this node.
+        // Skip the first entry, which is this node. A `linked` peer receives writes, and one that is `gone` was
+        // removed.
         let peers = self.nodes.iter().skip(1);
         peers.filter(|it| it.linked && !it.gone && !it.reachable)
     }
@@ -117,17 +120,18 @@ impl<'n> HorizonInputs<'n> {
                 .filter_map(|(_, policy)| policy.w)
                 .fold(routing.w.min(chosen), u8::min)
         };
-        let absent = routing.absent_members();
         // The clients of an absent member may have chosen a still lower W, which it has gossiped.
         let announced = self.node.keyspace.floors.announced_ws.lock();
-        let theirs = absent
-            .clone()
-            .filter_map(|it| announced.get(&it.id).copied());
-        absent.count() >= usize::from(theirs.fold(least_w, u8::min).max(1))
+        let absent = routing.absent_members();
+        let theirs = absent.clone().filter_map(|it| announced.get(&it.id));
+        let least_w = theirs.copied().fold(least_w, u8::min);
+        // Whatever W is, a split needs at least one absent member.
+        absent.count() >= usize::from(least_w.max(1))
     }
 
     /// The present time, later than every write that this node has seen.
     pub(crate) fn now(self) -> Time {
+        // The horizon lets expired data go, so it takes only the wall time that has certainly passed.
         let wall = self.node.time().certain();
         Time {
             hlc: self.node.keyspace.tick(wall),

@@ -84,7 +84,8 @@ impl Retirement {
         let (mut latest, mut are_current) = (BTreeMap::new(), true);
         // The newest connection of each peer comes first, and shows its current actor.
         for (peer, actor, close) in connected.iter().rev() {
-            if *latest.entry(*peer).or_insert(*actor) != *actor {
+            let current = *latest.entry(*peer).or_insert(*actor);
+            if *actor != current {
                 close.notify_one();
                 are_current = false;
             }
@@ -145,6 +146,7 @@ impl Locked<'_> {
     /// folding is not safe now.
     pub(in crate::node) fn retired(&self, partition: PartitionId) -> Option<Arc<Floor>> {
         let floors = &self.keyspace.floors;
+        // A single node has no replicas (`fanout`), and so no rounds.
         let routing = &self.stage.fanout.as_ref()?.view;
         let guard = floors.retirement.retired.load();
         let retired = guard.as_deref()?;

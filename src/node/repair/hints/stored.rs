@@ -37,11 +37,12 @@ impl Handoff {
     /// All missed lists, if they have changed since the last call. They may hold a million keys, so they are encoded
     /// without the lock that writes need.
     pub fn changed_missed(&self) -> Option<Entries> {
-        let noted = {
-            let machines = &mut *self.0.lock();
-            let has_changed = std::mem::take(&mut machines.missed_changed);
-            has_changed.then(|| machines.missed.noted())?
-        };
+        let mut machines = self.0.lock();
+        if !std::mem::take(&mut machines.missed_changed) {
+            return None;
+        }
+        let noted = machines.missed.noted();
+        drop(machines);
         let encoded = noted.iter().flat_map(Noted::entries).map(|entry| {
             let mut bytes = Vec::new();
             missed_keys::encode_entry(&entry, &mut bytes);

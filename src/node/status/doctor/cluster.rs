@@ -161,13 +161,9 @@ pub(super) fn hints(facts: &Facts, found: &mut Findings) {
 
 /// Tombstones that accumulate while a member is unreachable.
 pub(super) fn tombstones(facts: &Facts, found: &mut Findings) {
-    let away = |other: &&Other| !other.reachable && other.since_ms >= LATE_MS;
-    let away: Vec<String> = facts
-        .others
-        .iter()
-        .filter(away)
-        .map(|it| it.name.clone())
-        .collect();
+    let is_away = |other: &&Other| !other.reachable && other.since_ms >= LATE_MS;
+    let away = facts.others.iter().filter(is_away);
+    let away: Vec<String> = away.map(|it| it.name.clone()).collect();
     if facts.dead >= MANY_DEAD && !away.is_empty() {
         let (dead, names) = (facts.dead, all(&away));
         let what = format!(
@@ -180,7 +176,7 @@ pub(super) fn tombstones(facts: &Facts, found: &mut Findings) {
 
 /// Garbage collection that waits for the writes of other members.
 pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
-    /// Early, because a restart resets the measured time.
+    /// This is far below `RETENTION_MS`, because a restart resets the measured time.
     const WARN_MS: u64 = 3_600_000;
     if facts.gc_held_ms >= WARN_MS {
         let node = &facts.node;
@@ -196,6 +192,7 @@ pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
 
 /// A stalled layout change, and the nodes that it waits for.
 pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
+    // A change cannot even begin while these members are unreachable.
     if let Some((waiting, nodes)) = &facts.held {
         let (waiting, silent) = (all(waiting), all(nodes));
         let what = format!(
@@ -206,7 +203,6 @@ pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
     let Some(change) = &facts.change else {
         return;
     };
-    let silent = change.silent.clone();
     let action = match change.step {
         Step::Acknowledge => "acknowledge it",
         Step::Transfer => "receive its partitions",
@@ -215,12 +211,13 @@ pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
     let is_late = change.still_ms >= LATE_MS;
     // A transfer may rightly take long, and this node sees only its own. So in that step it reports only itself, and
     // only if it is transferring nothing.
-    let (whom, why) = if !silent.is_empty() {
-        (silent, "it is unreachable".to_owned())
+    let is_idle_here = change.moves == 0 && change.waits_for.contains(&facts.node);
+    let (whom, why) = if !change.silent.is_empty() {
+        (change.silent.clone(), "it is unreachable".to_owned())
     } else if is_late && change.step != Step::Transfer {
         let why = format!("no progress for {}", span(change.still_ms));
         (change.waits_for.clone(), why)
-    } else if is_late && change.moves == 0 && change.waits_for.contains(&facts.node) {
+    } else if is_late && is_idle_here {
         let why = format!("nothing received for {}", span(change.still_ms));
         (vec![facts.node.clone()], why)
     } else {
@@ -236,7 +233,8 @@ pub(super) fn layout_change(facts: &Facts, found: &mut Findings) {
 pub(super) fn layouts(facts: &Facts, found: &mut Findings) {
     for other in facts.others.iter().filter(|other| other.reachable) {
         let (theirs, ours) = (other.layout, facts.layout);
-        if theirs != 0 && theirs != ours && other.differs_ms >= LATE_MS {
+        let has_reported = theirs != 0;
+        if has_reported && theirs != ours && other.differs_ms >= LATE_MS {
             let (name, duration) = (&other.name, span(other.differs_ms));
             let what = format!(
                 "{name} uses layout {theirs} and {} uses layout {ours}; they have differed for {duration}.",
@@ -263,6 +261,7 @@ pub(super) fn lost_data(facts: &Facts, found: &mut Findings) {
 pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     let replicas = &facts.replicas;
     if !facts.is_placed {
+        // A node that is joining will get its partitions without an operator.
         if facts.joins {
             return;
         }
@@ -277,20 +276,19 @@ pub(super) fn replicas(facts: &Facts, found: &mut Findings) {
     let members = replicas.members;
     let zones = replicas.zones;
     // Two sites that hold half of the copies each are a deliberate layout, which `sites::layout` describes.
+    let are_local_sites = facts.sites.are_two && facts.sites.has_local;
     if members == 1 && n > 1 {
         let what = format!("Every key has one copy: there is one member, and cluster.n is {n}.");
         found.add(catalog::ONE_MEMBER, "cluster", what);
-    } else if members < n && !(facts.sites.are_two && facts.sites.has_local) {
+    } else if members < n && !are_local_sites {
         let what = format!(
             "Every key has {members} copies: there are {members} members, and cluster.n is {n}."
         );
         found.add(catalog::FEW_MEMBERS, "cluster", what);
     }
-    if (2..n.min(members)).contains(&zones) && !facts.sites.are_two {
-        let what = format!(
-            "The members are in {zones} zones, but every key has {} copies.",
-            n.min(members)
-        );
+    let copies = n.min(members);
+    if zones > 1 && zones < copies && !facts.sites.are_two {
+        let what = format!("The members are in {zones} zones, but every key has {copies} copies.");
         found.add(catalog::FEW_ZONES, "cluster", what);
     }
 }
@@ -384,6 +382,7 @@ pub(super) fn strong_policies(facts: &Facts, found: &mut Findings) {
 
 /// Key prefixes that would gain from a hash tag.
 pub(super) fn hash_tags(facts: &Facts, found: &mut Findings) {
+    // With one partition, all keys already act as if they had the same hash tag.
     if facts.ring.partitions == 1 {
         return;
     }

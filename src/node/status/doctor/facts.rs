@@ -17,6 +17,7 @@ use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::node::search::SearchHealth;
+use crate::node::status::cluster_stats::is_below_quorum;
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{Effect, StorageUse, present_obstacles};
 use crate::node::status::policy_advice::PolicyAdvisor;
@@ -69,7 +70,7 @@ pub struct Facts {
     /// Background jobs that keep failing, one description each.
     pub(crate) failing_jobs: Vec<String>,
     pub(crate) search: SearchHealth,
-    /// The user may not know the names of all indexes.
+    /// The user may not know the names of all indexes. RING DOCTOR sets this after it has collected the facts.
     pub(crate) hides_index_names: bool,
     /// When the next backup of a series was due, if that has passed.
     pub(crate) backup_overdue: Option<WallMs>,
@@ -97,7 +98,7 @@ pub struct Facts {
     pub machine: Machine,
     /// The wall clock, in Unix seconds.
     pub now_seconds: u64,
-    /// How far the machine's clock is ahead of the node's time.
+    /// How far the machine's clock is ahead of the cluster's time, which the node follows.
     pub(crate) ahead_ms: i64,
     /// Its hybrid time is so far ahead that peers with the right time refuse it.
     pub(crate) is_too_far_ahead: bool,
@@ -207,7 +208,8 @@ pub struct Machine {
     pub clients: (u64, u64),
     /// Bytes of records. The limit applies only to the memory engine, and 0 means none.
     pub memory: (u64, u64),
-    /// An eviction policy is set, other than for `storage.max_disk`.
+    /// An eviction policy is set, and no `storage.max_disk` applies. The memory engine then evicts at its limit. On the
+    /// disk engine, the policy evicts nothing.
     pub evicts: bool,
 }
 
@@ -284,6 +286,7 @@ impl Facts {
     }
 }
 
+/// A node's name, or its ID until gossip has brought the name.
 fn name(known: &NodeInfo) -> String {
     match known.name.as_str() {
         "" => known.id.to_string(),
@@ -296,6 +299,7 @@ fn name_of_id(routing: &RoutingTable, id: &NodeId) -> String {
     known.map_or_else(|| id.to_string(), name)
 }
 
+/// Describes each background job that keeps failing, with the peer and the partition concerned.
 fn failing_jobs(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<String> {
     let now_ms = node.mono_ms();
     let describe = |job: JobReport| {
@@ -320,24 +324,17 @@ fn failing_jobs(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<String>
 }
 
 fn outdated(routing: &RoutingTable) -> Vec<(String, Vec<String>)> {
-    let present = routing
-        .nodes
-        .iter()
-        .filter(|it| !it.gone && !it.name.is_empty());
-    let with_missing = present.filter_map(|known| {
-        let missing: Vec<String> = known
-            .capabilities
-            .missing()
-            .names()
-            .map(str::to_owned)
-            .collect();
+    // The capabilities of a node without a name are not known yet.
+    let named = routing.nodes.iter().filter(|it| !it.name.is_empty());
+    let with_missing = named.filter(|it| !it.gone).filter_map(|known| {
+        let lacked = known.capabilities.missing();
+        let missing: Vec<String> = lacked.names().map(str::to_owned).collect();
         (!missing.is_empty()).then(|| (name(known), missing))
     });
     with_missing.collect()
 }
 
 fn ring(node: &Node, routing: &RoutingTable) -> Ring {
-    let quorum = usize::from(routing.r.max(routing.w));
     let up = |route: &Route| routing.owners_up(route);
     // A node without a layout knows no owners, and must not report them as unreachable.
     let assigned = || routing.routes.iter().filter(|it| !it.owners.is_empty());
@@ -348,31 +345,32 @@ fn ring(node: &Node, routing: &RoutingTable) -> Ring {
         owned: count(&|route| route.mine),
         lacking: node.rebuild_state().lacking(routing).len() as u64,
         unowned: count(&|route| up(route) == 0),
-        below_quorum: count(&|route| (1..quorum.min(route.owners.len())).contains(&up(route))),
+        below_quorum: count(&|route| up(route) > 0 && is_below_quorum(routing, route)),
     }
 }
 
 fn others(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<Other> {
-    let kept = node.keyspace.handoff.kept();
+    let kept_by_owner = node.keyspace.handoff.kept();
     let mono_ms = node.mono_ms();
     let ago = |at: MonoMs| mono_ms.saturating_sub(at.0);
     let age = |taken: Hlc| now.0.saturating_sub(taken.wall().0);
-    // Do not advise restarting a node that was declared lost.
+    // Skip this node, which is first, and those that were declared lost, so that no advice says to restart them.
     let members = routing.nodes.iter().skip(1);
     let members = members.filter(|known| known.member && !known.gone);
     members
         .map(|known| {
-            let noticed = node.others.of(known.id);
-            let kept = kept.get(&known.id).copied().unwrap_or_default();
+            let status = node.others.of(known.id);
+            let (layout, layout_since) = status.layout;
+            let kept = kept_by_owner.get(&known.id).copied().unwrap_or_default();
             Other {
                 name: name(known),
                 reachable: known.reachable,
-                since_ms: ago(noticed.since),
+                since_ms: ago(status.since),
                 drained: known.drained,
-                ahead_ms: noticed.ahead_ms(),
-                layout: noticed.layout.0,
-                differs_ms: ago(noticed.layout.1).min(ago(node.others.written_since())),
-                refusal: noticed.refusal,
+                ahead_ms: status.ahead_ms(),
+                layout,
+                differs_ms: ago(layout_since).min(ago(node.others.written_since())),
+                refusal: status.refusal,
                 hints: kept.hints,
                 oldest_hint_ms: kept.oldest.map(age),
                 missed: kept.missed_keys + kept.missed_partitions,
@@ -405,6 +403,7 @@ fn change(node: &Node, routing: &RoutingTable) -> Option<Change> {
 fn storage(node: &Node, now: WallMs) -> Option<Storage> {
     let durable = node.durable.as_ref()?;
     let report = durable.report();
+    // A drain is a flush to the LSM tree. Its time is 0 before the first.
     let drained = Some(report.last_drain_ms).filter(|at| *at > 0);
     Some(Storage {
         failed: report.failed,
@@ -422,7 +421,10 @@ fn storage(node: &Node, now: WallMs) -> Option<Storage> {
 fn machine(node: &Node) -> Machine {
     let config = node.config.load();
     let table = node.keyspace.sums.table_bytes.load(Relaxed).max(0) as u64;
-    let bound = if node.is_logged() {
+    let has_disk_engine = node.is_logged();
+    let has_disk_limit = has_disk_engine && config.storage.max_disk > 0;
+    // The disk engine only caches records in memory, so they have no limit there at which writes fail.
+    let bound = if has_disk_engine {
         0
     } else {
         config.storage.max_memory
@@ -433,7 +435,6 @@ fn machine(node: &Node) -> Machine {
         descriptors: open.ok().map(|open| open as u64).zip(limit),
         clients: (node.clients.len() as u64, config.client.max_clients.into()),
         memory: (table, bound),
-        evicts: node.keyspace.eviction.policy() != EvictionPolicy::NoEviction
-            && (!node.is_logged() || config.storage.max_disk == 0),
+        evicts: node.keyspace.eviction.policy() != EvictionPolicy::NoEviction && !has_disk_limit,
     }
 }

@@ -14,6 +14,7 @@ const BEHIND_BYTES: u64 = 512 << 20;
 /// The usage at which a limit is reported.
 const NEAR_PERCENT: u64 = 90;
 
+/// A limit of 0 means none.
 fn is_near(used: u64, limit: u64) -> bool {
     limit > 0 && used.saturating_mul(100) >= limit.saturating_mul(NEAR_PERCENT)
 }
@@ -30,6 +31,8 @@ pub(super) fn log(facts: &Facts, found: &mut Findings) {
 
 /// A disk that is full, is close to its reserve, or has no room to rewrite the LSM tree.
 pub(super) fn disk(facts: &Facts, found: &mut Findings) {
+    /// Free space below this many times the reserve is close to it.
+    const NEAR_RESERVES: u64 = 4;
     let Some(storage) = &facts.storage else {
         return;
     };
@@ -38,7 +41,7 @@ pub(super) fn disk(facts: &Facts, found: &mut Findings) {
         let (free, reserve) = (size(free), size(reserve));
         let what = format!("The disk has {free} free; writes are refused below {reserve}.");
         found.add(catalog::DISK_FULL, &facts.node, what);
-    } else if free < (reserve + storage.tree_bytes).max(reserve.saturating_mul(4)) {
+    } else if free < reserve.saturating_mul(NEAR_RESERVES) || free < reserve + storage.tree_bytes {
         let (free, tree) = (size(free), size(storage.tree_bytes));
         let what = format!("The disk has {free} free, and the LSM tree takes {tree}.");
         found.add(catalog::DISK_NEARLY_FULL, &facts.node, what);
@@ -90,7 +93,7 @@ pub(super) fn jobs(facts: &Facts, found: &mut Findings) {
 
 /// Writes that are refused or stalled now, and data that is near the limit at which they will be.
 pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
-    /// Garbage can fill 90 % of `storage.max_disk` before a compaction starts.
+    /// Garbage can fill 90 % of `storage.max_disk` before a compaction starts, so `NEAR_PERCENT` is too low.
     const NEAR_MAX_DISK_PERCENT: u64 = 95;
     for (effect, cause) in &facts.obstacles {
         let (ailment, symptom) = match effect {
@@ -104,9 +107,10 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
     let Some(storage) = facts.storage_use else {
         return;
     };
-    let used = storage.used;
-    let limit = storage.limit;
+    let (used, limit) = (storage.used, storage.limit);
     let is_on_disk = facts.storage.is_some();
+    // The range ends below the limit, because the loop above reports a limit that is reached.
+    let near_max_disk = limit / 100 * NEAR_MAX_DISK_PERCENT..limit;
     // A node that evicts is meant to be full. `spared` then names the keys that it cannot evict, and `used` counts only
     // those.
     if let Some(spared) = storage.spared
@@ -121,7 +125,7 @@ pub(super) fn obstacles(facts: &Facts, found: &mut Findings) {
             catalog::MEMORY_FULL
         };
         found.add(ailment, &facts.node, what);
-    } else if is_on_disk && (limit / 100 * NEAR_MAX_DISK_PERCENT..limit).contains(&used) {
+    } else if is_on_disk && near_max_disk.contains(&used) {
         let what = format!("{} of {} are in use.", size(used), size(limit));
         found.add(catalog::NEAR_MAX_DISK, &facts.node, what);
     }
@@ -135,6 +139,7 @@ pub(super) fn memory(facts: &Facts, found: &mut Findings) {
         let what = format!("{used} of {bound} are in use, and nothing can be evicted.");
         found.add(catalog::MEMORY_FULL, &facts.node, what);
     }
+    // On the disk engine, `evicts` means that there is a policy but no `storage.max_disk`.
     if facts.machine.evicts && facts.storage.is_some() {
         let what = "An eviction policy is set, but the disk engine evicts nothing without storage.max_disk.";
         found.add(catalog::EVICTION_UNUSED, "cluster", what.to_owned());

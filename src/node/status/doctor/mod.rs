@@ -147,7 +147,8 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     OWN_CHECKS.iter().for_each(|check| check(facts, &mut found));
     let is_shut_out = !facts.others.is_empty() && facts.others.iter().all(|it| !it.reachable);
     if facts.is_too_far_ahead && is_shut_out {
-        // The other nodes only seem to be down, so advice about them would do harm.
+        // The other nodes refuse this one for its timestamps. They only seem to be down, so advice about them would do
+        // harm.
         cluster::far_ahead(&facts.node, &mut found);
     } else {
         CLUSTER_CHECKS

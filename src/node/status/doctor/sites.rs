@@ -30,29 +30,24 @@ impl Sites {
     pub(super) fn of(node: &Node, routing: &RoutingTable) -> Self {
         let members = routing.nodes.iter().filter(|it| it.member);
         let zones: BTreeSet<&str> = members.map(|it| it.zone.as_str()).collect();
-        let here = |route: &Route| {
-            route
-                .owners
-                .iter()
-                .filter(|it| !routing.condition(**it).is_in_other_zone)
-                .count()
+        let owners_here = |route: &Route| {
+            let conditions = route.owners.iter().map(|it| routing.condition(*it));
+            conditions.filter(|it| !it.is_in_other_zone).count()
         };
+        let has_half_here = |route: &Route| 2 * owners_here(route) == route.owners.len();
+        let unowned = routing.routes.iter().filter(|it| owners_here(it) == 0);
         Self {
             zone: routing.own_zone().to_owned(),
-            are_two: zones.len() == 2
-                && routing
-                    .routes
-                    .iter()
-                    .all(|it| 2 * here(it) == it.owners.len()),
+            are_two: zones.len() == 2 && routing.routes.iter().all(has_half_here),
             has_local: node.keyspace.policies.load().has_local(),
             serves_local: routing.serves_zone,
-            unowned: routing.routes.iter().filter(|it| here(it) == 0).count(),
+            unowned: unowned.count(),
             lags: LagMeter::of(node).zone_lags(),
         }
     }
 }
 
-/// What each kind of key does when a site is alone.
+/// Reports partitions that this zone cannot serve, and what each kind of key does when one of two sites is alone.
 pub(super) fn layout(facts: &Facts, found: &mut Findings) {
     let Sites { zone, unowned, .. } = &facts.sites;
     if facts.sites.has_local && facts.is_placed && *unowned > 0 {
@@ -71,7 +66,8 @@ pub(super) fn layout(facts: &Facts, found: &mut Findings) {
     } else {
         "No policy has WRITES LOCAL"
     };
-    let ordinary = match (r <= half, w <= half) {
+    let (can_read, can_write) = (r <= half, w <= half);
+    let ordinary = match (can_read, can_write) {
         (true, true) => "keep working, and the sites merge their writes later",
         (true, false) => "can be read, but a write fails unless fallbacks make up W",
         (false, true) => "can be overwritten, but not read",

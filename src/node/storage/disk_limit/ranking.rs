@@ -71,6 +71,7 @@ impl Ranking {
         // read. Shift access times forward, so that recent reads are newer again.
         let now = node.clock.wall().0;
         let ahead_ms = node.keyspace.clock.last().wall().0.saturating_sub(now);
+        // A small lead needs no shift, because `rank` adds `SAME_USE_MS` to each read.
         let shift_ms = if ahead_ms > SAME_USE_MS / 2 {
             ahead_ms + LEASE_MS
         } else {
@@ -85,7 +86,8 @@ impl Ranking {
         }
     }
 
-    /// Ranks one key, on either engine. `None`: the policy does not evict it.
+    /// Ranks one key, on either engine. Returns `None` if the policy does not evict it, it is gone, or its partition is
+    /// busy.
     pub(in crate::node) fn rank_key(
         self,
         node: &Node,
@@ -100,10 +102,12 @@ impl Ranking {
             ..StoredKey::unread(node, key.clone())
         };
         if let Some(durable) = &node.durable {
+            // `rank_keys` leaves the list empty if the key has been deleted.
             let mut keys = vec![stored];
             durable.rank_keys(id, &mut keys, self);
             return keys.pop()?.rank;
         }
+        // The memory engine has every key in its memtable. A live one is `COUNTED`.
         let partition = node.keyspace.lock_unless_busy(id).ok()?;
         let found = partition.entry(key.database, stored.token, &key.name)?;
         let is_evictable = found.is(entry::COUNTED) && !node.keyspace.is_spared(&key.name);
@@ -113,9 +117,8 @@ impl Ranking {
 
     /// The rank of a key whose entry has the access time or frequency `used`. `None`: the policy does not evict it.
     fn rank(self, key: &StoredKey, used: Option<u32>) -> Option<u64> {
-        if key.key.database == Database::INTERNAL
-            || self.policy.only_volatile() && key.expiry.is_none()
-        {
+        let lacks_required_ttl = self.policy.only_volatile() && key.expiry.is_none();
+        if key.key.database == Database::INTERNAL || lacks_required_ttl {
             return None;
         }
         let written_ms = key.written.wall().0;
@@ -126,19 +129,25 @@ impl Ranking {
             }
             EvictionPolicy::VolatileTtl => (0, key.expiry?.0),
             EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => {
-                // The key may have been used in a minute that began after this ranking.
-                let count = used.map_or(0, |it| decayed(it, self.now_s.max((it >> 8) * 60)));
+                // The frequency decays until the ranking's time, or until the last access if that came later.
+                let accessed_s = |used: u32| (used >> 8) * 60;
+                let count = used.map_or(0, |it| decayed(it, self.now_s.max(accessed_s(it))));
+                // Keys at or below a new key's frequency rank alike, by their last write.
                 (count.max(LFU_START), written_ms)
             }
             EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru => {
-                // Take the end of the second of the access. `SAME_USE_MS` explains the next two lines.
-                let read = used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000);
-                let read = read.filter(|at| *at > written_ms + SAME_USE_MS);
-                (0, read.map_or(written_ms, |at| at + SAME_USE_MS))
+                // Take the end of the second of the access.
+                match used.map(|second| self.start_ms + (u64::from(second) + 1) * 1_000) {
+                    // A read has followed the write. Access times lag, so it is moved forward.
+                    Some(at) if at > written_ms + SAME_USE_MS => (0, at + SAME_USE_MS),
+                    // The write is the last known use.
+                    _ => (0, written_ms),
+                }
             }
         };
-        // See `TIME_MAX` for the layout.
-        Some(!((u64::from(frequency) << 56) | (time.min(TIME_MAX) << 12) | (key.token.0 & 0xFFF)))
+        // Frequency counts most, then time, then the token. The inversion makes rare and old keys rank highest.
+        let worth = (u64::from(frequency) << 56) | (time.min(TIME_MAX) << 12);
+        Some(!(worth | (key.token.0 & 0xFFF)))
     }
 }
 
@@ -220,14 +229,15 @@ impl DiskEngine {
             return;
         }
         let (clock, used) = (self.keyspace.use_now(), found.used());
-        // A read shows as a frequency above the initial one, or as an access time apart from the write's. If the time
-        // of the write is not at hand, assume a read.
         let was_read = match record::peek(found.record()) {
+            // Under LFU, reads raise the frequency above that of a new key.
             _ if clock.frequency => decayed(used, clock.now) > LFU_START,
+            // Otherwise, a key that was not read has been idle since its write.
             Ok(Peek::Simple(simple)) => {
                 let idle_ms = u64::from(clock.now.saturating_sub(used)) * 1_000;
                 (simple.dot.hlc.wall().0 + idle_ms).abs_diff(self.now().0) > SAME_USE_MS
             }
+            // The time of the write would take a full decode, so assume a read.
             _ => true,
         };
         if was_read {
@@ -253,47 +263,48 @@ impl DiskEngine {
             until: ranking.began,
             now: self.now(),
         };
-        let visited = self
-            .tree
-            .visit(&from.max(start), Some(&end), &mut |name, value| {
-                let Some(place) = parse_record_key(name) else {
-                    return ControlFlow::Continue(());
-                };
-                let bytes = (name.len() + value.len()) as u64;
-                // An entry is a key's record or header, or else one of its cells. A cell counts towards the live key
-                // before it, if it has that key's generation.
-                let mut is_garbage = !place.rest.is_empty();
-                if place.rest.is_empty() {
-                    if page.is_full() {
-                        page.next = Some(name.to_vec());
-                        return ControlFlow::Break(());
-                    }
-                    let stored = parse_record_value(place.name, value);
-                    let classify =
-                        |(key, bytes)| self.classify(place.database, place.token, key, bytes);
-                    match stored.and_then(classify) {
-                        Some(Stored::Live(key)) => page.keys.push(key),
-                        Some(Stored::Dead(key, dead)) => {
-                            let rank = rules.risk(&key, &dead).map(Risk::rank);
-                            let ranked = rank.map(|rank| StoredTombstone { key, bytes, rank });
-                            page.tombstones.extend(ranked);
-                        }
-                        Some(Stored::Flushed) => (is_garbage, page.has_flushed_keys) = (true, true),
-                        None => {}
-                    }
+        let from = from.max(start);
+        let visited = self.tree.visit(&from, Some(&end), &mut |name, value| {
+            let Some(place) = parse_record_key(name) else {
+                return ControlFlow::Continue(());
+            };
+            let bytes = (name.len() + value.len()) as u64;
+            // An entry is a key's record or header, or else one of the cells that follow it.
+            let (is_cell, mut is_flushed) = (!place.rest.is_empty(), false);
+            if !is_cell {
+                if page.is_full() {
+                    page.next = Some(name.to_vec());
+                    return ControlFlow::Break(());
                 }
-                page.scanned += bytes;
-                let owner = page.keys.last_mut().filter(|it| {
-                    (it.key.database, it.token) == (place.database, place.token)
-                        && generation_of(place.rest).is_none_or(|of| Some(of) == it.generation)
-                });
-                match owner {
-                    Some(key) => key.bytes += bytes,
-                    None if is_garbage => page.garbage += bytes,
-                    None => page.dead += bytes,
+                let stored = parse_record_value(place.name, value);
+                let classify =
+                    |(key, bytes)| self.classify(place.database, place.token, key, bytes);
+                match stored.and_then(classify) {
+                    Some(Stored::Live(key)) => page.keys.push(key),
+                    Some(Stored::Dead(key, dead)) => {
+                        // A tombstone that must stay has no rank, and is not listed.
+                        let rank = rules.risk(&key, &dead).map(Risk::rank);
+                        let ranked = rank.map(|rank| StoredTombstone { key, bytes, rank });
+                        page.tombstones.extend(ranked);
+                    }
+                    Some(Stored::Flushed) => (is_flushed, page.has_flushed_keys) = (true, true),
+                    None => {}
                 }
-                ControlFlow::Continue(())
+            }
+            page.scanned += bytes;
+            // The bytes belong to the last live key if this is its own entry, or a cell of its generation.
+            let owner = page.keys.last_mut().filter(|it| {
+                (it.key.database, it.token) == (place.database, place.token)
+                    && generation_of(place.rest).is_none_or(|of| Some(of) == it.generation)
             });
+            match owner {
+                Some(key) => key.bytes += bytes,
+                None if is_cell || is_flushed => page.garbage += bytes,
+                // A tombstone, or an unreadable record.
+                None => page.dead += bytes,
+            }
+            ControlFlow::Continue(())
+        });
         if let Err(error) = visited {
             tracing::debug!(%error, partition = id.0, "eviction skips an unreadable part of the LSM tree");
         }
@@ -311,10 +322,10 @@ impl DiskEngine {
                 let recent = uses.recent.get(&it.token);
                 recent.or_else(|| uses.older.get(&it.token)).copied()
             };
-            // A key that is being loaded is about to be used.
             let now = self.keyspace.use_now();
             let used = match found {
                 Some(found) if !found.is(entry::LOADING) => Some(found.used()),
+                // A key that is being loaded is about to be used. That gives it an access time, but no frequency.
                 Some(_) if !now.frequency => Some(now.now),
                 _ => cold(),
             };
@@ -341,6 +352,7 @@ impl DiskEngine {
         let (written, expiry, generation) = if Head::is(bytes) {
             let head = Head::decode(bytes).ok()?;
             let expiry = head.deadline(|| self.keyspace.actors.lock().clone());
+            // An expiry time that may be left from a deleted collection must not make this one evictable.
             let expiry = expiry.filter(|_| !head.may_have_leftover_deadline());
             (head.clock.last(), expiry, Some(head.generation))
         } else if let Peek::Simple(simple) = record::peek(&left).ok()?

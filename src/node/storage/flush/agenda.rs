@@ -55,12 +55,16 @@ impl Event {
     /// What an encoded record waits for, as far as that shows without a full decode. `None`: it is permanent.
     pub(super) fn of_record(bytes: &[u8]) -> Option<Self> {
         match record::peek(bytes) {
+            // A string with one version, in the short encoding.
             Ok(Peek::Simple(it)) if it.value.is_some() => it.expiry.map(Self::StringExpires),
+            // A small collection that is stored in one record.
             Ok(Peek::Packed) => packed_deadline(bytes).map(Self::CollectionExpires),
             _ => Some(match record::plain(bytes) {
+                // A string with one version, in the general encoding.
                 Ok(Some(it)) if it.version.value.is_some() => {
                     Self::string_expires(it.version.expiry)
                 }
+                // Anything else, such as a tombstone or siblings, needs the full decode of a scan.
                 _ => Self::NextScan,
             }),
         }
@@ -72,16 +76,12 @@ impl Event {
         let expired = record.last_deadline().into_iter();
         let expired =
             expired.flat_map(|at| [Self::HorizonPassesExpiry(at), Self::AllClocksPass(at)]);
+        // The floor must cover both the writes that the record has seen and its own versions.
         let history = record.history().iter();
-        written
-            .chain(expired)
-            .chain(history.map(|(actor, span)| Self::FloorCovers(actor, span.to)))
-            .chain(
-                record
-                    .dots()
-                    .map(|dot| Self::FloorCovers(dot.actor, dot.hlc)),
-            )
-            .chain(record.has_annotations().then_some(Self::AllHaveHeard))
+        let seen = history.map(|(actor, span)| Self::FloorCovers(actor, span.to));
+        let own = record.dots().map(|it| Self::FloorCovers(it.actor, it.hlc));
+        let notes = record.has_annotations().then_some(Self::AllHaveHeard);
+        written.chain(expired).chain(seen).chain(own).chain(notes)
     }
 
     /// Whether one event can stand for both. A floor advances separately for each actor, so each is a kind of its own.
@@ -117,6 +117,7 @@ impl Present {
     pub(super) fn of(keyspace: &Keyspace, now: WallMs) -> Self {
         let floors = &keyspace.floors;
         let (mut grace_ms, mut keeps_fields) = (keyspace.grace_ms(), false);
+        // The horizon has long been unable to move, so it decides how long expired collections and fields stay.
         if !floors.is_alone() && floors.held_ms() > LONG_HOLD_MS {
             let horizon = floors.horizon.lock();
             grace_ms = grace_ms.max(horizon.collection_grace_ms(now));
@@ -132,7 +133,7 @@ impl Present {
         }
     }
 
-    /// Whether the event has come. A write must be below all `floors`.
+    /// Whether the event has come. Only `FloorCovers` reads `floors`, and needs all of them to cover its write.
     pub(super) fn has_come(&self, event: Event, floors: &[&Floor]) -> bool {
         match event {
             Event::NextScan => true,
@@ -184,12 +185,11 @@ impl Agenda {
         self.events.contains(&Event::NextFlush)
     }
 
-    /// Whether a scan may find work. If the partition `is_resident`, active expiry finds all its expired keys.
+    /// Whether a scan may find work. If the whole partition is in memory (`is_resident`), expiries need no scan,
+    /// because the memtable's expiry index has them all.
     pub(super) fn is_due(&self, present: &Present, floors: &[&Floor], is_resident: bool) -> bool {
-        let mut events = self
-            .events
-            .iter()
-            .filter(|it| !(is_resident && it.is_expiry()));
+        let needs_scan = |it: &&Event| !(is_resident && it.is_expiry());
+        let mut events = self.events.iter().filter(needs_scan);
         events.any(|event| present.has_come(*event, floors))
     }
 
@@ -205,9 +205,7 @@ impl Agenda {
         if self.events.iter().any(is_horizon) {
             keyspace.floors.awaits_horizon.store(true, Relaxed);
         }
-        keyspace
-            .floors
-            .retirement
-            .want_writes_covered(self.uncovered.iter(), floor);
+        let retirement = &keyspace.floors.retirement;
+        retirement.want_writes_covered(self.uncovered.iter(), floor);
     }
 }

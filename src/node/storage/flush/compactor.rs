@@ -56,10 +56,8 @@ impl Compactor {
     }
 
     pub(in crate::node::storage) fn is_running(&self) -> bool {
-        self.running
-            .lock()
-            .as_ref()
-            .is_some_and(|thread| !thread.is_finished())
+        let running = self.running.lock();
+        running.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 }
 
@@ -80,6 +78,7 @@ impl DiskEngine {
         }
         let durable = Arc::clone(self);
         let run = move || {
+            // Lower the thread's priority in favour of the workers.
             task::stand_back(task::Share::Third);
             durable.compact();
         };
@@ -97,6 +96,7 @@ impl DiskEngine {
         if !self.tree.sizes().is_ok_and(is_small) {
             return;
         }
+        // Wait for a background compaction first. It may leave nothing to do.
         let running = self.compactor.running.lock().take();
         if let Some(thread) = running {
             // A panic there has ended the process already.
@@ -115,8 +115,9 @@ impl DiskEngine {
         let base = &self.compactor.base;
         // Levelled compaction may already have removed entries.
         base.fetch_min(sizes.entries, Ordering::Relaxed);
-        let live = self.writer.lock().counts.total();
-        let live = live.max(base.load(Ordering::Relaxed));
+        // Every key has a live entry. `base` also includes the elements of collections, and tombstones that must stay.
+        let keys = self.writer.lock().counts.total();
+        let live = keys.max(base.load(Ordering::Relaxed));
         // The old and the new files coexist during the compaction.
         let left_bytes = sizes.data_bytes as f64 * live as f64 / sizes.entries.max(1) as f64;
         // Leave room for concurrent writes. If writes are already refused, the compaction is what frees space.

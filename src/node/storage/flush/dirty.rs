@@ -90,8 +90,9 @@ pub(in crate::node::storage) struct Cursor {
     /// Where the next step begins. `None` after the last step.
     pub(in crate::node::storage) next: Option<(Database, Token)>,
     has_begun: bool,
-    /// The partition's release number at the first step, if the LSM tree still had records from before that release.
-    given_up: Option<u64>,
+    /// `Partition::given_up` at the first step: the number of the partition's release, if the LSM tree still had
+    /// records from before it.
+    release: Option<u64>,
 }
 
 impl Cursor {
@@ -100,7 +101,7 @@ impl Cursor {
             id,
             next: Some((Database(0), Token(0))),
             has_begun: false,
-            given_up: None,
+            release: None,
         }
     }
 }
@@ -152,7 +153,7 @@ impl DiskEngine {
         let mut taken = self.take_dirty(collected, cursor);
         // A released partition is taken whole. `delete_released` deletes every stored name that `changes` lacks, so
         // that must have all of them, including the cells.
-        while cursor.given_up.is_some() && cursor.next.is_some() {
+        while cursor.release.is_some() && cursor.next.is_some() {
             let mut more = self.take_dirty(collected, cursor);
             taken.changes.append(&mut more.changes);
             taken.shared.extend(more.shared);
@@ -164,13 +165,15 @@ impl DiskEngine {
             .map(|(name, large)| (name, self.share(id, large, &mut collected.wait_left)));
         let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
         let (mut changes, mut cells) = taken.into_changes(self.name_key);
-        if cursor.given_up.is_some() {
+        if cursor.release.is_some() {
+            // This leaves `cells` empty for the merge below.
             changes.extend(&mut cells);
         }
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        self.delete_released(id, cursor.given_up, &mut changes);
+        self.delete_released(id, cursor.release, &mut changes);
         merge_sorted(changes.into_iter(), cells).map(move |change| match shared.remove(&change.0) {
+            // A large record gets its value only here.
             Some(value) => (change.0, Some(value)),
             None => Value::wrap(change),
         })
@@ -184,6 +187,7 @@ impl DiskEngine {
             let mut partition = self.keyspace.lock(id);
             let table = &mut partition.space_mut(large.database).table;
             // While `record` holds the buffer, nothing can edit it or reuse its address.
+            // So the same address means an unchanged record. The swap changes no byte, and needs no flush (`false`).
             if let Some(found) = table.get_mut(large.token, &key, false)
                 && found.record().as_ptr_range() == record.as_ptr_range()
             {
@@ -195,16 +199,16 @@ impl DiskEngine {
         if record.len() > LARGE_GROUP_BYTES && !wait_left.is_zero() {
             replace_by(Bytes::from_owner(Lent(Arc::clone(&record))));
             for _ in 0..record.len() / BYTES_PER_PAUSE {
-                if Bytes::is_unique(&record)
-                    || wait_left.is_zero()
-                    || self.stopping.load(Ordering::Acquire)
-                {
+                let must_go_on = wait_left.is_zero() || self.stopping.load(Ordering::Acquire);
+                if Bytes::is_unique(&record) || must_go_on {
                     break;
                 }
                 std::thread::sleep(UNSHARED_PAUSE);
                 *wait_left = wait_left.saturating_sub(UNSHARED_PAUSE);
             }
         }
+        // A tree value is a prefix, which holds the key if that is long, and then the record. An empty record gives the
+        // prefix alone.
         let mut head = Vec::new();
         append_record_value(&mut head, &key, &[]);
         let value = Value::shared(&head, &record);
@@ -220,17 +224,19 @@ impl DiskEngine {
     ) -> Taken {
         let mut taken = Taken::default();
         let mut partition = self.keyspace.lock(cursor.id);
-        if !std::mem::replace(&mut cursor.has_begun, true) {
-            cursor.given_up = partition.given_up;
+        if !cursor.has_begun {
+            cursor.has_begun = true;
+            cursor.release = partition.given_up;
         }
         // Stop if the partition was released since the first step. The next flush deletes all that this one stores, so
         // writes from after the release must stay dirty for it.
-        if partition.given_up != cursor.given_up {
+        if partition.given_up != cursor.release {
             cursor.next = None;
         }
         while let Some((first, from)) = cursor.next
             && taken.work < STEP_WORK
         {
+            // A space is the memtable and the indexes of one database. Find the first one at or after the cursor.
             let Some((database, space)) = partition.spaces_mut().find(|it| it.0 >= first) else {
                 cursor.next = None;
                 break;
@@ -243,6 +249,7 @@ impl DiskEngine {
             let page = KeyLocation::new(cursor.id, database, from);
             cursor.next = match self.take_page(space, page, collected.epoch, &mut taken) {
                 Some(token) => Some((database, token)),
+                // This database is done, so go to the start of the next.
                 None => database.0.checked_add(1).map(|it| (Database(it), Token(0))),
             };
         }
@@ -269,57 +276,60 @@ impl DiskEngine {
         // `stale` here and `HAS_CELLS` below both mean that the tree has obsolete cells, which the sweep must remove.
         agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
         taken.work += PAGE_WORK;
-        space
-            .table
-            .collect_dirty_page(from.token, epoch, |token, found| {
-                let key = found.key();
-                let key_ref = KeyLocation { token, ..from }.with_key(key);
-                let name = record_key(key_ref, &self.name_key);
-                taken.dirty_bytes += found.bytes();
-                taken.work += 1 + found.bytes() / BYTES_PER_WORK;
-                agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
-                if found.is(entry::ABSENT) {
-                    taken.absent.push(key_ref.into());
-                    taken.changes.push((name, None));
-                } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
-                    let Some(collection) = space.collections.get_mut(number) else {
-                        return;
+        let table = &mut space.table;
+        table.collect_dirty_page(from.token, epoch, |token, found| {
+            let key = found.key();
+            let key_ref = KeyLocation { token, ..from }.with_key(key);
+            let name = record_key(key_ref, &self.name_key);
+            taken.dirty_bytes += found.bytes();
+            taken.work += 1 + found.bytes() / BYTES_PER_WORK;
+            agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
+            if found.is(entry::ABSENT) {
+                // An "absent" marker deletes the key from the tree.
+                taken.absent.push(key_ref.into());
+                taken.changes.push((name, None));
+            } else if let Ok(Peek::Collection(number)) = record::peek(found.record()) {
+                // The entry refers to a large collection. Take its header, and the cells that have changed.
+                let Some(collection) = space.collections.get_mut(number) else {
+                    return;
+                };
+                taken.dirty_bytes += collection.take_dirty();
+                let expiry = collection.indexed();
+                agenda.extend(expiry.map(Event::CollectionExpires));
+                let fields = collection.field_deadlines();
+                agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
+                self.flusher.has_had_cells.store(true, Ordering::Relaxed);
+                let mut indexed = collection.take_indexed();
+                indexed.extend(collection.take_deadline_entries());
+                taken.changes.push(head_change(collection, &name, key));
+                let generation = collection.generation();
+                let changed = collection.take_changed();
+                taken.work += changed.len();
+                taken.cells.push(TakenCells {
+                    name,
+                    generation,
+                    changed,
+                    indexed,
+                });
+            } else {
+                // Any other record is one tree entry. A large one has a buffer that can be shared.
+                agenda.extend(Event::of_record(found.record()));
+                if let Some(record) = found.shared().cloned() {
+                    let large = LargeRecord {
+                        database: from.database,
+                        token,
+                        key: key.into(),
+                        record,
                     };
-                    taken.dirty_bytes += collection.take_dirty();
-                    agenda.extend(collection.indexed().map(Event::CollectionExpires));
-                    let fields = collection.field_deadlines();
-                    agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
-                    self.flusher.has_had_cells.store(true, Ordering::Relaxed);
-                    let mut indexed = collection.take_indexed();
-                    indexed.extend(collection.take_deadline_entries());
-                    taken.changes.push(head_change(collection, &name, key));
-                    let generation = collection.generation();
-                    let changed = collection.take_changed();
-                    taken.work += changed.len();
-                    taken.cells.push(TakenCells {
-                        name,
-                        generation,
-                        changed,
-                        indexed,
-                    });
-                } else {
-                    agenda.extend(Event::of_record(found.record()));
-                    if let Some(record) = found.shared().cloned() {
-                        let large = LargeRecord {
-                            database: from.database,
-                            token,
-                            key: key.into(),
-                            record,
-                        };
-                        taken.shared.insert(name.clone(), large);
-                        // This `None` is no delete: `collect_step` fills in the value from `shared`.
-                        return taken.changes.push((name, None));
-                    }
-                    let mut value = Vec::with_capacity(found.record().len());
-                    append_record_value(&mut value, key, found.record());
-                    taken.changes.push((name, Some(value)));
+                    taken.shared.insert(name.clone(), large);
+                    // This `None` is no delete: `collect_step` fills in the value from `shared`.
+                    return taken.changes.push((name, None));
                 }
-            })
+                let mut value = Vec::with_capacity(found.record().len());
+                append_record_value(&mut value, key, found.record());
+                taken.changes.push((name, Some(value)));
+            }
+        })
     }
 }
 

@@ -2,10 +2,10 @@
 //! records partition by partition (the tree's key order), and ingests them. It deletes the sealed segments only after
 //! the ingestion is durable.
 //!
-//! One such round is a *flush*; released names call it a *drain*. Its *ingestion* adds one sorted *run* to the tree,
-//! and compaction merges the runs. A flush starts when a caller asks for one, when the log or the dirty records are
-//! large, or when `schedule` says so. Between flushes, the thread advances the *sweep*, which removes dead
-//! records from the tree.
+//! One such round is a *flush*; INFO and the metrics call it a *drain*. Its *ingestion* adds one sorted *run* to the
+//! tree, and compaction merges the runs. A flush starts when a caller asks for one, when the log or the dirty records
+//! are large, or when `schedule` says so. Between flushes, the thread advances the *sweep*, which removes dead records
+//! from the tree.
 //!
 //! A *tick* (`tend_tree`) runs the tree's housekeeping, which deletes the files that compaction has replaced.
 
@@ -63,11 +63,11 @@ pub(in crate::node::storage) struct Flusher {
     pub(in crate::node::storage) epoch: AtomicU8,
     /// The tree may hold tombstones or expiring records, so the sweep must scan it.
     pub(in crate::node::storage) needs_sweep: AtomicBool,
-    /// The tree has had cells of collections.
+    /// The tree has had *cells*, the elements of large collections. Each flush stores this for the next start.
     pub(in crate::node::storage) has_had_cells: AtomicBool,
     /// The progress of the sweep.
     pub(in crate::node::storage) walk: Mutex<Walk>,
-    /// The cells and flushed keys that the sweep has discarded since the flusher last looked.
+    /// The cells, and the keys deleted by FLUSHDB, that the sweep has discarded. `detect_mass_delete` takes the count.
     pub(super) swept: AtomicU64,
     /// Held during each step of the sweep. It has the cells that the sweep has yet to delete.
     pub(in crate::node::storage) sweeping: Mutex<DeadCells>,
@@ -172,6 +172,7 @@ impl Flusher {
     pub(in crate::node::storage) fn sweep_all(&self) {
         let mut walk = self.walk.lock();
         walk.restart_everywhere();
+        // The flag is set under the walk's lock, under which the end of a scan clears it. So no request is lost.
         self.needs_sweep.store(true, Ordering::Release);
     }
 
@@ -217,17 +218,16 @@ impl DiskEngine {
             let flusher = &self.flusher;
             let is_due = flusher.pending() >= INGEST_BYTES && self.tree_has_room();
             let mut waiters = flusher.waiters.lock();
-            if !std::mem::take(&mut keeps_sweeping) && waiters.is_empty() && !is_due {
+            let has_work = std::mem::take(&mut keeps_sweeping) || is_due || !waiters.is_empty();
+            if !has_work {
                 flusher.signal.wait_for(&mut waiters, STEP);
             }
             drop(waiters);
             let is_asked = flusher.serve_waiters();
             let now = self.clock.now().duration_since(started);
             frees_space |= self.detect_mass_delete(&mut mass_delete, now);
-            // The dirty limit may block writers long before the log reaches `INGEST_BYTES`.
-            let is_full = flusher.pending() >= INGEST_BYTES
-                || self.wants_flush()
-                || !self.has_room_for_release();
+
+            let is_full = self.is_any_buffer_full();
             if self.has_dirty_records() {
                 idle_from = now + REST_AFTER;
             }
@@ -238,14 +238,20 @@ impl DiskEngine {
                 self.flush_and_compact(is_asked, &mut frees_space);
             } else {
                 self.tend_tree();
-                keeps_sweeping =
-                    self.may_sweep() && self.sweep_step() > 0 && flusher.is_sweep_urgent();
+                let has_swept = self.may_sweep() && self.sweep_step() > 0;
+                keeps_sweeping = has_swept && flusher.is_sweep_urgent();
                 if now >= idle_from {
                     self.compact_past(REST_PERCENT);
                     idle_from = now + REST_AFTER;
                 }
             }
         }
+    }
+
+    /// Whether a flush cannot wait for the schedule: the log is large, the dirty records near the limit at which
+    /// writers block, or released partitions have many deletes waiting.
+    fn is_any_buffer_full(&self) -> bool {
+        self.flusher.pending() >= INGEST_BYTES || self.wants_flush() || !self.has_room_for_release()
     }
 
     /// Runs one flush, compacts the tree if it has enough garbage, and answers the waiters.
@@ -317,8 +323,9 @@ impl DiskEngine {
     /// Waits a limited time until the tree can take an ingestion.
     fn wait_for_tree(&self) -> Result<(), String> {
         for _ in 0..MERGE_WAIT.as_millis() / STEP.as_millis() {
-            // The ingestion reports a failure or a full disk.
-            if self.tree.is_ready() || self.failure().is_some() || !self.has_room_for(0) {
+            // Waiting helps neither a failed node nor a disk without room for the flush. The ingestion reports both.
+            let is_futile = || self.failure().is_some() || !self.has_room_for(0);
+            if self.tree.is_ready() || is_futile() {
                 return Ok(());
             }
             self.tend_tree();
@@ -340,8 +347,8 @@ impl DiskEngine {
         }
     }
 
-    /// Whether there is anything to flush. The log's size is not enough, because the sweep does not log what a flush
-    /// command has deleted.
+    /// Whether there is anything to flush. The log's size is not enough, because the sweep dirties the keys that
+    /// FLUSHDB has deleted without logging them.
     pub(in crate::node::storage) fn is_dirty(&self) -> bool {
         self.has_dirty_records() || self.flusher.pending() > 0
     }
@@ -354,6 +361,7 @@ impl DiskEngine {
     /// Whether a flush may start. It waits for a lagging compaction only while dirty records are within their limit.
     fn tree_has_room(&self) -> bool {
         let keeps_up = |sizes: TreeSizes| sizes.unmerged_tables < UNMERGED_MAX;
+        // The disk needs room for the unflushed records and no more (0). The log must have no backlog from a full disk.
         let can_start = self.tree.is_ready() && self.has_room_for(0) && !self.stall.holds_log();
         can_start && (self.is_behind() || self.tree.sizes().is_ok_and(keeps_up))
     }

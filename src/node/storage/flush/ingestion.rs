@@ -50,7 +50,7 @@ pub(in crate::node::storage) struct Flush {
 struct Metadata {
     counts: Vec<u8>,
     needs_recount: bool,
-    flushed: Vec<u8>,
+    markers: Vec<u8>,
     floors: Vec<u8>,
 }
 
@@ -71,40 +71,42 @@ impl DiskEngine {
         if let Some(reason) = self.failure() {
             return Err(reason.to_owned());
         }
+        // The disk needs room for the unflushed records, and for nothing more.
         if !self.has_room_for(0) || !self.tree.is_ready() {
             return Err(NO_ROOM.to_owned());
         }
         let flusher = &self.flusher;
-        let taken = flusher.pending();
+        let log_bytes = flusher.pending();
         // Capture markers and counts at the same instant. Recovery finds any later FLUSHDB in the log.
         let capture = |writer: &Writer| {
-            let flushed = meta::encode_flushed(&self.keyspace.flushed.load());
+            let markers = meta::encode_flushed(&self.keyspace.flushed.load());
             let needs_recount = !self.counts_in_doubt.lock().is_empty();
             let counts = writer.counts.encode();
-            (counts, flushed, needs_recount, writer.known.clone())
+            (counts, markers, needs_recount, writer.known.clone())
         };
-        let (segment, (counts, flushed, needs_recount, known)) = self.rotate(capture)?;
-        flusher.flushing_bytes.store(taken, Ordering::Release);
-        flusher.pending.fetch_sub(taken, Ordering::Release);
-        let floors = meta::encode_floors(self.keyspace.actor(), known.floors());
+        let (segment, (counts, markers, needs_recount, logged)) = self.rotate(capture)?;
+        // Add before subtracting, so that a concurrent `unflushed_bytes` never misses these bytes.
+        flusher.flushing_bytes.store(log_bytes, Ordering::Release);
+        flusher.pending.fetch_sub(log_bytes, Ordering::Release);
+        let floors = meta::encode_floors(self.keyspace.actor(), logged.floors());
+        let epoch = next_epoch(flusher.finished_flushes());
         let flush = Flush {
             sealed: segment,
             sealed_at: self.keyspace.clock.last(),
             metadata: Metadata {
                 counts,
                 needs_recount,
-                flushed,
+                markers,
                 floors,
             },
             collected: Collected {
-                epoch: next_epoch(flusher.finished_flushes()),
+                epoch,
                 ..Collected::default()
             },
             released_keys: flusher.released_keys.load(Ordering::Relaxed),
         };
-        flusher
-            .epoch
-            .store(flush.collected.epoch, Ordering::Release);
+        // The cache must know the epoch before the first record loses its dirty flag, or it could evict that record.
+        flusher.epoch.store(epoch, Ordering::Release);
         // An injected bug for the simulator: steps 3 and 4 come before step 2.
         if is_planted(Wrong::SegmentGoesEarly) {
             self.put_meta(flush.sealed, flush.sealed_at, flush.metadata.clone(), true)?;
@@ -119,9 +121,12 @@ impl DiskEngine {
         &self,
         changes: impl Iterator<Item = ValueChange>,
     ) -> Result<u64, String> {
-        // This runs after the last change. It yields nothing, or after an error a change that aborts the ingestion.
-        let log_first = std::iter::from_fn(|| Some(self.abort_ingestion(&self.log_first().err()?)));
-        let ingested = self.ingest(changes.chain(log_first.map(Value::wrap)))?;
+        // The tree commits as soon as the iterator ends. So the fsync of the log is the iterator's last step.
+        let sync_log = std::iter::from_fn(|| match self.log_first() {
+            Ok(()) => None,
+            Err(reason) => Some(self.abort_ingestion(&reason)),
+        });
+        let ingested = self.ingest(changes.chain(sync_log.map(Value::wrap)))?;
         self.compactor.note_ingested(ingested);
         Ok(ingested)
     }
@@ -134,6 +139,7 @@ impl DiskEngine {
         let has_changes = flush.collected.dirty_bytes != 0 || !flusher.emptied.lock().is_empty();
         let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
         self.put_meta(flush.sealed, flush.sealed_at, flush.metadata, sweep)?;
+        // No start replays a write below the stored floors, so the tombstones that they cover may now be dropped.
         self.keyspace.floors.set_flushed(self.stored_floors());
         assert_eq!(
             flusher.epoch.load(Ordering::Acquire),
@@ -152,10 +158,8 @@ impl DiskEngine {
         }
         self.unlink_through(sealed)
             .map_err(|error| error.to_string())?;
-        self.keyspace
-            .sums
-            .dirty_bytes
-            .fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
+        let dirty_bytes = &self.keyspace.sums.dirty_bytes;
+        dirty_bytes.fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
         self.forget_absent(flush.collected.absent);
         self.finish_releases(flush.released_keys);
         flusher.flushing_bytes.store(0, Ordering::Release);
@@ -184,7 +188,8 @@ impl DiskEngine {
         let collected = self.keyspace.moment();
         // This takes milliseconds, unless a worker runs a long command or the disk is slow. After the time limit, the
         // flush goes on without those batches.
-        for _ in 0..self.log_first.as_millis() / LOGGED_PAUSE.as_millis() {
+        let time_limit = self.log_first;
+        for _ in 0..time_limit.as_millis() / LOGGED_PAUSE.as_millis() {
             if collected.is_settled() || self.stopping.load(Ordering::Acquire) {
                 break;
             }
@@ -213,6 +218,7 @@ impl DiskEngine {
         let policies = meta::encode_policies(&keyspace.policies.load());
         let has_had_cells = self.flusher.has_had_cells.load(Ordering::Relaxed);
         let number = |value: u64| Some(meta::encode_u64(value));
+        // A value of `None` deletes its entry. `RECOUNT` is a flag, of which only the presence counts.
         let all = [
             (meta::COUNTS, Some(metadata.counts)),
             (meta::RECOUNT, number(1).filter(|_| metadata.needs_recount)),
@@ -220,7 +226,7 @@ impl DiskEngine {
             (meta::CEILING, number(mark.ceiling.0)),
             (meta::CLOCK_MARK, Some(mark.encode())),
             (meta::FLOORS, Some(metadata.floors)),
-            (meta::FLUSHED, Some(metadata.flushed)),
+            (meta::FLUSHED, Some(metadata.markers)),
             (meta::POLICIES, Some(policies)),
             (meta::SWEEP, number(sweep.into())),
             (meta::CELLS, number(has_had_cells.into())),
@@ -245,7 +251,8 @@ impl DiskEngine {
         for marker in absent {
             let (database, token, key) = (marker.database, marker.token, marker.key);
             let mut partition = self.keyspace.lock(marker.partition);
-            // Invalidates reads of the tree that began before this flush.
+            // A scan that began before this flush may have read the old record, which only the marker hides. The
+            // changed count makes it discard what it has read.
             partition.evictions += 1;
             let table = &mut partition.space_mut(database).table;
             let is_still_absent = table
@@ -253,7 +260,8 @@ impl DiskEngine {
                 .is_some_and(|found| found.is(entry::ABSENT) && !found.is(entry::DIRTY));
             if is_still_absent && let Some(gone) = table.remove(token, &key) {
                 self.keyspace.add_sums(-(gone.bytes() as isize), 0);
-                // The sweep and repairs fill one partition after another, and the cache does not count empty pages.
+                // Free the empty pages now. The cache's size omits them, so they would pile up as the sweep or a repair
+                // fills one partition after another.
                 table.shrink();
             }
         }

@@ -37,14 +37,17 @@ impl DiskEngine {
         let emptied = |writer: &mut Writer| {
             let keys = writer.counts.clear_partition(partition);
             self.flusher.released_keys.fetch_add(keys, Relaxed);
+            // The logged floor goes with the data that it covered.
             writer.known.give_up(partition);
         };
         let logged = self.append_own(&[entry], emptied);
+        // A full disk only queues the entry. That suffices, because its order in the log is fixed.
         logged.or_else(LogError::queued).map(|_| ())
     }
 
     /// Adds to `changes` a delete for each tree entry from before the partition's release. `changes` must be sorted,
-    /// and hold all of this flush's changes to the partition. Those names are overwritten instead.
+    /// and hold all of this flush's changes to the partition. Those names are overwritten instead. Does nothing without
+    /// the number of a release in `given_up`.
     pub(super) fn delete_released(
         &self,
         id: PartitionId,
@@ -55,10 +58,8 @@ impl DiskEngine {
         let (from, to) = partition_range(id);
         let mut gone: Vec<Change> = Vec::new();
         let visited = self.tree.visit(&from, Some(&to), &mut |name, _| {
-            if changes
-                .binary_search_by(|(known, _)| known.as_slice().cmp(name))
-                .is_err()
-            {
+            let overwrite = changes.binary_search_by(|(it, _)| it.as_slice().cmp(name));
+            if overwrite.is_err() {
                 gone.push((name.to_vec(), None));
             }
             ControlFlow::Continue(())

@@ -15,6 +15,7 @@ pub(in crate::node::storage) struct Retained {
 }
 
 struct Block {
+    /// Each change's key and then its value, without separators.
     bytes: Vec<u8>,
     /// The lengths of each key and its value. A delete has no value.
     lengths: Vec<(usize, Option<usize>)>,
@@ -25,6 +26,7 @@ struct Block {
 impl Retained {
     pub(in crate::node::storage) fn push(&mut self, change: &ValueChange) {
         let (key, value) = change;
+        // A large value is reference-counted (*shared*), and needs no copy.
         let (copied, shared): (Option<&[u8]>, _) = match value {
             Some(value) if value.is_shared() => (None, Some(value)),
             _ => (value.as_ref().map(Value::as_ref), None),
@@ -59,12 +61,13 @@ impl Retained {
                 taken.to_vec()
             };
             let lengths = block.lengths.iter().enumerate();
-            lengths.map(
-                move |(index, (key, value))| match block.shared.get(&index) {
-                    Some(shared) => (take(*key), Some(shared.clone())),
-                    None => Value::wrap((take(*key), value.map(&mut take))),
-                },
-            )
+            lengths.map(move |(index, (key_length, value_length))| {
+                let key = take(*key_length);
+                match block.shared.get(&index) {
+                    Some(shared) => (key, Some(shared.clone())),
+                    None => Value::wrap((key, value_length.map(&mut take))),
+                }
+            })
         })
     }
 

@@ -70,7 +70,8 @@ impl Schedule {
         }
         let interval =
             Duration::from_secs(seen.tree_bytes / TREE_BYTES_PER_SECOND).min(INTERVAL_MAX);
-        // Without dirty records, a flush adds no run. It stores the floors that tombstones wait for.
+        // Without dirty records, a flush adds no run, but still stores the floors that tombstones wait for. A large
+        // flush is worth the merging that it causes.
         let is_cheap = seen.dirty_bytes == 0 || bytes >= seen.tree_bytes / WORTHWHILE_FRACTION;
         if is_cheap || seen.is_awaited || waited >= interval {
             return true;
@@ -78,7 +79,8 @@ impl Schedule {
         // A token bucket limits the flushes in lulls. Each adds one interval of debt, which time pays off, and the debt
         // may reach `EARLY_FLUSHES` intervals.
         let repaid_at = self.repaid_at.max(now) + interval;
-        let is_early = now >= self.dirtied_at + LULL && repaid_at <= now + interval * EARLY_FLUSHES;
+        let is_lull = now >= self.dirtied_at + LULL;
+        let is_early = is_lull && repaid_at <= now + interval * EARLY_FLUSHES;
         if is_early {
             self.repaid_at = repaid_at;
         }
@@ -126,7 +128,9 @@ impl MassDelete {
         if deleted.abs_diff(self.deleted) > self.deleted / GROWTH_FRACTION {
             (self.deleted, self.grew_at) = (deleted, now);
         }
-        if deleted <= entries / MASS_DELETE_FRACTION || now < self.grew_at + LULL {
+        let is_too_small = deleted <= entries / MASS_DELETE_FRACTION;
+        let goes_on = now < self.grew_at + LULL;
+        if is_too_small || goes_on {
             return None;
         }
         *self = Self {

@@ -31,12 +31,12 @@ use crate::node::storage::cells::{head_of, surviving_flushdb};
 use crate::node::storage::metadata::meta;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::gc::Floors;
-use crate::record;
 use crate::record::collection::stored::Head;
+use crate::record::{self, Record};
 use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
 use crate::store::table::{Entry, entry};
-use crate::store::tree::{Tree, TreeError};
-use crate::types::{KeyLocation, KeyRef, PartitionId};
+use crate::store::tree::{Tree, TreeError, TreeSizes};
+use crate::types::{KeyLocation, KeyRef, PartitionId, WallMs};
 use crate::version::Floor;
 
 /// The records in a step that finds nothing. There are up to ten steps a second.
@@ -59,6 +59,9 @@ const REST_FACTOR: u32 = 9;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_mins(1);
 
+/// For `Present::has_come`, with an event that does not depend on floors.
+const NO_FLOORS: &[&Floor] = &[];
+
 /// The progress of one scan of the whole tree.
 #[derive(Default)]
 pub(in crate::node::storage) struct Walk {
@@ -71,8 +74,8 @@ pub(in crate::node::storage) struct Walk {
     began: Option<Instant>,
     /// When the next scan may begin.
     rests_until: Option<Instant>,
-    /// The same for a node that refuses writes for lack of space.
-    rests_at_least_until: Option<Instant>,
+    /// The earlier time that applies to a node that refuses writes for lack of space.
+    short_rest_until: Option<Instant>,
     /// The disk limit waits for the end of this scan.
     pub(in crate::node::storage) is_urgent: bool,
     /// A flush has asked for another scan.
@@ -129,7 +132,7 @@ impl Walk {
 
     fn is_resting(&self, now: Instant, lacks_space: bool) -> bool {
         let until = if lacks_space {
-            self.rests_at_least_until
+            self.short_rest_until
         } else {
             self.rests_until
         };
@@ -148,10 +151,11 @@ impl Walk {
         let took = self
             .began
             .map_or(Duration::ZERO, |began| now.duration_since(began));
+        // An unreadable part stays due, so it gets the longest pause.
         let least = if self.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
         self.restart();
         self.rests_until = Some(now + (took * REST_FACTOR).clamp(least, PAUSE_MAX));
-        (self.rests_at_least_until, self.is_urgent) = (Some(now + least), false);
+        (self.short_rest_until, self.is_urgent) = (Some(now + least), false);
         again
     }
 }
@@ -170,7 +174,7 @@ struct StepFindings {
     /// The entries that were loaded or will be deleted.
     finds: usize,
     /// The log entries for the dropped tombstones.
-    forgotten: Option<WriteBatch>,
+    drop_log: Option<WriteBatch>,
 }
 
 impl StepFindings {
@@ -183,7 +187,7 @@ impl StepFindings {
             bytes: 0,
             agenda: Agenda::default(),
             finds: 0,
-            forgotten: None,
+            drop_log: None,
         }
     }
 
@@ -207,7 +211,8 @@ impl DiskEngine {
         if flusher.walk.lock().is_resting(now, self.lacks_space()) {
             return 0;
         }
-        // Dropped keys are dirty. They must leave room for writers, and on the disk for their own flush.
+        // Dropped keys are dirty. They may take half of the write buffer, which leaves room for writers, and half of
+        // the free disk space, if that is known, which leaves room for their flush.
         let room = self.free_bytes().unwrap_or(u64::MAX);
         let dirty_max = room.min(self.limits.dirty_bytes()) / 2;
         if self.dirty_bytes() > dirty_max || self.stopping.load(Ordering::Acquire) {
@@ -220,24 +225,28 @@ impl DiskEngine {
             (is_first, walk.number)
         };
         if is_first {
-            // A FLUSHDB may have restarted the scan in the middle of a batch.
-            self.delete(&mut dead_cells);
+            // A FLUSHDB may have restarted the scan in the middle of a batch, whose names must stay in ascending order.
+            self.delete_dead_cells(&mut dead_cells);
         }
         let mut findings = StepFindings::new(self, dirty_max);
-        while self
-            .sweep_partition(number, &mut findings, &mut dead_cells)
-            .is_continue()
-        {}
-        if let Some(write_batch) = findings.forgotten.take() {
+        let mut flow = ControlFlow::Continue(());
+        while flow.is_continue() {
+            flow = self.sweep_partition(number, &mut findings, &mut dead_cells);
+        }
+        if let Some(write_batch) = findings.drop_log.take() {
             self.append_unsynced(write_batch);
         }
         let has_ended = flusher.walk.lock().partition == self.keyspace.partition_count();
         if has_ended || dead_cells.bytes >= CELL_BATCH_BYTES {
-            self.delete(&mut dead_cells);
+            self.delete_dead_cells(&mut dead_cells);
         }
         let mut walk = flusher.walk.lock();
-        if has_ended && walk.number == number && !walk.end(now) {
-            flusher.needs_sweep.store(false, Ordering::Release);
+        // Another number means that the scan was restarted during this step, and must go on.
+        if has_ended && walk.number == number {
+            let needs_another = walk.end(now);
+            if !needs_another {
+                flusher.needs_sweep.store(false, Ordering::Release);
+            }
         }
         findings.records
     }
@@ -259,13 +268,10 @@ impl DiskEngine {
             return ControlFlow::Break(());
         }
         // FLUSHDB locks the walk under the partitions' locks, so never take them in the other order.
-        let Ok((floor, is_resident)) = self
-            .keyspace
-            .lock_unless_busy(id)
-            .map(|it| (Arc::clone(&it.floor), it.complete))
-        else {
+        let (floor, is_resident) = match self.keyspace.lock_unless_busy(id) {
+            Ok(partition) => (Arc::clone(&partition.floor), partition.complete),
             // A long script must not hold up the flusher.
-            return ControlFlow::Break(());
+            Err(_) => return ControlFlow::Break(()),
         };
         let mut walk = lock_walk()?;
         let from = walk.from.take();
@@ -283,23 +289,23 @@ impl DiskEngine {
         drop(walk);
         let (first, end) = partition_range(id);
         let (mut heads, mut next) = (Heads::new(&*self.tree), None);
-        let visited = self
-            .tree
-            .visit(&from.unwrap_or(first), Some(&end), &mut |name, value| {
-                self.visit_entry(&mut heads, findings, dead_cells, name, value);
-                findings.records += 1;
-                findings.bytes += name.len() + value.len();
-                if findings.is_full() || self.dirty_bytes() > findings.dirty_max {
-                    // This is the least tree key after `name`.
-                    next = Some([name, &[0]].concat());
-                    return ControlFlow::Break(());
-                }
-                ControlFlow::Continue(())
-            });
+        let from = from.unwrap_or(first);
+        let visited = self.tree.visit(&from, Some(&end), &mut |name, value| {
+            self.visit_entry(&mut heads, findings, dead_cells, name, value);
+            findings.records += 1;
+            findings.bytes += name.len() + value.len();
+            if findings.is_full() || self.dirty_bytes() > findings.dirty_max {
+                // This is the least tree key after `name`.
+                next = Some([name, &[0]].concat());
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        });
         findings.agenda.request_progress(&self.keyspace, &floor);
         let mut walk = lock_walk()?;
         walk.agenda(id).join(std::mem::take(&mut findings.agenda));
         if next.is_some() {
+            // The step is full, and the next one resumes in this partition.
             walk.from = next;
             return ControlFlow::Break(());
         }
@@ -323,11 +329,8 @@ impl DiskEngine {
     ) -> bool {
         // An agenda keeps the events of records that a flush has replaced. If one step can scan the whole tree, do so
         // to clear those events, so that the sweep can end.
-        let rescans_small_tree = has_changes
-            && self
-                .tree
-                .sizes()
-                .is_ok_and(|it| it.entries < STEP_RECORDS as u64);
+        let fits_one_step = |sizes: TreeSizes| sizes.entries < STEP_RECORDS as u64;
+        let rescans_small_tree = has_changes && self.tree.sizes().is_ok_and(fits_one_step);
         let mut walk = self.flusher.walk.lock();
         for (id, agenda) in flushed {
             walk.agenda(id).join(agenda);
@@ -335,7 +338,7 @@ impl DiskEngine {
             self.flusher.needs_sweep.store(true, Ordering::Release);
         }
         for agenda in &mut walk.agendas {
-            if agenda.awaits_flush() || rescans_small_tree && !agenda.is_empty() {
+            if agenda.awaits_flush() || (rescans_small_tree && !agenda.is_empty()) {
                 agenda.add(Event::NextScan);
             }
         }
@@ -351,7 +354,7 @@ impl DiskEngine {
 
     /// Deletes the batch from the tree. The flush that replaced these cells' headers is durable, so this needs no fsync
     /// of the log.
-    fn delete(&self, batch: &mut DeadCells) {
+    fn delete_dead_cells(&self, batch: &mut DeadCells) {
         let cells = std::mem::take(batch);
         if cells.names.is_empty() {
             return;
@@ -394,15 +397,11 @@ impl DiskEngine {
         match surviving_flushdb(&self.keyspace, place.database, bytes) {
             // A FLUSHDB has deleted the key. The cells of a collection follow in a later scan.
             None => {
-                let is_dropped = self.drop_key(
-                    findings,
-                    &mut self.keyspace.lock(place.partition),
-                    key_ref,
-                    None,
-                );
-                self.flusher
-                    .swept
-                    .fetch_add(is_dropped.into(), Ordering::Relaxed);
+                let mut partition = self.keyspace.lock(place.partition);
+                // The FLUSHDB has reset the Merkle tree, so that has no record of the key.
+                if self.drop_key(findings, &mut partition, key_ref, None) {
+                    self.flusher.swept.fetch_add(1, Ordering::Relaxed);
+                }
             }
             Some(_) if Head::is(bytes) => self.visit_header(findings, key_ref, bytes),
             Some(left) => self.visit_record(findings, key_ref, &left),
@@ -411,12 +410,12 @@ impl DiskEngine {
 
     /// Loads a key after its `expiry`, so that active expiry finds it. A later scan checks that it is gone.
     fn load_expired(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, expiry: Event) {
-        if self
-            .loader
-            .load_header(&self.keyspace, key_ref.database, key_ref.key)
-        {
+        let KeyRef { database, key, .. } = key_ref;
+        let was_cold = self.loader.load_header(&self.keyspace, database, key);
+        if was_cold {
             findings.finds += 1;
         } else if is_dirty(&self.keyspace.lock(key_ref.partition), key_ref) {
+            // The stored record is outdated, and another look is useless until a flush has replaced it.
             return findings.agenda.add(Event::NextFlush);
         }
         findings.agenda.add(expiry);
@@ -431,20 +430,23 @@ impl DiskEngine {
         key_ref: KeyRef<'_>,
         hashed: Option<&[u8]>,
     ) -> bool {
+        // In every case, a scan after the next flush checks what is left of the key, such as its cells.
         findings.agenda.add(Event::NextFlush);
         // The next flush replaces a dirty key, and deletes a released partition.
         if partition.given_up.is_some() || is_dirty(partition, key_ref) {
             return false;
         }
-        // The Merkle trees of a complete partition have only what its memtable has.
+        // A complete partition is fully in memory. Its Merkle trees have only what its memtable has, so not this
+        // record.
         let hashed = hashed.filter(|_| !partition.complete);
         let space = partition.space_mut(key_ref.database);
-        // A version in the memtable is at least as new. It may be evicted before GC finds it there.
+        // A version in the memtable is at least as new. Look again, because it may be evicted before GC finds it there.
         if space.table.get(key_ref.token, key_ref.key).is_some() {
             findings.agenda.add(Event::NextScan);
             return false;
         }
         if let Some(record) = hashed {
+            // Toggling a record that the Merkle tree has removes it.
             space.hashes.toggle(key_ref.token, record);
         }
         let marker = Entry::marker(key_ref.key, entry::ABSENT | entry::DIRTY);
@@ -463,7 +465,7 @@ impl DiskEngine {
         let whole = head.deadline(|| self.keyspace.actors.lock().clone());
         let field = head.field_deadlines.map(|it| Event::FieldExpires(it.first));
         for expiry in whole.map(Event::CollectionExpires).into_iter().chain(field) {
-            if findings.present.has_come(expiry, &[]) {
+            if findings.present.has_come(expiry, NO_FLOORS) {
                 self.load_expired(findings, key_ref, expiry);
             } else {
                 findings.agenda.add(expiry);
@@ -475,41 +477,54 @@ impl DiskEngine {
     fn visit_record(&self, findings: &mut StepFindings, key_ref: KeyRef<'_>, bytes: &[u8]) {
         // Most records are permanent or not due yet, and need no full decode.
         match Event::of_record(bytes) {
-            Some(event) if findings.present.has_come(event, &[]) => {}
-            later => return findings.agenda.extend(later),
+            Some(event) if findings.present.has_come(event, NO_FLOORS) => {}
+            Some(later) => return findings.agenda.add(later),
+            None => return,
         }
         let Ok(decoded) = record::decode(bytes) else {
             return;
         };
         let now = self.certain_time();
-        if decoded.has_value() && decoded.is_dead(now) {
+        if !decoded.has_value() {
+            self.visit_tombstone(findings, key_ref, bytes, &decoded, now);
+        } else if decoded.is_dead(now) {
             let expiry = Event::StringExpires(decoded.last_expiry().unwrap_or(now));
-            return self.load_expired(findings, key_ref, expiry);
-        }
-        if decoded.has_value() {
+            self.load_expired(findings, key_ref, expiry);
+        } else {
             let expiry = Event::string_expires(decoded.last_expiry());
-            return findings.agenda.add(expiry);
+            findings.agenda.add(expiry);
         }
-        // The record is a tombstone. It may go once it has met all concurrent writes, and both floors cover it.
+    }
+
+    /// Drops a tombstone, or notes what it waits for. It may go once it has met all concurrent writes, and both the
+    /// partition's floor and the floor stored in the LSM tree cover it.
+    fn visit_tombstone(
+        &self,
+        findings: &mut StepFindings,
+        key_ref: KeyRef<'_>,
+        bytes: &[u8],
+        decoded: &Record,
+        now: WallMs,
+    ) {
         let mut partition = self.keyspace.lock(key_ref.partition);
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let covers = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
-        // Check the tree's floor too: replaying a group that was logged late would resurrect the key.
-        let stored = findings
-            .stored
-            .get(&key_ref.partition)
-            .unwrap_or(Floor::NONE);
-        let has_ended = floors.has_ended_everywhere(&decoded, now);
+        // A write can reach the log after its delete. Unless the stored floor covers it, a replay would resurrect the
+        // key.
+        let stored = findings.stored.get(&key_ref.partition);
+        let stored = stored.unwrap_or(Floor::NONE);
+        let has_ended = floors.has_ended_everywhere(decoded, now);
         if has_ended && covers(&partition.floor) && covers(stored) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, key_ref.database, bytes);
             let is_dropped = self.drop_key(findings, &mut partition, key_ref, hashed.as_deref());
             if is_dropped {
+                // The drop goes to the commit log (`true`), but to no other node. `copies` only informs the simulator.
                 let new_batch = || self.keyspace.write_batch(true);
-                let write_batch = findings.forgotten.get_or_insert_with(new_batch);
-                copies::collected(key_ref, &decoded);
-                write_batch.add_collected(key_ref, &decoded);
+                let write_batch = findings.drop_log.get_or_insert_with(new_batch);
+                copies::collected(key_ref, decoded);
+                write_batch.add_collected(key_ref, decoded);
                 self.keyspace.sums.forgotten.fetch_add(1, Ordering::Relaxed);
             }
             return;
@@ -522,7 +537,8 @@ impl DiskEngine {
         }
         let both: [&Floor; 2] = [&partition.floor, stored];
         let is_awaited = |event: &Event| !findings.present.has_come(*event, &both);
-        let awaited = Event::of_tombstone(&decoded).find(is_awaited);
+        let awaited = Event::of_tombstone(decoded).find(is_awaited);
+        // If no event explains the wait, look again: an agenda may be due too early, but never too late.
         findings.agenda.add(awaited.unwrap_or(Event::NextScan));
     }
 }
@@ -551,6 +567,7 @@ impl<'t> Heads<'t> {
         }
     }
 
+    /// Remembers a record or header, for the cells that follow it.
     fn note(&mut self, name: &[u8], value: &[u8]) {
         let found = parse_record_key(name).and_then(|at| parse_record_value(at.name, value));
         let head = found.map_or(Ok(None), |(_, bytes)| head_of(bytes));
@@ -564,6 +581,7 @@ impl<'t> Heads<'t> {
             return true;
         };
         let (name, _) = cell.split_at(cell.len() - parsed.rest.len());
+        // The scan has not passed this cell's header: the step began after it, or it is deleted.
         if self.name != name {
             match self.tree.get(name) {
                 Ok(Some(value)) => self.note(name, &value),
@@ -587,7 +605,7 @@ impl DiskEngine {
         let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
         let mut findings = StepFindings::new(self, u64::MAX);
         self.visit_record(&mut findings, key_ref, bytes);
-        if let Some(write_batch) = findings.forgotten {
+        if let Some(write_batch) = findings.drop_log {
             self.append_unsynced(write_batch);
         }
     }

@@ -25,7 +25,7 @@ pub(in crate::node::storage) struct FilterScan {
     from: Vec<u8>,
 }
 
-/// The keys that one step has read, and where the next step begins.
+/// The keys that one step has read, and where the next step begins, or `None` at the partition's end.
 type Step = (Vec<(Database, Token)>, Option<Vec<u8>>);
 
 impl DiskEngine {
@@ -65,7 +65,8 @@ impl DiskEngine {
             return None;
         }
         let Ok((found, next)) = step else {
-            // Continue without a filter. A command that needs an unreadable key will report the error.
+            // Continue with the default filter, which excludes no key. A command that needs an unreadable key will
+            // report the error.
             partition.cold = ColdFilter::default();
             return None;
         };
@@ -83,31 +84,31 @@ impl DiskEngine {
         let end = partition_range(scan.partition).1;
         let (mut found, mut next) = (Vec::new(), None);
         let (mut entries, mut bytes) = (0, 0);
-        self.tree
-            .visit(&scan.from, Some(&end), &mut |name, value| {
-                (entries, bytes) = (entries + 1, bytes + value.len());
-                let Some(parsed) = parse_record_key(name) else {
-                    return ControlFlow::Continue(());
-                };
-                if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
-                    // The filter holds tokens, so skip this token's other entries, such as a collection's elements.
-                    found.push((parsed.database, parsed.token));
-                    next = Some(
-                        token_range(scan.partition, parsed.database, parsed.token, parsed.token).1,
-                    );
-                    return ControlFlow::Break(());
-                }
-                // Leave out records that FLUSHDB has deleted.
-                let is_flushed = |(_, record)| {
-                    surviving_flushdb(&self.keyspace, parsed.database, record).is_none()
-                };
-                if parsed.rest.is_empty()
-                    && !parse_record_value(parsed.name, value).is_some_and(is_flushed)
-                {
-                    found.push((parsed.database, parsed.token));
-                }
-                ControlFlow::Continue(())
-            })?;
+        let from = &scan.from;
+        self.tree.visit(from, Some(&end), &mut |name, value| {
+            (entries, bytes) = (entries + 1, bytes + value.len());
+            let Some(parsed) = parse_record_key(name) else {
+                return ControlFlow::Continue(());
+            };
+            if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
+                // The step ends. Add this token unchecked, since a surplus one is harmless. The next step can then skip
+                // its other entries, such as a collection's elements.
+                let (database, token) = (parsed.database, parsed.token);
+                found.push((database, token));
+                let (_, after_token) = token_range(scan.partition, database, token, token);
+                next = Some(after_token);
+                return ControlFlow::Break(());
+            }
+            // Leave out records that FLUSHDB has deleted.
+            let is_flushed =
+                |(_, record)| surviving_flushdb(&self.keyspace, parsed.database, record).is_none();
+            // A name with a suffix is an element, whose collection has an entry of its own.
+            let is_key = parsed.rest.is_empty();
+            if is_key && !parse_record_value(parsed.name, value).is_some_and(is_flushed) {
+                found.push((parsed.database, parsed.token));
+            }
+            ControlFlow::Continue(())
+        })?;
         Ok((found, next))
     }
 }

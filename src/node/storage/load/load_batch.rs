@@ -110,8 +110,10 @@ impl<'k> LoadBatch<'k> {
         let partition = self.keyspace.lock(key_ref.partition);
         let partly = match partition.look_up(key_ref) {
             Residency::Cold => None,
-            // A doubtful collection must be loaded in full, so single cells would not help it.
+            // A doubtful collection's header does not match its cells on disk. It must be loaded in full, so single
+            // cells would not help it.
             Residency::Partly(collection) if !collection.is_doubtful() => Some(collection),
+            // That case aside, the key is in memory, absent, or being loaded.
             _ => return,
         };
         let cells = cells.into_iter();
@@ -121,6 +123,7 @@ impl<'k> LoadBatch<'k> {
             return;
         }
         drop(partition);
+        // A key without named elements counts as one item.
         self.items += lacking.len().max(1);
         self.need(key_ref).cells.append(&mut lacking);
     }
@@ -148,11 +151,9 @@ impl<'k> LoadBatch<'k> {
         if (first.partition, first.database) != (last.partition, last.database) {
             return false;
         }
-        let all = self
-            .keyspace
-            .lock(first.partition)
-            .space(first.database)
-            .map_or(0, |it| it.keys);
+        let partition = self.keyspace.lock(first.partition);
+        let all = partition.space(first.database).map_or(0, |it| it.keys);
+        // The batch spans this share of the 2^64 tokens, and thus of all keys.
         let between = (u128::from(last.token.0 - first.token.0) * u128::from(all)) >> u64::BITS;
         between <= (self.keys.len() * ENTRIES_PER_KEY_MAX) as u128
     }
@@ -199,7 +200,7 @@ impl DiskEngine {
         self.loader.begin(&self.keyspace, database, key);
     }
 
-    /// Runs a job that reads the tree, on a thread where it may block.
+    /// Runs a job that reads the tree, on a thread where it may block. Returns `None` if the job is dropped unfinished.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -249,6 +250,7 @@ impl Node {
             batch.require(database, key);
             durable.loader.load_batch(&self.keyspace, batch).await;
         }
+        // The delete of a large collection checks its elements in chunks. Finish that, if the command waits for one.
         self.sift(database, key).await;
     }
 

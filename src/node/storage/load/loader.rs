@@ -1,7 +1,7 @@
 //! Loads cold keys on background threads, with one read per key however many commands wait for it.
 //!
 //! While a key is read, the memtable holds a pinned placeholder. Every command on the key waits for it, so the key
-//! cannot be written, flushed and evicted during the read (counterexample G6).
+//! cannot be written, flushed and evicted during the read, which would then install a stale record (counterexample G6).
 //!
 //! After a read error, the key is marked unreadable for a short time. Commands on it fail, and the commands queued
 //! behind them proceed.
@@ -135,19 +135,23 @@ impl Extent {
     fn take(partition: &mut Partition, key_ref: KeyRef<'_>, mut need: Need) -> Option<Self> {
         let space = partition.space_mut(key_ref.database);
         let mut wanted = space.wanted.remove(key_ref.key);
-        // Without a request, a required key is read whole, and a prefetched one only as far as the batch needs it.
         match &mut wanted {
+            // One read serves both the command's cells and the batch's.
             Some(Lack::Cells(cells)) => cells.append(&mut need.cells),
+            // A prefetch reads only what the batch names.
             None if !need.is_required => wanted = Some(Lack::Cells(need.cells)),
+            // The command needs a range or the whole key. The batch's cells are only a hint, and are left out.
             _ => {}
         }
         Some(match (partition.look_up(key_ref), wanted) {
-            (Residency::Partly(part), wanted) => Self::More(PartialTarget::new(part), wanted?),
+            (Residency::Partly(part), Some(lack)) => Self::More(PartialTarget::new(part), lack),
             (Residency::Cold, Some(Lack::Cells(cells))) => Self::Cells(cells, serial()),
             (Residency::Cold, None | Some(Lack::All)) => Self::Whole,
-            // It was evicted meanwhile. The command requests its range again once the header is loaded.
+            // The command wants a range of a collection that has since been evicted. Load only the header, and the
+            // command asks for its range again.
             (Residency::Cold, Some(_)) => Self::Cells(Cells::new(), serial()),
-            (Residency::Here(_) | Residency::Absent | Residency::Loading, _) => return None,
+            (Residency::Partly(_), None)
+            | (Residency::Here(_) | Residency::Absent | Residency::Loading, _) => return None,
         })
     }
 }
@@ -205,6 +209,7 @@ impl Loader {
                 self.submit(job).await;
             }
         }
+        // A dense batch can have too few reads left for a scan, because other loads have taken its keys.
         if is_dense && reads.len() >= dense_read::KEYS_MIN {
             self.submit(self.scanning_job(reads)).await;
         } else if !reads.is_empty() {
@@ -250,16 +255,17 @@ impl Loader {
         let mut all_waiting = self.loads.waiting.lock();
         // Share a running read. It may not cover all that this caller needs, so each waiter checks again afterwards. A
         // key that is still cold always gets a new read, because any running one has lost its placeholder.
-        let extent = extent.filter(|_| is_cold || !all_waiting.contains_key(&key));
+        let needs_own_read = is_cold || !all_waiting.contains_key(&key);
         let (waiting, read) = match extent {
-            Some(extent) => {
+            Some(extent) if needs_own_read => {
                 let waiting = all_waiting.entry(key).or_default();
                 let mut read =
                     self.register_read(keyspace, &mut partition, key_ref, waiting, extent);
                 read.is_required = is_required;
                 (waiting, Some(read))
             }
-            None => (all_waiting.get_mut(&key)?, None),
+            // Wait for the running read. If there is none, nothing was needed.
+            _ => (all_waiting.get_mut(&key)?, None),
         };
         let (sender, receiver) = oneshot::channel();
         waiting.waiters.push(sender);
@@ -355,6 +361,7 @@ impl Loader {
             let mut partition = keyspace.lock(expired.partition);
             let table = &mut partition.space_mut(expired.database).table;
             let found = table.get(expired.token, &expired.key);
+            // The marker may have been removed or replaced meanwhile.
             if found.is_some_and(|found| found.record() == record::UNREADABLE)
                 && let Some(marker) = table.remove(expired.token, &expired.key)
             {
@@ -380,6 +387,7 @@ impl Loader {
         receiver.await.ok()
     }
 
+    /// Queues a job for the reader threads, or gives it back.
     fn try_submit(&self, job: Job) -> Result<(), mpsc::TrySendError<Job>> {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
@@ -389,6 +397,7 @@ impl Loader {
         self.readers.try_send(job)
     }
 
+    /// Queues a job, and waits while the queue is full.
     async fn submit(&self, mut job: Job) {
         loop {
             match self.try_submit(job) {

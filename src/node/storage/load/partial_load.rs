@@ -68,6 +68,7 @@ impl More {
         if let Some(part) = Part::read(tree, name, &empty, lack, name_key)? {
             return Ok(Self::Part(part));
         }
+        // `lack` asks for the whole collection.
         Ok(match cells::read(tree, name, key, decoding)? {
             Some(Found::Collection(whole)) => Self::Whole(whole),
             Some(Found::Record(_)) | None => Self::Nothing,
@@ -94,7 +95,7 @@ impl More {
                 {
                     let actors = keyspace.actors.read().clone();
                     if let Err(error) = part.put_into(collection, &actors) {
-                        // The full read that follows fails too, and refuses the key.
+                        // The collection now needs a full read. That fails too, and marks the key as unreadable.
                         tracing::error!(%error, "failed to decode a collection element in the LSM tree");
                     }
                     let before = collection.settled_bytes() as isize;
@@ -107,7 +108,8 @@ impl More {
 }
 
 /// The slab index of the partly loaded collection, if it still has this serial number. If it was written, evicted and
-/// loaded again meanwhile, the read is stale. A `serial` of `None` matches any.
+/// loaded again meanwhile, the read is stale. A `serial` of `None` matches any: cache warming detects evictions by
+/// itself.
 fn partial_index(space: &Space, key_ref: KeyRef<'_>, serial: Option<u64>) -> Option<u32> {
     let number = space.number_of(key_ref.token, key_ref.key)?;
     let collection = space.collections.get(number)?;
@@ -140,6 +142,7 @@ pub(in crate::node::storage) fn complete(
             history"
         );
     }
+    // FLUSHDB leaves the LSM tree as it is. Its marker, a version vector, covers the versions that it has deleted.
     keyspace.flushed_by(database, |marker| {
         if !collection.is_above(marker) {
             collection.strip(marker, &actors);
@@ -172,6 +175,7 @@ fn replace_with_record(
     } else {
         0
     };
+    // Take the collection and its mark out of the memtable's total size and out of its dirty size.
     keyspace.add_sums(
         -((collection.settled_bytes() + mark.bytes()) as isize),
         -((collection.dirty_bytes() + dirty) as isize),
@@ -181,7 +185,8 @@ fn replace_with_record(
     }
     let left = in_place_of_collection(keyspace, space, key, &collection.into_plain());
     // The collection counted as a key. A record without a value does not.
-    space.change_count(token, -i8::from(!left.is(entry::COUNTED)));
+    space.change_count(token, if left.is(entry::COUNTED) { 0 } else { -1 });
+    // Add the record to the Merkle tree.
     space.hashes.toggle(token, left.record());
     insert_entry(keyspace, space, token, left);
 }
@@ -207,6 +212,7 @@ impl DiskEngine {
             let mut partition = self.keyspace.lock(key_ref.partition);
             let epoch = self.flusher.epoch.load(Ordering::Acquire);
             let known = partition.look_up(key_ref);
+            // Nothing is left to do if it has since been evicted, replaced or loaded in full.
             if !matches!(known, Residency::Partly(_)) {
                 continue;
             }
@@ -216,6 +222,7 @@ impl DiskEngine {
                 dirty.push(failed);
                 continue;
             }
+            // The key leaves without entering the Bloom filter of cold keys, which would therefore call it absent.
             partition.drop_filter();
             let space = partition.space_mut(database);
             self.evict_key(space, token, key);

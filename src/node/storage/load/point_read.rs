@@ -52,9 +52,8 @@ impl PendingRead {
         };
         // A field cannot be moved out of a type with `Drop`. The substitute is never read.
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
-        let result = self
-            .loads
-            .read(&keyspace, reader, self.target.to_ref(), extent);
+        let key_ref = self.target.to_ref();
+        let result = self.loads.read(&keyspace, reader, key_ref, extent);
         if matches!(result, ReadResult::FailedPartial) {
             // The waiters retry as soon as they are woken, so slow them down.
             std::thread::sleep(READ_ERROR_PAUSE);
@@ -92,9 +91,11 @@ impl PendingRead {
         let mut partition = keyspace.lock(key_ref.partition);
         let space = partition.space_mut(database);
         let was_cold = std::mem::take(&mut self.has_placeholder);
+        // A cold key's result is current if its placeholder is still there. `More::install` checks its own result.
         if !was_cold || self.take_placeholder(space) {
             // The error can be ignored, because each waiter checks the key again.
             let _ = result.install(keyspace, space, key_ref);
+            // This only informs the simulator.
             observer::tell(|| Happened::To(database, key.into(), Change::Merged));
         }
         match partition.look_up(key_ref) {
@@ -148,14 +149,12 @@ impl Loads {
             self.record_unreadable(keyspace, key_ref.into());
             ReadResult::Unreadable
         };
-        // Refuse a cold key if one command has suspended eviction (the ceiling is not 0), and its keys have filled the
-        // memory.
+        // While one command has suspended eviction, there is a ceiling (not 0) at which its keys have filled the
+        // memory. Clients' cold keys are then refused. The node's own keys and partly loaded collections are exempt.
         let ceiling = self.ceiling_bytes.load(Relaxed) as i64;
-        if ceiling > 0
-            && database != Database::INTERNAL
-            && keyspace.sums.table_bytes.load(Relaxed) > ceiling
-            && !matches!(extent, Extent::More(..))
-        {
+        let is_full = ceiling > 0 && keyspace.sums.table_bytes.load(Relaxed) > ceiling;
+        let is_exempt = database == Database::INTERNAL || matches!(extent, Extent::More(..));
+        if is_full && !is_exempt {
             return refuse();
         }
         let name = record_key(key_ref, name_key);
@@ -166,15 +165,15 @@ impl Loads {
         };
         let read = match extent {
             Extent::More(target, lack) => {
-                let read = More::read(reader, &name, key, target, lack, decoding);
-                return read.map_or_else(
-                    |error| {
+                return match More::read(reader, &name, key, target, lack, decoding) {
+                    Ok(more) => ReadResult::More(target, more),
+                    Err(error) => {
                         tracing::error!(%error, "failed to read collection elements from the LSM tree");
+                        // The cache thread marks the key as unreadable, once its changes are flushed.
                         self.failed_partials.lock().push(key_ref.into());
                         ReadResult::FailedPartial
-                    },
-                    |more| ReadResult::More(target, more),
-                );
+                    }
+                };
             }
             Extent::Cells(wanted, serial) => {
                 let marker = keyspace.flushed_by(database, Floor::clone);
@@ -183,15 +182,17 @@ impl Loads {
             Extent::Whole => cells::read(tree, &name, key, decoding),
         };
         keyspace.sums.cold_reads.fetch_add(1, Relaxed);
-        read.map_or_else(
-            |error| {
+        match read {
+            Ok(found) => ReadResult::Key(found),
+            Err(error) => {
                 tracing::error!(%error, "failed to read a key from the LSM tree; commands on it are refused");
-                let is_damage = !LoadMeter::has_caused(&error);
-                keyspace.sums.unreadable.fetch_add(is_damage.into(), Relaxed);
+                // A lack of memory does not count as damage to the disk.
+                if !LoadMeter::has_caused(&error) {
+                    keyspace.sums.unreadable.fetch_add(1, Relaxed);
+                }
                 refuse()
-            },
-            ReadResult::Key,
-        )
+            }
+        }
     }
 }
 
@@ -212,6 +213,7 @@ impl ReadResult {
                 if install_found(keyspace, space, key_ref, found) {
                     return Ok(());
                 }
+                // A marker without a record keeps the waiters from reading the tree again.
                 new_entry(keyspace, key, entry::ABSENT, &[])
             }
         };
@@ -231,6 +233,7 @@ impl Drop for PendingRead {
         }
         let waiting = match self.loads.waiting.lock().entry(self.target.clone()) {
             Occupied(latest) if latest.get().read_number == self.number => latest.remove(),
+            // A later read has taken over the waiters.
             _ => return,
         };
         for waiter in waiting.waiters {
@@ -268,13 +271,15 @@ pub(super) fn install_found(
             if !collection.is_above(marker) {
                 collection.strip(marker, &keyspace.actors.read());
             }
-            // What is left is a small collection, packed into its entry; or a large one; or a record without elements.
+            // A small collection is packed into its entry.
             if pack(&mut collection, database) {
                 return Some(cold_packed(keyspace, key, &collection));
             }
+            // A large one is stored beside the memtable.
             if !collection.is_plain() {
                 return Some(cold_collection(keyspace, space, token, key, collection));
             }
+            // No element is left. The key is absent if the marker covers the rest of its record too.
             let left = collection.into_plain().unflushed(marker)?;
             Some(in_place_of_collection(keyspace, space, key, &left))
         }),
@@ -312,6 +317,7 @@ pub(super) fn in_place_of_collection(
     let mut encoded = Vec::new();
     record::encode(left, &mut encoded);
     let mut entry = cold_entry(keyspace, key, &encoded);
+    // Set the flag, and count the entry as dirty. `insert_entry` adds it to the memtable's size.
     entry.change_state(entry::DIRTY, 0);
     keyspace.add_sums(0, entry.bytes() as isize);
     entry
@@ -346,6 +352,7 @@ fn cold_collection(
         space.expiring.insert((expiry, token));
     }
     keyspace.add_sums(collection.settle_bytes() as isize, 0);
+    // The Merkle tree includes the collection already. Note its digest, with which a later change takes it out.
     space.hashes.met(token, &mut collection);
     space.field_checks.loaded(token, &mut collection);
     let mark = record::collection_mark(space.collections.add(collection));
@@ -360,7 +367,7 @@ fn new_entry(keyspace: &Keyspace, key: &[u8], state: u8, bytes: &[u8]) -> Entry 
     entry
 }
 
-/// A clean entry for a loaded record.
+/// A clean entry for a loaded record. It is `COUNTED` as a key unless it is a tombstone.
 pub(super) fn cold_entry(keyspace: &Keyspace, key: &[u8], bytes: &[u8]) -> Entry {
     let counted = match record::peek(bytes) {
         Ok(record::Peek::Simple(simple)) => simple.value.is_some(),

@@ -47,6 +47,7 @@ impl Part {
             }
             Lack::Cells(names) => (names, None),
             Lack::Scores(span) => {
+                // The index gives only the members' names. Their cells are then read like any named ones.
                 let mut names = Vec::new();
                 let take = |score, member: &[u8]| names.push((indexed_kind(score), member.into()));
                 let marks = read_scores(tree, name, collection, span, take)?;
@@ -107,8 +108,11 @@ fn read_scores(
         // Never stop between two entries with the same mark, because no bound could separate them.
         if count >= enough && last.as_ref() != Some(&mark) {
             // This member stays unread, so the bound goes on the side from which the read came.
-            let behind = span.is_back.then(|| Mark::behind(score, member));
-            stop = behind.or(Some(mark));
+            stop = Some(if span.is_back {
+                Mark::behind(score, member)
+            } else {
+                mark
+            });
             return ControlFlow::Break(());
         }
         memory_check = meter.add(member.len());
@@ -136,19 +140,23 @@ fn read_stretch(
     lacking: Lacking,
 ) -> Result<Part, TreeError> {
     let kind = lacking.kind;
+    // Without a place to stop at, the range goes to the collection's end in the direction of the read.
     let all = lacking.places(None);
     let (from, to) = places_range(name, (collection.generation(), kind as u8), all);
+    // The visitor cannot return an error, so this collects results.
     let mut cells = Vec::new();
     let mut last = None;
-    let mut is_end = true;
+    // This stays `None` if the read runs out of cells. It has then covered all places, also those after its last cell.
+    let mut stopped_at = None;
     let mut meter = LoadMeter::new(ONE_COPY);
     let mut take = |cell: &[u8], value: &[u8]| {
         let Some(parsed) = cell.get(name.len()..).and_then(parse_cell_name) else {
             return ControlFlow::Continue(());
         };
         let step = |place: u64| place >> STEP_BITS;
-        if cells.len() >= lacking.cells && last.map(step) != Some(step(parsed.place)) {
-            is_end = false;
+        let begins_step = last.map(step) != Some(step(parsed.place));
+        if cells.len() >= lacking.cells && begins_step {
+            stopped_at = last;
             return ControlFlow::Break(());
         }
         last = Some(parsed.place);
@@ -165,8 +173,6 @@ fn read_stretch(
     } else {
         tree.visit(&from, Some(&to), &mut take)?;
     }
-    // A read that ran out of cells has loaded everything to the end, and not only up to its last cell.
-    let stopped_at = last.filter(|_| !is_end);
     let places = lacking.places(stopped_at);
     let cells = cells.into_iter().collect::<Result<_, _>>()?;
     Ok(Part::Stretch((kind, places), cells))

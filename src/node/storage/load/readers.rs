@@ -47,6 +47,7 @@ const LARGE_BYTES: usize = 256 << 10;
 struct State {
     jobs: VecDeque<Job>,
     threads: usize,
+    /// The threads that are in a job.
     running: usize,
     /// The moving average of the time to read one key.
     latency: Duration,
@@ -83,7 +84,8 @@ impl Readers {
     pub(super) fn job_keys(&self) -> usize {
         let state = self.state.lock();
         if state.threads > 0 && state.latency > SLOW {
-            // Once every thread has work, short jobs gain nothing.
+            // Slow reads get a job each, so that they run in parallel. Once every thread has work, that gains nothing,
+            // and jobs grow with the queue.
             (1 + state.jobs.len() / THREADS_MAX).min(JOB_KEYS)
         } else {
             JOB_KEYS
@@ -112,6 +114,7 @@ impl Readers {
             return Err(TrySendError::Full(job));
         }
         state.jobs.push_back(job);
+        // The number of jobs that should be running now.
         let wanted = self.limit(&state).min(state.running + state.jobs.len());
         if state.threads < wanted
             && let Err(error) = self.add_thread(&mut state)
@@ -143,6 +146,7 @@ impl Readers {
         Ok(())
     }
 
+    /// A reader thread. It runs jobs within the limit, and ends when the pool closes or no longer needs it.
     fn run(&self) {
         let (mut state, mut is_idle) = (self.state.lock(), false);
         loop {
@@ -153,7 +157,7 @@ impl Readers {
                 MutexGuard::unlocked(&mut state, job);
                 state.running -= 1;
                 is_idle = false;
-            } else if state.is_closed || is_idle && state.threads > THREADS_MIN {
+            } else if state.is_closed || (is_idle && state.threads > THREADS_MIN) {
                 state.threads -= 1;
                 return;
             } else {

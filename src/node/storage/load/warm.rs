@@ -56,7 +56,8 @@ impl DiskEngine {
             complete += 1;
         }
         self.keyspace.may_be_cold.store(false, Ordering::Release);
-        // An eviction between the last partition and the line above would be overlooked.
+        // A key may have been evicted since its partition was loaded, and the line above has then overwritten its flag.
+        // So check again afterwards. Any later eviction sets the flag itself.
         let mut ids = self.keyspace.partition_ids();
         if ids.any(|id| !self.keyspace.lock(id).complete) {
             self.keyspace.may_be_cold.store(true, Ordering::Release);
@@ -101,10 +102,8 @@ impl DiskEngine {
         });
         if let Err(error) = visited.and(read) {
             tracing::error!(%error, "failed to load a partition into the cache");
-            self.keyspace
-                .sums
-                .unreadable
-                .fetch_add(1, Ordering::Relaxed);
+            let unreadable = &self.keyspace.sums.unreadable;
+            unreadable.fetch_add(1, Ordering::Relaxed);
             return false;
         }
         // An interrupted scan may have ended inside a collection.
@@ -120,11 +119,13 @@ impl DiskEngine {
     fn mark_complete(&self, id: PartitionId, evictions: u64) -> bool {
         for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
-            let is_current =
-                partition.evictions == evictions && !self.stopping.load(Ordering::Relaxed);
-            if !is_current || !self.loader.loads.has_placeholder_in(&partition) {
+            if partition.evictions != evictions || self.stopping.load(Ordering::Relaxed) {
+                partition.complete = false;
+                return false;
+            }
+            if !self.loader.loads.has_placeholder_in(&partition) {
                 // A concurrent load may have installed only part of a collection.
-                partition.complete = is_current && !has_partial(&partition);
+                partition.complete = !has_partial(&partition);
                 return partition.complete;
             }
             drop(partition);
@@ -146,7 +147,8 @@ impl DiskEngine {
             if space.table.get(key_ref.token, key_ref.key).is_none() {
                 install_found(&self.keyspace, space, key_ref, Some(found));
             } else if let Found::Collection(whole) = found {
-                // If a command has loaded a part of this collection, add the rest.
+                // If a command has loaded a part of this collection, add the rest. Nothing was evicted, so it does not
+                // matter which load that was (`None`).
                 complete(&self.keyspace, space, key_ref, None, whole);
             }
         }

@@ -1,10 +1,11 @@
 //! The times from which a member resumes after a restart (`docs/internals/cluster-time.md`).
 //!
-//! A mark accompanies each lease. It also says that the time of each group in the commit log is the node's hybrid time.
-//! Frozen by `tests/fixtures/clock_mark_v1.hex`.
+//! A *lease* is a ceiling for the hybrid clock that is stored ahead of use. Resuming from it is always safe, but puts
+//! the node's writes ahead of its peers' for a while. So a *mark* accompanies each lease, and lets the node resume just
+//! after its last write instead.
 //!
-//! A *lease* is a ceiling for the clock that is stored ahead of use. Resuming from it is always safe, but puts the
-//! node's writes ahead of its peers' for a while. The mark lets the node resume just after its last write instead.
+//! A release that writes marks also stamps each group in the commit log with its hybrid time. The last group thus
+//! bounds the writes that followed the mark. `tests/fixtures/clock_mark_v1.hex` freezes the encoding.
 
 use crate::node::Keyspace;
 use crate::store::log::EntryKind;
@@ -31,6 +32,7 @@ impl ClockMark {
         Self {
             ceiling,
             last: clock.last(),
+            // The wall clock may be wrong. Take only as much of it as has certainly passed and hybrid time may follow.
             passed: clock.followed(clock.certain(wall)),
         }
     }
@@ -56,6 +58,7 @@ impl ClockMark {
             None => Self {
                 ceiling,
                 last: ceiling,
+                // A lease is taken `LEASE_MS` ahead of the clock.
                 passed: WallMs(ceiling.wall().0.saturating_sub(LEASE_MS)),
             },
         }

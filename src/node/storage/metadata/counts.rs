@@ -6,6 +6,7 @@ use crate::node::storage::wal::batch::Change;
 use crate::types::{ActorIndex, Database, PartitionId};
 use crate::version::Floor;
 
+const VERSION: u8 = 1;
 /// A database number has one byte.
 const DATABASES: usize = 256;
 
@@ -81,9 +82,8 @@ impl Counts {
     pub(in crate::node::storage) fn iter(
         &self,
     ) -> impl Iterator<Item = (PartitionId, Database, u64)> {
-        let some =
-            |(partition, database, count)| Some((partition, database, u64::try_from(count).ok()?));
-        self.all().filter_map(some)
+        let positive = self.all().filter(|(.., count)| *count > 0);
+        positive.map(|(partition, database, count)| (partition, database, count.cast_unsigned()))
     }
 
     /// The non-zero counts. One may briefly be negative, if a key's deletion is logged before another worker logs its
@@ -105,7 +105,7 @@ impl Counts {
 
     /// A version byte, and for each count its partition (2 bytes), database (1) and value (8).
     pub(in crate::node::storage) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![1];
+        let mut out = vec![VERSION];
         for (partition, database, count) in self.all() {
             out.extend_from_slice(&partition.0.to_le_bytes());
             out.push(database.0);
@@ -115,9 +115,7 @@ impl Counts {
     }
 
     pub(in crate::node::storage) fn decode(bytes: &[u8], partitions: u16) -> Option<Self> {
-        let (&1, mut rest) = bytes.split_first()? else {
-            return None;
-        };
+        let mut rest = bytes.strip_prefix(&[VERSION])?;
         let mut counts = Self::new(partitions);
         while let Some((one, tail)) = rest.split_first_chunk::<11>() {
             let [p0, p1, database, count @ ..] = *one;

@@ -69,7 +69,8 @@ impl DiskEngine {
     pub fn log_hashes(&self, databases: u8) -> Result<usize, LogError> {
         // The sweep changes the Merkle trees, so wait for its last step to end.
         let _nothing_is_swept = self.flusher.sweeping.lock();
-        // The trees must not include a write that is still in a worker's batch.
+        // The trees must not include a write that is still in a worker's batch. A moment notes the open batches, and
+        // how many (`groups`) were ever opened.
         let before = self.keyspace.moment();
         if !before.is_logged() {
             return Ok(0);
@@ -77,7 +78,8 @@ impl DiskEngine {
         let mut saved = 0;
         for id in self.keyspace.partition_ids() {
             let partition = self.keyspace.lock(id);
-            // Checked under the lock, so that an ingestion that holds records of this partition is seen as running.
+            // Skip the partition while a flush runs (its epoch is not 0), or has yet to delete the partition's released
+            // data. This is checked under the lock, so that a flush that holds its records is seen as running.
             let is_flushed =
                 self.flusher.epoch.load(Ordering::Acquire) == 0 && partition.given_up.is_none();
             let Some(trees) = partition.complete_hashes(databases).filter(|_| is_flushed) else {
@@ -86,7 +88,7 @@ impl DiskEngine {
             self.append_own(&[(EntryKind::HASHES, encode(id, &trees))], |_| {})?;
             saved += 1;
         }
-        // A write has come in between, so revoke the trees.
+        // A write has come in between. Revoke the trees with an entry that has no partition, and so does not decode.
         if self.keyspace.moment().groups != before.groups {
             self.append_own(&[(EntryKind::HASHES, vec![VERSION])], |_| {})?;
             return Ok(0);
@@ -121,19 +123,19 @@ fn decode(bytes: &[u8]) -> Option<(PartitionId, Trees)> {
         SUBLEAVES_VERSION => true,
         _ => return None,
     };
-    let short = |reader: &mut Reader<'_>| -> Option<u16> {
+    let read_u16 = |reader: &mut Reader<'_>| -> Option<u16> {
         Some(u16::from_le_bytes([
             reader.byte().ok()?,
             reader.byte().ok()?,
         ]))
     };
-    let partition = PartitionId(short(&mut reader)?);
+    let partition = PartitionId(read_u16(&mut reader)?);
     let mut trees = Vec::new();
     while !reader.is_empty() {
         let database = Database(reader.byte().ok()?);
         let mut tree = HashTree::new(has_subleaves);
         for _ in 0..reader.varint().ok()? {
-            let number = short(&mut reader)?;
+            let number = read_u16(&mut reader)?;
             tree.fill(number, reader.fixed_u64().ok()?);
         }
         trees.push((database, tree));

@@ -216,13 +216,15 @@ pub(in crate::node::storage) fn decode_flushed(bytes: &[u8]) -> Option<Vec<Floor
     Some(flushed)
 }
 
-/// The format version used if any policy sets DW. It adds one byte per policy.
+/// The format version used if any policy sets DW, the number of durable writes. It adds one byte per policy.
 const WITH_DW: u8 = 2;
 
 /// The format version used if any policy is strong. It has the fields of [`WITH_DW`]. An older release refuses to start
 /// with it, instead of treating the keys as ordinary.
 const WITH_STRONG: u8 = 3;
 
+/// The mode byte of a policy that keeps siblings.
+const SIBLINGS: u8 = 1;
 /// The mode byte of a strong policy.
 const STRONG: u8 = 2;
 
@@ -276,7 +278,7 @@ pub(in crate::node::storage) fn decode_policies(bytes: &[u8]) -> Option<Policies
             (dw, tail) = (count.checked_sub(1), after);
         }
         let (ttl, tail) = tail.split_first_chunk::<8>()?;
-        let conflict = if *mode == 1 {
+        let conflict = if *mode == SIBLINGS {
             Conflict::Siblings
         } else {
             Conflict::Lww

@@ -43,7 +43,8 @@ impl LoggedFloors {
         })
     }
 
-    /// Replays a log entry. One without floors marks a data loss, which invalidates all earlier floors.
+    /// Replays a log entry. One without floors marks a data loss, which invalidates all earlier floors. Returns `None`
+    /// if the entry does not decode.
     pub(in crate::node::storage) fn replay(&mut self, bytes: &[u8]) -> Option<()> {
         let Self { floors, by } = Self::decode(bytes)?;
         if floors.is_empty() {
@@ -77,9 +78,9 @@ impl LoggedFloors {
     /// The floor of the incarnations before the last one. Only for a single node, where it is the same in all
     /// partitions.
     pub(in crate::node::storage) fn former(&self) -> Floor {
-        let any = self.floors.values().next().into_iter();
-        let known = any.flat_map(Floor::iter);
-        known.filter(|known| Some(known.0) != self.by).collect()
+        let any_floor = self.floors.values().next().unwrap_or(Floor::NONE);
+        let times = any_floor.iter();
+        times.filter(|(actor, _)| Some(*actor) != self.by).collect()
     }
 }
 
@@ -87,7 +88,7 @@ impl DiskEngine {
     /// Logs floors. Every write that they cover must already be in the log: see [`Moment`]. Returns the group's
     /// sequence number. The floors may be used once it is [synced](Self::is_synced).
     pub fn log_floors(&self, floors: &Floors) -> Result<u64, LogError> {
-        // Floors are logged periodically, and would pile up in the backlog.
+        // On a full disk the log queues its groups in memory. Floors are logged periodically, and would pile up there.
         if self.stall.holds_log() {
             return Err(LogError::Io(std::io::ErrorKind::StorageFull.into()));
         }
@@ -96,14 +97,16 @@ impl DiskEngine {
         self.append_own(&[(EntryKind::FLOORS, bytes)], join)
     }
 
-    /// Like [`Self::log_floors`], but logs nothing if the loss counter no longer equals `lost`.
+    /// Like [`Self::log_floors`], but logs nothing and returns `None` if the loss counter no longer equals `lost`.
     fn log_floors_unless_lost(&self, floors: &Floors, lost: u64) -> Result<Option<u64>, LogError> {
+        // The release of a partition takes this lock too, so it cannot come between the check and the append.
         let _logging = self.keyspace.floors.logging.lock();
         let is_valid = self.keyspace.floors.lost() == lost;
         is_valid.then(|| self.log_floors(floors)).transpose()
     }
 
     /// Invalidates all logged floors after a data loss, for later incarnations too.
+    /// An entry that a full disk has only queued counts as logged, because it has its place in the log's order.
     pub fn drop_floors(&self) -> Result<u64, LogError> {
         let bytes = meta::encode_floors(self.keyspace.actor(), &Floors::new());
         let clear = |writer: &mut Writer| writer.known = LoggedFloors::default();
@@ -131,6 +134,7 @@ impl DiskEngine {
     /// log has failed, or if the loss counter no longer equals `lost`.
     pub async fn keep_floors(&self, floors: &Floors, lost: u64) -> bool {
         const STEP: Duration = Duration::from_millis(1);
+        // `moment` locks every partition, so it would block this thread while a long script holds one.
         self.keyspace.wait_while_any_stuck().await;
         let moment = self.keyspace.moment();
         while !moment.is_logged() {

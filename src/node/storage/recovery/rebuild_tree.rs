@@ -29,20 +29,22 @@ use crate::store::log::name_aside;
 use crate::store::tree::{Readable, Tree, TreeError};
 
 /// The name of the marker file.
-const NOTE: &str = "unread";
+const MARKER_FILE: &str = "unread";
 
-const TEXT: &str = "Part of this node's LSM tree was unreadable, or the tree has failed. If other nodes have \
+const MARKER_TEXT: &str = "Part of this node's LSM tree was unreadable, or the tree has failed. If other nodes have \
     copies, the next start verifies the whole tree and removes this file. Otherwise see `dynamo check`.\n";
 
 impl DiskEngine {
-    /// Writes the marker file after a read error or a failure of the tree.
+    /// Writes the marker file, once, after a read error or a failure of the tree.
     pub(in crate::node::storage) fn watch_tree(&self) {
-        let unread = self.keyspace.sums.unreadable.load(Ordering::Relaxed) > 0;
-        let is_due = unread || self.tree.failed().is_some();
-        if !is_due || self.noted.swap(true, Ordering::AcqRel) {
+        let has_read_error = self.keyspace.sums.unreadable.load(Ordering::Relaxed) > 0;
+        let is_suspect = has_read_error || self.tree.failed().is_some();
+        if !is_suspect || self.has_damage_marker.swap(true, Ordering::AcqRel) {
             return;
         }
-        if let Err(error) = files::replace(&self.directory.join(NOTE), TEXT.as_bytes()) {
+        if let Err(error) =
+            files::replace(&self.directory.join(MARKER_FILE), MARKER_TEXT.as_bytes())
+        {
             tracing::warn!(%error, "failed to write the marker that makes the next start verify the LSM tree");
         }
     }
@@ -51,15 +53,15 @@ impl DiskEngine {
 /// Verifies the tree if the marker file exists, and replaces a damaged tree with its readable part. Keeps the old tree
 /// if the copy fails.
 pub fn read_through(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
-    let note = directory.join(NOTE);
-    if !note.exists() {
+    let marker = directory.join(MARKER_FILE);
+    if !marker.exists() {
         return Ok(storage);
     }
     tracing::warn!("the LSM tree had read errors; verifying all of it");
     match salvage(directory, &storage) {
         Ok(true) => adopt(directory, storage),
         Ok(false) => {
-            files::remove(&note)?;
+            files::remove(&marker)?;
             Ok(storage)
         }
         Err(error) => {
@@ -78,16 +80,17 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
     if readable.gaps() == 0 {
         return Ok(false);
     }
-    let place = directory.join(NEW_TREE);
-    let made = open_tree(&place, &shown)?;
-    let copied = readable.copy(&*storage.tree, &*made);
-    let copied = copied.and_then(|()| invalidate_indexes(&*made));
+    let path = directory.join(NEW_TREE);
+    let new_tree = open_tree(&path, &shown)?;
+    let copied = readable.copy(&*storage.tree, &*new_tree);
+    let copied = copied.and_then(|()| invalidate_indexes(&*new_tree));
+    // The stored key counts include the lost keys. This flag makes the start count again.
     let recount = [(meta::RECOUNT.to_vec(), Some(meta::encode_u64(1)))];
-    let copied = copied.and_then(|()| made.put_meta_all(&recount));
-    drop(made);
+    let copied = copied.and_then(|()| new_tree.put_meta_all(&recount));
+    drop(new_tree);
     if copied.is_err() {
         // Free the space, in case a full disk caused the failure.
-        std::fs::remove_dir_all(&place)?;
+        std::fs::remove_dir_all(&path)?;
     }
     copied.map(|()| true).map_err(failed)
 }
@@ -97,11 +100,13 @@ pub fn salvage(directory: &Path, storage: &Storage) -> Result<bool, OpenError> {
 pub(in crate::node::storage) fn invalidate_indexes(tree: &dyn Tree) -> Result<(), TreeError> {
     let mut heads = Vec::new();
     tree.visit(&[], None, &mut |name, value| {
+        // The flag is in a collection's `Head` (header). Its name has no `rest`, unlike the names of the elements.
         let at = parse_record_key(name).filter(|at| at.rest.is_empty());
         if let Some((key, bytes)) = at.and_then(|at| parse_record_value(at.name, value))
             && let Some(mut head) = Head::decode(bytes).ok().filter(|head| head.is_indexed)
         {
             let mut value = Vec::new();
+            // This writes only what precedes the record. The header is then appended as that record.
             append_record_value(&mut value, key, &[]);
             head.is_indexed = false;
             head.encode(&mut value);
@@ -114,6 +119,7 @@ pub(in crate::node::storage) fn invalidate_indexes(tree: &dyn Tree) -> Result<()
 
 /// Replaces the old tree with the one that [`salvage`] has built.
 pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
+    // Record the loss first. Otherwise a crash could leave a tree with gaps on a node that claims to have all data.
     RebuildState::mark(directory)?;
     let Storage {
         lock,
@@ -124,12 +130,12 @@ pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
     } = storage;
     // Close the tree before renaming its directory.
     drop(tree);
-    let (place, new) = (directory.join(TREE), directory.join(NEW_TREE));
+    let (path, new) = (directory.join(TREE), directory.join(NEW_TREE));
     let aside = name_aside(TREE, |name| directory.join(name).exists());
-    std::fs::rename(&place, directory.join(&aside))?;
-    std::fs::rename(new, &place)?;
+    std::fs::rename(&path, directory.join(&aside))?;
+    std::fs::rename(new, &path)?;
     own.sync_directory()?;
-    files::remove(&directory.join(NOTE))?;
+    files::remove(&directory.join(MARKER_FILE))?;
     tracing::error!(
         aside,
         "part of the LSM tree is unreadable; copied the rest to a new tree. The old tree was set aside and can \
@@ -139,7 +145,7 @@ pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
         lock,
         log,
         own,
-        tree: open_tree(&place, &directory.display().to_string())?,
+        tree: open_tree(&path, &directory.display().to_string())?,
         threads,
     })
 }
@@ -147,10 +153,10 @@ pub fn adopt(directory: &Path, storage: Storage) -> Result<Storage, OpenError> {
 /// Cleans up after an interrupted rebuild. If the old tree was already moved, the new one replaces it. Otherwise the
 /// new one may be incomplete, and is deleted.
 pub(in crate::node::storage) fn finish(directory: &Path) -> io::Result<()> {
-    let (place, new) = (directory.join(TREE), directory.join(NEW_TREE));
-    match (new.exists(), place.exists()) {
+    let (path, new) = (directory.join(TREE), directory.join(NEW_TREE));
+    match (new.exists(), path.exists()) {
         (false, _) => Ok(()),
         (true, true) => std::fs::remove_dir_all(new),
-        (true, false) => std::fs::rename(new, place),
+        (true, false) => std::fs::rename(new, path),
     }
 }

@@ -68,6 +68,7 @@ pub(in crate::node::storage) struct Replay {
     /// The highest clock lease so far. No earlier run of the node has assigned a later time.
     pub(in crate::node::storage) ceiling: Hlc,
     pub(super) clock_mark: Option<ClockMark>,
+    /// The node has never had peers.
     alone: bool,
     /// The hints and missed lists for other owners.
     pub(in crate::node::storage) handoff: Restored,
@@ -161,6 +162,7 @@ impl Replay {
         if self.read_error.get().is_some() || self.has_later_format {
             return;
         }
+        // Saved Merkle trees are valid only if nothing follows them in the log.
         if entry.kind != EntryKind::HASHES {
             self.hashed.discard();
         }
@@ -183,10 +185,12 @@ impl Replay {
                 Some(delta) if delta.partition.0 < self.partitions => {
                     self.apply_delta(&delta, change);
                 }
+                // As with a record, an entry of a partition that does not exist is skipped.
                 Some(_) => {}
                 None => self.has_later_format = true,
             },
             Body::Opaque(bytes) if entry.kind == EntryKind::PIECE => {
+                // Only the last piece yields the group, so a group that a crash has cut short has no effect.
                 if let Some(payload) = self.pieces.take(bytes) {
                     let entries = Entries::new(&payload).filter_map(Result::ok);
                     entries.for_each(|entry| self.apply_entry(&entry));
@@ -232,7 +236,9 @@ impl Replay {
             EntryKind::CLOCK_MARK => {
                 self.clock_mark = self.clock_mark.max(ClockMark::decode(bytes));
             }
+            // `apply_entry` sets `beside` for it.
             EntryKind::BESIDE => {}
+            // These kinds are for entries of later releases that are safe to skip.
             _ if kind >= EntryKind::OPTIONAL => {}
             _ => return None,
         }
@@ -274,11 +280,12 @@ impl Replay {
         let bytes = &*left;
         self.counts.change(partition, database, i64::from(change));
         self.load_before_replay(location, key, is_after(bytes, self.last));
+        // An entry that holds the key's full state removes the versions below the floor that it lacks (`states`).
         let is_state = !self.beside;
         let floors = MergeFloors::new(&self.known, partition, self.precedes_loss, is_state);
         let space = space_of(&mut self.spaces, location);
         let found = space.table.get(token, key).map(Entry::record);
-        // The merge is plain if neither side is a collection.
+        // The merge is plain if neither side is a collection. `peek` tells the common forms without decoding.
         let plain = match (found.map(record::peek), record::peek(bytes)) {
             (Some(Ok(Peek::Collection(_) | Peek::Packed)), _) => false,
             (_, Ok(Peek::Simple(_))) => true,
@@ -291,7 +298,8 @@ impl Replay {
             }
             return;
         }
-        let Some(found) = space.table.get_mut(token, key, true) else {
+        let is_dirty = true;
+        let Some(found) = space.table.get_mut(token, key, is_dirty) else {
             put(space, token, key, bytes);
             // The tree may have a collection under this name.
             space.stale |= self.cells;
@@ -299,10 +307,9 @@ impl Replay {
         };
         if let Some(merged) = merge_states(found.record(), bytes, floors) {
             found.hold(content(&merged));
-            found.change_state(
-                counted_flag(&merged),
-                entry::COUNTED & !counted_flag(&merged),
-            );
+            // Set `COUNTED` (for DBSIZE) if the result has a value, and clear it otherwise.
+            let counted = counted_flag(&merged);
+            found.change_state(counted, entry::COUNTED & !counted);
         }
     }
 
@@ -338,18 +345,15 @@ impl Replay {
         self.load_before_replay(location, key, supersedes_tree);
         let (number, mut collection) = self.lend(location, key);
         let is_state = arrival.whole && !self.beside;
-        let floors = MergeFloors::new(
-            &self.known,
-            location.partition,
-            self.precedes_loss,
-            is_state,
-        );
+        let partition = location.partition;
+        let floors = MergeFloors::new(&self.known, partition, self.precedes_loss, is_state);
         let replaced = collection.is_partial() && arrival.replaces(&collection, floors.replayed);
         if replaced {
-            // Avoid loading cells that would only be dropped.
+            // The entry supersedes all cells, so do not load the rest. A new generation disowns those in the LSM tree.
             drop(collection.empty(self.sampler.bits()));
         }
-        self.read_for(location, key, &mut collection, &arrival);
+        self.load_cells_for(location, key, &mut collection, &arrival);
+        // The LSM tree may still have had cells that a FLUSHDB has deleted.
         let marker = self.marker(location.database);
         if !collection.is_above(marker) {
             collection.strip(marker, &self.actors);
@@ -361,7 +365,8 @@ impl Replay {
         put_back(space, key_ref, (number, collection), &self.actors);
     }
 
-    /// Borrows the key's collection with its slab index, or converts its record to a collection.
+    /// Borrows the key's collection with its index in `Space::collections`, if it has one. A plain record or a missing
+    /// key becomes a new collection. `put_back` returns it to the memtable.
     fn lend(&mut self, location: KeyLocation, key: &[u8]) -> (Option<u32>, Box<Collection>) {
         let space = space_of(&mut self.spaces, location);
         let found = space.table.get(location.token, key).map(Entry::record);

@@ -97,6 +97,7 @@ pub fn check(storage: &Storage) -> Result<Checked, OpenError> {
             mark.applied
         ));
     }
+    // Segments up to the mark were deleted after their flush. An old tree must not make the log look damaged too.
     let config = LogConfig {
         mark: Some(mark),
         applied: applied.max(mark.applied),
@@ -121,10 +122,8 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     RebuildState::mark(directory)?;
     // Skip the segments that were already deleted, even if the tree has lost their records.
     let first = checked.log.segments.first().map_or(0, |it| it.segment);
-    let applied = checked
-        .applied
-        .max(checked.mark.applied)
-        .max(first.saturating_sub(1));
+    let last_flushed = checked.applied.max(checked.mark.applied);
+    let applied = last_flushed.max(first.saturating_sub(1));
     // Tells the next start to count the keys again, and that the groups up to `end` may refer to lost data.
     let store_gaps_until = |end: u64| {
         let kept = storage.tree.put_meta_all(&[
@@ -148,8 +147,10 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     };
     let log = set_aside(&storage.log, &config);
     let log = log.map_err(|error| OpenError::Log(error, directory.display().to_string()))?;
+    // The mark's file may have been damaged too, so it is written anew.
     replace_mark(&storage.own, mark)
         .map_err(|error| OpenError::HighWater(error, directory.display().to_string()))?;
+    // The end is known now. Groups that the node appends after it refer to nothing that is lost.
     store_gaps_until(report(&storage.log, &config)?.recovery.last_sequence)?;
     let faults = checked.faults;
     Ok(Some(Mended { faults, log }))

@@ -38,7 +38,7 @@ use crate::node::storage::metadata::clock_mark::ClockMark;
 use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
-use crate::node::storage::{DiskEngine, Storage, Writer};
+use crate::node::storage::{self, DiskEngine, FREE_UNKNOWN, Storage, Writer};
 use crate::store::high_water::{HighWater, HighWaterError};
 use crate::store::lock::LockError;
 use crate::store::log::{EntryKind, Log, LogConfig, LogError, Reason};
@@ -173,6 +173,7 @@ pub(in crate::node) fn open_with(
         tree,
         threads,
     } = storage;
+    // Step 1: the check against the high-water mark. `Log::open` does it for the log.
     let high_water =
         HighWater::open(&own).map_err(|error| OpenError::HighWater(error, shown.clone()))?;
     let source = Source {
@@ -189,11 +190,8 @@ pub(in crate::node) fn open_with(
     let stored = source.stored()?;
     let mark = high_water.mark();
     if mark.tree_is_shortened(stored.applied) {
-        return Err(OpenError::TreeShortened(
-            shown,
-            stored.applied,
-            mark.applied,
-        ));
+        let (covers, once_covered) = (stored.applied, mark.applied);
+        return Err(OpenError::TreeShortened(shown, covers, once_covered));
     }
     let now = clock.wall();
     let log_config = LogConfig {
@@ -211,9 +209,11 @@ pub(in crate::node) fn open_with(
             "truncated a torn tail of the commit log: an incomplete last write"
         );
     }
+    // Step 2: the replay.
     let (stored_any, sweep) = (stored.any, stored.sweep);
     let mut replay = source.replay(stored, config.whole)?;
     if !config.whole {
+        // The saved Merkle trees describe data that the node no longer has.
         replay.hashed.discard();
         // The floors cover lost writes. Drop them for good, or a later start would restore them after the rebuild.
         replay.known = LoggedFloors::default();
@@ -224,18 +224,20 @@ pub(in crate::node) fn open_with(
         entries = recovery.entries,
         "replayed the commit log"
     );
-    let cells = replay.cells;
+    // Step 3: the keyspace and the engine.
+    let has_stored_cells = replay.cells;
     let needs_recount = std::mem::take(&mut replay.counts.needs_recount);
     let start = Start {
-        // A crash may have come between an ingestion and its metadata.
-        stored_any: stored_any || cells,
+        // Replay may have found collections in the tree although its metadata names no flush, if a crash came between
+        // the two writes.
+        stored_any: stored_any || has_stored_cells,
         now,
         resumed: (at_start == ClockAtStart::Doubted)
             .then(|| ClockMark::at_end(replay.clock_mark, replay.ceiling, recovery.last_good_time)),
     };
     let recovered = start.build_keyspace(&config, replay);
     let (keyspace, counts, known) = (recovered.keyspace, recovered.counts, recovered.known);
-    // A FLUSHDB that is only in the log has left dead records in the tree.
+    // A FLUSHDB that is only in the log has left dead records in the tree, which the background sweep must delete.
     let sweep = sweep || keyspace.flushed.load().iter().any(|it| !it.is_empty());
     let sequence = log.position().sequence;
     let durable = Arc::new(DiskEngine {
@@ -253,18 +255,18 @@ pub(in crate::node) fn open_with(
         failure: OnceLock::new(),
         failed: AtomicBool::new(false),
         directory: config.directory,
-        noted: AtomicBool::new(false),
+        has_damage_marker: AtomicBool::new(false),
         disk_full: AtomicBool::new(false),
-        delegation: crate::node::storage::wal::syncer::Delegation::default(),
-        stall: crate::node::storage::disk_full::Stall::default(),
+        delegation: storage::wal::syncer::Delegation::default(),
+        stall: storage::disk_full::Stall::default(),
         reserve_bytes: config.reserve_bytes,
         log_first: config.log_first,
-        unwatched: AtomicU64::new(0),
-        seen_free: AtomicU64::new(u64::MAX),
+        unchecked_bytes: AtomicU64::new(0),
+        seen_free: AtomicU64::new(FREE_UNKNOWN),
         seen_spare: AtomicU64::new(0),
-        long_values: crate::node::storage::room::LongValues::default(),
-        disk_limit: crate::node::storage::disk_limit::DiskLimit::default(),
-        limits: crate::node::storage::limits::Limits::new(config.cache_bytes, config.dirty_bytes),
+        long_values: storage::room::LongValues::default(),
+        disk_limit: storage::disk_limit::DiskLimit::default(),
+        limits: storage::limits::Limits::new(config.cache_bytes, config.dirty_bytes),
         cache_park: Mutex::new(()),
         cache_turn: Arc::new(tokio::sync::Semaphore::new(1)),
         cache_held: AtomicBool::new(false),
@@ -276,24 +278,26 @@ pub(in crate::node) fn open_with(
         syncing: Mutex::new(()),
         sync_wanted: Mutex::new(false),
         sync_signal: Condvar::new(),
-        flusher: Flusher::new(config.partitions, sweep, cells),
+        flusher: Flusher::new(config.partitions, sweep, has_stored_cells),
         compactor: Compactor::default(),
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),
     });
     keyspace.floors.set_flushed(durable.stored_floors());
-    // The actor ID and the lease must be durable before the first dot is assigned.
+    // Step 4: the actor ID and the lease must be durable before the first dot is assigned.
     let failed = |reason: String| OpenError::Io(std::io::Error::other(reason));
     durable
         .append_own(&recovered.entries, |_| {})
         .map_err(|e| failed(e.to_string()))?;
     durable.sync_now().map_err(failed)?;
     keyspace.clock.granted(recovered.next_ceiling);
+    // Step 5. A merge may have to write to a ledger and cannot wait for the disk then (`transaction::bases`).
     crate::node::transaction::load_ledgers(&keyspace, &durable);
     if needs_recount {
         durable.begin_recounts();
         // A node with peers and cold keys counts in the background. Its peers answer DBSIZE meanwhile.
-        while (config.alone || !stored_any) && durable.recount_some() {}
+        let counts_now = config.alone || !stored_any;
+        while counts_now && durable.recount_some() {}
     }
     if threads {
         start_threads(&durable)?;
@@ -340,9 +344,10 @@ impl Start {
         // An intact single node has seen every write of its earlier incarnations. That does not hold for actors from a
         // restored backup.
         let mut floor = Floor::default();
-        if let Some(last) = known.by().filter(|_| config.alone) {
+        if let Some(previous_actor) = known.by().filter(|_| config.alone) {
             floor = known.former();
-            floor.raise(last, ceiling);
+            // No write of the previous run is later than its lease.
+            floor.raise(previous_actor, ceiling);
             let ids = (0..config.partitions).map(PartitionId);
             known.join(&ids.map(|id| (id, floor.clone())).collect());
         }
@@ -350,9 +355,8 @@ impl Start {
         let actor_id = actors.actor(actor).unwrap_or(Actor(0));
         // A node that trusts its wall clock starts at that time or the old lease, whichever is later. Any other resumes
         // after its last write.
-        let clock_from = self
-            .resumed
-            .map_or(ceiling.max(Hlc::from_wall(self.now)), |it| it.last);
+        let if_trusted = ceiling.max(Hlc::from_wall(self.now));
+        let clock_from = self.resumed.map_or(if_trusted, |it| it.last);
         let next_ceiling = crate::version::lease_above(ceiling.max(clock_from));
         let keyspace = Keyspace::new(Founding {
             partitions: config.partitions,
@@ -361,20 +365,20 @@ impl Start {
             actor,
             actors,
             clock_from,
+            // The clock cannot advance until `open_with` has made the new lease durable.
             ceiling: clock_from,
             leased: ceiling,
             floor,
             complete: !self.stored_any,
         });
         if let Some(ClockMark { passed, .. }) = self.resumed {
+            // `passed` is a wall time that has surely passed, or 0 if none is known.
             keyspace.clock.begin_doubt((passed.0 > 0).then_some(passed));
         }
         let mut entries = vec![(EntryKind::ACTOR, meta::encode_actor(actor, actor_id))];
         entries.extend(ClockMark::now(&keyspace, next_ceiling, self.now).entries());
-        entries.push((
-            EntryKind::FLOORS,
-            meta::encode_floors(actor, known.floors()),
-        ));
+        let floors = meta::encode_floors(actor, known.floors());
+        entries.push((EntryKind::FLOORS, floors));
         // The 0 is the number of lost floors, of which a new keyspace has none.
         keyspace.raise_floors(known.floors(), 0);
         keyspace.handoff.restore(handoff);
@@ -383,7 +387,8 @@ impl Start {
         for (partition, database, count) in counts.iter() {
             keyspace.lock(partition).space_mut(database).keys = count;
         }
-        // The tree's records of a released partition are stale, so its memtable counts as complete.
+        // The tree's records of a released partition are stale, so its memtable counts as complete. `given_up` makes
+        // the next flush remove them, and its value only tells one release from the next.
         for id in given_up.into_iter().filter(|id| id.0 < config.partitions) {
             let mut partition = keyspace.lock(id);
             (partition.complete, partition.given_up) = (true, Some(partition.evictions));
@@ -435,11 +440,11 @@ fn install_memtables(
             for slot in replayed.table.iter() {
                 table_bytes += slot.entry.bytes() as isize;
                 dirty_bytes += slot.entry.bytes() as isize;
-                crate::node::storage::cache::index_expiry(space, slot.token, &slot.entry);
+                storage::cache::index_expiry(space, slot.token, &slot.entry);
             }
             space.table = replayed.table;
             space.collections = replayed.collections;
-            crate::node::storage::cache::index_collections(keyspace, space);
+            storage::cache::index_collections(keyspace, space);
             space.stale = replayed.stale;
         }
     }
@@ -458,7 +463,8 @@ fn start_threads(durable: &Arc<DiskEngine>) -> std::io::Result<()> {
     })?;
     let cache = Arc::clone(durable);
     task::thread("cache", move || cache.run_cache_thread())?;
-    // The replayed log does not count as pending. One byte makes the flusher consider it.
+    // The flusher counts only the bytes that this run has logged. Report one, so that it flushes the replayed records
+    // even if no client writes.
     if durable.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0 {
         durable.flusher.note_appended(1);
     }

@@ -20,6 +20,8 @@ use crate::store::log::{EntryKind, LogError, append_opaque, pieces_of};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, ActorIndex, Database, PartitionId, WallMs};
 
+/// The free space is checked this many times while the log grows by the size of the reserve.
+const CHECKS_PER_RESERVE: u64 = 16;
 /// How long a large group waits for a segment rotation. After that, it is written in one piece.
 const ROTATION_WAIT: Duration = Duration::from_millis(100);
 
@@ -37,6 +39,7 @@ impl DiskEngine {
                 return Committed::No;
             }
             Err(error) => {
+                // The group is never ended, so no floor can be logged that covers its writes (`barrier`).
                 self.fail(&error.to_string());
                 if is_planted(Wrong::FailedLogAcknowledges) {
                     return Committed::Yes;
@@ -81,7 +84,7 @@ impl DiskEngine {
         {
             let mut pieces = pieces_of(omitted.parts(&write_batch.log)).peekable();
             while let Some(piece) = pieces.next() {
-                // The group takes effect with its last piece.
+                // Each piece is logged as a group of one entry. The writes take effect with the last piece.
                 let is_last = pieces.peek().is_none();
                 let changes = if is_last { &*write_batch.changes } else { &[] };
                 last_piece = Some(self.append_group(1, &piece, changes)?);
@@ -97,16 +100,23 @@ impl DiskEngine {
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
         self.flusher.note_appended(bytes);
-        // A fast writer could fill a small disk between two of the checks that run every second.
-        let unwatched = self.unwatched.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
-        if unwatched > self.reserve_bytes / 16 || unwatched > self.disk_limit.check_bytes() {
-            self.unwatched.store(0, Ordering::Relaxed);
-            self.watch_disk();
-            self.long_values.end_claim();
-        }
+        self.check_disk_if_due(bytes as u64);
         is_written
             .then_some(sequence)
             .ok_or(LogError::Full(sequence))
+    }
+
+    /// Counts appended bytes, and checks the free space after enough of them. A fast writer could otherwise fill a
+    /// small disk between two of the checks that run every second.
+    fn check_disk_if_due(&self, bytes: u64) {
+        let unchecked = self.unchecked_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let reserve_step = self.reserve_bytes / CHECKS_PER_RESERVE;
+        if unchecked > reserve_step || unchecked > self.disk_limit.check_bytes() {
+            self.unchecked_bytes.store(0, Ordering::Relaxed);
+            self.watch_disk();
+            // The new reading includes this worker's long values, so it need no longer claim room for them.
+            self.long_values.end_claim();
+        }
     }
 
     /// The timestamp for the next group, from which the clock resumes after a restart. The caller holds the log's lock,
@@ -131,7 +141,7 @@ impl DiskEngine {
         if !is_written {
             self.begin_stall();
         }
-        // The FLUSHDB markers void the changes that precede them.
+        // A write may be logged after the FLUSHDB that has deleted it. `add` skips the changes of such writes.
         let flushed = self.keyspace.flushed.load();
         let counts = &mut writer.counts;
         counts.add(changes, &flushed, self.keyspace.actor());
@@ -140,8 +150,8 @@ impl DiskEngine {
         Ok((sequence, is_written))
     }
 
-    /// Appends entries that are in no write batch: leases, actors, policies, flush markers. After
-    /// [`LogError::Full`] the entries are in the backlog and `change` has been made.
+    /// Appends entries that are in no write batch: leases, actors, policies, flush markers. `change` updates the log's
+    /// totals under the same lock. After [`LogError::Full`] the entries are in the backlog and `change` has been made.
     pub(in crate::node::storage) fn append_own(
         &self,
         entries: &[(EntryKind, Vec<u8>)],
@@ -195,11 +205,13 @@ impl DiskEngine {
                 self.counts_in_doubt.lock().insert(*partition);
             }
         });
+        // The deleted records are still in the LSM tree, until the background sweep removes them.
         self.flusher.sweep_all();
         logged.map(|_| ())
     }
 
-    /// Logs a row of the actor table. It must precede any record that uses it.
+    /// Logs a row of the actor table. It must precede any record that uses it. The backlog keeps that order, so a full
+    /// disk is no error.
     pub fn log_actor(&self, index: ActorIndex, actor: Actor) -> Result<(), LogError> {
         let entry = (EntryKind::ACTOR, meta::encode_actor(index, actor));
         let logged = self.append_own(&[entry], |_| {});

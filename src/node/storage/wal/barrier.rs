@@ -35,7 +35,7 @@ impl Groups {
         self.0.store(number | 1, Ordering::Relaxed);
     }
 
-    /// Marks the group as logged.
+    /// Marks the group as logged, by advancing to the next even number.
     #[inline]
     pub(in crate::node) fn end(&self) {
         let number = self.0.load(Ordering::Relaxed);
@@ -43,18 +43,25 @@ impl Groups {
     }
 }
 
-/// The counters of all logged write batches, and the total number of groups of dropped batches.
+/// Whether a counter with this value has an open group.
+fn is_open(number: u64) -> bool {
+    number % 2 == 1
+}
+
+/// The counters of all logged write batches, and the total number of groups of dropped batches. That total keeps
+/// `Moment::groups` from falling when a counter is removed.
 #[derive(Debug, Default)]
 pub(in crate::node) struct WriteBatches(Mutex<(Vec<Groups>, u64)>);
 
 impl WriteBatches {
     /// Registers a new write batch, and removes the counters of dropped ones.
-    fn join(&self) -> Groups {
+    fn register(&self) -> Groups {
         let (all, dropped_groups) = &mut *self.0.lock();
         // Keep the counter of a batch that was dropped with an open group, which will never be logged.
         all.retain(|groups| {
             let number = groups.0.load(Ordering::Acquire);
-            let is_needed = Arc::strong_count(&groups.0) > 1 || number % 2 == 1;
+            let has_batch = Arc::strong_count(&groups.0) > 1;
+            let is_needed = has_batch || is_open(number);
             *dropped_groups += if is_needed { 0 } else { number / 2 };
             is_needed
         });
@@ -64,17 +71,18 @@ impl WriteBatches {
     }
 
     /// The total number of groups, and the open ones.
-    fn under_way(&self) -> (u64, Vec<(Groups, u64)>) {
+    fn count_groups(&self) -> (u64, Vec<(Groups, u64)>) {
         let (all, dropped_groups) = &*self.0.lock();
-        let (mut sum, mut under_way) = (*dropped_groups, Vec::new());
+        let (mut sum, mut open) = (*dropped_groups, Vec::new());
         for groups in all {
             let number = groups.0.load(Ordering::Acquire);
+            // A logged group has added two to the counter, and an open one has added one.
             sum += number.div_ceil(2);
-            if number % 2 == 1 {
-                under_way.push((groups.clone(), number));
+            if is_open(number) {
+                open.push((groups.clone(), number));
             }
         }
-        (sum, under_way)
+        (sum, open)
     }
 }
 
@@ -85,13 +93,14 @@ pub(in crate::node) type FloorLimits = BTreeMap<PartitionId, Hlc>;
 /// A point in time, with the groups that were still open then.
 #[derive(Debug, Default)]
 pub struct Moment {
-    /// All of this node's writes up to this timestamp were in the memtable, except for those in intents.
+    /// All of this node's writes up to this timestamp were in the memtable, except for the reserved dots that `limits`
+    /// describes.
     pub at: Hlc,
     pub(in crate::node) limits: FloorLimits,
     /// The number of groups opened so far.
     pub groups: u64,
     /// The counter of each open group, with the odd value that it had.
-    under_way: Vec<(Groups, u64)>,
+    open: Vec<(Groups, u64)>,
 }
 
 impl Moment {
@@ -104,7 +113,7 @@ impl Moment {
     pub fn is_logged(&self) -> bool {
         let is_over =
             |(groups, number): &(Groups, u64)| groups.0.load(Ordering::Acquire) != *number;
-        self.under_way.iter().all(is_over)
+        self.open.iter().all(is_over)
     }
 
     /// Like [`Self::is_logged`], but ignores dropped batches, such as that of a worker that has ended.
@@ -114,7 +123,7 @@ impl Moment {
         let is_over = |(groups, number): &(Groups, u64)| {
             groups.0.load(Ordering::Acquire) != *number || Arc::strong_count(&groups.0) <= OURS
         };
-        self.under_way.iter().all(is_over)
+        self.open.iter().all(is_over)
     }
 }
 
@@ -130,7 +139,7 @@ impl Keyspace {
         let mut write_batch = WriteBatch::unlogged();
         write_batch.notices = Notices::of(&self.tracking);
         if logged {
-            write_batch.log_as(self.write_batches.join());
+            write_batch.log_as(self.write_batches.register());
         }
         write_batch
     }
@@ -138,7 +147,8 @@ impl Keyspace {
     /// The current moment. The caller must hold no partition lock.
     pub fn moment(&self) -> Moment {
         let at = self.clock.last();
-        // A write with an earlier timestamp is in its batch by the time its lock is released.
+        // Taking each lock in turn also waits for running writes. One with a timestamp up to `at` is in its batch by
+        // the time it releases its lock, so `moment_at` sees its group.
         let limit = |id| Some((id, self.lock(id).reservations.floor_limit()?));
         self.moment_at(at, self.partition_ids().filter_map(limit).collect())
     }
@@ -154,18 +164,19 @@ impl Keyspace {
         Some(self.moment_at(at, limits))
     }
 
-    /// The groups that are open now. They include every change that the caller has seen.
+    /// The groups that are open now. They include every change that the caller has seen. This takes no partition lock,
+    /// so the result vouches for no time: its `at` is 0.
     pub(crate) fn open_groups(&self) -> Moment {
         self.moment_at(Hlc(0), FloorLimits::new())
     }
 
     fn moment_at(&self, at: Hlc, limits: FloorLimits) -> Moment {
-        let (groups, under_way) = self.write_batches.under_way();
+        let (groups, open) = self.write_batches.count_groups();
         Moment {
             at,
             limits,
             groups,
-            under_way,
+            open,
         }
     }
 }

@@ -31,7 +31,8 @@ use crate::node::transaction::Draft;
 use crate::record::{self, Record};
 use crate::resp::OwnedArgv;
 use crate::store::log::{
-    EntryKind, append_delta_of, append_opaque, append_record_head, append_record_of,
+    APPEARED, EntryKind, VANISHED, append_delta_of, append_opaque, append_record_head,
+    append_record_of,
 };
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{ActorIndex, Database, Hlc, KeyRef, PartitionId, Writes};
@@ -229,8 +230,9 @@ impl WriteBatch {
     #[cold]
     fn try_add_patch(&mut self, key: KeyRef<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
         let fanout = self.fanout.as_mut().filter(|fanout| fanout.on);
-        let table = fanout.as_ref().map(|fanout| fanout.view.number);
-        let patched = self.parts.note(key.location(), record, table);
+        // The number of the routing table under which the write is sent, if it is replicated.
+        let sent_under = fanout.as_ref().map(|fanout| fanout.view.number);
+        let patched = self.parts.note(key.location(), record, sent_under);
         let Some(Patched { bytes, is_sent }) = patched else {
             return false;
         };
@@ -266,6 +268,7 @@ impl WriteBatch {
         let (mut history, mut bytes) = (dead.history().clone(), Vec::new());
         dead.dots().for_each(|dot| history.insert_dot(dot));
         record::encode(&Record::from_parts(history, Vec::new()), &mut bytes);
+        // The key was dead already, so the entry has no flag for the key count.
         append_record_of(&mut self.log, 0, key, &bytes);
         self.count_entry();
     }
@@ -289,7 +292,8 @@ impl WriteBatch {
         }
     }
 
-    /// Sets whether the following changes are replicated. Commands' writes are. Reaping and merging are local.
+    /// Sets whether the following changes are replicated. Commands' writes are, but not merges or the removal of
+    /// expired data. It also resets `touched`, the fanout's note of what the last command has written.
     #[inline]
     pub fn fan_out(&mut self, on: bool) {
         if let Some(fanout) = &mut self.fanout {
@@ -313,9 +317,8 @@ impl WriteBatch {
 
     /// Whether the current request runs on local keys, at the seat of this node's zone.
     pub(crate) fn has_local_keys(&self) -> bool {
-        self.fanout
-            .as_ref()
-            .is_some_and(|it| it.writes == Writes::Local)
+        let fanout = self.fanout.as_ref();
+        fanout.is_some_and(|it| it.writes == Writes::Local)
     }
 
     /// Ends a request. Later writes, such as evictions, follow the ordinary routes.
@@ -396,17 +399,16 @@ impl WriteBatch {
     /// Even short commands can create large values. `writes` is the write count before the command.
     #[inline]
     pub fn ends_pass(&self, writes: u64) -> bool {
-        !self.invited.is_empty() || self.writes != writes && self.is_long()
+        !self.invited.is_empty() || (self.writes != writes && self.is_long())
     }
 
     /// Whether the pass has exceeded its size limit.
     #[inline]
     pub fn is_long(&self) -> bool {
         let dirty = self.dirty_bytes.max(0).cast_unsigned();
-        let waiting = self
-            .waiting_bytes()
-            .saturating_sub(self.earlier_passes_bytes);
-        waiting.max(dirty) > PASS_BYTES
+        let waiting = self.waiting_bytes();
+        let of_this_pass = waiting.saturating_sub(self.earlier_passes_bytes);
+        of_this_pass.max(dirty) > PASS_BYTES
     }
 
     /// Whether there is nothing to log.
@@ -451,6 +453,7 @@ impl Scratch {
     #[inline]
     pub(in crate::node) fn keep_delta(&mut self, mut buffer: Vec<u8>) {
         const KEPT_BYTES: usize = 16 << 10;
+        // A buffer without capacity must not replace one that has some.
         if (1..=KEPT_BYTES).contains(&buffer.capacity()) {
             buffer.clear();
             self.delta = buffer;
@@ -458,12 +461,12 @@ impl Scratch {
     }
 }
 
-/// The log entry's flags for a change of the key count: 1 if the key was created, 2 if it was deleted.
+/// The log entry's flags for a change of the key count.
 #[inline]
 fn flags(change: i8) -> u8 {
     match change {
-        1 => 1,
-        -1 => 2,
+        1 => APPEARED,
+        -1 => VANISHED,
         _ => 0,
     }
 }

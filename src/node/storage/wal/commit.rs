@@ -34,6 +34,7 @@ impl Node {
         if let Some(index) = self.keyspace.actors.read().index(actor) {
             return Ok(index);
         }
+        // Another thread may have added it since. The lock is held until the row is logged.
         let mut actors = self.keyspace.actors.lock();
         let (index, new) = actors.intern(actor);
         if new && let Some(durable) = &self.durable {
@@ -82,6 +83,7 @@ impl Node {
         let raises_markers = true;
         locked.flush(&databases, raises_markers);
         if let Some(durable) = &self.durable {
+            // No key survives this flush, so the list of survivors is empty.
             durable.log_flush(&databases, &[]).map_err(|_| LOG_FAILED)?;
         }
         Ok(())

@@ -61,7 +61,7 @@ impl Parts {
         sent: Option<u64>,
     ) -> Option<Patched> {
         // Only a string with a single version can be patched.
-        let new = record::plain(record).ok()??;
+        let new = record::plain(record).ok().flatten()?;
         let (version, value) = (new.version.dot, new.version.value?);
         if self.known.len() == KNOWN_MAX && !self.known.contains_key(&location) {
             // Evict the next key in order, wrapping around. Keys are ordered by a hash, so that is a random choice.
@@ -69,6 +69,8 @@ impl Parts {
             self.known.remove(&victim);
         }
         let batched = BatchedVersion { version, sent };
+        // The version is tracked in any case. A patch also needs an earlier one, and a partial write that is based on
+        // it.
         let before = self.known.insert(location, batched)?;
         let changed = self.changed.take().filter(|it| it.base == before.version)?;
         let pieces: SmallVec<[Piece<'_>; 1]> = changed
@@ -77,6 +79,7 @@ impl Parts {
             .map(|range| Some((range.start, value.get(range)?)))
             .collect::<Option<_>>()?;
         Some(Patched {
+            // `hollow` is the new record without its value.
             bytes: Patch::between(changed.base, &new.hollow(), value.len(), &pieces),
             is_sent: sent.is_some() && before.sent == sent,
         })
@@ -97,9 +100,8 @@ impl Parts {
         version: Dot,
         table: u64,
     ) -> bool {
-        self.known
-            .get(&location)
-            .is_some_and(|it| it.version == version && it.sent == Some(table))
+        let last_batched = self.known.get(&location);
+        last_batched.is_some_and(|it| it.version == version && it.sent == Some(table))
     }
 
     /// Sets the base version and the pieces of the next write. After a reset, all tracked versions are dropped, because

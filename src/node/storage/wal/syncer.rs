@@ -39,6 +39,7 @@ const NO_PROGRESS: u64 = 0;
 pub(in crate::node::storage) struct Delegation {
     /// The last fsync was slow.
     is_slow: AtomicBool,
+    /// The sync thread is running.
     has_thread: AtomicBool,
 }
 
@@ -78,8 +79,9 @@ impl DiskEngine {
     /// Runs the sync thread's periodic work, for a node without threads.
     pub fn each_second(&self) {
         let asked = std::mem::take(&mut *self.sync_wanted.lock());
+        let second_is_over = true;
         if !self.failed.load(Ordering::Acquire)
-            && let Err(reason) = self.sync_once(asked, true)
+            && let Err(reason) = self.sync_once(asked, second_is_over)
         {
             self.fail(&reason);
         }
@@ -91,32 +93,41 @@ impl DiskEngine {
         asked: bool,
         second_is_over: bool,
     ) -> Result<(), String> {
-        let mut periodic = second_is_over && *self.durability.lock() != Durability::Os;
         if second_is_over {
-            self.watch_disk();
-            self.watch_tree();
-            self.resume_log()?;
-            let wanted = self.keyspace.clock.wanted_lease(self.now());
-            if let Some(ceiling) = wanted.filter(|_| !self.stall.holds_log()) {
-                periodic |= self.write_lease(ceiling)?;
-            }
-        }
-        // Do not split a large group across segments. A skipped or failed rotation is retried in a second.
-        if second_is_over && !self.rotating.is_locked() && self.writer.lock().log.is_full() {
-            let _ = self.rotate(|_| ());
-        }
-        if asked || periodic {
-            let synced = self.sync_now()?;
-            if second_is_over {
-                // The mark never falls, so 0 leaves its other half, the last flushed segment, as it is.
-                match self.high_water.lock().record(synced, 0) {
-                    // A copy-on-write file system needs room to overwrite. The mark may lag.
-                    Err(error) if is_out_of_room(&error) => {}
-                    recorded => recorded.map_err(|error| error.to_string())?,
-                }
-            }
+            self.housekeeping(asked)?;
+        } else if asked {
+            self.sync_now()?;
         }
         Ok(())
+    }
+
+    /// The work of each second: checks the disk, renews the lease, rotates a full segment, fsyncs and raises the
+    /// high-water mark.
+    fn housekeeping(&self, asked: bool) -> Result<(), String> {
+        let mut needs_sync = asked || *self.durability.lock() != Durability::Os;
+        self.watch_disk();
+        self.watch_tree();
+        // Write the backlog first, because no lease can be logged while it waits.
+        self.resume_log()?;
+        let wanted = self.keyspace.clock.wanted_lease(self.now());
+        if let Some(ceiling) = wanted.filter(|_| !self.stall.holds_log()) {
+            // A lease is fsynced under any durability, so the mark can follow.
+            needs_sync |= self.write_lease(ceiling)?;
+        }
+        // Do not split a large group across segments. A skipped or failed rotation is retried in a second.
+        if !self.rotating.is_locked() && self.writer.lock().log.is_full() {
+            let _ = self.rotate(|_| ());
+        }
+        if !needs_sync {
+            return Ok(());
+        }
+        let synced = self.sync_now()?;
+        // The mark never falls, so 0 leaves its other half, the last flushed segment, as it is.
+        match self.high_water.lock().record(synced, 0) {
+            // A copy-on-write file system needs room to overwrite. The mark may lag.
+            Err(error) if is_out_of_room(&error) => Ok(()),
+            recorded => recorded.map_err(|error| error.to_string()),
+        }
     }
 
     /// Makes a group durable, by fsyncing or by waiting for another thread's fsync. Returns false if the log has
@@ -132,18 +143,19 @@ impl DiskEngine {
             if at >= sequence {
                 return true;
             }
-            let delegates = self.delegation.is_on();
-            if delegates {
+            if self.delegation.is_on() {
                 self.want_sync();
-            }
-            if !delegates && let Some(guard) = self.syncing.try_lock() {
+            } else if let Some(guard) = self.syncing.try_lock() {
                 let result = self.sync_holding(&guard);
                 drop(guard);
                 match result {
                     Ok(synced) => self.publish_synced(synced.sequence),
                     Err(reason) => self.fail(&reason),
                 }
-            } else if synced.changed().await.is_err() {
+                continue;
+            }
+            // Another thread fsyncs. It may have begun before this group was appended, so check again afterwards.
+            if synced.changed().await.is_err() {
                 return false;
             }
         }
@@ -227,10 +239,10 @@ impl DiskEngine {
         self.try_rotate(capture).map_err(|error| {
             let reason = error.to_string();
             match error {
+                // These two errors have changed nothing. Workers that found `syncing` taken must be woken.
                 LogError::Full(_) => self.publish_synced(NO_PROGRESS),
                 LogError::Io(_) => {
                     tracing::warn!(reason, "failed to start a new log segment; will retry");
-                    // Wake workers that found the fsync lock taken.
                     self.publish_synced(NO_PROGRESS);
                 }
                 _ => self.fail(&reason),
@@ -268,6 +280,7 @@ impl DiskEngine {
             "invariant 4: the tree covers a segment before it is deleted"
         );
         loop {
+            // `spent` is the next segment to delete. The log's lock is not held while its file is removed.
             let Some(spent) = self.writer.lock().log.spent(segment) else {
                 return Ok(());
             };

@@ -53,6 +53,7 @@ pub(super) fn element_operations(
     }
     let hash = collection.filter(|all| all.count(Kind::Hash) > 0);
     let order = hash.map(|hash| FieldOrder { hash, since });
+    // A replaced key is deleted first, so its fields have no old places.
     let moves = order
         .filter(|it| !marks.is_replaced && it.hash.keeps_order(Kind::Hash))
         .map(|it| it.moves(&marks));

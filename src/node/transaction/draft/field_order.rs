@@ -76,7 +76,8 @@ impl FieldOrder<'_> {
             let (created, written) = field
                 .map(|it| (it.created(), it.value_time()))
                 .unwrap_or_default();
-            if self.since < created && created < written {
+            let is_new_and_rewritten = self.since < created && created < written;
+            if is_new_and_rewritten {
                 let placeholder = Write {
                     kind: write.kind,
                     name: write.name.clone(),
@@ -99,7 +100,7 @@ impl FieldOrder<'_> {
 }
 
 impl Marks {
-    /// Whether a hash field was put or removed.
+    /// Whether a hash field was put or removed. Its mark then has no earlier value, as that of an increment has.
     pub(super) fn is_put(&self, field: &Text) -> bool {
         self.elements.get(&(Kind::Hash, field.clone())) == Some(&None)
     }

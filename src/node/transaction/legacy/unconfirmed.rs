@@ -46,7 +46,8 @@ impl Unconfirmed {
         self.last_outage.store(at.0, Ordering::Release);
     }
 
-    /// Whether a peer has been marked as down since an intent was prepared at this time.
+    /// Whether a peer has been marked as down since an intent was prepared at this time. A fallback may then have
+    /// counted towards W, so the caller checks that before it confirms the intent.
     pub(crate) fn has_outage_since(&self, prepared: Hlc) -> bool {
         self.last_outage.load(Ordering::Acquire) >= prepared.0
     }

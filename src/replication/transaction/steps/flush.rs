@@ -64,6 +64,7 @@ impl Seat<'_> {
             return Answer::retry(CONTENDED);
         }
         let tenure = Tenure::of(self.routing, state.partition);
+        // The marker is the intent's only content, so it has no effects and its deltas are empty.
         let intent = Intent {
             locks: vec![LockId::PARTITION],
             participants: participants.clone(),
@@ -97,7 +98,7 @@ impl Seat<'_> {
         if let Err(refusal) = self.drop_intent(keys, state.partition) {
             return Ok(Answer::refused(&refusal));
         }
-        // As after the deltas of any intent, the answer waits for no replica.
+        // The answer need not wait for this removal, because a quorum has the marker already.
         router.replicate_unawaited(keys);
         Ok(Answer::DONE)
     }

@@ -62,22 +62,19 @@ impl<'a> Seat<'a> {
             Step::Prepare {
                 writes,
                 participants,
-            } => (
-                self.validate(&mut keys, at, &writes.reads, &writes.effects),
-                writes,
-                participants,
-            ),
+            } => {
+                let is_valid = self.validate(&mut keys, at, &writes.reads, &writes.effects);
+                (is_valid, writes, participants)
+            }
             Step::LockAndPrepare {
                 guesses,
                 writes,
                 participants,
             } => {
+                // This is a first step, so it waits until the one-round commits of earlier seats are finished.
                 self.await_fence(&mut keys, at)?;
-                (
-                    self.validate_and_lock(&mut keys, at, writes, guesses)?,
-                    writes,
-                    participants,
-                )
+                let is_valid = self.validate_and_lock(&mut keys, at, writes, guesses)?;
+                (is_valid, writes, participants)
             }
             _ => unreachable!("the caller has matched the step"),
         };
@@ -129,6 +126,7 @@ impl<'a> Seat<'a> {
         Ok(self.apply_writes(keys, room, writes, finish))
     }
 
+    /// Whether all members can read an intent with deltas. Otherwise it gets the format of `legacy.rs`.
     fn prepares_deltas(&self) -> bool {
         // The last two are bugs of the legacy path.
         let bugs = [
@@ -136,10 +134,7 @@ impl<'a> Seat<'a> {
             Wrong::LateApplyIsANewWrite,
             Wrong::ReceiptsAreIgnored,
         ];
-        if bugs.into_iter().any(is_planted) {
-            return false;
-        }
-        self.routing.supports(Capability::DeltaIntents)
+        !bugs.into_iter().any(is_planted) && self.routing.supports(Capability::DeltaIntents)
     }
 
     /// Adds the intent to the ledger, and makes the answer wait for its replicas.
@@ -151,7 +146,7 @@ impl<'a> Seat<'a> {
         intent: &Intent,
     ) -> Answer {
         let id = self.id();
-        // The same write removes the spent intents. The closure selects no other entry for removal.
+        // The same write removes the intents that `spend` has left. The closure selects no other entry for removal.
         let stored =
             Ledger::new(keys, partition).add(Field::Intent { id }, intent, |_, _, _| false);
         if let Err(refusal) = stored {
@@ -159,9 +154,11 @@ impl<'a> Seat<'a> {
             return Answer::refused(&refusal);
         }
         if let Some(deltas) = &intent.deltas {
+            // A *patch* changes part of a large string, its base. Only a replica with that base may count towards W.
             require_holders(keys, deltas);
         }
         if !self.terms.is_sloppy {
+            // The next seat syncs only with owners, so a fallback's copy must not count.
             self.require_owners(keys, router);
         }
         self.replicate(keys, router);
@@ -182,7 +179,7 @@ impl<'a> Seat<'a> {
         let tenure = Tenure::of(self.routing, state.partition);
         let locks = &self.node.transactions.locks;
         let branch = self.terms.branch(partition);
-        // The second run.
+        // The second run: the deltas have W, so the intent can go.
         if let Some(answer) = state.merged.take() {
             debug_assert!(
                 answer.is_success() && state.awaited.is_none(),
@@ -191,8 +188,8 @@ impl<'a> Seat<'a> {
             if let Err(refusal) = self.drop_intent(&mut keys, partition) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
-            // The answer waits for no replica. A seat that still finds the intent has its deltas, whatever verdict it
-            // gets.
+            // The answer need not wait for this removal. A later seat that misses it has the deltas already, so neither
+            // verdict on the intent changes a key.
             router.replicate_unawaited(&mut keys);
             locks.release(branch);
             return Ok(answer);
@@ -201,8 +198,10 @@ impl<'a> Seat<'a> {
         let may_apply = tenure.is_seated;
         inject!(Wrong::LateApplyIsANewWrite, may_apply = true);
         let mut intent = match intent {
+            // What a seated node has prepared, only a seated node applies. Another could have missed an earlier apply.
             Some(intent) if may_apply || !intent.needs_seat => intent,
-            // A missing intent has been applied, unless this node may have missed it or still waits for the replicas.
+            // A missing intent has been applied. That is not certain at an unseated node or for a sloppy transaction,
+            // where it may never have arrived. With a lease, an earlier apply may still wait for the replicas.
             None if tenure.is_seated && !self.terms.is_sloppy && !has_lease => {
                 return Ok(Answer::DONE);
             }
@@ -214,7 +213,8 @@ impl<'a> Seat<'a> {
         let Some(mut deltas) = intent.deltas.take() else {
             return self.apply_legacy(state, keys, room, router, &intent, has_lease);
         };
-        // An intent with a patch depends on its base, so it leaves at once.
+        // Whether the intent's removal may be left to a later write. Not with a patch, which depends on the string's
+        // current version.
         let may_stay = has_lease && !deltas.writes.iter().any(Write::is_patch);
         match merge_deltas(self.node, &mut keys, branch, &mut deltas, has_lease) {
             Ok(()) => {}
@@ -224,7 +224,8 @@ impl<'a> Seat<'a> {
                 return Ok(Answer::refused(&error));
             }
         }
-        self.pin(partition, std::iter::empty());
+        // The keys stay locked until the deltas have W.
+        self.renew_lease(partition);
         if self.terms.w < self.routing.w && tenure.is_seated && !self.terms.is_sloppy {
             // The decision is deleted after this step, so the next seat must find the deltas.
             self.require_owners(&keys, router);
@@ -268,6 +269,7 @@ impl<'a> Seat<'a> {
         }
         let ledger = Ledger::new(keys, partition).view();
         let is_here = ledger.intent(branch.id).is_some();
+        // An unseated node may just not have received the intent yet.
         if !is_here && !tenure.is_seated {
             return Answer::retry(SEAT_MOVING);
         }
@@ -320,11 +322,13 @@ impl Participant {
                 let branch = terms.branch(self.partition);
                 self.spent = busy_epoch.and_then(|epoch| spend(node, branch, epoch));
                 if self.spent.is_none() {
+                    // Without an answer, the step runs again. That run removes the intent, and releases the locks.
                     (self.merged, self.releases) = (self.answer.take(), false);
                 }
             }
             Some(Awaited::Merge { .. }) => {
-                // The executor may ask again, unless recovery could finish the step with a lower quorum than it wants.
+                // The deltas have missed their quorum, and the executor may ask again. Not if it wants more than the
+                // cluster's quorum: recovery could remove the intent meanwhile, which would then pass for success.
                 let routing = node.routing();
                 if terms.w <= routing.w && terms.dw <= routing.dw {
                     self.answer = Some(Answer::retry(UNANSWERED));

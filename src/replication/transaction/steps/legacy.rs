@@ -46,6 +46,7 @@ impl UnconfirmedApply {
         routing: &RoutingTable,
         partition: PartitionId,
     ) {
+        // The intents whose tags must stay in their counters (see `create_tag`).
         let unconfirmed = &node.keyspace.unconfirmed;
         let may_have_missed_owner = unconfirmed.has_outage_since(self.prepared)
             && routing.route(partition).may_count_fallback();
@@ -106,11 +107,8 @@ impl<'a> Seat<'a> {
             self.read_replicas(&mut keys, router, partition, intent);
             return Err(Wait::Replicas);
         }
-        let late: Vec<bool> = intent
-            .effects
-            .iter()
-            .map(|it| is_late(&mut keys, it))
-            .collect();
+        let late = intent.effects.iter().map(|it| is_late(&mut keys, it));
+        let late: Vec<bool> = late.collect();
         let effects = || intent.effects.iter().zip(late.iter().copied());
         let needed = effects().map(|(prepared, is_late)| (&prepared.effect, is_late));
         load_with_late(&mut keys, needed)?;
@@ -120,6 +118,7 @@ impl<'a> Seat<'a> {
         let began = keys.tick();
         let age_ms = began.wall().0.saturating_sub(intent.hlc.wall().0);
         let is_recent = age_ms <= PROMPT_MS + 3 * self.routing.round_trip_ms();
+        // As far as this node knows, no other seat has had the intent.
         let is_first = is_seated && has_lease && !tag.is_permanent;
         let resolution = Resolution {
             tag,
@@ -139,7 +138,7 @@ impl<'a> Seat<'a> {
             Ok(effects) => effects.into_iter(),
             Err(refusal) => return Ok(Answer::refused(&refusal)),
         };
-        self.pin(partition, std::iter::empty());
+        self.renew_lease(partition);
         state.releases = true;
         let finish = |keys: &mut Locked<'_>, replies| {
             if let Err(refusal) = self.drop_intent(keys, partition) {

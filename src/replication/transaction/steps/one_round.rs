@@ -39,8 +39,11 @@ const WITH_FSYNC: bool = true;
 pub(in crate::replication::transaction) enum Written {
     #[default]
     Nothing,
+    /// Stage 1: the term of this seat's epoch.
     Term(Opening),
+    /// Stage 2: the commit record, with these deltas.
     Record(Deltas),
+    /// Stage 3: the keys themselves.
     Merge(MergedEntry),
 }
 
@@ -73,6 +76,7 @@ impl<'a> Seat<'a> {
         if self.routing.alone || is_fenced(keys, partition, epoch) {
             return Ok(true);
         }
+        // Wake the recovery task, which does the fencing.
         self.node.transactions.orphaned.notify_one();
         let now = MonoMs(self.node.mono_ms());
         let waits = self.terms.is_strong
@@ -81,7 +85,8 @@ impl<'a> Seat<'a> {
         if waits { Err(Wait::Hold) } else { Ok(false) }
     }
 
-    /// The epoch under which this node can commit in one round.
+    /// The epoch under which this node can commit in one round. `None`: it is not fenced, not seated or alone, or it
+    /// cannot reach a majority.
     fn fenced_epoch(
         &self,
         keys: &mut Locked<'_>,
@@ -121,14 +126,15 @@ impl<'a> Seat<'a> {
             state.written = Written::Merge(merged);
             return Ok(Answer::DONE);
         }
+        // Stage 1 has ended: the term is durable.
         if let Written::Term(opening) = std::mem::take(&mut state.written) {
-            self.term(&mut keys, partition)
-                .state()
-                .finish_opening(opening);
+            let mut term = self.term(&mut keys, partition);
+            term.state().finish_opening(opening);
         }
         let Some(epoch) = self.fenced_epoch(&mut keys, partition)? else {
             return Ok(Answer::retry(UNSEATED));
         };
+        // A proposal for an earlier epoch may have been reported as aborted by a seat in between.
         let is_for_this_epoch = proposal.epoch == epoch;
         inject!(Wrong::ProposalOutlivesEpoch, is_for_this_epoch = true);
         if !is_for_this_epoch {
@@ -180,6 +186,8 @@ impl<'a> Seat<'a> {
     ) -> Result<Deltas, Answer> {
         let (id, writes, hlc) = (self.id(), &proposal.writes, keys.tick());
         let epoch = self.routing.seats.promised(partition);
+        // A dry run captures the deltas, and leaves the keys as they were. It reserves their dots, so that no floor
+        // passes them before the merge.
         let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let record = CommitRecord {
@@ -195,15 +203,16 @@ impl<'a> Seat<'a> {
             let stored = if deadline_us.is_some_and(|at| at < self.node.mono_us()) {
                 Err(Answer::retry(BEGAN_LATE))
             } else {
-                let stored = self
-                    .term(keys, partition)
-                    .record(id, &record, |it| proposal.allows_forgetting(id, it));
+                // The same write removes the entries of transactions for which the executor no longer waits.
+                let mut term = self.term(keys, partition);
+                let stored = term.record(id, &record, |it| proposal.allows_forgetting(id, it));
                 stored.map_err(|refusal| Answer::refused(&refusal))
             };
             stored.inspect_err(|_| Reservations::cancel(keys, id.at(partition)))?;
             if is_planted(Wrong::RecordIsMergedAtOnce) {
                 router.replicate_unawaited(keys);
             }
+            // Only a strong transaction needs the fsyncs of that majority.
             router.await_majority(keys, epoch, self.terms.is_strong);
             Ok(record.writes.expect("the record is no stub").deltas)
         };
@@ -221,6 +230,8 @@ impl<'a> Seat<'a> {
     ) -> Result<Option<MergedEntry>, Wait> {
         let (id, mut term) = (self.id(), self.term(keys, partition));
         let epoch = term.epoch;
+        // The lock was released while the record became durable. The epoch may have changed since, or recovery may have
+        // finished the record.
         let is_own =
             |(field, value)| field == Field::Record { id, epoch } && !CommitRecord::is_stub(value);
         if !term.view().entries().any(is_own) {
@@ -235,8 +246,8 @@ impl<'a> Seat<'a> {
             }
         }
         let is_busy = term.state().count_merge(MonoMs(self.node.mono_ms()));
-        // Every read of a strong key asks the seat. Any R owners can serve an ordinary key, so its reply waits for
-        // them.
+        // Every read of a strong key asks the seat, so the reply need not wait for the replicas. Only the stub does
+        // (`unsynced`). Any R owners can serve an ordinary key, so its reply waits for them.
         let policies = self.node.keyspace.policies.load();
         let mut names = deltas.writes.iter().map(|it| &it.key.name);
         let unsynced = if self.terms.is_strong && names.all(|it| policies.is_strong(it)) {
@@ -275,10 +286,9 @@ impl<'a> Seat<'a> {
                 verdict: Verdict::Commit,
             });
         }
-        let Some(epoch) = self
-            .fenced_epoch(keys, partition)?
-            .filter(|it| proposed <= *it)
-        else {
+        // Only a fenced seat of the proposal's epoch or a later one can be sure that no record will turn up.
+        let fenced = self.fenced_epoch(keys, partition)?;
+        let Some(epoch) = fenced.filter(|it| proposed <= *it) else {
             return Ok(Answer::retry(SEAT_MOVING));
         };
         let mut term = self.term(keys, partition);
@@ -289,6 +299,7 @@ impl<'a> Seat<'a> {
         }
         term.state().refuse(epoch, id);
         state.releases = true;
+        // A majority must confirm the epoch, or a replaced seat could deny its successor's commit.
         if !is_planted(Wrong::AbortIsUnconfirmed) {
             state.confirmation.ask(router, partition, epoch);
         }
@@ -303,7 +314,9 @@ impl Participant {
     pub(in crate::replication::transaction) fn settle_written(&mut self) {
         let is_durable = self.answer.as_ref().is_some_and(Answer::is_success);
         match self.written {
+            // Without an answer, the step runs its next stage.
             Written::Term(_) | Written::Record(_) if is_durable => self.answer = None,
+            // A term alone commits nothing, so the executor can safely try again.
             Written::Term(_) if self.answer == Some(Answer::Unreplicated) => {
                 self.answer = Some(Answer::retry(UNANSWERED));
             }
@@ -318,6 +331,7 @@ impl Participant {
         }
         match std::mem::take(&mut self.written) {
             Written::Merge(merged) if self.answer == Some(Answer::DONE) => return Some(merged),
+            // The record exists, but it or its merge is not durable. The outcome is unknown until recovery ends it.
             Written::Record(_) | Written::Merge(_) => {
                 self.answer = Some(Answer::Unreplicated);
                 if let Ok(mut partition) = node.keyspace.lock_unless_busy(self.partition) {
@@ -327,9 +341,8 @@ impl Participant {
             }
             Written::Nothing | Written::Term(_) => {}
         }
-        node.transactions
-            .locks
-            .release(terms.branch(self.partition));
+        let locks = &node.transactions.locks;
+        locks.release(terms.branch(self.partition));
         None
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn survey(
         .entries()
         .filter_map(|(field, value)| ledger.unapplied(field, value));
     if !unapplied.all(|id| node.transactions.locks.is_active(id.at(partition), now)) {
+        // Wake the recovery task, and try again later.
         node.transactions.orphaned.notify_one();
         return Err(Wait::Hold);
     }

@@ -17,15 +17,16 @@ pub enum ScoreBound {
 impl ScoreBound {
     /// The span of the score index from this lower bound to the upper bound `greatest`.
     pub fn up_to(self, greatest: Self) -> Span {
-        // The mark lies before all members with this score or, if `is_behind`, after them.
-        let mark = |score, is_behind| Mark::of_score(score_prefix(score) + u64::from(is_behind));
+        // The marks before and after all members with a score.
+        let before = |score| Mark::of_score(score_prefix(score));
+        let after = |score| Mark::of_score(score_prefix(score) + 1);
         let from = match self {
-            Self::Included(score) => mark(score, false),
-            Self::Excluded(score) => mark(score, true),
+            Self::Included(score) => before(score),
+            Self::Excluded(score) => after(score),
         };
         let to = match greatest {
-            Self::Included(score) => mark(score, true),
-            Self::Excluded(score) => mark(score, false),
+            Self::Included(score) => after(score),
+            Self::Excluded(score) => before(score),
         };
         Span::between(from, to)
     }
@@ -71,15 +72,15 @@ impl LexBound<'_> {
 
     /// The bound's position among the members with this score, as a lower or an upper bound.
     pub(super) fn mark(self, score: u64, is_greatest: bool) -> Mark {
-        match (self, is_greatest) {
-            (Self::Least, _) => Mark::FIRST,
-            (Self::Greatest, _) => Mark::END,
-            (Self::Included(member), false) | (Self::Excluded(member), true) => {
-                Mark::before(score, member)
-            }
-            (Self::Included(member), true) | (Self::Excluded(member), false) => {
-                Mark::behind(score, member)
-            }
+        match self {
+            Self::Least => Mark::FIRST,
+            Self::Greatest => Mark::END,
+            // A range ends after a member that it includes, and before one that it excludes.
+            Self::Included(member) if is_greatest => Mark::behind(score, member),
+            Self::Excluded(member) if is_greatest => Mark::before(score, member),
+            // Its start is the reverse.
+            Self::Included(member) => Mark::before(score, member),
+            Self::Excluded(member) => Mark::behind(score, member),
         }
     }
 

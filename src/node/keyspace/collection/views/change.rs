@@ -4,7 +4,7 @@
 //!
 //! A list element is named by its *position*, a byte string that sorts between those of its neighbours and ends in its
 //! dot. Clients use indexes instead. In a partly loaded list or sorted set, `loaded_rank` converts such an index to the
-//! rank among the elements in memory. The flag of `remove_rank` selects score order. `Brief` is a small byte string.
+//! rank among the elements in memory. `Brief` is a small byte string.
 
 use std::ops::Range;
 
@@ -15,6 +15,10 @@ use crate::datatypes::position;
 use crate::node::keyspace::collection::write::Change;
 use crate::record::Kind;
 use crate::record::collection::{Brief, Value};
+
+/// The orders in which `remove_rank` can count. The stored order is by position in a list, and otherwise by hash.
+const STORED_ORDER: bool = false;
+const SCORE_ORDER: bool = true;
 
 impl Change<'_, '_> {
     /// The hash as it is now.
@@ -78,6 +82,7 @@ impl Change<'_, '_> {
         let mut all: Vec<(position::Position, &[u8])> = Vec::new();
         for value in values {
             let last = all.last().map(|(position, _)| &**position);
+            // The pair takes the place of a dot's time and actor.
             all.push((position::after(last, (0, origin)), value));
         }
         self.put_all(
@@ -119,21 +124,22 @@ impl Change<'_, '_> {
     /// Removes and returns the element at an index.
     pub fn remove_at(&mut self, index: usize) -> Option<Brief> {
         let rank = self.collection().loaded_rank(Kind::List, index);
-        match self.remove_rank(rank, false)? {
+        match self.remove_rank(rank, STORED_ORDER)? {
             (_, Value::Bytes(value)) => Some(value),
+            // A list has no scores.
             (_, Value::Score(_)) => None,
         }
     }
 
     /// SPOP: removes the member of a rank.
     pub fn remove_member(&mut self, rank: usize) -> Option<Brief> {
-        Some(self.remove_rank(rank, false)?.0)
+        self.remove_rank(rank, STORED_ORDER).map(|(name, _)| name)
     }
 
     /// ZPOPMIN, ZPOPMAX: removes and returns the member and score at a rank.
     pub fn remove_scored_member(&mut self, rank: usize) -> Option<(Brief, f64)> {
         let rank = self.collection().loaded_rank(Kind::SortedSet, rank);
-        let (member, score) = self.remove_rank(rank, true)?;
+        let (member, score) = self.remove_rank(rank, SCORE_ORDER)?;
         Some((member, score.score()))
     }
 
@@ -142,7 +148,7 @@ impl Change<'_, '_> {
         if self.kind() == Kind::List && self.collection().is_packed() {
             // Remove from the back, so that the remaining indexes stay valid.
             for index in (indexes.start..indexes.end.min(self.len())).rev() {
-                self.remove_rank(index, false);
+                self.remove_rank(index, STORED_ORDER);
             }
             return;
         }
@@ -151,6 +157,7 @@ impl Change<'_, '_> {
             _ => indexes,
         };
         let elements = self.collection().elements(self.kind(), ranks);
+        // Collect the names first, because each removal shifts the ranks.
         let names: Vec<Brief> = elements.map(|element| element.element().into()).collect();
         for name in names {
             self.remove(&name);

@@ -48,17 +48,18 @@ impl<'v> ListView<'v> {
         is_back: bool,
         at_most: usize,
     ) -> impl Iterator<Item = usize> + use<'v, 'w> {
-        let (len, far) = (self.len(), self.known(is_back).min(at_most));
-        let indexes = if is_back { len - far..len } else { 0..far };
+        // The search also stops where the loaded elements end.
+        let (len, depth) = (self.len(), self.known(is_back).min(at_most));
+        let indexes = if is_back { len - depth..len } else { 0..depth };
         let mut elements = indexes.clone().zip(self.range(indexes));
-        let met = std::iter::from_fn(move || {
+        let in_search_order = std::iter::from_fn(move || {
             if is_back {
                 elements.next_back()
             } else {
                 elements.next()
             }
         });
-        met.filter_map(move |(index, element)| (element == wanted).then_some(index))
+        in_search_order.filter_map(move |(index, element)| (element == wanted).then_some(index))
     }
 
     /// All elements.

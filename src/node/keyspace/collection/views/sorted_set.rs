@@ -38,6 +38,7 @@ impl<'v> SortedSetView<'v> {
     /// What must be loaded to compute a member's rank, from the lowest or the highest score.
     pub fn reach_of_rank(&self, member: &[u8], is_back: bool) -> Reach {
         let Some(score) = self.score(member).map(score_prefix) else {
+            // The member is missing or not loaded. Its score must be looked up by name first.
             return Reach::Named(Kind::SortedSet, vec![member.into()]);
         };
         let span = Span::between(Mark::before(score, member), Mark::behind(score, member));
@@ -53,14 +54,14 @@ impl<'v> SortedSetView<'v> {
             return Err(ends);
         }
         let score_at = |rank| self.at(rank).map(|(_, score)| score_prefix(score));
-        let score = score_at(0).filter(|first| score_at(self.len() - 1) == Some(*first));
+        let common_score = score_at(0).filter(|first| score_at(self.len() - 1) == Some(*first));
+        let bounds_fit = bounds.iter().all(|bound| bound.len() < MARK_BYTES);
         // The index can locate the bounds only if all scores are equal and the bounds fit in a mark.
-        let score = score.filter(|_| bounds.iter().all(|bound| bound.len() < MARK_BYTES));
-        let ([least, greatest], score) = (bounds, score.ok_or(Reach::All)?);
-        Ok(Span::between(
-            least.mark(score, false),
-            greatest.mark(score, true),
-        ))
+        let score = common_score.filter(|_| bounds_fit).ok_or(Reach::All)?;
+        let [least, greatest] = bounds;
+        // The flag says whether the bound is the upper one.
+        let (from, to) = (least.mark(score, false), greatest.mark(score, true));
+        Ok(Span::between(from, to))
     }
 
     /// How many members there are.

@@ -61,10 +61,11 @@ impl Locked<'_> {
         // Or one interval of the clock reaches from the run's last write to this process's latest write of the key.
         let has_own_writes_since_run = || {
             let (clock, me) = (stream.clock(), self.keyspace.actor());
-            let both = stream
-                .element(Kind::Stream, &name::run(run))
-                .zip(clock.top(me));
-            extend && both.is_some_and(|(run, top)| clock.spans(run.dot(), Dot::new(me, top)))
+            let run_cell = stream.element(Kind::Stream, &name::run(run));
+            let (Some(run_cell), Some(latest)) = (run_cell, clock.top(me)) else {
+                return false;
+            };
+            extend && clock.spans(run_cell.dot(), Dot::new(me, latest))
         };
         self.keyspace.floors.is_alone() || has_all_own_writes() || has_own_writes_since_run()
     }
@@ -82,18 +83,19 @@ impl Locked<'_> {
         let is_alone = self.keyspace.floors.is_alone();
         let is_latest = |run: &u64| self.has_latest_state(place, stream, *run, extend);
         let runs = Stream(stream).runs().into_iter().flatten();
-        let own = runs
+        let newest_own = runs
             .filter(|(_, run)| run.owner == owner)
             .max_by_key(|(_, run)| run.last);
         let floor = &self.partition(place.partition).floor;
         // The floor covers each actor's writes up to some time. An interval that begins later leaves a gap before it.
         let is_gapless = clock.iter().all(|(actor, interval)| {
-            interval.from.0 <= floor.get(actor).map_or(0, |end| end.0.saturating_add(1))
+            let first_uncovered = floor.get(actor).map_or(0, |end| end.0.saturating_add(1));
+            interval.from.0 <= first_uncovered
         });
         inject!(Wrong::GapsAreIgnored, is_gapless = true);
         Writer {
             owner,
-            run: own.map(|(number, _)| number).filter(is_latest),
+            run: newest_own.map(|(number, _)| number).filter(is_latest),
             is_gapless: is_gapless || is_alone,
         }
     }

@@ -24,8 +24,8 @@ impl Whole {
     /// About how many bytes it takes in memory.
     pub(crate) fn bytes(&self) -> usize {
         let each = self.elements.iter();
-        let apart = each.map(|(name, value)| name.len() + value.bytes().len());
-        size_of_val(&*self.elements) + apart.sum::<usize>()
+        let lengths = each.map(|(name, value)| name.len() + value.bytes().len());
+        size_of_val(&*self.elements) + lengths.sum::<usize>()
     }
 }
 
@@ -93,6 +93,7 @@ impl Locked<'_> {
         for (field, value, at) in fields.filter(|(.., at)| at.is_none_or(|at| at > now)) {
             change.put_expiring(field, value, at.map(|at| at.min(FIELD_DEADLINE_MAX)));
         }
+        // If all fields have expired, the key stays deleted.
         if !change.is_empty() {
             change.set_deadline(expiry);
         }

@@ -68,6 +68,7 @@ impl<'a> Locked<'a> {
         let now = self.now;
         let keyspace = self.keyspace;
         let space = self.space_mut(place.partition);
+        // Open snapshots and search indexes must see the collection before it leaves the memtable.
         space.will_change(place.token, key);
         let found = space.table.get(place.token, key);
         let found = found.filter(|found| !found.is(entry::ABSENT | entry::LOADING));
@@ -77,14 +78,15 @@ impl<'a> Locked<'a> {
         // A damaged record fails the write, instead of passing for a missing collection.
         record.map(record::peek).transpose()?;
         let mut live = record.and_then(|at| space.collections.lend_of(at, keyspace.element_key()));
-        // A packed (small) collection was just decoded from its record. It must know its old digest in the Merkle tree.
+        // A collection without a slab index is packed (small), and was just decoded from its record. `met` gives it its
+        // current digest, which the write must take out of the Merkle tree.
         if let Some((None, packed)) = &mut live {
             space.hashes.met(place.token, packed);
         }
         let has_collection = live.is_some();
         let actors = || keyspace.actors.read().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
-        // Give it back if it has expired or shows another type.
+        // Give it back if it shows another type or has expired. With survivors, an expired one still shows its type.
         if let Some(other) =
             live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
         {
@@ -167,10 +169,13 @@ impl<'c, 'a> Change<'c, 'a> {
         let before = self.locked.record(self.key)?;
         let shown = keyspace.shown_kind(self.key, &before, self.locked.now)?;
         if shown.is_some() {
+            // The key has no live collection, so this is a string.
             return Err(Refusal::WrongType);
         }
         // A prepared transaction may still need the old string, as the base of a patch.
-        self.locked.keep_base(self.place, self.key, |_| false);
+        let has_seen_patch = |_| false;
+        self.locked.keep_base(self.place, self.key, has_seen_patch);
+        // A random number identifies the generation.
         let generation = self.locked.stage.sampler.bits();
         let actors = keyspace.actors.read();
         let key = *keyspace.element_key();
@@ -179,6 +184,7 @@ impl<'c, 'a> Change<'c, 'a> {
         let (history, single) = (&mut self.history, &mut self.single);
         collection.take_single(|kind, dot| {
             history.insert_dot(dot);
+            // This runs for each version, and a cell can have several.
             if single.last() != Some(&kind) {
                 single.push(kind);
             }

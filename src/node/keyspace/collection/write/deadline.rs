@@ -27,6 +27,7 @@ impl Change<'_, '_> {
         let (collection, history) = self.parts();
         collection.put_deadline(expiry, seen, mint, |dot| history.insert_dot(dot));
         if let Some(stamp) = self.locked.backdated {
+            // The write must rank at an earlier time than its dot's. The deadline's cell has an empty name.
             self.parts().0.backdate(Kind::Deadline, b"", stamp);
         }
         self.single.push(Kind::Deadline);
@@ -48,13 +49,15 @@ impl Change<'_, '_> {
         let Some(collection) = &mut self.collection else {
             return;
         };
-        // It has no elements left. In a cache, a mark records that it had a TTL (`eviction/marks.rs`).
-        if collection.is_plain() {
+        let is_emptied = collection.is_plain();
+        if is_emptied {
+            // The deadline goes. In a cache, a mark replaces it: a full disk may drop the tombstone only if the key had
+            // a TTL (`eviction/marks.rs`).
             let (locked, history) = (&self.locked, &mut self.history);
-            if locked.marks_removals_of(self.key)
+            let needs_mark = locked.marks_removals_of(self.key)
                 && locked.has_own_deadline(collection)
-                && !self.has_leftover
-            {
+                && !self.has_leftover;
+            if needs_mark {
                 let mint = self.mint();
                 let (collection, history) = self.parts();
                 collection.mark_volatile(mint, |dot| history.insert_dot(dot));
@@ -83,10 +86,8 @@ impl Change<'_, '_> {
         let me = keyspace.actor();
         // A write that only removes elements has no dot yet.
         let adds = self.first.is_some();
-        if collection
-            .deadline(|| keyspace.actors.read().clone())
-            .is_none()
-        {
+        let expiry = collection.deadline(|| keyspace.actors.read().clone());
+        if expiry.is_none() {
             // The winning version is a PERSIST. The TTLs that lost to it must not apply to the new elements later.
             let (collection, history) = self.parts();
             if adds && collection.drop_outranked_deadlines(|dot| history.insert_dot(dot)) {
@@ -95,19 +96,22 @@ impl Change<'_, '_> {
             return;
         }
         // A concurrent DEL would remove the deadline but not this write, so the write carries the deadline again.
-        let may_outlive = !keyspace.floors.is_alone();
-        inject!(Wrong::SurvivorsLoseTtl, may_outlive = false);
+        let may_race_with_delete = !keyspace.floors.is_alone();
+        inject!(Wrong::SurvivorsLoseTtl, may_race_with_delete = false);
         let leaves = self.has_leftover;
-        // An actor leaves once. On a single node, it joins only if the deadline does not cover its new writes yet.
         let is_needed = if leaves {
+            // An actor leaves only once.
             !collection.has_left_deadline(me)
         } else {
-            adds && (may_outlive || collection.is_ruled_by_others(me))
+            // Only new versions need covering. On a single node, the deadline covers them already, unless it covers
+            // only the writes of other actors.
+            adds && (may_race_with_delete || collection.is_ruled_by_others(me))
         };
         if !is_needed {
             return;
         }
         let mint = self.mint();
+        // The change applies from this write's first dot on.
         let from = self.first.unwrap_or(mint.dot.hlc);
         let actors = keyspace.actors.read();
         let (collection, history) = self.parts();

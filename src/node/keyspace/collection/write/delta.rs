@@ -23,6 +23,7 @@ impl Change<'_, '_> {
             return Vec::new();
         }
         let mut bytes = self.locked.stage.scratch.take_delta();
+        // A guess at the size of the history and of each cell, which only saves reallocations.
         bytes.reserve(128 + 64 * self.changed.len().min(FEW));
         if !self.is_filled && self.encode_written(collection, &mut bytes) {
             debug_assert_eq!(bytes, self.encode_by_lookup(collection, Vec::new()));
@@ -52,9 +53,10 @@ impl Change<'_, '_> {
 
     /// Encodes the changed cells as the collection has them, into the empty `bytes`.
     fn encode_by_lookup(&mut self, collection: &Collection, mut bytes: Vec<u8>) -> Vec<u8> {
-        let is_new =
+        let has_added_all =
             self.begun && self.adds_only && self.changed.len() == collection.count(self.kind);
-        if self.is_filled || is_new && self.changed.len() > FEW {
+        let is_bulk = self.is_filled || (has_added_all && self.changed.len() > FEW);
+        if is_bulk {
             self.single.sort_unstable();
             self.single.dedup();
             let (history, single) = (&self.history, &self.single);
@@ -68,6 +70,7 @@ impl Change<'_, '_> {
             delta::encode_changed(collection, &self.history, names, &mut bytes);
             return bytes;
         }
+        // Cells sort by kind and then by name. One that is no element has an empty name.
         let names = self.single.iter().map(|kind| (*kind, &[][..]));
         let mut names: SmallVec<[(Kind, &[u8]); 8]> = names.collect();
         names.extend(self.changed.iter().map(|name| (self.kind, &**name)));

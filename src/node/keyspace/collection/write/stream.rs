@@ -24,6 +24,7 @@ impl Change<'_, '_> {
             return *writer;
         }
         let owner = self.locked.stream_owner();
+        // `extend` says that this node has dropped none of its own writes of the stream.
         self.locked
             .writer_of(self.place, self.collection(), owner, self.extend)
     }

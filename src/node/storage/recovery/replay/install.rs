@@ -23,9 +23,8 @@ use crate::version::{ActorTable, Floor};
 /// Inserts a dirty record whose key is not in the memtable.
 pub(super) fn put(space: &mut Space, token: Token, key: &[u8], bytes: &[u8]) {
     let state = entry::DIRTY | counted_flag(bytes);
-    space
-        .table
-        .insert(token, Entry::holding(key, state, content(bytes)));
+    let new = Entry::holding(key, state, content(bytes));
+    space.table.insert(token, new);
 }
 
 /// A large record gets its own buffer, which a flush can share.
@@ -43,40 +42,44 @@ pub(super) fn content(bytes: &[u8]) -> Content<impl FnOnce(&mut [u8])> {
 /// - the packed collection, if it is small
 /// - otherwise a mark that holds the slab index
 pub(super) fn put_back(space: &mut Space, key_ref: KeyRef<'_>, lent: Lent, actors: &ActorTable) {
-    let (number, mut collection) = lent;
+    let (slab_index, mut collection) = lent;
     let (database, token, key) = (key_ref.database, key_ref.token, key_ref.key);
     let (bytes, state) = if collection.is_plain() {
-        if let Some(number) = number {
-            space.collections.remove(number);
+        if let Some(slab_index) = slab_index {
+            space.collections.remove(slab_index);
         }
+        // The LSM tree may still have the cells of the former collection.
         space.stale = true;
         let mut encoded = Vec::new();
         record::encode(&collection.into_plain(), &mut encoded);
         let state = counted_flag(&encoded);
         (encoded, state)
     } else if pack(&mut collection, database) {
-        if let Some(number) = number {
-            space.collections.remove(number);
+        if let Some(slab_index) = slab_index {
+            space.collections.remove(slab_index);
         }
+        // `is_kept`: cells of it were flushed one by one. The packed record makes them obsolete.
         space.stale |= collection.is_kept();
         let mut encoded = Vec::with_capacity(256);
         collection.encode_packed(collection.deadline(|| actors.clone()), &mut encoded);
         (encoded, entry::COUNTED | entry::COLLECTION)
     } else {
+        // Note its size, which the start adds to the node's totals.
         collection.settle_bytes();
-        let number = match number {
-            Some(number) => {
-                space.collections.give_back(number, collection);
-                number
+        let slab_index = match slab_index {
+            Some(slab_index) => {
+                space.collections.give_back(slab_index, collection);
+                slab_index
             }
             None => space.collections.add(collection),
         };
-        let mark = record::collection_mark(number).to_vec();
+        let mark = record::collection_mark(slab_index).to_vec();
         (mark, entry::COUNTED | entry::COLLECTION)
     };
     let set = entry::DIRTY | state;
     let fill = |to: &mut [u8]| to.copy_from_slice(&bytes);
-    match space.table.get_mut(token, key, true) {
+    let is_dirty = true;
+    match space.table.get_mut(token, key, is_dirty) {
         Some(found) => {
             found.set_record(bytes.len(), fill);
             let clear = entry::COUNTED | entry::COLLECTION | entry::ABSENT;
@@ -97,10 +100,7 @@ pub(super) fn flush(
     marker: &Floor,
     decoding: DecodeContext<'_>,
 ) {
-    let DecodeContext {
-        element_key,
-        actors,
-    } = decoding;
+    let (element_key, actors) = (decoding.element_key, decoding.actors);
     let (mut records, mut collections) = (Vec::new(), Vec::new());
     space.table.retain(|token, entry| {
         let name = || (token, entry.key().to_vec());
@@ -109,8 +109,11 @@ pub(super) fn flush(
             return false;
         }
         match record::unflushed(entry.record(), marker) {
+            // The marker covers none of its versions.
             Some(Cow::Borrowed(_)) => return true,
+            // It covers a part of the record.
             Some(Cow::Owned(left)) => records.push((name(), left)),
+            // It covers the whole record.
             None => {}
         }
         false
@@ -126,6 +129,7 @@ pub(super) fn flush(
             }
             drop(collection.empty(collection.generation()));
         } else if !collection.is_partial() {
+            // All cells are in memory, so the covered ones can go now.
             collection.strip(marker, actors);
         } else if !collection.is_above(marker) {
             // Only a full load can show which of the unloaded cells the marker covers.

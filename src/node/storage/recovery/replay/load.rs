@@ -26,41 +26,41 @@ const READ_PAUSE: Duration = Duration::from_millis(50);
 impl Replay {
     /// Loads a key from the tree before its first entry is replayed.
     ///
-    /// `is_after` means that the entry is newer than everything in the tree. It then includes the key's earlier state,
+    /// `is_newer` means that the entry is newer than everything in the tree. It then includes the key's earlier state,
     /// so no read is needed. The exception is a peer's record that was logged as received: local data may survive
     /// beside it.
-    pub(super) fn load_before_replay(&mut self, location: KeyLocation, key: &[u8], is_after: bool) {
-        if is_after && !self.beside {
+    pub(super) fn load_before_replay(&mut self, location: KeyLocation, key: &[u8], is_newer: bool) {
+        if is_newer && !self.beside {
             return;
         }
         let (partition, database, token) = location.into_tuple();
-        let there = self
-            .spaces
-            .get(&partition)
-            .and_then(|spaces| spaces.get(&database));
-        let is_there = there.is_some_and(|space| space.table.get(token, key).is_some());
+        let spaces = self.spaces.get(&partition);
+        let space = spaces.and_then(|spaces| spaces.get(&database));
+        let is_replayed = space.is_some_and(|space| space.table.get(token, key).is_some());
         // The tree's records of a partition that the node has released are stale.
-        if is_there || self.given_up.contains(&partition) {
+        if is_replayed || self.given_up.contains(&partition) {
             return;
         }
-        match self.in_tree(location, key) {
+        match self.read_key(location, key) {
             Some(Found::Collection(found)) => {
                 self.cells = true;
                 let space = space_of(&mut self.spaces, location);
                 put_back(space, location.with_key(key), (None, found), &self.actors);
             }
-            Some(Found::Record(bytes)) if !is_after => {
+            Some(Found::Record(bytes)) if !is_newer => {
                 if let Some(left) = record::unflushed(&bytes, self.marker(database)) {
                     put(space_of(&mut self.spaces, location), token, key, &left);
                 }
             }
-            _ => {}
+            // There is no stored key, or only a plain record that the newer entry replaces.
+            Some(Found::Record(_)) | None => {}
         }
     }
 
-    /// Reads a key from the tree. For a large collection, reads only the header.
-    pub(super) fn in_tree(&self, location: KeyLocation, key: &[u8]) -> Option<Found> {
-        let (name, none) = (self.name_of(location, key), Cells::new());
+    /// Reads a key from the tree. For a large collection, reads only the header. `None`: the key is missing, or a read
+    /// error has been noted.
+    pub(super) fn read_key(&self, location: KeyLocation, key: &[u8]) -> Option<Found> {
+        let (name, no_cells) = (self.name_of(location, key), Cells::new());
         let read = retry_read(|| {
             let reader = TreeReader {
                 tree: &*self.tree,
@@ -68,7 +68,8 @@ impl Replay {
             };
             let marker = self.marker(location.database);
             let decoding = self.decoding();
-            cells::read_some(reader, &name, key, &none, marker, serial(), decoding)
+            // `serial` draws the random number that identifies this partial load.
+            cells::read_some(reader, &name, key, &no_cells, marker, serial(), decoding)
         });
         read.unwrap_or_else(|error| {
             self.note_read_error(error);
@@ -79,7 +80,7 @@ impl Replay {
     /// Loads the cells of a partly loaded collection that are needed to merge `arrival`. A delta needs those that it
     /// names. A whole record needs all, and so does a *doubtful* collection, whose stored cells may not match its
     /// header.
-    pub(super) fn read_for(
+    pub(super) fn load_cells_for(
         &self,
         location: KeyLocation,
         key: &[u8],
@@ -108,6 +109,7 @@ impl Replay {
             read.and_then(|cells| {
                 let mut cells = cells.iter();
                 cells.try_for_each(|(cell, bytes)| {
+                    // A cell without bytes is not in the tree, which the collection must know too.
                     learn(collection, cell, bytes.as_deref(), &self.actors)
                 })
             })

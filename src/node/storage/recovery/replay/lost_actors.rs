@@ -17,15 +17,15 @@ use crate::version::History;
 /// The indexes in the actor table whose actor ID is lost.
 #[derive(Debug, Default)]
 pub(super) struct LostActors {
-    places: BTreeSet<ActorIndex>,
+    indexes: BTreeSet<ActorIndex>,
     /// Part of the log before the current entry is lost.
-    is_possible: bool,
+    is_after_gap: bool,
 }
 
 impl Replay {
     /// Sets whether the following entries were already in the log when part of it was lost.
-    pub(in crate::node::storage) fn set_after_gap(&mut self, gaps: bool) {
-        self.lost_actors.is_possible = gaps;
+    pub(in crate::node::storage) fn set_after_gap(&mut self, is_after_gap: bool) {
+        self.lost_actors.is_after_gap = is_after_gap;
     }
 
     /// Replays one row of the actor table.
@@ -42,7 +42,7 @@ impl Replay {
             let name = SipHasher13::new_with_key(&self.name_key).hash(&place);
             let (lost, _) = self.actors.intern(Actor(name));
             if !self.alone {
-                self.lost_actors.places.insert(lost);
+                self.lost_actors.indexes.insert(lost);
             }
         }
     }
@@ -50,13 +50,13 @@ impl Replay {
     /// Whether a record refers to a lost actor. It must then be dropped, because peers know it under the original ID.
     #[inline]
     pub(super) fn is_lost(&mut self, record: &[u8]) -> bool {
-        self.lost_actors.is_possible
+        self.lost_actors.is_after_gap
             && record::decode(record).is_ok_and(|record| self.has_lost_actor(record.history()))
     }
 
     /// Whether a hint entry refers to a lost actor.
     pub(super) fn is_lost_hint(&mut self, entry: &[u8]) -> bool {
-        if !self.lost_actors.is_possible {
+        if !self.lost_actors.is_after_gap {
             return false;
         }
         match hints::decode_entry(entry) {
@@ -70,14 +70,14 @@ impl Replay {
 
     /// Whether a history refers to a lost actor. Its rows that are missing from the table first get their substitutes.
     pub(super) fn has_lost_actor(&mut self, history: &History) -> bool {
-        if !self.lost_actors.is_possible {
+        if !self.lost_actors.is_after_gap {
             return false;
         }
         let last = history.iter().map(|(actor, _)| actor).max();
         if let Some(ActorIndex(last)) = last {
             self.fill_lost_actors(ActorIndex(last + 1));
         }
-        let places = &self.lost_actors.places;
-        history.iter().any(|(actor, _)| places.contains(&actor))
+        let indexes = &self.lost_actors.indexes;
+        history.iter().any(|(actor, _)| indexes.contains(&actor))
     }
 }

@@ -28,15 +28,16 @@ impl Replay {
             return;
         };
         let (partition, database, token) = location.into_tuple();
-        let marker = self.flushed.get(usize::from(database.0));
-        if marker.is_some_and(|marker| marker.covers(patch.made)) {
+        // A FLUSHDB has deleted the patched version.
+        if self.marker(database).covers(patch.made) {
             return;
         }
         // Edit in place, because one string may have thousands of patches. An `Outline` describes a string of one
-        // version without its bytes.
+        // version without its bytes, and `after` returns `None` unless that version is the patch's base.
         let spaces = self.spaces.get_mut(&partition);
         let space = spaces.and_then(|spaces| spaces.get_mut(&database));
-        if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, true))
+        let is_dirty = true;
+        if let Some(found) = space.and_then(|space| space.table.get_mut(token, key, is_dirty))
             && let Some(old) = Outline::of(found.record())
             && let Some(new) = old.after(&patch)
         {
@@ -58,10 +59,8 @@ impl Replay {
     /// The value of a version, from the replayed state or else from the tree.
     fn value_of(&self, location: KeyLocation, key: &[u8], version: Dot) -> Option<Vec<u8>> {
         let (partition, database, token) = location.into_tuple();
-        let space = self
-            .spaces
-            .get(&partition)
-            .and_then(|spaces| spaces.get(&database));
+        let spaces = self.spaces.get(&partition);
+        let space = spaces.and_then(|spaces| spaces.get(&database));
         let found = space.and_then(|space| space.table.get(token, key));
         if let (Some(space), Some(found)) = (space, found) {
             return match space.collections.of(found.record(), &self.element_key) {
@@ -73,13 +72,14 @@ impl Replay {
         if self.given_up.contains(&partition) {
             return None;
         }
-        match self.in_tree(location, key)? {
+        match self.read_key(location, key)? {
             Found::Record(bytes) => in_record(&bytes, version),
             Found::Collection(found) => in_collection(&found, version),
         }
     }
 }
 
+/// The value of a version in an encoded record. A record of one version (`plain`) is read without decoding it.
 fn in_record(bytes: &[u8], version: Dot) -> Option<Vec<u8>> {
     if let Ok(Some(plain)) = record::plain(bytes) {
         let value = plain.version.value.filter(|_| plain.version.dot == version);

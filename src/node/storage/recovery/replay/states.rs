@@ -65,7 +65,7 @@ pub(super) fn counted_flag(bytes: &[u8]) -> u8 {
     if value { entry::COUNTED } else { 0 }
 }
 
-/// Merges two states. Returns `None` if `present` already includes the other.
+/// Merges two states. `present` is the replayed one, and `bytes` the entry's. `None`: `present` stays as it is.
 pub(super) fn merge_states<'b>(
     present: &[u8],
     bytes: &'b [u8],
@@ -75,12 +75,13 @@ pub(super) fn merge_states<'b>(
         (record::peek(present), record::peek(bytes))
         && old.dot.actor == new.dot.actor
     {
-        // With one actor and no gaps, the later state includes the earlier. For equal dots, the state whose expired
-        // value was dropped is the later one.
+        // A simple record has one version, and has seen all earlier writes of its actor. So the later state includes
+        // the earlier. For equal dots, the state whose expired value was dropped is the later one.
         let newer = new.dot.hlc > old.dot.hlc || (new.dot == old.dot && new.value.is_none());
         return newer.then_some(Cow::Borrowed(bytes));
     }
     let (Ok(mut old), Ok(new)) = (record::decode(present), record::decode(bytes)) else {
+        // A state that does not decode cannot be merged, so the entry replaces the replayed one.
         return Some(Cow::Borrowed(bytes));
     };
     old.merge_into(floors.replayed, new, floors.entry);

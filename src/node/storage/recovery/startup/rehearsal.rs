@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::ops::ControlFlow;
 
-use super::source::Source;
+use super::source::{NO_LOSS, Source};
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{self, DecodeContext, Found};
@@ -29,7 +29,7 @@ type Name = (Database, Token, Vec<u8>);
 const SHOWN_CHARS: usize = 600;
 
 /// One partition, before or after the replay.
-struct Holder<'a> {
+struct PartitionView<'a> {
     engine: &'a DiskEngine,
     id: PartitionId,
     spaces: Vec<(Database, &'a Space)>,
@@ -40,7 +40,7 @@ struct Holder<'a> {
     actors: &'a ActorTable,
 }
 
-impl Holder<'_> {
+impl PartitionView<'_> {
     fn resident(&self) -> impl Iterator<Item = Name> {
         self.spaces.iter().flat_map(|(database, space)| {
             let slots = space.table.iter();
@@ -50,7 +50,8 @@ impl Holder<'_> {
 
     /// The versions of a key, without those that a flush command has deleted.
     fn cells(&self, name: &Name) -> Result<Vec<Cell>, Box<dyn Error>> {
-        let marker = self.markers.get(usize::from(name.0.0));
+        let (database, ..) = name;
+        let marker = self.markers.get(usize::from(database.0));
         let left = self.record(name)?.unflushed(marker.unwrap_or(Floor::NONE));
         Ok(left.unwrap_or_default().into_parts().1)
     }
@@ -86,6 +87,7 @@ impl Holder<'_> {
                 }
                 return Ok(collection.record());
             }
+            // A loading entry is only a placeholder for the record in the tree.
             if !found.is(entry::LOADING) {
                 return Ok(record::decode(found.record())?);
             }
@@ -117,8 +119,8 @@ impl DiskEngine {
                 alone: self.keyspace.floors.is_alone(),
             },
         };
-        // With 0, the replay assumes no loss. It returns the position of one if the log records it.
-        let (replay, None) = source.replay_once(source.stored()?, 0)? else {
+        // The second result is the position of a loss that the log records.
+        let (replay, None) = source.replay_once(source.stored()?, NO_LOSS)? else {
             tracing::debug!("no restart is rehearsed: the log records a loss of data");
             return Ok(());
         };
@@ -135,7 +137,7 @@ impl DiskEngine {
         let partition = self.keyspace.lock(id);
         let markers = self.keyspace.flushed.load();
         let actors = self.keyspace.actors.read();
-        let before = Holder {
+        let before = PartitionView {
             engine: self,
             id,
             spaces: partition.spaces().collect(),
@@ -144,7 +146,7 @@ impl DiskEngine {
             actors: &actors,
         };
         let replayed = replay.spaces.get(&id).into_iter().flatten();
-        let after = Holder {
+        let after = PartitionView {
             engine: self,
             id,
             spaces: replayed.map(|(database, it)| (*database, it)).collect(),
@@ -158,12 +160,9 @@ impl DiskEngine {
             let mut held = before.cells(name)?;
             let recovered = after.cells(name)?;
             // At the disk limit, a node drops tombstones early, and may then accept a value that they had superseded.
-            // Replay may delete that value again.
-            let is_kept = |dot| {
-                recovered
-                    .iter()
-                    .any(|it| it.versions.iter().any(|v| v.dot == dot))
-            };
+            // Replay may delete that value again, so a version up to the last dropped tombstone may be missing.
+            let survivors = || recovered.iter().flat_map(|cell| &cell.versions);
+            let is_kept = |dot| survivors().any(|it| it.dot == dot);
             for cell in &mut held {
                 let until = partition.tombstones_dropped_until;
                 cell.versions
@@ -194,6 +193,7 @@ impl DiskEngine {
         Ok(names.len())
     }
 
+    /// The partition's keys in the LSM tree. An entry whose name has a `rest` is only a part of a collection.
     fn names_in_tree(&self, id: PartitionId) -> Result<BTreeSet<Name>, Box<dyn Error>> {
         let (mut names, (from, to)) = (BTreeSet::new(), partition_range(id));
         self.tree.visit(&from, Some(&to), &mut |name, value| {

@@ -14,6 +14,11 @@ use crate::store::disk::NodeDisk;
 use crate::store::log::{self, EntryRef};
 use crate::store::tree::Tree;
 
+/// As the sequence number of a loss: no group precedes it.
+pub(super) const NO_LOSS: u64 = 0;
+/// As the sequence number of a loss: every group precedes it.
+const LOSS_AT_END: u64 = u64::MAX;
+
 /// The files that a start recovers from.
 pub(super) struct Source<'a> {
     pub(super) tree: &'a Arc<dyn Tree>,
@@ -31,10 +36,11 @@ impl Source<'_> {
 
     /// Replays the entries that the tree lacks. `is_whole`: no data is known to be lost.
     pub(super) fn replay(&self, stored: Stored, is_whole: bool) -> Result<Replay, OpenError> {
-        let replay = self.replay_once(stored, if is_whole { 0 } else { u64::MAX })?;
-        match replay {
+        let assumed_loss = if is_whole { NO_LOSS } else { LOSS_AT_END };
+        match self.replay_once(stored, assumed_loss)? {
             // The log records a loss that has been repaired since. The floors before it may have rejected live writes.
             (replay, Some(loss)) if is_whole => {
+                // Free its memtables before the second replay builds its own.
                 drop(replay);
                 Ok(self.replay_once(self.stored()?, loss)?.0)
             }
@@ -42,8 +48,8 @@ impl Source<'_> {
         }
     }
 
-    /// Replays with a loss of data at the sequence number `loss`: 0 means no loss, and `u64::MAX` one after the whole
-    /// log. Also returns the sequence number of the last group that cancels floors.
+    /// Replays with a loss of data at the sequence number `loss`. Also returns the sequence number of the last loss
+    /// that the log records, if there is one.
     pub(super) fn replay_once(
         &self,
         stored: Stored,
@@ -62,6 +68,7 @@ impl Source<'_> {
         replay.last = stored.last;
         replay.cells = stored.cells;
         replay.known = stored.known;
+        // Restore the stored hints and missed lists. An entry that does not decode is from a later release.
         for (kind, bytes) in &stored.handoff {
             replay.has_later_format |= replay.handoff.entry(*kind, bytes).is_none();
         }
