@@ -4,7 +4,8 @@
 //! So the seat notes each missing key that a client watches, and gives it a random fingerprint, its *ticket*. Any write
 //! of the key removes the note.
 //!
-//! Invariant: only a note shows its ticket. So a lost note can abort a transaction, but never lets one pass.
+//! Invariant: without its note, a key has another fingerprint than the ticket. So a lost note can abort a transaction,
+//! but never lets one pass.
 //!
 //! A *fingerprint* is the hash of a key's versions that WATCH takes and EXEC compares. A *token* is the hash of its
 //! name.

@@ -4,7 +4,7 @@
 //!
 //! SCAN's cursor is 1 + (partition, 12 bits | the token's top 40 bits). It is below 2^53, stateless, and valid on any
 //! node and after a restart. Keys that share these bits are returned in one reply. A key that exists throughout a scan
-//! is returned at least once.
+//! is returned at least once, unless the LSM tree fails to read it.
 //!
 //! A *token* is the hash that orders the keys of a partition. The memtable is divided into *pages*, each with one range
 //! of tokens. A step reads a page, adds the *cold* keys that only the LSM tree has in that range, and repeats until it

@@ -47,8 +47,8 @@ pub(super) fn try_overwrite_plain(
     Ok(true)
 }
 
-/// Merges a plain record that supersedes the local one. Returns `None`, and changes nothing, if the general path is
-/// needed.
+/// Merges a plain record that supersedes the local one, and ignores a long one that brings no new version. Returns
+/// `None`, and changes nothing, if the general path is needed.
 pub(in crate::node::keyspace) fn merge_plain(
     locked: &mut Locked<'_>,
     incoming: &Incoming<'_>,

@@ -37,7 +37,7 @@ const STEP: Duration = Duration::from_millis(100);
 /// A node is idle after this long without dirty records.
 const REST_AFTER: Duration = Duration::from_mins(1);
 
-/// The ticks that the tree needs to delete its old files after a compaction, with a flush between each two.
+/// The ticks that the tree needs to delete its old files after a compaction.
 const SETTLING_TICKS: u32 = 4;
 
 type Waiter = oneshot::Sender<Result<(), String>>;

@@ -1,6 +1,6 @@
 //! One ingestion: seal the log's segment, write the dirty records to the tree, and delete the segment.
 //!
-//! The order makes a crash safe at any point:
+//! The order makes a crash safe at any point, unless the wait in `log_first` reaches its time limit:
 //!
 //! 1. Seal the segment, and capture the metadata that is valid at its end.
 //! 2. Write the dirty records to the tree. They commit only once the log has them durably too.
