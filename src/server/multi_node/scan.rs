@@ -387,7 +387,11 @@ async fn random_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     }
     if let Listing::KeysAt(seat) = listing {
         let mut replies = sub.ask_each(&[seat], [&b"RANDOMKEY"[..]]).await;
-        return replies.pop().flatten().unwrap_or_else(|| no_quorum(1, 0));
+        return match replies.pop().flatten() {
+            // During a layout change, a seat may list no partition and so find no key. A scan shows the difference.
+            Some(Value::Null) => visible_key(sub, listing).await,
+            reply => reply.unwrap_or_else(|| no_quorum(1, 0)),
+        };
     }
     let partitions = partition_count(sub);
     let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
