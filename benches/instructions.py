@@ -25,8 +25,8 @@ from peers import is_complete, wait_until
 from servers import Client, Server
 
 ROOT = Path(__file__).resolve().parent.parent
-KEYS, PIPELINE, PASSES = 400, 50, 6
-IDLE_S = 4
+KEYS, PIPELINE, PASSES = 400, 50, 36
+IDLE_S = 10
 CALLGRIND = ["valgrind", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no", "--callgrind-out-file=profile"]
 # A node runs about fifty times slower. These settings keep timeouts, the slow log and most timer work out of the count.
 SETTINGS = [
