@@ -153,14 +153,15 @@ fn a_retried_write_keeps_its_quorum() {
 fn a_retried_exec_keeps_its_watched_keys() {
     let mut world = World::of_three();
     let mut pending = PendingReplies::default();
+    let mut output = Vec::new();
     let peer = &mut world.peers[0];
     for words in [&["WATCH", "k"][..], &["MULTI"], &["GET", "k"], &["EXEC"]] {
-        peer.execute(words, Some(&mut pending), &mut Vec::new());
+        peer.execute(words, Some(&mut pending), &mut output);
     }
     peer.plane.disconnected(index(0, 1));
     assert!(pending.advance(&mut peer.plane, false) && pending.retries());
     let mut anew = Vec::new();
-    pending.assemble(&mut Vec::new(), |_, _| {}, |_, how, _| anew.push(how));
+    pending.assemble(&mut output, |_, _| {}, |_, how, _| anew.push(how));
     let asked = anew.pop().expect("the EXEC").asked;
     let (queue, watched) = *asked.unit.expect("what it ran");
     assert_eq!(queue.expect("a queue").commands.len(), 1);

@@ -75,10 +75,11 @@ fn a_held_acknowledgement_counts_even_if_no_client_waits() {
     let to = index(0, 1);
     let plane = &mut world.peers[0].plane;
     let (header, number) = (plane.header(), 1_000);
+    let actors = plane.actors.clone();
     let link = plane.link(to);
     link.push_ops(
         &header,
-        &[],
+        &actors,
         Marks {
             stamps: &Epochs::new(),
             wants_disk: false,
