@@ -27,10 +27,10 @@ pub enum Clock {
 impl Clock {
     /// The node's wall time, in milliseconds since the epoch. In a cluster, it can differ from the machine's.
     pub fn wall(&self) -> WallMs {
-        match self {
-            Self::Manual(ms) => WallMs(ms.load(Ordering::Relaxed)),
-            _ => WallMs(self.wall_micros() / 1_000),
+        if let Self::Manual(ms) = self {
+            return WallMs(ms.load(Ordering::Relaxed));
         }
+        WallMs(self.wall_micros() / 1_000)
     }
 
     /// The same in microseconds, for TIME and MONITOR.
