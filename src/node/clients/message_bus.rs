@@ -184,7 +184,7 @@ impl Bus<'_> {
         self.with(|State { backlog, inbox, .. }, now_us, to| {
             // A skipped number is a gap that no peer can fill.
             backlog.skip(now_us);
-            // The peers find the gap by polling. This node's inbox is told directly.
+            // The peers find the gap by polling. This node notifies its own inbox directly.
             inbox.lost(&backlog.read(None, now_us), to);
         });
     }

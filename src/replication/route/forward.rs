@@ -109,7 +109,7 @@ impl Router<'_> {
     ) -> Routed {
         let places = &self.command.places;
         let (mut item, write, is_local) = (item(session, flags), places.write, places.is_in_zone());
-        // The peer is told that the keys have `WRITES LOCAL`, because its policies may differ while a change spreads.
+        // The request marks the keys as `WRITES LOCAL`, because the peer may lack a recent change of policy.
         if is_local {
             item.protocol |= LOCAL_KEYS;
             if session.writes() == Some(Writes::Local) {

@@ -275,7 +275,7 @@ impl DiskEngine {
         };
         let mut walk = lock_walk()?;
         let from = walk.from.take();
-        // At the start of a partition, skip it if nothing is due. Otherwise the scan builds its agenda anew.
+        // At the start of a partition, skip it if nothing is due. Otherwise the scan rebuilds its agenda.
         if from.is_none() {
             let agenda = walk.agenda(id);
             let stored = findings.stored.get(&id).unwrap_or(Floor::NONE);

@@ -147,7 +147,7 @@ pub fn mend(directory: &Path, storage: &Storage) -> Result<Option<Mended>, OpenE
     };
     let log = set_aside(&storage.log, &config);
     let log = log.map_err(|error| OpenError::Log(error, directory.display().to_string()))?;
-    // The mark's file may have been damaged too, so it is written anew.
+    // The mark's file may have been damaged too, so this rewrites it.
     replace_mark(&storage.own, mark)
         .map_err(|error| OpenError::HighWater(error, directory.display().to_string()))?;
     // The end is known now. Groups that the node appends after it refer to nothing that is lost.

@@ -8,7 +8,7 @@
 //!
 //! | Commands | The effect adds |
 //! |---|---|
-//! | Remove a field and set it again | A removal, so that the put creates the field anew |
+//! | Remove a field and set it again | A removal, so that the put recreates the field |
 //! | Give a field a TTL and clear it again | A distant TTL, which moves the field and is cleared later |
 //! | Create `a`, create `b`, overwrite `a` | A *placeholder*: an empty `a` before `b` |
 
