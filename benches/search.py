@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from batched_reads import Side
+from batched_reads import Side, Work
 from peers import DEFAULT_ENGINE, Lab, System, wait_until
 from servers import Client, Server, field, tool
 
@@ -84,14 +84,27 @@ def build_index(system: System, documents: int, *definition: object) -> Figures:
     yield "Growth of the resident memory, likewise", f"{resident:,.0f}"
 
 
+def median_cpu_ms(lab: Lab, system: System, work: Work) -> float:
+    system.drain()
+    return statistics.median(Side(system, work).cpu_ms(lab.options.seconds) for _ in range(lab.options.rounds))
+
+
+def vector_field(dimensions: int) -> list[object]:
+    return ["v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", dimensions, "DISTANCE_METRIC", "COSINE"]
+
+
+def knn_query(condition: str, wanted: bytes, *returned: str) -> list[object]:
+    """The arguments of FT.SEARCH on the index `vectors`."""
+    query = f"{condition}=>[KNN {HITS} @v $wanted AS distance]"
+    return ["vectors", query, "PARAMS", 2, "wanted", wanted, "RETURN", len(returned), *returned, "DIALECT", 2]
+
+
 def query_cpu_ms(lab: Lab, system: System, total: int, *query: object) -> str:
     def search(client: Client) -> None:
         reply = client.call("FT.SEARCH", *query)
         assert (reply[0], len(reply)) == (total, 1 + 2 * HITS), reply
 
-    system.drain()
-    rounds = [Side(system, search).cpu_ms(lab.options.seconds) for _ in range(lab.options.rounds)]
-    return f"{statistics.median(rounds):.2f}"
+    return f"{median_cpu_ms(lab, system, search):.2f}"
 
 
 def tags(lab: Lab, system: System) -> Figures:
@@ -132,26 +145,31 @@ def vectors(lab: Lab, system: System) -> Figures:
 
     lab.load(system, map(write, range(count)))
     system.drain()
-    vector = ["v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", dimensions, "DISTANCE_METRIC", "COSINE"]
+    vector = vector_field(dimensions)
     yield from build_index(system, count, "vectors", "PREFIX", 1, "vector:", "SCHEMA", "group", "TAG", *vector)
-    options = ["PARAMS", 2, "wanted", wanted, "RETURN", 2, "group", "distance", "DIALECT", 2]
     for name, condition in ("without a filter", "*"), ("with a filter that passes 1 %", "@group:{g0}"):
-        query = f"{condition}=>[KNN {HITS} @v $wanted AS distance]"
-        yield f"CPU of a KNN query {name}, ms", query_cpu_ms(lab, system, HITS, "vectors", query, *options)
+        query = knn_query(condition, wanted, "group", "distance")
+        yield f"CPU of a KNN query {name}, ms", query_cpu_ms(lab, system, HITS, *query)
+
+
+def common_parser(description: str | None, seconds: float) -> argparse.ArgumentParser:
+    """The flags that vectors.py has too."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--vectors", type=int, default=100_000)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=seconds, help="length of one round of queries")
+    parser.add_argument("--directory", help="where to keep the data")
+    parser.set_defaults(nodes=3, cli=tool("redis-cli") or "redis-cli")
+    return parser
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser = common_parser(__doc__, seconds=1)
     parser.add_argument("--rows", nargs="+", choices=["tags", "vectors"], default=["tags", "vectors"])
     parser.add_argument("--sizes", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="numbers of nodes")
     parser.add_argument("--documents", type=int, default=1_000_000, help="with tags")
-    parser.add_argument("--vectors", type=int, default=100_000)
     parser.add_argument("--dimensions", type=int, default=768)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=1, help="length of one round of queries")
-    parser.add_argument("--directory", help="where the servers keep their data")
-    parser.set_defaults(nodes=3, cli=tool("redis-cli") or "redis-cli")
     options = parser.parse_args()
     if options.documents < 10 * MATCHES or options.vectors < GROUPS * HITS:
         parser.error(f"the queries need at least {10 * MATCHES} documents and {GROUPS * HITS} vectors")

@@ -8,7 +8,6 @@ The vectors are the token embeddings of a language model, and the queries are th
 in this process on one thread, so their figures include no protocol.
 """
 
-import argparse
 import contextlib
 import importlib
 import itertools
@@ -20,10 +19,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from batched_reads import Side
 from peers import DEFAULT_ENGINE, Lab, System, wait_until
-from search import HITS, create_index, info
-from servers import Client, tool
+from search import HITS, common_parser, create_index, info, knn_query, median_cpu_ms, vector_field
+from servers import Client
 
 numpy = importlib.import_module("numpy")
 
@@ -74,8 +72,7 @@ def seconds(clock: Callable[[], float], work: Callable[[], object]) -> float:
 
 
 def knn(client: Client, vector: bytes) -> list[int]:
-    options = ["PARAMS", 2, "wanted", vector, "RETURN", 1, "distance", "DIALECT", 2]
-    reply = client.call("FT.SEARCH", "vectors", f"*=>[KNN {HITS} @v $wanted AS distance]", *options)
+    reply = client.call("FT.SEARCH", *knn_query("*", vector, "distance"))
     return [int(key) for key in reply[1::2]]
 
 
@@ -83,12 +80,11 @@ def dynamo(lab: Lab, system: System, data: Embeddings) -> Figures:
     (count, dimensions), node = data.stored.shape, system.servers[-1]
     lab.load(system, (["HSET", number, "v", row.tobytes()] for number, row in enumerate(data.stored)))
     system.drain()
-    field = ["v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", dimensions, "DISTANCE_METRIC", "COSINE"]
+    field = vector_field(dimensions)
     build_s = seconds(system.cpu_seconds, lambda: create_index(system, count, "vectors", "SCHEMA", *field))
     queries = [row.tobytes() for row in data.queries]
     with contextlib.closing(Client(system.port)) as client:
         recall = data.recall(knn(client, query) for query in queries)
-    system.drain()
     endless = itertools.cycle(queries)
 
     def ask(client: Client) -> None:
@@ -98,7 +94,7 @@ def dynamo(lab: Lab, system: System, data: Embeddings) -> Figures:
         node.start()
         wait_until(lambda: info(node, "search_documents") == count, "the index is built again")
 
-    query_ms = statistics.median(Side(system, ask).cpu_ms(lab.options.seconds) for _ in range(lab.options.rounds))
+    query_ms = median_cpu_ms(lab, system, ask)
     memory_bytes = info(node, "search_memory_bytes")
     node.stop()
     return Figures(query_ms, recall, memory_bytes, build_s, seconds(time.monotonic, start))
@@ -133,15 +129,9 @@ def hnsw(data: Embeddings, file: str) -> Figures:
 
 def main() -> None:
     rows = {"one": "dynamo, one node", "three": "dynamo, three nodes", "flat": "faiss, flat", "hnsw": "USearch, HNSW"}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--binary", default="target/release/dynamo")
+    parser = common_parser(__doc__, seconds=2)
     parser.add_argument("--rows", nargs="+", choices=list(rows), default=list(rows))
     parser.add_argument("--model", default="google-bert/bert-base-multilingual-cased")
-    parser.add_argument("--vectors", type=int, default=100_000)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=2, help="length of one round of queries")
-    parser.add_argument("--directory", help="where the servers and the libraries keep their data")
-    parser.set_defaults(nodes=3, cli=tool("redis-cli") or "redis-cli")
     options = parser.parse_args()
     data = download(options.model, options.vectors)
     print(f"| {' | '.join(COLUMNS)} |\n" + "|---" * len(COLUMNS) + "|")
