@@ -19,8 +19,8 @@ LOCKS = HERE.parent / "target" / "bench-locks"
 TIMEOUT_S = 600
 
 
-def require_job_libraries() -> None:
-    if not all((COMPAT / "stamps" / part).exists() for part in ("python", "node")):
+def require_job_libraries(part: str) -> None:
+    if not (COMPAT / "stamps" / part).exists():
         raise RuntimeError("the job libraries are missing: run compat/setup.py")
 
 
@@ -34,7 +34,7 @@ def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
             watchdog.daemon = True
             watchdog.start()
             for line in driver.stdout or ():
-                seconds[line.strip()], cpu_seconds[line.strip()] = time.monotonic(), system.cpu_seconds()
+                seconds[line.strip()], cpu_seconds[line.strip()] = time.monotonic(), system.cpu_by_server()
             watchdog.cancel()
         if driver.returncode != 0 or "finished" not in seconds:
             errors.seek(0)
@@ -44,7 +44,7 @@ def drive(system: System, command: Sequence[object], jobs: int) -> Sample:
 
 def bullmq_command(system: System, queue: str, jobs: int, producers: int) -> list[object]:
     """Without further arguments, it adds the jobs and runs no worker."""
-    require_job_libraries()
+    require_job_libraries("node")
     return ["node", HERE / "jobs_bullmq.mjs", queue, jobs, producers, system.port]
 
 
@@ -77,6 +77,6 @@ def locks(system: System, protocol: str, rounds: int) -> Sample:
 
 
 def python_library(system: System, library: str, queue: str, jobs: int) -> Sample:
-    require_job_libraries()
+    require_job_libraries("python")
     python = COMPAT / "venv" / "bin" / "python"
     return drive(system, [python, HERE / "jobs_python.py", library, queue, jobs, system.port], jobs)

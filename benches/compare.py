@@ -51,6 +51,7 @@ COLLECTIONS = {
     "list": ["RPUSH", *MEMBERS],
 }
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 60) end return n"
+BALANCE = "1000000"  # Of each key before the transfers.
 TRANSFER = """
 if tonumber(redis.call('GET', KEYS[1])) < 1 then return 0 end
 redis.call('DECR', KEYS[1])
@@ -140,7 +141,7 @@ def take_timed_turns(
         system.drain()
 
     def run(system: System, _: int) -> Sample:
-        before = system.cpu_seconds()
+        before = system.cpu_by_server()
         row = measure(system)
         return system.sample(float(row["rps"]), requests[system], before)._replace(p99_ms=float(row["p99_latency_ms"]))
 
@@ -209,7 +210,7 @@ def plain(lab: Lab, depth: int) -> Iterator[Result]:
         requests = int(lab.options.seconds * (4000 if test.startswith("LRANGE") else 25_000 * min(depth, 12)))
 
         def run(system: System, _: int, test: str = test, requests: int = requests) -> Sample:
-            before = system.cpu_seconds()
+            before = system.cpu_by_server()
             row = lab.run_benchmark(system, "-t", test.lower(), "-P", depth, "-n", requests)[-1]
             return system.sample(float(row["rps"]), requests, before)._replace(p99_ms=float(row["p99_latency_ms"]))
 
@@ -332,7 +333,7 @@ def gather_seats(lab: Lab, system: System, load: Sequence[object]) -> None:
 
 def transfer(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders(DEFAULT_ENGINE, replicated=True)
-    bytes_per_key(lab, systems, ["SET", "1000000"])
+    bytes_per_key(lab, systems, ["SET", BALANCE])
     command = ["EVAL", TRANSFER, "2", KEY, KEY]
     # Long pipelines leave the seats spread.
     yield from rates(f"EVAL on two keys, {lab.size}", DURABLE_PEER, benchmark(lab, systems, command), 0.3)
@@ -382,7 +383,7 @@ def safe_cost(lab: Lab) -> Iterator[Result]:
             system.drain()
         configure(settings[system])
         # With more requests, many removals would find nothing.
-        requests, before = max(CONNECTIONS * depth, keys // 4), system.cpu_seconds()
+        requests, before = max(CONNECTIONS * depth, keys // 4), system.cpu_by_server()
         rate, p99_ms = lab.rate(system, command, keys, depth, requests)
         return system.sample(rate, requests, before)._replace(p99_ms=p99_ms)
 

@@ -19,19 +19,30 @@ from functools import partial
 
 import applications
 import chart
+import closed_loop
 import compare
-from compare import KEY, TRANSFER, VALUE
-from peers import DEFAULT_ENGINE, Lab, Sample, System, key
+from closed_loop import GET, SCRIPT, SET, Load
+from compare import BALANCE, KEY, TRANSFER, VALUE
+from peers import DEFAULT_ENGINE, Lab, Sample, System
 from programs import Programs
 
 # Of redis-benchmark's tests, these cover each of its data types.
 PLAIN_TESTS = ["SET", "GET", "INCR", "LPUSH", "SADD", "HSET", "ZADD"]
 DEPTH = 16
+DEPTHS = {1: "", DEPTH: f", pipeline of {DEPTH}"}
 COLUMNS = ["Work", "dynamo, ops/s", "Valkey, ops/s", "Ratio", "In single rounds", "dynamo's CPU, µs", "Valkey's, µs"]
 
 
 def median_rate(samples: Sequence[Sample]) -> float:
     return statistics.median(one.per_second for one in samples)
+
+
+def cpu_cell(samples: Sequence[Sample]) -> str:
+    """The CPU of all servers and, unless one node took it all, that of the busiest node in brackets."""
+    total = f"{statistics.median(one.cpu_us for one in samples):,.1f}"
+    if all(one.busiest_us == one.cpu_us for one in samples):
+        return total
+    return f"{total} ({statistics.median(one.busiest_us for one in samples):,.1f})"
 
 
 @dataclass
@@ -52,7 +63,7 @@ class Row:
             *(f"{median_rate(side):,.0f}" for side in sides),
             f"{self.ratio:.2f}",
             f"{min(ratios):.2f} to {max(ratios):.2f}",
-            *(f"{statistics.median(one.cpu_us for one in side):,.1f}" for side in sides),
+            *map(cpu_cell, sides),
         ]
 
 
@@ -65,18 +76,18 @@ def one_node(lab: Lab) -> Iterator[Row]:
         yield Row(f"{test}, pipeline of {DEPTH}", *samples)
 
 
-def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
-    def fill(value: str) -> None:
-        for system in systems:
-            lab.load(system, (["SET", key(number), value] for number in range(lab.options.keys)))
-            system.drain()
+def mixed_row(lab: Lab, systems: Sequence[System]) -> Row:
+    return Row("90 % GET, 10 % SET", *closed_loop.take_turns(lab, systems, Load([GET] * 9 + [SET])))
 
-    fill(VALUE)
-    for depth, how in (1, ""), (DEPTH, f", pipeline of {DEPTH}"):
+
+def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
+    lab.fill(systems, VALUE)
+    for depth, how in DEPTHS.items():
         for command in ["SET", KEY, VALUE], ["GET", KEY]:
             yield Row(command[0] + how, *compare.benchmark(lab, systems, command, depth))
+    yield mixed_row(lab, systems)
     # Transactions gather the seats on one node, so they come last.
-    fill("1000000")
+    lab.fill(systems, BALANCE)
     transfer = ["EVAL", TRANSFER, "2", KEY, KEY]
     load = [lab.options.benchmark, *systems[0].benchmark_flags, "-l", "-r", lab.options.keys, *transfer]
     compare.gather_seats(lab, systems[0], load)
@@ -89,7 +100,19 @@ def three_nodes(lab: Lab) -> Iterator[Row]:
 
 
 def recipe(lab: Lab) -> Iterator[Row]:
-    return cluster_rows(lab, [lab.recipe(), lab.valkey("--appendonly", "yes", "--appendfsync", "always", replicas=2)])
+    return cluster_rows(lab, [lab.recipe(), lab.fsyncing_valkey()])
+
+
+def equal_durability(lab: Lab) -> Iterator[Row]:
+    """BullMQ has no row, because it cannot send WAITAOF."""
+    systems = [lab.recipe(), lab.waiting_valkey()]
+    lab.fill(systems, VALUE)
+    for depth, how in DEPTHS.items():
+        for name, command in ("SET", SET), ("GET", GET):
+            yield Row(name + how, *closed_loop.take_turns(lab, systems, Load([command], depth)))
+    yield mixed_row(lab, systems)
+    lab.fill(systems, BALANCE)
+    yield Row("A script on two keys", *closed_loop.take_turns(lab, systems, Load([SCRIPT])))
 
 
 @dataclass
@@ -102,6 +125,9 @@ SETUPS = {
     "one-node": Setup("One node, relative to a Valkey without persistence", one_node),
     "three-nodes": Setup("Three default nodes, relative to a Valkey with AOF and two replicas", three_nodes),
     "recipe": Setup("The recipe, relative to a Valkey that fsyncs each write and has two replicas", recipe),
+    "equal-durability": Setup(
+        "The recipe, relative to a Valkey behind HAProxy that waits for a replica's fsync", equal_durability
+    ),
 }
 
 
@@ -134,7 +160,7 @@ def print_machine(options: argparse.Namespace) -> None:
 
 def main() -> None:
     options, began = parse_options(), time.monotonic()
-    applications.require_job_libraries()
+    applications.require_job_libraries("node")
     print_machine(options)
     groups = []
     for setup in (SETUPS[name] for name in options.setup or SETUPS):

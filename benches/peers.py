@@ -24,6 +24,17 @@ from servers import Client, Fleet, Server, field, free_port
 CONNECTIONS = 48
 DEFAULT_ENGINE = "fjall-everysec"
 RANDOM = "__rand_int__"  # redis-benchmark replaces each occurrence with twelve random digits.
+# The recipe's data path, without the health checks that only dynamo answers.
+PLAIN_HAPROXY = """
+listen valkey
+    mode tcp
+    timeout connect 1s
+    timeout client 24d
+    timeout server 24d
+    option tcpka
+    bind 127.0.0.1:{listen}
+    server primary 127.0.0.1:{primary}
+"""
 
 
 def key(number: int) -> str:
@@ -33,14 +44,23 @@ def key(number: int) -> str:
 class Sample(NamedTuple):
     per_second: float
     cpu_us: float  # Of all servers, per operation.
+    busiest_us: float  # Of the node that took the most. HAProxy is not a node.
     p99_ms: float | None = None
+
+
+class Recipe(NamedTuple):
+    nodes: list[Server]
+    haproxy_file: pathlib.Path
+    haproxy_port: int
 
 
 class System:
     """One server or several. Clients use the first."""
 
-    def __init__(self, servers: list[Server]) -> None:
+    def __init__(self, servers: list[Server], needs_waitaof: bool = False) -> None:
         self.servers = servers
+        # Whether closed_loop.py ends each pipeline that writes with WAITAOF.
+        self.needs_waitaof = needs_waitaof
         self.port: int = servers[0].port
         # Where clients that spread over the servers write. Valkey's replicas are read-only.
         self.write_ports: list[int] = [self.port if one.name == "replica" else one.port for one in servers]
@@ -53,8 +73,11 @@ class System:
         with contextlib.closing(self.servers[0].client()) as client:
             return client.call(*words)
 
+    def cpu_by_server(self) -> dict[Server, float]:
+        return {server: server.cpu_seconds() for server in self.servers}
+
     def cpu_seconds(self) -> float:
-        return float(sum(server.cpu_seconds() for server in self.servers))
+        return sum(self.cpu_by_server().values())
 
     def drain(self) -> None:
         """Finishes deferred work, so that it does not slow the system that runs next."""
@@ -67,10 +90,11 @@ class System:
             before = now
             time.sleep(0.25)
 
-    def sample(self, per_second: float, operations: int, cpu_seconds_before: float) -> Sample:
+    def sample(self, per_second: float, operations: int, cpu_before: dict[Server, float]) -> Sample:
         """Ends a run. Its CPU time includes the work that it deferred."""
         self.drain()
-        return Sample(per_second, (self.cpu_seconds() - cpu_seconds_before) / operations * 1e6)
+        cpu_us = {one: (now - cpu_before[one]) / operations * 1e6 for one, now in self.cpu_by_server().items()}
+        return Sample(per_second, sum(cpu_us.values()), max(cpu_us[one] for one in cpu_us if one.name != "haproxy"))
 
 
 def wait_until(condition: Callable[[], object], what: str, timeout_s: float = 600) -> None:
@@ -174,25 +198,44 @@ class Lab(contextlib.ExitStack):
         cluster.call("POLICY", "SET", "", *policy.split())
         return cluster
 
-    def recipe(self) -> System:
-        """HAProxy and three nodes, on the files of `dynamo init --purpose replace-redis`."""
-        binary, root = os.path.abspath(self.options.binary), self.options.directory
+    def recipe_nodes(self, binary: str) -> Recipe:
+        """Three nodes on the files of `dynamo init --purpose replace-redis`."""
+        binary, root, haproxy_port = os.path.abspath(binary), self.options.directory, free_port()
         files = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(dir=root))).resolve()
-        balancer = Server("haproxy", [self.options.haproxy, "-f", f"{files}/haproxy.cfg"], root=root)
-        if os.geteuid() != 0:
-            balancer.command[:0] = ["env", "RUN_AS="]
         command = [binary, "--config", f"{files}/127.0.0.1-{{port}}/dynamo.toml", "--data-dir", "{dir}/data"]
         nodes = [Server(f"n{number}", command, drains=True, root=root) for number in (1, 2, 3)]
-        listen, *addresses = (f"127.0.0.1:{one.port}" for one in (balancer, *nodes))
+        listen, *addresses = (f"127.0.0.1:{port}" for port in (haproxy_port, *(one.port for one in nodes)))
         init = [binary, "init", "--purpose", "replace-redis", "--out", str(files), "--listen", listen, *addresses]
         subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
-        for server in balancer, *nodes:
+        for server in nodes:
             server.password = urllib.parse.urlsplit((files / "url").read_text()).password
         # The nodes form the cluster together, so none can wait for another to answer.
         with ThreadPoolExecutor(len(nodes)) as pool:
             list(pool.map(self.start, nodes))
         wait_until_seated(nodes)
-        return System([self.start(balancer), *nodes])
+        return Recipe(nodes, files / "haproxy.cfg", haproxy_port)
+
+    def haproxy(self, file: pathlib.Path, port: int, password: str | None = None) -> Server:
+        balancer = Server("haproxy", [self.options.haproxy, "-f", str(file)], root=self.options.directory)
+        if os.geteuid() != 0:
+            balancer.command[:0] = ["env", "RUN_AS="]
+        balancer.port, balancer.password = port, password
+        return self.start(balancer)
+
+    def recipe(self) -> System:
+        """The recipe's nodes behind its HAProxy."""
+        nodes, file, port = self.recipe_nodes(self.options.binary)
+        return System([self.haproxy(file, port, nodes[0].password), *nodes])
+
+    def fsyncing_valkey(self) -> System:
+        return self.valkey("--appendonly", "yes", "--appendfsync", "always", replicas=2)
+
+    def waiting_valkey(self) -> System:
+        """Valkey behind HAProxy. As under the recipe, a client waits until two of three nodes have fsynced a write."""
+        valkey, port = self.fsyncing_valkey(), free_port()
+        file = pathlib.Path(valkey.servers[0].directory, "haproxy.cfg").resolve()
+        file.write_text(PLAIN_HAPROXY.format(listen=port, primary=valkey.port))
+        return System([self.haproxy(file, port), *valkey.servers], needs_waitaof=True)
 
     def etcd(self) -> System:
         """Three members with default settings, so each fsyncs its log before it acknowledges."""
@@ -283,6 +326,13 @@ class Lab(contextlib.ExitStack):
     def load(self, system: System, commands: Iterable[Sequence[object]]) -> float:
         with self.requests(commands) as send:
             return send(system)
+
+    def fill(self, systems: Sequence[System], value: str) -> None:
+        """Sets as many keys as `--keys` says."""
+        with self.requests(["SET", key(number), value] for number in range(self.options.keys)) as send:
+            for system in systems:
+                send(system)
+                system.drain()
 
     def run_benchmark(self, system: System, *words: object) -> list[dict[str, str]]:
         """A row for each test of redis-benchmark, which fails at the first error reply."""

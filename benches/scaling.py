@@ -5,7 +5,8 @@
 
 Each node has one worker, the memory engine and 16 connections. A plain client sends any key to its node. A cluster
 client sends each key to its seat. CPU is the user and system time of all nodes. A message is a TCP segment with data
-between two nodes. What idle nodes spend in the same time is subtracted from both.
+between two nodes. What idle nodes spend in the same time is subtracted from both. The nodes idle before each
+round, and the median of those pauses counts, because one of them can include work that an earlier load deferred.
 """
 
 import argparse
@@ -26,7 +27,7 @@ from servers import Server, tool
 
 CONNECTIONS = 16
 SLOTS = 16384
-IDLE_S = 2
+IDLE_S = 1
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,10 @@ def usage_during(nodes: Sequence[Server], work: Callable[[], None]) -> Usage:
     return usage_so_far(nodes).minus(before)
 
 
+def median_by_cpu(samples: Sequence[Usage]) -> Usage:
+    return sorted(samples, key=lambda sample: sum(sample.cpu_us))[len(samples) // 2]
+
+
 def run_load(options: argparse.Namespace, cluster: Cluster, client: str, operation: str) -> None:
     size, requests = len(cluster.nodes), options.requests
     if client == "cluster":
@@ -88,17 +93,20 @@ def measure(options: argparse.Namespace, size: int) -> None:
         nodes = cluster.nodes
         wait_until_seated(nodes)
         fill(cluster, options.keys)
-        idle = usage_during(nodes, partial(time.sleep, IDLE_S))
         for client in options.clients:
             for operation in ("SET", "GET"):
                 load = partial(run_load, options, cluster, client, operation)
-                samples = [usage_during(nodes, load) for _ in range(options.rounds)]
-                samples = [sample.minus(idle, sample.seconds / idle.seconds) for sample in samples]
-                median = sorted(samples, key=lambda sample: sum(sample.cpu_us))[len(samples) // 2]
+                pauses, samples = [], []
+                for _ in range(options.rounds):
+                    pauses.append(usage_during(nodes, partial(time.sleep, IDLE_S)))
+                    samples.append(usage_during(nodes, load))
+                idle = median_by_cpu(pauses)
+                median = median_by_cpu([sample.minus(idle, sample.seconds / idle.seconds) for sample in samples])
                 total = sum(median.cpu_us)
                 print(
                     f"| {size} | {client} | {operation} | {total / options.requests:.1f} "
-                    f"| {median.messages / options.requests:.2f} | {100 * max(median.cpu_us) / total:.1f} % |",
+                    f"| {median.messages / options.requests:.2f} | {100 * max(median.cpu_us) / total:.1f} % "
+                    f"| {sum(idle.cpu_us) / idle.seconds / 1e4:.1f} % |",
                     flush=True,
                 )
 
@@ -116,7 +124,8 @@ def main() -> None:
     options = parser.parse_args()
     if absent := [one for one in ("ss", options.binary, options.benchmark) if not shutil.which(one)]:
         parser.error(f"not found: {', '.join(absent)}")
-    print("| Nodes | Client | Operation | CPU, µs | Messages | Busiest node's CPU |\n|---|---|---|---|---|---|")
+    print("| Nodes | Client | Operation | CPU, µs | Messages | Busiest node's CPU | Idle nodes, of a core |")
+    print("|---" * 7 + "|")
     for size in options.nodes:
         measure(options, size)
 

@@ -55,7 +55,7 @@ def measure(system: System, rate: int, requests: int, keys: int) -> Run:
         connections = [Connection(port) for port in itertools.islice(itertools.cycle(system.write_ports), CONNECTIONS)]
         for connection in connections:
             stack.callback(connection.client.close)
-        cpu_seconds, began = system.cpu_seconds(), time.monotonic()
+        cpu_seconds, began = system.cpu_by_server(), time.monotonic()
         while len(latencies_ms) < requests:
             while (due := began + sent / rate) <= time.monotonic() and sent < requests:
                 request = Client.encode("SET", key(chance.randrange(keys)), chance.randbytes(VALUE_BYTES))
