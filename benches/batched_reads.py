@@ -3,7 +3,11 @@
 
     benches/batched_reads.py --binary target/release/dynamo
 
-One client sends one request at a time. Within 10 % of a target counts as met. The exit code is 1 if a row misses it.
+One client sends one request at a time to one of three nodes with 256 partitions. CPU is the sum over all nodes, and a
+ratio is the median of the rounds' ratios. For SCAN and KEYS, one key in 100 matches. SCAN has the default COUNT, which
+is 50 on a cluster and 10 on one node, so the cluster needs fewer calls.
+
+Within 10 % of a target counts as met. The exit code is 1 if a row misses it.
 """
 
 import argparse

@@ -4,7 +4,8 @@
     benches/cluster.py --binary target/release/dynamo
     benches/cluster.py --quick --rows set-p1,detection
 
-CPU is user + system time of all nodes together per operation.
+CPU is user + system time of all nodes together per operation. The row `cluster-port` compares a cluster client with a
+client of one node, on three nodes with the memory engine and with 50 connections.
 """
 
 import argparse

@@ -4,8 +4,23 @@
     benches/compare.py --binary target/dist/dynamo
     benches/compare.py --binary NEW --baseline OLD --rows bullmq,transfer
 
-The peers are in conda-forge, as valkey-server, kvrocks and etcd. The row `locks` also needs Go. Within 10 % of a target
-counts as met. The exit code is 1 if a row misses its target.
+compat/setup.py installs Valkey. The row `cold` needs Kvrocks, and the row `locks` needs etcd and Go:
+
+    micromamba create -y -p target/peers -c conda-forge kvrocks etcd
+    PATH=$PATH:$PWD/target/peers/bin
+
+- Unless a row says otherwise, redis-benchmark uses 48 connections to one node, random keys and a pipeline of 16.
+- `plain` and `plain-pipelined` run every test of redis-benchmark.
+- `cold` loads a million random values of 400 bytes, with 64 MB of cache. Its GETs need rounds of at least 1.5 s.
+- In `locks`, each of 48 clients takes and releases its own lock: on dynamo with go-redis, by SET NX and a script, and
+  on etcd with its Go client's Mutex.
+- `steady` spreads 48 connections over the nodes, and times each SET from when it was due. The delays of its Python
+  client count for both systems.
+- With `--nodes 5`, both systems still keep three copies.
+- `--baseline` takes part in the rows that have a Valkey without TLS and measure a rate, except `streams`.
+
+A ratio is the median of the rounds' ratios. Within 10 % of a target counts as met. The exit code is 1 if a row misses
+its target.
 """
 
 import argparse

@@ -6,7 +6,8 @@
 
 Everything that redis-benchmark has for them, ours and Valkey in turns; what one more element costs in a
 collection of a million; what an element takes in memory, and one SADD on the wire between three nodes; how long others
-wait for a delete that has not seen all of a large set.
+wait for a delete that has not seen all of a large set. The row `cold` times commands on a collection of a million
+elements after a restart, and counts the bytes that they read from disk.
 """
 
 import argparse

@@ -3,6 +3,8 @@
 
     benches/one_partition.py --binary target/release/dynamo
 
+The row `failover` kills a seat under writes, and times how long the other nodes need to hold all seats.
+
 Within 10 % of a target counts as met. The exit code is 1 if a row misses its target.
 """
 

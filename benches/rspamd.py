@@ -3,6 +3,10 @@
 
     benches/rspamd.py --binary target/release/dynamo
 
+The classifier learns 20 generated mails of 200 words, and scans 180 more. Its users cannot add a hash tag. A scan sends
+two MULTIs of about 800 HGETs each, on two connections. Learning a mail adds a MULTI of as many HINCRBYs. Rspamd runs
+without its other modules, and uses only loopback.
+
 Needs Debian's package `rspamd`. The exit code is 1 if a verdict differs from that on Valkey, or if the recipe
 "Replace the Redis of an application" misses its target by more than 10 %.
 """
