@@ -288,9 +288,10 @@ pub(in crate::node) fn flush_below(
             let is_late = reported.is_none_or(|at| space.newest > at);
             let keys = flush_partition(locked, id, marker, &mut gone);
             let partition = locked.partition_mut(id);
-            if keys > 0 || is_late {
-                let has_cold_keys = !partition.complete;
-                let space = partition.space_mut(*database);
+            let has_cold_keys = !partition.complete;
+            let space = partition.space_mut(*database);
+            // A surviving tombstone matters too. If it is logged after the marker, a replay subtracts its key again.
+            if !space.table.is_empty() || is_late {
                 let has_doubtful = || space.collections.iter().any(Collection::is_doubtful);
                 // `keys` lacks any survivors that are only on disk, and includes the partly loaded collections, which
                 // may turn out to be empty (*doubtful*). In both cases the keys must be counted again.
@@ -428,9 +429,6 @@ fn rewrite(locked: &mut Locked<'_>, id: PartitionId, survivors: &[(Token, Box<[u
         locked.put(place, key, record, record.last(), Author::Others);
     }
     locked.stage.set_replicating(was_replicating);
-    // The marker's log entry already counts the survivors, so drop the counts that `put` has added.
-    let (counts, database) = (&mut locked.stage.changes, locked.database);
-    counts.retain(|change| change.partition != id || change.database != database);
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ pub struct Keyspace {
     /// A write batch compares it, because the base version of a string patch may be gone after one.
     pub(super) resets: AtomicU64,
     /// The hybrid time that this node has last reported for a FLUSHDB marker.
-    fixed_at: AtomicU64,
+    pub(super) fixed_at: AtomicU64,
     /// Counts the routing tables that have taken a seat from this node.
     /// A WATCH of a missing key compares it, because another seat may have written that key meanwhile.
     pub(crate) seat_losses: AtomicU64,

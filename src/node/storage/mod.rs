@@ -82,10 +82,9 @@ use crate::store::lock::DirectoryLock;
 use crate::store::log::{Extent, Log};
 use crate::store::tree::Tree;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{ActorIndex, PartitionId, WallMs};
+use crate::types::{PartitionId, WallMs};
 use flush::flusher::Flusher;
 use metadata::watermarks::LoggedFloors;
-use wal::batch::Change;
 
 #[doc(hidden)]
 pub use crate::released_paths::storage::*;
@@ -462,13 +461,4 @@ impl DiskEngine {
     fn certain_time(&self) -> WallMs {
         self.keyspace.clock.certain(self.now())
     }
-}
-
-/// Whether a FLUSHDB has deleted the write of `actor` that made this change of the key count. `flushed` has the marker
-/// of each database: the version vector of its deleted writes.
-fn is_void(change: &Change, flushed: &[crate::version::Floor], actor: ActorIndex) -> bool {
-    flushed
-        .get(usize::from(change.database.0))
-        .and_then(|marker| marker.get(actor))
-        .is_some_and(|at| change.at <= at)
 }

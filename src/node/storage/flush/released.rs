@@ -9,6 +9,7 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::node::storage::metadata::counts::Reset;
 use crate::node::storage::{DiskEngine, Writer};
 use crate::store::key::partition_range;
 use crate::store::log::{EntryKind, LogError};
@@ -36,6 +37,8 @@ impl DiskEngine {
         let entry = (EntryKind::GIVEN_UP, partition.0.to_le_bytes().to_vec());
         let emptied = |writer: &mut Writer| {
             let keys = writer.counts.clear_partition(partition);
+            let write_batches = &self.keyspace.write_batches;
+            write_batches.void_changes(Reset::Partition(partition));
             self.flusher.released_keys.fetch_add(keys, Relaxed);
             // The logged floor goes with the data that it covered.
             writer.known.give_up(partition);

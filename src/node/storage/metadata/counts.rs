@@ -1,14 +1,58 @@
 //! The number of keys per partition and database, according to the commit log. Each flush stores the counts, so DBSIZE
 //! is correct immediately after a restart.
 
-use crate::node::storage::is_void;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
 use crate::node::storage::wal::batch::Change;
-use crate::types::{ActorIndex, Database, PartitionId};
-use crate::version::Floor;
+use crate::types::{Database, PartitionId};
 
 const VERSION: u8 = 1;
 /// A database number has one byte.
 const DATABASES: usize = 256;
+
+/// The counts that start afresh: those of a flushed database, or of a released partition.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node::storage) enum Reset {
+    Database(Database),
+    Partition(PartitionId),
+}
+
+impl Reset {
+    fn covers(self, change: &Change) -> bool {
+        match self {
+            Self::Database(database) => change.database == database,
+            Self::Partition(partition) => change.partition == partition,
+        }
+    }
+}
+
+/// Orders the changes in one write batch against the resets that reach the log before them.
+///
+/// A reset voids exactly the changes that the memtable had before it. Timestamps cannot tell which those are: a peer's
+/// write can be older than a flush, arrive after it, and survive it.
+#[derive(Debug, Default)]
+pub(in crate::node::storage) struct UnloggedChanges {
+    /// The number of changes. It grows under the lock of the changed partition, and returns to 0 under that of the log.
+    len: AtomicUsize,
+    /// Each reset, with the number of changes that precede it.
+    resets: Mutex<Vec<(Reset, usize)>>,
+}
+
+impl UnloggedChanges {
+    #[inline]
+    pub(in crate::node::storage) fn set_len(&self, len: usize) {
+        self.len.store(len, Relaxed);
+    }
+
+    pub(in crate::node::storage) fn void(&self, reset: Reset) {
+        let len = self.len.load(Relaxed);
+        if len > 0 {
+            self.resets.lock().push((reset, len));
+        }
+    }
+}
 
 /// Keys by partition and database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,16 +71,16 @@ impl Counts {
         }
     }
 
-    /// Adds a worker's changes, except those that a FLUSHDB has voided meanwhile. `flushed` has each database's FLUSHDB
-    /// marker, and `actor` is this node's.
-    pub(in crate::node::storage) fn add(
-        &mut self,
-        changes: &[Change],
-        flushed: &[Floor],
-        actor: ActorIndex,
-    ) {
-        for change in changes {
-            if !is_void(change, flushed, actor) {
+    /// Adds all changes of a write batch, except those that a reset has voided meanwhile.
+    pub(in crate::node::storage) fn add(&mut self, changes: &[Change], unlogged: &UnloggedChanges) {
+        if changes.is_empty() {
+            return;
+        }
+        unlogged.set_len(0);
+        let resets = std::mem::take(&mut *unlogged.resets.lock());
+        for (index, change) in changes.iter().enumerate() {
+            let voids = |(reset, len): &(Reset, usize)| index < *len && reset.covers(change);
+            if !resets.iter().any(voids) {
                 self.change(change.partition, change.database, i64::from(change.by));
             }
         }
@@ -141,14 +185,13 @@ mod tests {
             by: 1,
             at: Hlc(at),
         };
-        let mut marker = Floor::default();
-        marker.raise(ActorIndex(0), Hlc(10));
-        let flushed = [Floor::default(), marker];
-        counts.add(
-            &[change(9), change(10), change(11), change(12)],
-            &flushed,
-            ActorIndex(0),
-        );
+        let unlogged = UnloggedChanges::default();
+        unlogged.set_len(2);
+        unlogged.void(Reset::Database(Database(1)));
+        unlogged.set_len(4);
+        unlogged.void(Reset::Database(Database(0)));
+        unlogged.void(Reset::Partition(PartitionId(2)));
+        counts.add(&[9, 10, 3, 12].map(change), &unlogged);
         assert_eq!(
             counts.iter().collect::<Vec<_>>(),
             [(PartitionId(3), Database(1), 2)]

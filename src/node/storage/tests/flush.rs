@@ -3,6 +3,7 @@
 //! The node already has writes from before and after the FLUSHDB: in memory, only in the log, or only in the tree.
 
 use super::hashes::roots;
+use super::order::Worker;
 use super::partial::LARGE;
 use super::sweep::soon;
 use super::*;
@@ -316,6 +317,43 @@ fn a_scan_lists_a_cold_collection_that_outlives_a_concurrent_expire() {
         store.stop();
         let store = Store::open(&several);
         assert_eq!(listed(&store), u64::from(has_survivor), "{size} members");
+        store.stop();
+    }
+}
+
+/// Regression: the stored count omitted a peer's key that survived a flush, if its time was below this node's marker.
+#[test]
+fn a_flush_voids_only_the_count_changes_that_precede_it() {
+    for ingests in [false, true] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut several = config(directory.path());
+        (several.alone, several.partitions) = (false, 1);
+        let open = || Store::open_with(&several, |storage| storage.threads = false);
+        let store = open();
+        let concurrent = written(&store, 7, Kind::String, "");
+        let mut worker = Worker::of(&store);
+        let mut set = |key: &str| {
+            let set = |l: &mut Locked<'_>| l.set(key.as_bytes(), b"v", Deadline::Unset);
+            store
+                .write_uncommitted(&mut worker, key, set)
+                .expect("sets");
+        };
+        set("before");
+        let marker = [(store.keyspace.actor(), store.keyspace.clock.last())];
+        // The node has reported its time, so no recount hides a wrong count.
+        let fixed_at = &store.keyspace.fixed_at;
+        fixed_at.store(marker[0].1.0, std::sync::atomic::Ordering::Relaxed);
+        hear_marker(&store, marker.into_iter().collect());
+        assert!(store.durable.counts_in_doubt.lock().is_empty());
+        set("after");
+        store.commit(&mut worker);
+        hear(&store, &concurrent);
+        if ingests {
+            store.durable.ingest_dirty().expect("ingests");
+        }
+        store.stop();
+        let store = open();
+        assert_eq!([store.keyspace.count(Database(0)), listed(&store)], [2; 2]);
         store.stop();
     }
 }

@@ -1,6 +1,7 @@
 //! Tests that a released partition is permanently removed from the memtable, the log and the tree.
 
 use super::ingestion::open_halfway;
+use super::order::Worker;
 use super::*;
 use crate::types::PartitionId;
 
@@ -122,5 +123,26 @@ fn a_flush_takes_only_the_releases_that_fit_the_write_buffer() {
     assert_eq!(release_all(&ids), [32]);
     let left = durable.tree().range(&[], None, 6_400).expect("readable");
     assert_eq!(left.len() as u64, keyspace.count(Database(0)));
+    store.stop();
+}
+
+#[test]
+fn a_released_key_that_is_logged_late_does_not_count() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let open = || Store::open_with(&config(directory.path()), |storage| storage.threads = false);
+    let store = open();
+    let mut late = Worker::of(&store);
+    for key in ["gone", "here"] {
+        let set = |l: &mut Locked<'_>| l.set(key.as_bytes(), b"v", Deadline::Unset);
+        store.write_uncommitted(&mut late, key, set).expect("sets");
+    }
+    let id = store.keyspace.place(b"gone").partition;
+    let released = store.keyspace.let_go(id, Some(&*store.durable), || true);
+    assert_eq!(released.ok(), Some(true));
+    store.commit(&mut late);
+    store.durable.ingest_dirty().expect("flushes");
+    store.stop();
+    let store = open();
+    assert_eq!(store.keyspace.count(Database(0)), 1);
     store.stop();
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
-use super::batch::{Change, WriteBatch};
+use super::batch::WriteBatch;
 use super::commit::Committed;
+use crate::node::storage::metadata::counts::Reset;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES, Writer};
 use crate::store::log::{EntryKind, LogError, append_opaque, pieces_of};
@@ -86,8 +87,8 @@ impl DiskEngine {
             while let Some(piece) = pieces.next() {
                 // Each piece is logged as a group of one entry. The writes take effect with the last piece.
                 let is_last = pieces.peek().is_none();
-                let changes = if is_last { &*write_batch.changes } else { &[] };
-                last_piece = Some(self.append_group(1, &piece, changes)?);
+                let completed = is_last.then_some(&*write_batch);
+                last_piece = Some(self.append_group(1, &piece, completed)?);
             }
         }
         let (sequence, is_written) = match last_piece {
@@ -95,7 +96,7 @@ impl DiskEngine {
             None => self.append_group(
                 write_batch.entries,
                 &omitted.joined(&write_batch.log),
-                &write_batch.changes,
+                Some(&*write_batch),
             )?,
         };
         self.appended.fetch_max(sequence, Ordering::AcqRel);
@@ -125,12 +126,13 @@ impl DiskEngine {
         self.keyspace.clock.last().wall()
     }
 
-    /// Returns the group's sequence, and whether the disk had room for it.
+    /// Returns the group's sequence, and whether the disk had room for it. `completed` is the batch whose writes take
+    /// effect with this group.
     fn append_group(
         &self,
         entries: u32,
         payload: &[u8],
-        changes: &[Change],
+        completed: Option<&WriteBatch>,
     ) -> Result<(u64, bool), LogError> {
         let mut writer = self.writer.lock();
         let had_failed = cfg!(debug_assertions) && writer.log.failed().is_some();
@@ -141,10 +143,9 @@ impl DiskEngine {
         if !is_written {
             self.begin_stall();
         }
-        // A write may be logged after the FLUSHDB that has deleted it. `add` skips the changes of such writes.
-        let flushed = self.keyspace.flushed.load();
-        let counts = &mut writer.counts;
-        counts.add(changes, &flushed, self.keyspace.actor());
+        if let Some(batch) = completed {
+            writer.counts.add(&batch.changes, batch.groups.changes());
+        }
         // Let a waiting worker append before our next piece.
         MutexGuard::unlock_fair(writer);
         Ok((sequence, is_written))
@@ -200,6 +201,10 @@ impl DiskEngine {
             .collect();
         let logged = self.append_own(&entries, |Writer { counts, .. }| {
             counts.clear(databases);
+            let write_batches = &self.keyspace.write_batches;
+            for database in databases {
+                write_batches.void_changes(Reset::Database(*database));
+            }
             for (partition, database, keys) in left {
                 counts.change(*partition, *database, *keys as i64);
                 self.counts_in_doubt.lock().insert(*partition);

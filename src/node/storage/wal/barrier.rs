@@ -20,26 +20,39 @@ use parking_lot::Mutex;
 use super::batch::WriteBatch;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
+use crate::node::storage::metadata::counts::{Reset, UnloggedChanges};
 use crate::types::{Hlc, PartitionId};
 
 /// The group counter of one write batch. It is odd while a group is open. Only that batch writes it, so a separate load
 /// and store cannot race.
 #[derive(Clone, Debug, Default)]
-pub(in crate::node) struct Groups(Arc<AtomicU64>);
+pub(in crate::node) struct Groups(Arc<BatchState>);
+
+/// What other threads can see of a write batch.
+#[derive(Debug, Default)]
+struct BatchState {
+    number: AtomicU64,
+    changes: UnloggedChanges,
+}
 
 impl Groups {
+    #[inline]
+    pub(super) fn changes(&self) -> &UnloggedChanges {
+        &self.0.changes
+    }
+
     /// Opens a group. The next holder of the partition's lock sees this.
     #[inline]
     pub(in crate::node) fn begin(&self) {
-        let number = self.0.load(Ordering::Relaxed);
-        self.0.store(number | 1, Ordering::Relaxed);
+        let number = self.0.number.load(Ordering::Relaxed);
+        self.0.number.store(number | 1, Ordering::Relaxed);
     }
 
     /// Marks the group as logged, by advancing to the next even number.
     #[inline]
     pub(in crate::node) fn end(&self) {
-        let number = self.0.load(Ordering::Relaxed);
-        self.0.store((number | 1) + 1, Ordering::Release);
+        let number = self.0.number.load(Ordering::Relaxed);
+        self.0.number.store((number | 1) + 1, Ordering::Release);
     }
 }
 
@@ -59,7 +72,7 @@ impl WriteBatches {
         let (all, dropped_groups) = &mut *self.0.lock();
         // Keep the counter of a batch that was dropped with an open group, which will never be logged.
         all.retain(|groups| {
-            let number = groups.0.load(Ordering::Acquire);
+            let number = groups.0.number.load(Ordering::Acquire);
             let has_batch = Arc::strong_count(&groups.0) > 1;
             let is_needed = has_batch || is_open(number);
             *dropped_groups += if is_needed { 0 } else { number / 2 };
@@ -70,12 +83,20 @@ impl WriteBatches {
         groups
     }
 
+    /// Voids the unlogged changes of these key counts. The caller holds the locks of their partitions and of the log.
+    pub(in crate::node::storage) fn void_changes(&self, reset: Reset) {
+        let (all, _) = &*self.0.lock();
+        for groups in all {
+            groups.changes().void(reset);
+        }
+    }
+
     /// The total number of groups, and the open ones.
     fn count_groups(&self) -> (u64, Vec<(Groups, u64)>) {
         let (all, dropped_groups) = &*self.0.lock();
         let (mut sum, mut open) = (*dropped_groups, Vec::new());
         for groups in all {
-            let number = groups.0.load(Ordering::Acquire);
+            let number = groups.0.number.load(Ordering::Acquire);
             // A logged group has added two to the counter, and an open one has added one.
             sum += number.div_ceil(2);
             if is_open(number) {
@@ -112,7 +133,7 @@ impl Moment {
     /// Whether all groups that were open have been logged.
     pub fn is_logged(&self) -> bool {
         let is_over =
-            |(groups, number): &(Groups, u64)| groups.0.load(Ordering::Acquire) != *number;
+            |(groups, number): &(Groups, u64)| groups.0.number.load(Ordering::Acquire) != *number;
         self.open.iter().all(is_over)
     }
 
@@ -121,7 +142,8 @@ impl Moment {
         // `WriteBatches` holds one reference, and this moment another.
         const OURS: usize = 2;
         let is_over = |(groups, number): &(Groups, u64)| {
-            groups.0.load(Ordering::Acquire) != *number || Arc::strong_count(&groups.0) <= OURS
+            groups.0.number.load(Ordering::Acquire) != *number
+                || Arc::strong_count(&groups.0) <= OURS
         };
         self.open.iter().all(is_over)
     }

@@ -50,7 +50,7 @@ pub struct Change {
     pub database: Database,
     /// +1 or −1.
     pub by: i8,
-    /// The write's timestamp. A later FLUSHDB voids the change.
+    /// The write's timestamp.
     pub at: Hlc,
 }
 
@@ -77,7 +77,7 @@ pub struct WriteBatch {
     /// Whether the node has a commit log.
     pub logged: bool,
     /// Lets other threads wait until this batch's open group is in the log.
-    groups: Groups,
+    pub(super) groups: Groups,
     /// The writes to replicate. `None` on a single node.
     pub fanout: Option<Box<Fanout>>,
     /// The changed keys, for client-side caching.
@@ -289,6 +289,7 @@ impl WriteBatch {
                 by,
                 at,
             });
+            self.groups.changes().set_len(self.changes.len());
         }
     }
 
