@@ -116,11 +116,11 @@ impl DiskEngine {
 
     /// Marks a scanned partition as complete if all its data is still in memory, and returns whether it is. It first
     /// waits for the keys that commands are loading, because the scan has skipped those. Such reads are short.
-    fn mark_complete(&self, id: PartitionId, evictions: u64) -> bool {
+    pub(in crate::node::storage) fn mark_complete(&self, id: PartitionId, evictions: u64) -> bool {
         for _ in 0..LOAD_WAIT_MS {
             let mut partition = self.keyspace.lock(id);
             if partition.evictions != evictions || self.stopping.load(Ordering::Relaxed) {
-                partition.complete = false;
+                // `complete` stays as it is, because a release may have set it to hide the records in the tree.
                 return false;
             }
             if !self.loader.loads.has_placeholder_in(&partition) {

@@ -146,3 +146,20 @@ fn a_released_key_that_is_logged_late_does_not_count() {
     assert_eq!(store.keyspace.count(Database(0)), 1);
     store.stop();
 }
+
+/// Regression: the warm-up marked the partition as incomplete, and its next attempt loaded the released records.
+#[test]
+fn a_release_at_the_end_of_a_warm_up_stands() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open_with(&config(directory.path()), |storage| storage.threads = false);
+    store.set("gone", "old");
+    store.durable.ingest_dirty().expect("flushes");
+    let id = store.keyspace.place(b"gone").partition;
+    let evictions = store.keyspace.lock(id).evictions;
+    let released = store.keyspace.let_go(id, Some(&*store.durable), || true);
+    assert_eq!(released.ok(), Some(true));
+    assert!(!store.durable.mark_complete(id, evictions));
+    assert!(store.durable.warm_one(id));
+    assert_eq!(store.get("gone"), None);
+    store.stop();
+}
