@@ -33,8 +33,9 @@ use crate::session::{Clients, PubSub};
 use crate::types::{Actor, Hlc};
 use crate::version::{ActorTable, Floor, lease_above};
 
-/// The longest that a flush waits for a slow command or disk to log its changes.
-const LOG_FIRST: Duration = Duration::from_secs(10);
+/// A flush waits for as long as a slow command or disk takes to log its changes. If it went on without them, a crash
+/// could leave part of a transaction in the LSM tree.
+const LOG_FIRST: Duration = Duration::MAX;
 
 /// The node's role in its cluster, as far as it affects opening the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! One ingestion: seal the log's segment, write the dirty records to the tree, and delete the segment.
 //!
-//! The order makes a crash safe at any point, unless the wait in `log_first` reaches its time limit:
+//! The order makes a crash safe at any point:
 //!
 //! 1. Seal the segment, and capture the metadata that is valid at its end.
 //! 2. Write the dirty records to the tree. They commit only once the log has them durably too.
@@ -186,12 +186,16 @@ impl DiskEngine {
     fn log_first(&self) -> Result<(), String> {
         // A moment notes the workers' open write batches, and is settled once they are all in the log.
         let collected = self.keyspace.moment();
-        // This takes milliseconds, unless a worker runs a long command or the disk is slow. After the time limit, the
-        // flush goes on without those batches.
-        let time_limit = self.log_first;
-        for _ in 0..time_limit.as_millis() / LOGGED_PAUSE.as_millis() {
-            if collected.is_settled() || self.stopping.load(Ordering::Acquire) {
+        // This takes milliseconds, unless a worker runs a long command or the disk is slow. Only tests set a limit.
+        for _ in 0..self.log_first.as_millis() / LOGGED_PAUSE.as_millis() {
+            if collected.is_settled() {
                 break;
+            }
+            if let Some(reason) = self.failure() {
+                return Err(reason.to_owned());
+            }
+            if self.stopping.load(Ordering::Acquire) {
+                return Err("the node is stopping".to_owned());
             }
             std::thread::sleep(LOGGED_PAUSE);
         }

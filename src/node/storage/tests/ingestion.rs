@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use super::order::Worker;
 use super::unreadable::{FaultyTree, Halfway, Meanwhile};
 use super::*;
 use crate::store::disk::simulated::{Fault, Operation, SimDisk};
@@ -143,4 +144,34 @@ fn an_ingestion_waits_until_it_fits_on_the_disk() {
     store.drain();
     assert_eq!(store.durable.failure(), None);
     store.stop();
+}
+
+/// Regression: a flush that gave up its wait stored writes that the log lacked, which can be part of a transaction.
+#[test]
+fn an_ingestion_never_commits_an_unlogged_write() {
+    let endings: [fn(&DiskEngine); 2] = [DiskEngine::stop, |it| it.fail("a broken disk")];
+    for end in endings {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut patient = config(directory.path());
+        patient.log_first = Duration::MAX;
+        let open = || Store::open_with(&patient, |storage| storage.threads = false);
+        let store = open();
+        store.set("logged", "v");
+        let mut stalled = Worker::of(&store);
+        let set = |l: &mut Locked<'_>| l.set(b"k", b"v", Deadline::Unset);
+        store
+            .write_uncommitted(&mut stalled, "k", set)
+            .expect("sets");
+        let durable = &store.durable;
+        let mut flush = durable.begin_flush().expect("seals");
+        let changes = durable.collect(&mut flush.collected, store.keyspace.partition_ids());
+        let changes: Vec<_> = changes.collect();
+        end(durable);
+        assert!(durable.ingest_logged(changes.into_iter()).is_err());
+        store.stop();
+        let store = open();
+        assert_eq!(store.get("logged").as_deref(), Some("v"));
+        assert_eq!(store.get("k"), None);
+        store.stop();
+    }
 }

@@ -12,8 +12,8 @@
 //! *floor* is a GC watermark, which claims that this node has every write up to some time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
@@ -92,7 +92,7 @@ impl WriteBatches {
     }
 
     /// The total number of groups, and the open ones.
-    fn count_groups(&self) -> (u64, Vec<(Groups, u64)>) {
+    fn count_groups(&self) -> (u64, Vec<OpenGroup>) {
         let (all, dropped_groups) = &*self.0.lock();
         let (mut sum, mut open) = (*dropped_groups, Vec::new());
         for groups in all {
@@ -100,7 +100,8 @@ impl WriteBatches {
             // A logged group has added two to the counter, and an open one has added one.
             sum += number.div_ceil(2);
             if is_open(number) {
-                open.push((groups.clone(), number));
+                let batch = Arc::downgrade(&groups.0);
+                open.push(OpenGroup { batch, number });
             }
         }
         (sum, open)
@@ -111,6 +112,27 @@ impl WriteBatches {
 /// those dots but not merged them yet, so the floor must stay below them.
 pub(in crate::node) type FloorLimits = BTreeMap<PartitionId, Hlc>;
 
+/// A group that was open at some moment.
+#[derive(Debug)]
+struct OpenGroup {
+    batch: Weak<BatchState>,
+    /// The odd value that the batch's counter had.
+    number: u64,
+}
+
+impl OpenGroup {
+    fn is_logged(&self) -> bool {
+        // `WriteBatches` keeps the state of a batch for as long as its group is open.
+        let batch = self.batch.upgrade();
+        batch.is_none_or(|it| it.number.load(Ordering::Acquire) != self.number)
+    }
+
+    /// Whether only `WriteBatches` still holds the batch's state.
+    fn is_dropped(&self) -> bool {
+        self.batch.strong_count() <= 1
+    }
+}
+
 /// A point in time, with the groups that were still open then.
 #[derive(Debug, Default)]
 pub struct Moment {
@@ -120,8 +142,7 @@ pub struct Moment {
     pub(in crate::node) limits: FloorLimits,
     /// The number of groups opened so far.
     pub groups: u64,
-    /// The counter of each open group, with the odd value that it had.
-    open: Vec<(Groups, u64)>,
+    open: Vec<OpenGroup>,
 }
 
 impl Moment {
@@ -132,20 +153,12 @@ impl Moment {
 
     /// Whether all groups that were open have been logged.
     pub fn is_logged(&self) -> bool {
-        let is_over =
-            |(groups, number): &(Groups, u64)| groups.0.number.load(Ordering::Acquire) != *number;
-        self.open.iter().all(is_over)
+        self.open.iter().all(OpenGroup::is_logged)
     }
 
     /// Like [`Self::is_logged`], but ignores dropped batches, such as that of a worker that has ended.
     pub fn is_settled(&self) -> bool {
-        // `WriteBatches` holds one reference, and this moment another.
-        const OURS: usize = 2;
-        let is_over = |(groups, number): &(Groups, u64)| {
-            groups.0.number.load(Ordering::Acquire) != *number
-                || Arc::strong_count(&groups.0) <= OURS
-        };
-        self.open.iter().all(is_over)
+        self.open.iter().all(|it| it.is_logged() || it.is_dropped())
     }
 }
 
@@ -233,7 +246,11 @@ mod tests {
         let fixture = Fixture::new(4, true);
         let mut lost = fixture.keyspace.write_batch(true);
         lost.add_opaque(crate::store::log::EntryKind::HINT, b"h");
+        let earlier = fixture.keyspace.moment();
+        assert!(!earlier.is_settled());
         drop(lost);
+        // A flush must not wait for it, however many moments have noted it.
+        assert!(fixture.keyspace.moment().is_settled() && earlier.is_settled());
         for _ in 0..3 {
             drop(fixture.keyspace.write_batch(true));
             assert!(!fixture.keyspace.moment().is_logged());
