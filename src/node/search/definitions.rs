@@ -7,8 +7,8 @@
 //! | Change | Its time | Reason |
 //! |---|---|---|
 //! | FT.ALTER, FT.ALIASUPDATE | `t + 1` | It must lose to a concurrent drop |
-//! | A drop, which writes an empty value | `t + 2` | If it arrives late, it must lose to the slot's next index |
-//! | Filling the empty slot | Now, and after `t` | It must win against the drop |
+//! | A drop, which writes an empty value | `t + LEAD_TICKS` | If it arrives late, it must lose to the slot's next index |
+//! | Filling the empty slot | Now, and at least `t + LEAD_TICKS` | It must win against every drop of the old value |
 //!
 //! Each change locks the `Slots`, edits them, publishes a new `Catalog` for readers, and queues the facts for gossip.
 //! It returns a *ticket* with which the caller can wait until they are saved, or `None` if nothing was queued. Errors
@@ -40,6 +40,10 @@ const INDEXES_MAX: usize = 1_000;
 
 /// Aliases share the slots with the indexes.
 const ALIASES_MAX: usize = 1_000;
+
+/// A drop outranks fewer concurrent changes than this. Each FT.ALTER adds a field, and an index has at most 1,024. It is
+/// a 32nd of a millisecond, so the stamps of a busy slot do not run ahead of the clock.
+const LEAD_TICKS: u64 = 2_048;
 
 /// A node keeps building the index of FT.ALTER for this long after it was last asked about it.
 const PREPARED_MS: u64 = 5_000;
@@ -212,8 +216,8 @@ impl Slots {
         let name = free.next().expect("there are more names than slots");
         let limit = Namespace::Indexes.spec().limit;
         let hlc = match self.0.get(&name) {
-            // The value must win against the drop, even if this node's clock is behind it.
-            Some(emptied) => hlc.max(emptied.stamp.0.next()),
+            // The value must win against all concurrent drops, even if this node's clock is behind them.
+            Some(emptied) => hlc.max(Hlc(emptied.stamp.0.0 + LEAD_TICKS)),
             // A new slot stays forever, so only that counts against the cluster's limit on facts.
             None if self.0.len() < limit => hlc,
             None => {
@@ -240,13 +244,14 @@ impl Slots {
         }
     }
 
-    /// Stamps the new content one tick after the old. A drop gets two, so that it wins against a concurrent change.
+    /// Stamps the new content one tick after the old. A drop gets more, so that it wins against concurrent changes.
     /// Neither uses the clock, with which a late one could overwrite the slot's next index.
     fn replace(&mut self, name: Bytes, content: Content, node: NodeId) -> StampedUpdate {
-        let mut hlc = self.0.get(&name).expect("the slot exists").stamp.0.next();
-        if matches!(content, Content::Empty) {
-            hlc = hlc.next();
-        }
+        let (old, _) = self.0.get(&name).expect("the slot exists").stamp;
+        let hlc = match content {
+            Content::Empty => Hlc(old.0 + LEAD_TICKS),
+            _ => old.next(),
+        };
         self.write(name, content, (hlc, node))
     }
 
@@ -517,15 +522,28 @@ mod tests {
     }
 
     #[test]
-    fn a_drop_wins_over_a_concurrent_alteration() {
+    fn a_drop_wins_over_concurrent_alterations_and_loses_to_the_next_index() {
         let (mut one, mut two) = (Slots::default(), Slots::default());
         let created = one.create(definition("i", "a"), (Hlc(5), ONE)).unwrap();
         deliver(&mut two, ONE, &created);
         let dropped = one.empty(Some(b"i"), ONE);
-        let altered = two.replace(created.name, Content::Index(definition("i", "b")), TWO);
-        deliver(&mut one, TWO, &altered);
+        for field in ["b", "c", "d"] {
+            let content = Content::Index(definition("i", field));
+            deliver(
+                &mut one,
+                TWO,
+                &two.replace(created.name.clone(), content, TWO),
+            );
+        }
+        let mut three = Slots::default();
+        let content = Content::Index(definition("i", "e"));
+        deliver(&mut three, TWO, &two.replace(created.name, content, TWO));
         deliver(&mut two, ONE, &dropped[0]);
         assert!(one.catalog().is_empty() && two.catalog().is_empty());
+
+        one.create(definition("next", "a"), (Hlc(6), ONE)).unwrap();
+        deliver(&mut one, NodeId(3), &three.empty(Some(b"i"), NodeId(3))[0]);
+        assert_eq!(one.catalog().len(), 1);
     }
 
     #[test]
