@@ -19,7 +19,8 @@ const TRIES: usize = 10;
 const WINDOW_MS: u64 = 1_000;
 
 /// The most addresses tracked. At the limit, those idle for a second are dropped. If there are none, a failure from a
-/// new address counts as over the limit.
+/// new address counts as over the limit, and is recorded in one of as many shared buckets. With a single bucket, ten
+/// more failures would lock out all other clients.
 const ADDRESSES: usize = 10_000;
 
 /// The minimum interval between log warnings about one address.
@@ -77,19 +78,34 @@ impl Failures {
 #[derive(Debug, Default)]
 pub struct Guesses {
     addresses: Mutex<BTreeMap<IpAddr, Failures>>,
-    /// A random key for the password hash, so that clients cannot construct collisions.
+    /// The failures that found `addresses` full, by the hash of their address. Lock it after `addresses`.
+    buckets: Mutex<BTreeMap<u64, Failures>>,
+    /// A random key for the hashes, so that clients cannot construct collisions.
     key: OnceLock<u128>,
 }
 
 impl Guesses {
+    fn hash(&self, bytes: &[u8]) -> u64 {
+        let key = self.key.get_or_init(rng::random_u128).to_le_bytes();
+        SipHasher13::new_with_key(&key).hash(bytes)
+    }
+
+    fn bucket_of(&self, address: IpAddr) -> u64 {
+        self.hash(address.to_string().as_bytes()) % ADDRESSES as u64
+    }
+
     /// Records a failed attempt. Returns false if it exceeds the limit.
     pub fn failed(&self, from: IpAddr, password: &[u8], now: WallMs) -> bool {
-        let key = self.key.get_or_init(rng::random_u128).to_le_bytes();
-        let hash = SipHasher13::new_with_key(&key).hash(password);
+        let hash = self.hash(password);
         let mut all = self.addresses.lock();
         if all.len() >= ADDRESSES && !all.contains_key(&from) {
             all.retain(|_, tries| !tries.is_quiet(now));
             if all.len() >= ADDRESSES {
+                let mut buckets = self.buckets.lock();
+                let tries = buckets.entry(self.bucket_of(from)).or_default();
+                if tries.may_try(now) && !tries.contains(hash) {
+                    tries.record(hash, now);
+                }
                 return false;
             }
         }
@@ -110,7 +126,12 @@ impl Guesses {
     /// Whether an attempt from this address may be checked now.
     pub fn may_try(&self, from: IpAddr, now: WallMs) -> bool {
         let all = self.addresses.lock();
-        all.get(&from).is_none_or(|tries| tries.may_try(now))
+        let buckets = self.buckets.lock();
+        let tries = match all.get(&from) {
+            None if !buckets.is_empty() => buckets.get(&self.bucket_of(from)),
+            own => own,
+        };
+        tries.is_none_or(|tries| tries.may_try(now))
     }
 }
 
@@ -176,7 +197,13 @@ mod tests {
         for n in 0..ADDRESSES as u32 {
             assert!(guesses.guess(address(n), 5_000, 0));
         }
-        assert!(!guesses.guess(address(1 << 20), 5_999, 0));
+        // An address that finds the table full has a limit too, which spares most others.
+        for number in 0..TRIES as u64 {
+            assert!(guesses.may_try(address(1 << 20), WallMs(5_999)));
+            assert!(!guesses.guess(address(1 << 20), 5_999, number));
+        }
+        assert!(!guesses.may_try(address(1 << 20), WallMs(5_999)));
+        assert!((21..30).any(|bit| guesses.may_try(address(1 << bit), WallMs(5_999))));
         assert!(
             guesses.guess(address(7), 5_999, 1),
             "known, with tries left"
