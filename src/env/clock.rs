@@ -77,6 +77,9 @@ impl Clock {
         match self {
             #[cfg(feature = "simulation")]
             Self::Simulated(machine) => stopped::now(machine),
+            // This is the machine's clock, unless the test has entered a paused runtime.
+            #[cfg(feature = "simulation")]
+            Self::Manual(_) => tokio::time::Instant::now().into_std(),
             _ => Instant::now(),
         }
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use dynamo::commands::Registry;
 use dynamo::commands::dispatch::{Dispatch, Ended};
@@ -17,6 +17,7 @@ use dynamo::node::{Node, WriteBatch};
 use dynamo::resp::{Limits, Progress, RequestReader};
 use dynamo::session::{ClientHandle, Session};
 use dynamo::types::MAX_BULK_BYTES;
+use tokio::runtime::{Builder, Runtime};
 
 use super::message::{Message, Subject, Topic};
 use super::reply::{EPOCH_MS, Value};
@@ -29,6 +30,13 @@ pub(super) const KEYS_MAX: usize = 6;
 
 /// The first byte of a payload of DUMP, for a hash whose fields have TTLs.
 const HASH_WITH_TTLS: RangeInclusive<u8> = 22..=25;
+
+/// A paused runtime that never runs. Inside it, the model's monotonic clock stands still, so no script times out on a
+/// busy machine.
+static STOPPED_TIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true).build().unwrap()
+});
 
 /// A key in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,6 +198,7 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(keys: Vec<String>) -> Self {
+        let _stopped = STOPPED_TIME.enter();
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         config.cluster.partitions = 1;
@@ -229,6 +238,7 @@ impl Model {
     }
 
     pub(super) fn run(&mut self, command: &Words) -> Value {
+        let _stopped = STOPPED_TIME.enter();
         let wire = encode(std::slice::from_ref(command));
         let mut request = dynamo::resp::Request::new();
         let read = RequestReader::new().next(&wire, &Limits::trusted(MAX_BULK_BYTES), &mut request);
@@ -423,4 +433,14 @@ impl Model {
         self.clock
             .store(EPOCH_MS + state.time_ms, Ordering::Relaxed);
     }
+}
+
+#[test]
+fn a_script_takes_no_time_in_the_model() {
+    let mut model = Model::new(Vec::new());
+    model.must(&words("CONFIG SET slowlog-log-slower-than 1"));
+    let script = ["EVAL", "for i = 1, 100000 do end", "0"];
+    model.must(&script.map(|it| it.as_bytes().to_vec()).to_vec());
+    let slow = model.must(&words("SLOWLOG LEN"));
+    assert!(matches!(slow, Value::Integer(0)), "{slow}");
 }
