@@ -220,6 +220,37 @@ fn a_partition_that_cannot_be_listed_stays_incomplete() {
     );
 }
 
+/// Regression: a listing omitted the keys that it could not read.
+#[test]
+fn a_listing_fails_unless_enough_owners_can_read_their_disks() {
+    const UNREADABLE: &str = "-ERR some keys cannot be read from disk";
+    for nodes in [1, 3] {
+        let history = move |cluster: Cluster| async move {
+            cluster.wait_ms(NOTICED_MS).await;
+            expect(&cluster, 0, &format!("SET k {}", "v".repeat(4_000)), "OK").await;
+            cluster.wait_ms(500).await;
+            for node in 0..nodes.min(2) {
+                expect(&cluster, 0, "KEYS *", "[k]").await;
+                expect(&cluster, node, "SAVE", "OK").await;
+                while info(&cluster, node, "cache_evictions").await == "0" {
+                    cluster.wait_ms(500).await;
+                }
+                cluster.fail_scans(node, true);
+            }
+            expect(&cluster, 0, "KEYS *", UNREADABLE).await;
+            expect(&cluster, 0, "SCAN 0", UNREADABLE).await;
+            let random = if nodes == 1 { UNREADABLE } else { "k" };
+            expect(&cluster, 0, "RANDOMKEY", random).await;
+            cluster.fail_scans(0, false);
+            expect(&cluster, 0, "KEYS *", "[k]").await;
+        };
+        with_settings(
+            |config| config.storage.cache_bytes = 512,
+            || with_one_partition(|| script(nodes, history)),
+        );
+    }
+}
+
 #[test]
 fn a_job_that_is_taken_before_the_fetch_gives_way_to_the_next() {
     let replies = ("[1, k2, [t, a]]", "[2, k1, [t, taken]]");

@@ -23,6 +23,9 @@ const SCAN_COUNT: usize = 10;
 /// A SCAN reply ends after this many bytes of keys, regardless of COUNT. The next call continues from there.
 pub const SCAN_BYTES: usize = 64 << 20;
 
+/// The reply of a scan that would omit keys.
+pub(crate) const UNREADABLE_KEYS: &str = "ERR some keys cannot be read from disk";
+
 pub(super) fn randomkey(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let Some(user) = key_filter(context.node, context.session) else {
         return walk(context, Walk::RandomKey);
@@ -151,25 +154,43 @@ fn fits(pattern: &[u8], key: &[u8]) -> bool {
 /// Runs one step over the partitions that this node owns and is not rebuilding. A cluster-wide scan visits the nodes in
 /// turn.
 fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply<'_>) -> bool {
+    try_step(walk, locked, node, reply).unwrap_or_else(|| {
+        reply.error(UNREADABLE_KEYS);
+        true
+    })
+}
+
+/// `None`: a read of the LSM tree has failed, and no reply is written.
+fn try_step(
+    walk: &mut Walk,
+    locked: &mut Locked<'_>,
+    node: &Node,
+    reply: &mut Reply<'_>,
+) -> Option<bool> {
     let (routing, durable) = (node.routing(), node.durable.as_deref());
     let mine = |id| routing.route(id).mine && (routing.alone || !node.rebuild_state().lacks(id));
     match walk {
         Walk::Slot { .. } => return step_in_slot(walk, locked, node, reply),
-        Walk::RandomKey => match locked.random_key(durable, &mine) {
-            Some(key) => reply.bulk(&key),
-            None => reply.null(),
-        },
+        Walk::RandomKey => {
+            let mut scanner = Scanner::new(locked, durable, &mine);
+            match scanner.random_key() {
+                Some(key) => reply.bulk(&key),
+                None if scanner.has_failed() => return None,
+                None => reply.null(),
+            }
+        }
         Walk::VisibleKey {
             cursor,
             has_wrapped,
             found,
         } => {
-            let step = locked.scan(*cursor, STEP_KEYS, durable);
+            let mut scanner = Scanner::new(locked, durable, &|_| true);
+            let step = scanner.try_step(Select::Live, *cursor, STEP_KEYS)?;
             *cursor = step.cursor;
             match step.keys.iter().find(|(key, _)| found.is_visible(key)) {
                 Some((key, _)) => reply.bulk(key),
                 None if *cursor == 0 && std::mem::replace(has_wrapped, true) => reply.null(),
-                None => return false,
+                None => return Some(false),
             }
         }
         Walk::Keys {
@@ -177,14 +198,15 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             cursor,
             found,
         } => {
-            let step = locked.scan(*cursor, STEP_KEYS, durable);
+            let mut scanner = Scanner::new(locked, durable, &|_| true);
+            let step = scanner.try_step(Select::Live, *cursor, STEP_KEYS)?;
             let names = step.keys.into_iter().map(|(key, _)| key);
             let fitting = names.filter(|key| fits(pattern, key));
             fitting.for_each(|key| found.add(&key));
             *cursor = step.cursor;
             // An oversized reply is rejected when it is written, so stop searching once it is full.
             if *cursor != 0 && !found.is_full() {
-                return false;
+                return Some(false);
             }
             found.write_all(reply);
         }
@@ -197,12 +219,8 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
         } => {
             let wanted = STEP_KEYS.min(*count);
             let (select, kind) = selection(node, kind.as_deref());
-            let mut scanner = Scanner {
-                locked,
-                durable,
-                mine: &mine,
-            };
-            let step = scanner.step(select, *cursor, wanted);
+            let mut scanner = Scanner::new(locked, durable, &mine);
+            let step = scanner.try_step(select, *cursor, wanted)?;
             let fits = |(key, shown): &(Vec<u8>, Kind)| {
                 let pattern = pattern.as_ref();
                 pattern.is_none_or(|pattern| fits(pattern, key))
@@ -211,7 +229,7 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             let fitting = step.keys.into_iter().filter(fits);
             fitting.for_each(|(key, _)| found.add(&key));
             (*cursor, *count) = (step.cursor, *count - wanted);
-            return end_page(*cursor, *count, found, &mine, reply);
+            return Some(end_page(*cursor, *count, found, &mine, reply));
         }
         Walk::Conflicts {
             cursor,
@@ -220,18 +238,14 @@ fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply
             found,
         } => {
             let wanted = STEP_KEYS.min(*count);
-            let mut scanner = Scanner {
-                locked,
-                durable,
-                mine: &mine,
-            };
-            let step = scanner.step(Select::Conflicts(prefix), *cursor, wanted);
+            let mut scanner = Scanner::new(locked, durable, &mine);
+            let step = scanner.try_step(Select::Conflicts(prefix), *cursor, wanted)?;
             step.keys.iter().for_each(|(key, _)| found.add(key));
             (*cursor, *count) = (step.cursor, *count - wanted);
-            return end_page(*cursor, *count, found, &mine, reply);
+            return Some(end_page(*cursor, *count, found, &mine, reply));
         }
     }
-    true
+    Some(true)
 }
 
 /// What SCAN selects for its option TYPE, and the type that the selected keys must have besides.
@@ -267,7 +281,7 @@ fn step_in_slot(
     locked: &mut Locked<'_>,
     node: &Node,
     reply: &mut Reply<'_>,
-) -> bool {
+) -> Option<bool> {
     let Walk::Slot {
         slot,
         cursor,
@@ -276,12 +290,12 @@ fn step_in_slot(
         found,
     } = walk
     else {
-        return true;
+        return Some(true);
     };
     let partition = partition_of(*cursor);
-    let step = locked.scan_of(*cursor, STEP_KEYS, node.durable.as_deref(), &|id| {
-        id == partition
-    });
+    let mine = |id| id == partition;
+    let mut scanner = Scanner::new(locked, node.durable.as_deref(), &mine);
+    let step = scanner.try_step(Select::Live, *cursor, STEP_KEYS)?;
     for (key, _) in step.keys {
         if slot_of(&key) == *slot && found.is_visible(&key) && Some(*count) != *limit {
             *count += 1;
@@ -293,13 +307,13 @@ fn step_in_slot(
     *cursor = step.cursor;
     let has_more = *cursor != 0 && partition_of(*cursor) == partition;
     if has_more && Some(*count) != *limit && !found.is_full() {
-        return false;
+        return Some(false);
     }
     match limit {
         Some(_) => found.write_all(reply),
         None => reply.integer(*count as i64),
     }
-    true
+    Some(true)
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! read first, and all writes go into one commit group. So a failure or a crash changes everything or nothing.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::args::integer;
 use crate::commands::{
@@ -12,7 +11,7 @@ use crate::commands::{
     Semantics, Trait,
 };
 use crate::node::keyspace::collection::views::Whole;
-use crate::node::{Deadline, Locked, Node, Refusal};
+use crate::node::{Deadline, Locked, Node, Refusal, Scanner, Select};
 use crate::resp::Argv;
 use crate::types::Database;
 
@@ -99,12 +98,15 @@ fn read_all(
     databases: [Database; 2],
 ) -> Result<Vec<Swap>, CommandError> {
     let (mut swaps, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-    let failed_reads = node.keyspace.sums.unreadable.load(Relaxed);
     for database in databases {
         let mut cursor = Some(0);
         while let Some(from) = cursor {
             keys.database = database;
-            let step = keys.scan(from, STEP_KEYS, node.durable.as_deref());
+            let step = Scanner::new(keys, node.durable.as_deref(), &|_| true)
+                .try_step(Select::Live, from, STEP_KEYS)
+                .ok_or(CommandError::text(
+                    "ERR some keys cannot be read from disk, so nothing was swapped",
+                ))?;
             cursor = Some(step.cursor).filter(|next| *next != 0);
             for (name, _) in step
                 .keys
@@ -126,12 +128,6 @@ fn read_all(
                 swaps.push((name, values));
             }
         }
-    }
-    // A scan skips what it cannot read, and those keys would stay behind.
-    if node.keyspace.sums.unreadable.load(Relaxed) != failed_reads {
-        return Err(CommandError::text(
-            "ERR some keys cannot be read from disk, so nothing was swapped",
-        ));
     }
     node.disk_room(keys.stage).check(bytes)?;
     Ok(swaps)

@@ -4,7 +4,7 @@
 //!
 //! SCAN's cursor is 1 + (partition, 12 bits | the token's top 40 bits). It is below 2^53, stateless, and valid on any
 //! node and after a restart. Keys that share these bits are returned in one reply. A key that exists throughout a scan
-//! is returned at least once, unless the LSM tree fails to read it.
+//! is returned at least once, unless the LSM tree fails to read it. `Scanner::has_failed` reports that.
 //!
 //! A *token* is the hash that orders the keys of a partition. The memtable is divided into *pages*, each with one range
 //! of tokens. A step reads a page, adds the *cold* keys that only the LSM tree has in that range, and repeats until it
@@ -27,7 +27,7 @@ use super::Place;
 use super::locked::Locked;
 use crate::env::rng::Sampler;
 use crate::node::storage::DiskEngine;
-use crate::record::{Collection, Kind};
+use crate::record::{Collection, Kind, UNREADABLE};
 use crate::store::table::{Slot, entry};
 use crate::types::{Database, PartitionId, Token};
 
@@ -123,12 +123,7 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Scanned {
-        let mut scanner = Scanner {
-            locked: self,
-            durable,
-            mine,
-        };
-        scanner.step(Select::Live, cursor, count)
+        Scanner::new(self, durable, mine).step(Select::Live, cursor, count)
     }
 
     /// A random key of the partitions that `mine` accepts. Samples random pages first, and falls back to a scan.
@@ -137,16 +132,7 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         mine: &dyn Fn(PartitionId) -> bool,
     ) -> Option<Vec<u8>> {
-        // The scanner borrows all of `self`, so a placeholder stands in for the sampler meanwhile.
-        let mut sampler = std::mem::replace(&mut self.stage.sampler, Sampler::seeded(0));
-        let mut scanner = Scanner {
-            locked: self,
-            durable,
-            mine,
-        };
-        let found = scanner.sampled_key(&mut sampler);
-        self.stage.sampler = sampler;
-        found
+        Scanner::new(self, durable, mine).random_key()
     }
 
     /// Keys and deadlines of every database that has any.
@@ -177,16 +163,55 @@ impl Locked<'_> {
 
 /// Searches the keys of the selected database, in memory and on disk.
 pub(crate) struct Scanner<'l, 'a> {
-    pub(crate) locked: &'l mut Locked<'a>,
+    locked: &'l mut Locked<'a>,
     /// Where the cold keys are. Reading them may block.
-    pub(crate) durable: Option<&'l DiskEngine>,
+    durable: Option<&'l DiskEngine>,
     /// Accepts the partitions to search.
-    pub(crate) mine: &'l dyn Fn(PartitionId) -> bool,
+    mine: &'l dyn Fn(PartitionId) -> bool,
+    has_failed: bool,
 }
 
-impl Scanner<'_, '_> {
+impl<'l, 'a> Scanner<'l, 'a> {
+    pub(crate) fn new(
+        locked: &'l mut Locked<'a>,
+        durable: Option<&'l DiskEngine>,
+        mine: &'l dyn Fn(PartitionId) -> bool,
+    ) -> Self {
+        Self {
+            locked,
+            durable,
+            mine,
+            has_failed: false,
+        }
+    }
+
+    /// Whether a read of the LSM tree has failed, so that the results may lack keys.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// See [`Locked::random_key`].
+    pub(crate) fn random_key(&mut self) -> Option<Vec<u8>> {
+        // The search borrows all of `self`, so a placeholder stands in for the sampler meanwhile.
+        let mut sampler = std::mem::replace(&mut self.locked.stage.sampler, Sampler::seeded(0));
+        let found = self.sampled_key(&mut sampler);
+        self.locked.stage.sampler = sampler;
+        found
+    }
+
+    /// Like [`Self::step`], but returns `None` after a read error.
+    pub(crate) fn try_step(
+        &mut self,
+        select: Select<'_>,
+        cursor: u64,
+        count: usize,
+    ) -> Option<Scanned> {
+        let step = self.step(select, cursor, count);
+        (!self.has_failed).then_some(step)
+    }
+
     /// [`Locked::scan_of`] for the keys that `select` names.
-    pub(crate) fn step(&mut self, select: Select<'_>, cursor: u64, count: usize) -> Scanned {
+    fn step(&mut self, select: Select<'_>, cursor: u64, count: usize) -> Scanned {
         let (mut id, mut from) = place_of(cursor);
         let mut keys = Vec::new();
         let partitions = self.locked.keyspace().partition_count();
@@ -242,7 +267,8 @@ impl Scanner<'_, '_> {
             let locked = &*self.locked;
             let scan = cold::ColdScan::new(locked.keyspace(), locked.database, locked.now, query);
             // The scan itself logs and counts a read error.
-            let (cold, _is_readable) = scan.run(durable, page.end, &hot);
+            let (cold, is_readable) = scan.run(durable, page.end, &hot);
+            self.has_failed |= !is_readable;
             // If it has stopped early, the range ends there for the memtable's keys too.
             if let Some(stopped) = cold.end {
                 page.end = Some(stopped);
@@ -270,9 +296,13 @@ impl Scanner<'_, '_> {
                 return partition.complete;
             };
             // A key that is being loaded is still only on disk, even if the partition is already marked complete.
-            let is_loading = |slot: &Slot| slot.entry.is(entry::LOADING);
-            let is_complete = partition.complete && !space.table.page(query.from).any(is_loading);
-            for slot in space.table.page(query.from).filter(|it| !is_loading(it)) {
+            // So is one whose load has failed.
+            let is_cold = |slot: &Slot| {
+                slot.entry.is(entry::LOADING)
+                    || !slot.entry.is(entry::COUNTED) && slot.entry.record() == UNREADABLE
+            };
+            let is_complete = partition.complete && !space.table.page(query.from).any(is_cold);
+            for slot in space.table.page(query.from).filter(|it| !is_cold(it)) {
                 page.looked += 1;
                 // Whether a partly loaded collection exists can depend on its elements on disk. So if its current state
                 // is flushed, it is left to the scan of the disk.

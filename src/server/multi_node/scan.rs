@@ -15,7 +15,7 @@ use super::{Subrequests, error};
 use crate::commands::Scan;
 use crate::commands::acl::key_filter;
 use crate::commands::context::Found;
-use crate::commands::generic::walks::{SCAN_BYTES, random_cursor};
+use crate::commands::generic::walks::{SCAN_BYTES, UNREADABLE_KEYS, random_cursor};
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::node::clients::slot_map::SlotMap;
@@ -136,7 +136,7 @@ fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
 }
 
 /// Runs one step at R owners of the cursor's partition. A former or rebuilding owner makes no progress, and another
-/// is asked instead.
+/// is asked instead. So it is for an owner that cannot read its disk.
 async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
     let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
     let partition = later.find(|it| listing == Listing::Conflicts || shows(sub, *it));
@@ -160,6 +160,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     let deadline = sub.deadline();
     let (mut asked, mut pages) = (Vec::new(), Vec::new());
     let is_at_seat = matches!(listing, Listing::KeysAt(_));
+    let mut has_read_error = false;
     loop {
         let r = if is_at_seat {
             1
@@ -171,6 +172,9 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
         nodes.retain(|owner| !asked.contains(owner));
         nodes.truncate(left);
         if nodes.is_empty() && left > 0 {
+            if has_read_error {
+                return Step::Refused(error(UNREADABLE_KEYS));
+            }
             if is_at_seat || sub.now() > deadline {
                 return Step::Refused(no_quorum(r, pages.len()));
             }
@@ -187,6 +191,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
                     let is_stuck = one.cursor.max(1) == cursor.max(1) && one.cursor != 0;
                     !is_stuck || !one.keys.is_empty()
                 })),
+                reply if reply == error(UNREADABLE_KEYS) => has_read_error = true,
                 reply @ Value::Error(_) => return Step::Refused(reply),
                 _ => {}
             }
