@@ -57,12 +57,12 @@ impl Lost {
         id: PartitionId,
         route: &Route,
         routing: &'r RoutingTable,
-    ) -> Vec<&'r NodeInfo> {
+    ) -> impl Iterator<Item = &'r NodeInfo> {
         let synced = self.exchanged.get(&id);
-        let is_synced = |node: NodeId| synced.is_some_and(|with| with.contains(&node));
+        let is_synced = move |node: NodeId| synced.is_some_and(|with| with.contains(&node));
         let others = route.owners.iter().filter(|it| **it != NodeIndex::ME);
         let others = others.filter_map(|it| routing.node(*it));
-        others.filter(|it| !it.gone && !is_synced(it.id)).collect()
+        others.filter(move |it| !it.gone && !is_synced(it.id))
     }
 }
 
@@ -185,7 +185,7 @@ impl RebuildState {
         };
         let routes = (0..).map(PartitionId).zip(routing.zone_routes());
         let mut lacking = routes.filter(|(id, route)| lost.needs(*id, route));
-        lacking.all(|(id, route)| lost.unsynced(id, route, routing).is_empty())
+        lacking.all(|(id, route)| lost.unsynced(id, route, routing).next().is_none())
     }
 
     /// Records that this node now has all that `with` held of a partition when their sync began.
@@ -211,13 +211,13 @@ impl RebuildState {
             if !lost.needs(id, route) {
                 continue;
             }
-            let unsynced = lost.unsynced(id, route, routing);
-            is_finished &= unsynced.is_empty();
-            if unsynced.is_empty() {
+            let is_synced = lost.unsynced(id, route, routing).next().is_none();
+            is_finished &= is_synced;
+            if is_synced {
                 lost.rebuilt.insert(id);
                 lost.exchanged.remove(&id);
                 changed = true;
-            } else if let Some(next) = unsynced.iter().find(|owner| owner.reachable) {
+            } else if let Some(next) = lost.unsynced(id, route, routing).find(|it| it.reachable) {
                 wanted.push((id, next.id));
             }
         }

@@ -171,7 +171,7 @@ impl PendingReplies {
             let is_untraced = matches!(finding, Some(Finding::Untraced { .. }));
             // A write is repeated at most once.
             let is_first_run = item.asked.repeat.is_none();
-            let keeps_order = !sent.partitions.iter().any(|at| overtaken.contains(at));
+            let keeps_order = || !sent.partitions.iter().any(|at| overtaken.contains(at));
             // `None` means that this request was not lost.
             match finding {
                 Some(Finding::Reply(reply)) => {
@@ -182,7 +182,7 @@ impl PendingReplies {
                     has_crashed,
                     repeat,
                 }) if is_first_run
-                    && keeps_order
+                    && keeps_order()
                     && may_repeat(item.span, &item.asked, has_crashed) =>
                 {
                     stats.peers.repeated.fetch_add(1, Relaxed);

@@ -86,10 +86,12 @@ impl TombstoneRules<'_> {
     fn is_collectable(&self, dead: &Record) -> bool {
         let floors = &self.keyspace.floors;
         let covers = |floor: &Floor| dead.is_forgettable(floor, floors.have_all_heard(), self.now);
-        let bound = floors.replay_bound();
-        let is_safe_in_replay = bound.is_none_or(|it| it.get(&self.id).is_some_and(covers));
+        let is_safe_in_replay = || {
+            let bound = floors.replay_bound();
+            bound.is_none_or(|it| it.get(&self.id).is_some_and(covers))
+        };
         // The last test is that of the horizon.
-        covers(self.floor) && is_safe_in_replay && floors.has_ended_everywhere(dead, self.now)
+        covers(self.floor) && is_safe_in_replay() && floors.has_ended_everywhere(dead, self.now)
     }
 
     /// Whether the policy could have evicted the key while it lived. Only such a key is treated as cached data.
