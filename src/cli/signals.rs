@@ -6,6 +6,7 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::node::Node;
+use crate::node::control::credentials::reload_files;
 
 /// Keeps the process alive when its terminal closes (SIGHUP) or its log file reaches `ulimit -f` (SIGXFSZ).
 /// The write fails instead. Returns the stream of SIGHUPs, for [`reload_on`].
@@ -19,7 +20,7 @@ pub(super) fn ignore_output_signals(runtime: &Runtime) -> std::io::Result<Signal
 /// Reloads the node's files after each SIGHUP, including one that came while the node was starting.
 pub(super) async fn reload_on(mut hangups: Signal, node: Arc<Node>) {
     while hangups.recv().await.is_some() {
-        node.reload_files();
+        reload_files(&node);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::tls::{ClientAuth, Credentials};
+use crate::tls::{ClientAuth, Credentials, Expiry};
 
 /// `[tls]`
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -17,4 +17,12 @@ pub struct TlsConfig {
     pub auth_clients: ClientAuth,
     /// The contents of the files, as [`load`](super::load()) or a reload has read them. `None`: no port uses TLS.
     pub(crate) credentials: Option<Arc<Credentials>>,
+}
+
+impl TlsConfig {
+    /// When the loaded certificates expire. Empty without TLS.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let credentials = self.credentials.as_ref();
+        credentials.map_or_else(Vec::new, |loaded| loaded.expiries.clone())
+    }
 }

@@ -25,7 +25,8 @@ impl Control {
         let (me, now) = (self.node.id, self.now());
         let is_full = self.node.is_memory_full() && !self.links.is_empty();
         self.memory_full_since = is_full.then(|| self.memory_full_since.unwrap_or(now));
-        let cannot = self.node.take_refused_copy()
+        let durable = self.node.durable.as_ref();
+        let cannot = durable.is_some_and(|it| it.take_refused_copy())
             || self.node.refuses_writes()
             || self
                 .memory_full_since

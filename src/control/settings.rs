@@ -37,7 +37,7 @@ impl Control {
             self.publish_facts(self.node.first_facts());
             self.activate_at_once();
         } else {
-            self.node.await_settings();
+            self.await_settings();
         }
     }
 
@@ -145,6 +145,14 @@ impl Control {
         if std::mem::replace(&mut self.auto_join, auto_join) != auto_join {
             self.live(LifecycleInput::AutoJoinSet(auto_join));
         }
+    }
+
+    /// Turns documents off on a node that has no facts and did not create its cluster.
+    fn await_settings(&self) {
+        let _one_at_a_time = self.node.changing.lock();
+        let mut config = self.node.config.load().as_ref().clone();
+        config.cluster.documents = false;
+        self.node.apply(config);
     }
 }
 

@@ -324,7 +324,8 @@ fn traffic(node: &Node, page: &mut Page) {
 }
 
 fn tls(node: &Node, page: &mut Page) {
-    let (expiries, now) = (node.certificate_expiries(), node.clock.wall().0 / 1_000);
+    let expiries = node.config.load().tls.expiries();
+    let now = node.clock.wall().0 / 1_000;
     page.put(
         catalog::TLS_FAILURES,
         crate::env::net::tls::failed_handshakes(),

@@ -40,7 +40,7 @@ impl DataPlane {
         let writes = noted.iter().enumerate().filter_map(|(number, missed)| {
             let link = self.link_of(missed.owner).filter(|_| number >= fresh);
             let queued_us = link.and_then(|link| link.gauge.as_ref()?.since_us());
-            let since = queued_us.map_or(now, |at| self.node.wall_at(at));
+            let since = queued_us.map_or(now, |at| self.node.time().wall_at(at));
             let bytes = missed.bytes as u64;
             Some((self.view.node(missed.owner)?.id, Backlog { since, bytes }))
         });

@@ -111,7 +111,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     context.node.replication.write_quorums.note(context.node);
     context.node.keyspace.policies.store(Arc::new(policies));
     context.node.keep_policies().map_err(CommandError::text)?;
-    let ticket = context.node.enqueue_policy_text(prefix, text);
+    let ticket = context.node.facts.enqueue_policy_text(prefix, text);
     Ok(context.once_kept(ticket, None))
 }
 

@@ -164,7 +164,7 @@ impl Functions {
             }
             // Only a load needs every member to support functions. A delete is always allowed.
             if library.is_some() {
-                node.require_namespace(Namespace::Functions)?;
+                node.routing().require_namespace(Namespace::Functions)?;
             }
             updates.extend(state.updates_for(name, library.map(|it| &**it))?);
         }

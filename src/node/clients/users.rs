@@ -280,7 +280,7 @@ impl UserEdit<'_> {
             // An existing user can always be restricted or deleted, even while an older node is a member.
             let is_new = history.incarnation().is_none();
             if is_new {
-                node.require_namespace(Namespace::Users)?;
+                node.routing().require_namespace(Namespace::Users)?;
             }
             let most = if is_new {
                 FACTS_FOR_NEW_USERS

@@ -12,7 +12,7 @@
 
 pub(crate) mod activation;
 pub mod admin_queue;
-mod credentials;
+pub(crate) mod credentials;
 pub mod fault_injection;
 pub mod heartbeats;
 pub(crate) mod last_backup;

@@ -190,6 +190,25 @@ impl Facts {
     pub(crate) fn staged(&self) -> u64 {
         self.staged.load(Ordering::Relaxed)
     }
+
+    /// Like [`Node::enqueue_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
+    pub(crate) fn enqueue_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
+        self.enqueue(vec![policy_fact(prefix, text)])
+    }
+
+    /// The strong prefixes in this node's file for which the cluster has never had a policy.
+    pub(crate) fn ignored_strong_prefixes(&self, config: &Config) -> Vec<String> {
+        // Until the cluster's settings have arrived, every prefix would seem to be ignored.
+        if !self.is_compared.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        let policy_facts = self.policies.lock();
+        let strong = config.policies.iter().filter(|it| it.strong);
+        strong
+            .filter(|it| !policy_facts.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))
+            .map(|it| it.prefix.clone())
+            .collect()
+    }
 }
 
 fn shared_settings() -> impl Iterator<Item = &'static Setting> {
@@ -243,20 +262,6 @@ impl Node {
         self.config.load().cluster.documents && !self.routing().has_older(Capability::Documents)
     }
 
-    /// Turns documents off on a node that has no facts and did not create its cluster.
-    pub(crate) fn await_settings(&self) {
-        let _one_at_a_time = self.changing.lock();
-        let mut config = Config::clone(&self.config.load());
-        config.cluster.documents = false;
-        self.apply(config);
-    }
-
-    /// Checks that every member supports a namespace. The error is the reply to the client.
-    pub(crate) fn require_namespace(&self, namespace: Namespace) -> Result<(), String> {
-        let capability = namespace.spec().capability;
-        capability.map_or(Ok(()), |it| self.routing().require(it))
-    }
-
     /// Queues the cluster-wide settings that differ between two configurations.
     pub fn enqueue_settings(&self, before: &Config, now: &Config) -> Option<u64> {
         let changed = shared_settings().filter(|setting| setting.get(before) != setting.get(now));
@@ -282,29 +287,10 @@ impl Node {
         Ok(())
     }
 
-    /// The strong prefixes in this node's file for which the cluster has never had a policy.
-    pub(crate) fn ignored_strong_prefixes(&self) -> Vec<String> {
-        // Until the cluster's settings have arrived, every prefix would seem to be ignored.
-        if !self.facts.is_compared.load(Ordering::Acquire) {
-            return Vec::new();
-        }
-        let config = self.config.load();
-        let policy_facts = self.facts.policies.lock();
-        let strong = config.policies.iter().filter(|it| it.strong);
-        strong
-            .filter(|it| !policy_facts.contains([POLICY, it.prefix.as_bytes()].concat().as_slice()))
-            .map(|it| it.prefix.clone())
-            .collect()
-    }
-
     /// Queues a prefix's new policy, or its removal.
     pub fn enqueue_policy(&self, prefix: &[u8], policy: Option<&Policy>) -> Option<u64> {
-        self.enqueue_policy_text(prefix, policy.map(Policy::to_string).unwrap_or_default())
-    }
-
-    /// Like [`Self::enqueue_policy`], for the [text](Policies::text) of a policy, which can name a merge function.
-    pub(crate) fn enqueue_policy_text(&self, prefix: &[u8], text: String) -> Option<u64> {
-        self.facts.enqueue(vec![policy_fact(prefix, text)])
+        let text = policy.map(Policy::to_string).unwrap_or_default();
+        self.facts.enqueue_policy_text(prefix, text)
     }
 
     /// This node's settings and policies, as the initial facts of a new cluster.
@@ -350,7 +336,7 @@ impl Node {
         // Warn once, when the cluster's settings first arrive. After that, `before` no longer shows this node's file.
         if has_settings(facts) && !self.facts.is_compared.swap(true, Ordering::AcqRel) {
             warn_of_differences(&before, &config, &policies);
-            for prefix in self.ignored_strong_prefixes() {
+            for prefix in self.facts.ignored_strong_prefixes(&self.config.load()) {
                 let prefix = ShellWord::new(&prefix);
                 tracing::error!(
                     "policy {prefix:#}: the file's STRONG policy is not in effect. Run POLICY SET {prefix:#} STRONG \

@@ -229,6 +229,12 @@ impl<'n> NodeTime<'n> {
     pub(in crate::node) fn is_too_far_ahead(self) -> bool {
         self.hybrid().last().wall().0 > self.0.clock.wall().0 + SKEW_MAX_MS
     }
+
+    /// Converts a past [`Node::mono_us`] to wall time.
+    pub(crate) fn wall_at(self, mono_us: u64) -> WallMs {
+        let ago_ms = self.0.mono_us().saturating_sub(mono_us) / 1_000;
+        WallMs(self.0.clock.wall().0.saturating_sub(ago_ms))
+    }
 }
 
 #[cfg(test)]

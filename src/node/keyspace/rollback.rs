@@ -102,25 +102,7 @@ impl Node {
     #[inline]
     pub fn renew_actor(&self) {
         if self.keyspace.is_forgetful() {
-            self.take_new_actor();
-        }
-    }
-
-    #[cold]
-    fn take_new_actor(&self) {
-        match self.intern_actor(Actor(rng::random_u64())) {
-            Ok(actor) => {
-                // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
-                self.note_loss();
-                self.keyspace.renew(actor);
-                if let Some(durable) = &self.durable {
-                    // Log this under the new actor, because recovery assumes that the last actor to log floors has lost
-                    // nothing. If the log fails, the next start still finds the loss marker.
-                    let _ = durable.drop_floors();
-                }
-            }
-            // Until this succeeds, each write's history claims only its own dot, which is safe.
-            Err(error) => tracing::error!(error, "failed to persist a new actor ID"),
+            take_new_actor(self);
         }
     }
 
@@ -141,5 +123,23 @@ impl Node {
         let is_on_disk = index.is_some_and(|index| index <= self.keyspace.actor());
         // A node stores a ceiling for its clock (`leased`) before it reveals a time. So an intact disk reaches `last`.
         !is_on_disk || last > self.keyspace.leased
+    }
+}
+
+#[cold]
+fn take_new_actor(node: &Node) {
+    match node.intern_actor(Actor(rng::random_u64())) {
+        Ok(actor) => {
+            // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
+            node.note_loss();
+            node.keyspace.renew(actor);
+            if let Some(durable) = &node.durable {
+                // Log this under the new actor, because recovery assumes that the last actor to log floors has lost
+                // nothing. If the log fails, the next start still finds the loss marker.
+                let _ = durable.drop_floors();
+            }
+        }
+        // Until this succeeds, each write's history claims only its own dot, which is safe.
+        Err(error) => tracing::error!(error, "failed to persist a new actor ID"),
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::zone_table::ZoneTable;
-use crate::membership::{Capabilities, Capability, Impairment, LinkTiming};
+use crate::membership::{Capabilities, Capability, Impairment, LinkTiming, Namespace};
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
@@ -363,6 +363,12 @@ impl RoutingTable {
             capability.name(),
             names.join(", ")
         ))
+    }
+
+    /// Checks that every member supports a namespace. The error is the reply to the client.
+    pub(crate) fn require_namespace(&self, namespace: Namespace) -> Result<(), String> {
+        let capability = namespace.spec().capability;
+        capability.map_or(Ok(()), |it| self.require(it))
     }
 
     /// Does this node know who owns what? Each layout names owners for every partition.

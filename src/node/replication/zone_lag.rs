@@ -210,14 +210,6 @@ impl RoutingTable {
     }
 }
 
-impl Node {
-    /// Converts a past [`Self::mono_us`] to wall time.
-    pub(crate) fn wall_at(&self, mono_us: u64) -> WallMs {
-        let ago_ms = self.mono_us().saturating_sub(mono_us) / 1_000;
-        WallMs(self.clock.wall().0.saturating_sub(ago_ms))
-    }
-}
-
 /// Adds up the links, hints, missed lists and unverified partitions of each peer and zone.
 #[derive(Clone, Copy)]
 pub(crate) struct LagMeter<'n> {
@@ -240,14 +232,14 @@ impl<'n> LagMeter<'n> {
         };
         for (to, since_us, bytes) in lag.in_flight() {
             if let Some(known) = routing.node(to) {
-                let since = self.node.wall_at(since_us);
+                let since = self.node.time().wall_at(since_us);
                 add(known.id, Backlog { since, bytes });
             }
         }
         for (owner, backlog) in self.node.keyspace.handoff.backlogs() {
             // Only missed keys that a layout change has passed to a new owner have no age. They count from that change.
             let layout_changed_us = self.node.others.written_since().0 * 1_000;
-            let since = self.node.wall_at(layout_changed_us);
+            let since = self.node.time().wall_at(layout_changed_us);
             add(owner, backlog.unwrap_or(Backlog { since, bytes: 0 }));
         }
         // Checkpoints are saved only while local writes are in use.

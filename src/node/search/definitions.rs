@@ -452,7 +452,7 @@ pub(crate) fn create_index(
     definition: Definition,
 ) -> Result<Option<u64>, String> {
     // Every member must run a release that knows index definitions.
-    node.require_namespace(Namespace::Indexes)?;
+    node.routing().require_namespace(Namespace::Indexes)?;
     start_indexer(node)?;
     let mut slots = node.search.definitions.slots.lock();
     let update = slots.create(definition, node.indexes().new_stamp())?;

@@ -122,7 +122,8 @@ impl Indexes<'_> {
         pressure.limit.store(usage.limit, Relaxed);
         if pressure.bytes.swap(usage.bytes, Relaxed) != usage.bytes {
             // Indexes count in `storage.max_memory`, so the share that is left for keys has changed.
-            self.0.share_memory_with_indexes();
+            let _one_at_a_time = self.0.changing.lock();
+            self.share_memory(self.0.config.load().storage.max_memory);
         }
         let awaits_eviction = usage.is_full() && evicts;
         let is_behind = self.0.search.backlog.len() > BACKLOG_MAX || awaits_eviction;
@@ -131,6 +132,17 @@ impl Indexes<'_> {
         // The excess begins at 85 % of the limit. A stuck cache is notified too, so that it tries again.
         if usage.excess() > 0 && self.0.is_cache() {
             pressure.has_excess.notify_one();
+        }
+    }
+
+    /// Gives the keys what the search indexes leave of `storage.max_memory`.
+    pub(in crate::node) fn share_memory(self, max_memory: u64) {
+        let left = max_memory.saturating_sub(self.0.search.memory_bytes());
+        // 0 means no limit, so a limit that the indexes have used up becomes 1.
+        let bytes = if max_memory == 0 { 0 } else { left.max(1) };
+        match &self.0.durable {
+            Some(durable) => durable.limits.set_total(bytes),
+            None => self.0.keyspace.eviction.bound.store(bytes, Relaxed),
         }
     }
 }

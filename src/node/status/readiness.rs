@@ -18,17 +18,6 @@ use crate::node::storage::DiskEngine;
 use crate::types::MonoMs;
 
 impl Node {
-    /// Whether a rebuild has fetched all that this zone has, and no other zone has been reachable for a while. The node
-    /// then counts as ready, because its zone can serve local keys without the others.
-    fn rebuild_waits_for_other_zone(&self, routing: &RoutingTable) -> bool {
-        let is_away = |known: &NodeInfo| {
-            !known.reachable && self.mono_ms() >= self.others.of(known.id).since.0 + STEADY_MS
-        };
-        routing.serves_zone
-            && routing.remote_nodes().all(is_away)
-            && self.rebuild_state().has_synced_zone(routing)
-    }
-
     /// Whether the node is still warming its cache, building its search indexes or rebuilding lost data.
     pub fn warms(&self) -> bool {
         let is_cache_warm = self.durable.as_deref().is_none_or(DiskEngine::is_warm);
@@ -43,18 +32,10 @@ impl Node {
             || (self.rebuild_state().is_partial() && must_rebuild())
     }
 
-    /// Why this node refuses writes, if it does.
-    fn refusal(&self) -> Option<&str> {
-        let durable = self.durable.as_ref()?;
-        let full = "the disk is nearly full, see storage.reserve_bytes";
-        let failure = durable.failure();
-        failure.or_else(|| durable.may_write().is_err().then_some(full))
-    }
-
     /// Describes how this node handles writes: `taken`, or why it does not store them.
     pub fn takes_writes(&self) -> String {
         let worst_obstacle = || present_obstacles(self).next();
-        match self.refusal() {
+        match refusal(self) {
             None => match worst_obstacle().map(|it| (it.effect, it.cause)) {
                 Some((Effect::Fails | Effect::RefusesWrites, cause)) => format!("refused: {cause}"),
                 Some((Effect::StallsWrites, cause)) => format!("stalled: {cause}"),
@@ -84,11 +65,11 @@ impl Node {
             return Err("waiting to learn the layout from other members".to_owned());
         }
         // A node without seats forwards its clients' writes, so its own full disk does not affect them.
-        if let Some(why) = self.refusal().filter(|_| has_seats(&routing)) {
+        if let Some(why) = refusal(self).filter(|_| has_seats(&routing)) {
             return Err(format!("writes are refused: {why}"));
         }
         let lacking = self.rebuild_state().lacking(&routing).len();
-        if lacking > 0 && !self.rebuild_waits_for_other_zone(&routing) {
+        if lacking > 0 && !rebuild_waits_for_other_zone(self, &routing) {
             return Err(format!(
                 "repairing: {lacking} partitions are being rebuilt from other owners"
             ));
@@ -103,36 +84,53 @@ impl Node {
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
         }
-        self.check_not_cut_off(&routing)
+        check_not_cut_off(self, &routing)
     }
+}
 
-    /// Checks that the node reaches enough peers to serve its clients.
-    fn check_not_cut_off(&self, routing: &RoutingTable) -> Result<(), String> {
-        // This zone can serve a local policy alone, so its clients should stay whatever else is unreachable.
-        if routing.serves_zone {
-            return Ok(());
-        }
-        if self.steering.isolation.is_closing_clients() {
-            return Err(
-                "cut off: too few members are reachable, so clients are sent away".to_owned(),
-            );
-        }
-        let now = MonoMs(self.mono_ms());
-        let answers = |known: &NodeInfo| self.others.of(known.id).is_steadily_up(now);
-        let cut_off = unwritable(routing, self.config.load().cluster.sloppy, answers);
-        let all = routing.routes.len();
-        // The node stays in service while it can write to at least half of the partitions.
-        if cut_off * 2 > all {
-            return Err(format!(
-                "cut off: write quorum is unreachable for {cut_off} of {all} partitions"
-            ));
-        }
-        match ownerless_in_minority(routing, answers) {
-            0 => Ok(()),
-            ownerless => Err(format!(
-                "cut off: no owner is reachable for {ownerless} of {all} partitions"
-            )),
-        }
+/// Whether a rebuild has fetched all that this zone has, and no other zone has been reachable for a while. The node
+/// then counts as ready, because its zone can serve local keys without the others.
+fn rebuild_waits_for_other_zone(node: &Node, routing: &RoutingTable) -> bool {
+    let is_away = |known: &NodeInfo| {
+        !known.reachable && node.mono_ms() >= node.others.of(known.id).since.0 + STEADY_MS
+    };
+    routing.serves_zone
+        && routing.remote_nodes().all(is_away)
+        && node.rebuild_state().has_synced_zone(routing)
+}
+
+/// Why this node refuses writes, if it does.
+fn refusal(node: &Node) -> Option<&str> {
+    let durable = node.durable.as_ref()?;
+    let full = "the disk is nearly full, see storage.reserve_bytes";
+    let failure = durable.failure();
+    failure.or_else(|| durable.may_write().is_err().then_some(full))
+}
+
+/// Checks that the node reaches enough peers to serve its clients.
+fn check_not_cut_off(node: &Node, routing: &RoutingTable) -> Result<(), String> {
+    // This zone can serve a local policy alone, so its clients should stay whatever else is unreachable.
+    if routing.serves_zone {
+        return Ok(());
+    }
+    if node.steering.isolation.is_closing_clients() {
+        return Err("cut off: too few members are reachable, so clients are sent away".to_owned());
+    }
+    let now = MonoMs(node.mono_ms());
+    let answers = |known: &NodeInfo| node.others.of(known.id).is_steadily_up(now);
+    let cut_off = unwritable(routing, node.config.load().cluster.sloppy, answers);
+    let all = routing.routes.len();
+    // The node stays in service while it can write to at least half of the partitions.
+    if cut_off * 2 > all {
+        return Err(format!(
+            "cut off: write quorum is unreachable for {cut_off} of {all} partitions"
+        ));
+    }
+    match ownerless_in_minority(routing, answers) {
+        0 => Ok(()),
+        ownerless => Err(format!(
+            "cut off: no owner is reachable for {ownerless} of {all} partitions"
+        )),
     }
 }
 

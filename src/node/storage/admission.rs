@@ -74,30 +74,7 @@ impl Node {
     /// Evicts a limited number of keys if the memory engine is above its limit.
     #[inline]
     pub fn make_room(&self, write_batch: &mut WriteBatch) -> Room {
-        self.make_room_for(0, write_batch)
-    }
-
-    /// Like [`Self::make_room`], before a write of `length` bytes.
-    #[inline]
-    fn make_room_for(&self, length: usize, write_batch: &mut WriteBatch) -> Room {
-        /// This many evictions take well under a millisecond.
-        const EVICTIONS_MAX: usize = 500;
-        // A bound of 0 means no limit. The disk engine's cache thread keeps its own.
-        let bound = self.keyspace.eviction.bound.load(Ordering::Relaxed);
-        if bound == 0 || self.durable.is_some() || used_bytes(&self.keyspace, write_batch) <= bound
-        {
-            return Room::Enough;
-        }
-        // In a cluster, evictions are replicated. Without an evictor, the node drops only its own copies.
-        if let Some(mut evictor) = Evictor::new(self, write_batch) {
-            return evictor.admit(length);
-        }
-        // The sampler is moved out for the call, which borrows the whole batch.
-        let mut sampler = std::mem::replace(&mut write_batch.sampler, Sampler::seeded(0));
-        let limits = (bound, EVICTIONS_MAX);
-        let room = evict_until(&self.keyspace, write_batch, &mut sampler, limits);
-        write_batch.sampler = sampler;
-        room
+        make_room_for(self, 0, write_batch)
     }
 
     /// Admits a write of `length` bytes, or returns the error reply. The memory engine evicts first. `denyoom` marks a
@@ -109,12 +86,12 @@ impl Node {
         length: usize,
         write_batch: &mut WriteBatch,
     ) -> Result<(), &'static str> {
-        self.check_process_memory(denyoom)?;
+        check_process_memory(self, denyoom)?;
         if let Some(durable) = &self.durable {
             return durable.admit(denyoom, length);
         }
         // The batch keeps the result, so that the calls of a script can check it too.
-        write_batch.command.found_no_room = self.make_room_for(length, write_batch) == Room::Full;
+        write_batch.command.found_no_room = make_room_for(self, length, write_batch) == Room::Full;
         check_room(denyoom, write_batch)
     }
 
@@ -125,7 +102,7 @@ impl Node {
         denyoom: bool,
         write_batch: &WriteBatch,
     ) -> Result<(), &'static str> {
-        self.check_process_memory(denyoom)?;
+        check_process_memory(self, denyoom)?;
         match &self.durable {
             // The write's length is not known here.
             Some(durable) => durable.admit(denyoom, 0),
@@ -133,21 +110,11 @@ impl Node {
         }
     }
 
-    /// Refuses to add data to a process that is at its memory limit. A memory engine that evicts is exempt, because it
-    /// no longer grows.
-    #[inline]
-    fn check_process_memory(&self, denyoom: bool) -> Result<(), &'static str> {
-        if denyoom && is_short() && !self.keyspace.eviction.is_on() {
-            return Err("OOM command not allowed when the process is at its memory limit.");
-        }
-        Ok(())
-    }
-
     /// Whether a client's command that adds data gets `OOM`.
     pub(crate) fn is_memory_full(&self) -> bool {
         let denyoom = true;
         self.stats.obstacles.is_memory_full.load(Ordering::Relaxed)
-            || self.check_process_memory(denyoom).is_err()
+            || check_process_memory(self, denyoom).is_err()
     }
 
     /// Admits a write of `length` bytes from a peer.
@@ -183,6 +150,38 @@ impl Node {
             None => self.keyspace.eviction.is_on(),
         }
     }
+}
+
+/// Like [`Node::make_room`], before a write of `length` bytes.
+#[inline]
+fn make_room_for(node: &Node, length: usize, write_batch: &mut WriteBatch) -> Room {
+    /// This many evictions take well under a millisecond.
+    const EVICTIONS_MAX: usize = 500;
+    // A bound of 0 means no limit. The disk engine's cache thread keeps its own.
+    let bound = node.keyspace.eviction.bound.load(Ordering::Relaxed);
+    if bound == 0 || node.durable.is_some() || used_bytes(&node.keyspace, write_batch) <= bound {
+        return Room::Enough;
+    }
+    // In a cluster, evictions are replicated. Without an evictor, the node drops only its own copies.
+    if let Some(mut evictor) = Evictor::new(node, write_batch) {
+        return evictor.admit(length);
+    }
+    // The sampler is moved out for the call, which borrows the whole batch.
+    let mut sampler = std::mem::replace(&mut write_batch.sampler, Sampler::seeded(0));
+    let limits = (bound, EVICTIONS_MAX);
+    let room = evict_until(&node.keyspace, write_batch, &mut sampler, limits);
+    write_batch.sampler = sampler;
+    room
+}
+
+/// Refuses to add data to a process that is at its memory limit. A memory engine that evicts is exempt, because it
+/// no longer grows.
+#[inline]
+fn check_process_memory(node: &Node, denyoom: bool) -> Result<(), &'static str> {
+    if denyoom && is_short() && !node.keyspace.eviction.is_on() {
+        return Err("OOM command not allowed when the process is at its memory limit.");
+    }
+    Ok(())
 }
 
 /// Refuses a command that may add data, if the eviction before it could not make room.

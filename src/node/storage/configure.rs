@@ -14,7 +14,7 @@ impl Node {
     /// Applies a configuration that CONFIG SET has changed.
     pub fn apply(&self, config: Config) {
         let eviction = &self.keyspace.eviction;
-        self.limit_memory(config.storage.max_memory);
+        self.indexes().share_memory(config.storage.max_memory);
         if let Some(durable) = &self.durable {
             *durable.durability.lock() = config.storage.durability;
         }
@@ -43,22 +43,5 @@ impl Node {
             .store((0..20).contains(&limit), Ordering::Relaxed);
         self.config.store(Arc::new(config));
         self.search.wake_indexer();
-    }
-
-    /// Gives the keys what the search indexes leave of `storage.max_memory`.
-    fn limit_memory(&self, max_memory: u64) {
-        let left = max_memory.saturating_sub(self.search.memory_bytes());
-        // 0 means no limit, so a limit that the indexes have used up becomes 1.
-        let bytes = if max_memory == 0 { 0 } else { left.max(1) };
-        match &self.durable {
-            Some(durable) => durable.limits.set_total(bytes),
-            None => self.keyspace.eviction.bound.store(bytes, Ordering::Relaxed),
-        }
-    }
-
-    /// Call this when the size of the search indexes has changed.
-    pub(in crate::node) fn share_memory_with_indexes(&self) {
-        let _one_at_a_time = self.changing.lock();
-        self.limit_memory(self.config.load().storage.max_memory);
     }
 }

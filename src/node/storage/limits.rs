@@ -34,7 +34,7 @@ impl Limits {
     }
 
     /// Applies `storage.max_memory`, where 0 means no limit.
-    pub(super) fn set_total(&self, bytes: u64) {
+    pub(in crate::node) fn set_total(&self, bytes: u64) {
         let total = match bytes {
             0 => u64::MAX,
             _ => bytes.max(SMALLEST_TOTAL),

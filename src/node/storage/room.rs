@@ -6,7 +6,7 @@
 //! The free space shows a value only once it is logged. Until then its worker holds a *claim* on the room, so that two
 //! workers cannot both be admitted to the same bytes. A worker has at most one claim, for its whole write batch.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ impl DiskEngine {
         let needed = bytes + claims.iter().map(|it| it.bytes).sum::<u64>();
         // Each SETBIT of a large bitmap comes here, so ample room costs no system call. The last reading may be a
         // second old, so it is trusted only with a margin of two.
-        let last_seen_spare = self.seen_spare.load(Ordering::Relaxed);
+        let last_seen_spare = self.seen_spare.load(Relaxed);
         let is_ample = 2 * (needed + self.dirty_bytes()) < last_seen_spare;
         let leaves_reserve = |free: u64| free >= needed + self.reserve_bytes();
         // If the free space cannot be determined, the write is admitted.
@@ -77,6 +77,12 @@ impl DiskEngine {
             });
         }
         fits
+    }
+
+    /// Whether [`Node::fits_copy`] has refused a value since the last call. The control task takes that as a sign that
+    /// this node cannot accept writes (`control/read_only.rs`).
+    pub(crate) fn take_refused_copy(&self) -> bool {
+        self.long_values.has_refused_copy.swap(false, Relaxed)
     }
 }
 
@@ -111,6 +117,16 @@ impl DiskRoom<'_> {
         let claim = |engine: &DiskEngine| engine.claim_room((copies * total) as u64);
         total <= LARGE_GROUP_BYTES || self.engine.is_none_or(claim)
     }
+
+    /// Like [`Self::fits`], for a peer's value. Records a refusal.
+    #[cold]
+    fn admit_copy(self, bytes: usize) -> bool {
+        let fits = self.fits(bytes, REPLICA_COPIES);
+        if !fits && let Some(engine) = self.engine {
+            engine.long_values.has_refused_copy.store(true, Relaxed);
+        }
+        fits
+    }
 }
 
 #[cold]
@@ -134,23 +150,6 @@ impl Node {
     /// Whether the disk has room for a peer's value of this length.
     #[inline]
     pub(crate) fn fits_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
-        bytes < LONG_BYTES || self.fits_long_copy(bytes, write_batch)
-    }
-
-    #[cold]
-    fn fits_long_copy(&self, bytes: usize, write_batch: &WriteBatch) -> bool {
-        let fits = self.disk_room(write_batch).fits(bytes, REPLICA_COPIES);
-        if !fits && let Some(durable) = &self.durable {
-            let has_refused = &durable.long_values.has_refused_copy;
-            has_refused.store(true, Ordering::Relaxed);
-        }
-        fits
-    }
-
-    /// Whether [`Self::fits_copy`] has refused a value since the last call. The control task takes that as a sign that
-    /// this node cannot accept writes (`control/read_only.rs`).
-    pub(crate) fn take_refused_copy(&self) -> bool {
-        let shared = self.durable.as_ref().map(|it| &it.long_values);
-        shared.is_some_and(|it| it.has_refused_copy.swap(false, Ordering::Relaxed))
+        bytes < LONG_BYTES || self.disk_room(write_batch).admit_copy(bytes)
     }
 }

@@ -4,7 +4,7 @@
 //! (`record/collection/write/incremental_delete.rs`). The caller advances the scan and then retries the delete.
 //!
 //! 1. The merge calls `request_scan` with the delete (the *arrival*), and reports the key as not loaded.
-//! 2. Its caller loads the key, which runs `Node::sift`. That scans in chunks, and changes no element.
+//! 2. Its caller loads the key, which runs `Keyspace::sift`. That scans in chunks, and changes no element.
 //! 3. The retried merge finds the finished scan, and applies it atomically.
 //!
 //! A collection has at most one scan. Another delete waits for it, or replaces it once it is idle.
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::env::Clock;
 use crate::env::clock::sleep;
-use crate::node::Node;
 use crate::node::keyspace::lazy_free::free;
 use crate::node::keyspace::locked::{Locked, Readiness};
 use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
@@ -86,15 +86,12 @@ impl Keyspace {
             self.incremental_deletes.0.lock().remove(name);
         }
     }
-}
 
-impl Node {
     /// Runs a key's pending scan to its end.
-    pub(in crate::node) async fn sift(&self, database: Database, key: &[u8]) {
-        let keyspace = &*self.keyspace;
-        let key_ref = self.keyspace.locate(database, key);
-        let lock = || keyspace.lock(key_ref.partition);
-        let scan_chunk = || sift(keyspace, &mut lock(), key_ref, self.clock.wall());
+    pub(in crate::node) async fn sift(&self, database: Database, key: &[u8], clock: &Clock) {
+        let key_ref = self.locate(database, key);
+        let lock = || self.lock(key_ref.partition);
+        let scan_chunk = || sift(self, &mut lock(), key_ref, clock.wall());
         if !collection(&mut lock(), key_ref).is_some_and(|ours| ours.has_sieve()) {
             return;
         }
@@ -103,11 +100,11 @@ impl Node {
         if !scan_chunk() {
             return sleep(PAUSE).await;
         }
-        let mut ends = self.clock.now() + TURN;
+        let mut ends = clock.now() + TURN;
         while scan_chunk() {
-            if self.clock.now() >= ends {
+            if clock.now() >= ends {
                 tokio::task::yield_now().await;
-                ends = self.clock.now() + TURN;
+                ends = clock.now() + TURN;
             }
         }
     }

@@ -261,7 +261,7 @@ impl Facts {
             hides_index_names: false,
             backup_overdue: node.facts.last_backup.times().overdue_since(now),
             pending_strong: node.facts.activation.pending(),
-            ignored_strong: node.ignored_strong_prefixes(),
+            ignored_strong: node.facts.ignored_strong_prefixes(&node.config.load()),
             untagged: node.stats.untagged.frequent(node.mono_ms()),
             gc_held_ms: node.keyspace.floors.held_ms(),
             dead: node.keyspace.sums.dead.load(Relaxed),
@@ -278,7 +278,7 @@ impl Facts {
             now_seconds: now.0 / 1_000,
             ahead_ms: node.clock.machine_ahead_ms(),
             is_too_far_ahead: node.time().is_too_far_ahead(),
-            certificates: node.certificate_expiries(),
+            certificates: node.config.load().tls.expiries(),
             is_password_overridden: node
                 .users
                 .overrides_password(&node.config.load().client.password),

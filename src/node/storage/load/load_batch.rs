@@ -251,7 +251,7 @@ impl Node {
             durable.loader.load_batch(&self.keyspace, batch).await;
         }
         // The delete of a large collection checks its elements in chunks. Finish that, if the command waits for one.
-        self.sift(database, key).await;
+        self.keyspace.sift(database, key, &self.clock).await;
     }
 
     /// Checks up to `ITEMS_MAX` of these keys, and loads the cold ones. Returns the number of keys checked, or of all
