@@ -8,8 +8,7 @@ use super::library::raised;
 pub(super) type Argument<'a> = (&'a str, usize);
 
 /// Returns the error for an argument that a function cannot use.
-pub(super) fn bad(lua: &Lua, argument: Argument<'_>, why: &str) -> mlua::Error {
-    let (function, at) = argument;
+pub(super) fn bad(lua: &Lua, function: &str, at: usize, why: &str) -> mlua::Error {
     raised(lua, &format!("bad argument #{at} to '{function}' ({why})"))
 }
 
@@ -19,7 +18,8 @@ fn mistyped(lua: &Lua, argument: Argument<'_>, expected: &str, got: &str) -> mlu
         "lightuserdata" => "userdata",
         got => got,
     };
-    bad(lua, argument, &format!("{expected} expected, got {got}"))
+    let why = format!("{expected} expected, got {got}");
+    bad(lua, argument.0, argument.1, &why)
 }
 
 /// Converts a string or a number to a string.

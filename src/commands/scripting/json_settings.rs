@@ -136,7 +136,7 @@ fn instance(lua: &Lua, settings: &Shared) -> mlua::Result<Table> {
 fn only_one<'v, T>(lua: &Lua, name: &str, values: &'v [T]) -> mlua::Result<&'v T> {
     match values {
         [value] => Ok(value),
-        _ => Err(bad(lua, (name, 1), "expected 1 argument")),
+        _ => Err(bad(lua, name, 1, "expected 1 argument")),
     }
 }
 
@@ -149,11 +149,8 @@ fn configure(
     mut values: MultiValue,
 ) -> mlua::Result<MultiValue> {
     if values.len() > parameters.len() {
-        return Err(bad(
-            lua,
-            (name, parameters.len() + 1),
-            "found too many arguments",
-        ));
+        let at = parameters.len() + 1;
+        return Err(bad(lua, name, at, "found too many arguments"));
     }
     let (mut settings, mut results) = (shared.get(), MultiValue::new());
     for (at, (kind, field)) in (1..).zip(parameters) {
@@ -164,17 +161,14 @@ fn configure(
             (Kind::Switch(options), value) => {
                 let word = value.to_string()?;
                 let found = options.iter().position(|option| *option == word);
-                *field = found
-                    .ok_or_else(|| bad(lua, (name, at), &format!("invalid option '{word}'")))?;
+                *field =
+                    found.ok_or_else(|| bad(lua, name, at, &format!("invalid option '{word}'")))?;
             }
             (Kind::Integer(least, most), value) => {
                 let number = int(lua, (name, at), value)?;
                 if !(least..=most).contains(&number) {
-                    return Err(bad(
-                        lua,
-                        (name, 1),
-                        &format!("expected integer between {least} and {most}"),
-                    ));
+                    let why = format!("expected integer between {least} and {most}");
+                    return Err(bad(lua, name, 1, &why));
                 }
                 *field = number as usize;
             }

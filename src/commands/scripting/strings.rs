@@ -128,7 +128,7 @@ fn substitute(lua: &Lua, args: (Value, Value, Value, Value)) -> mlua::Result<(Lu
         most => int(lua, ("gsub", 4), most)?,
     };
     let Some(template) = lua.coerce_string(template)? else {
-        return Err(bad(lua, ("gsub", 3), "string/function/table expected"));
+        return Err(bad(lua, "gsub", 3, "string/function/table expected"));
     };
     let (subject, template) = (original.as_bytes(), template.as_bytes());
     let is_in_time = || in_time(lua).is_ok();

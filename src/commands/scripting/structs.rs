@@ -123,7 +123,7 @@ impl<'a> Format<'a> {
             }
             _ => {
                 let why = format!("invalid format option '{}'", char::from(letter));
-                return Err(bad(self.lua, (self.function, 1), &why));
+                return Err(bad(self.lua, self.function, 1, &why));
             }
         }
         Ok(())
@@ -160,7 +160,7 @@ fn pack(lua: &Lua, args: (Value, MultiValue)) -> mlua::Result<LuaString> {
                 field.size
             };
             // Redis names the next argument.
-            let short = || bad(lua, ("pack", at + 1), "string too short");
+            let short = || bad(lua, "pack", at + 1, "string too short");
             out.extend_from_slice(bytes.get(..size).ok_or_else(short)?);
             out.extend((field.letter == b's').then_some(0));
             continue;
@@ -188,10 +188,9 @@ fn unpack(lua: &Lua, args: (Value, Value, Value)) -> mlua::Result<MultiValue> {
         long(lua, ("unpack", 3), start)?
     };
     let offset = (start as usize).checked_sub(1);
-    let mut offset =
-        offset.ok_or_else(|| bad(lua, ("unpack", 3), "offset must be 1 or greater"))?;
+    let mut offset = offset.ok_or_else(|| bad(lua, "unpack", 3, "offset must be 1 or greater"))?;
     let (mut format, mut values) = (Format::new(lua, "unpack", &text), MultiValue::new());
-    let short = || bad(lua, ("unpack", 2), "data string too short");
+    let short = || bad(lua, "unpack", 2, "data string too short");
     while let Some(field) = format.next()? {
         if values.len() >= RESULTS_MAX {
             return Err(raised(lua, "stack overflow (too many results)"));
@@ -253,11 +252,8 @@ fn size(lua: &Lua, format: Value) -> mlua::Result<f64> {
                 continue;
             }
         };
-        return Err(bad(
-            lua,
-            ("size", 1),
-            &format!("option '{option}' has no fixed size"),
-        ));
+        let why = format!("option '{option}' has no fixed size");
+        return Err(bad(lua, "size", 1, &why));
     }
     Ok(size as f64)
 }

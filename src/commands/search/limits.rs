@@ -23,19 +23,17 @@ const MEASURED_FRACTION: u64 = 16;
 
 type Call<'c, 'a> = (&'c Command, Argv<'a>);
 
-fn names_indexed_key(node: &Node, session: &Session, call: Call<'_, '_>) -> bool {
-    let (command, argv) = call;
+fn names_indexed_key(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
     session.database == Database(0)
         && command.spec.fits(argv.len())
         && command.keys(argv).any(|key| node.search.covers(key))
 }
 
-fn adds_documents(node: &Node, session: &Session, call: Call<'_, '_>) -> bool {
-    let command = call.0;
+fn adds_documents(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
     // COPY and RESTORE are generic.
     let is_of_documents = matches!(command.spec.group, Group::Hash | Group::Generic)
         || command.is(Trait::NeedsDocuments);
-    command.denyoom && is_of_documents && names_indexed_key(node, session, call)
+    command.denyoom && is_of_documents && names_indexed_key(node, session, command, argv)
 }
 
 /// Whether anything in this module can apply to a command.
@@ -46,9 +44,9 @@ pub(in crate::commands) fn concerns_indexes(command: &Command) -> bool {
 /// Whether a call may write an indexed key, and must wait for the indexer.
 pub(in crate::commands) fn must_wait(node: &Node, session: &Session, call: Call<'_, '_>) -> bool {
     // A script need not declare its keys.
-    let may_write = |call: Call<'_, '_>| {
-        (call.0.write || is_script(call.0)) && names_indexed_key(node, session, call)
-            || is_script(call.0) && matches!(call.1.get(2), Some(b"0"))
+    let may_write = |(command, argv): Call<'_, '_>| {
+        (command.write || is_script(command)) && names_indexed_key(node, session, command, argv)
+            || is_script(command) && matches!(argv.get(2), Some(b"0"))
     };
     node.search.is_behind()
         && (may_write(call) || transaction::is_exec(call.0) && queued(session).any(may_write))
@@ -61,7 +59,7 @@ pub(in crate::commands) fn check_full(
     session: &Session,
     call: Call<'_, '_>,
 ) -> Result<(), CommandError> {
-    if call.0.denyoom && node.search.is_full() && adds_documents(node, session, call) {
+    if call.0.denyoom && node.search.is_full() && adds_documents(node, session, call.0, call.1) {
         return Err(CommandError::text(INDEXES_FULL));
     }
     Ok(())
@@ -86,7 +84,7 @@ impl IndexGrowth {
     ) -> Result<(), CommandError> {
         let mut admit = |call: Call<'_, '_>| {
             check_full(node, session, call)?;
-            self.add(node, session, call)
+            self.add(node, session, call.0, call.1)
         };
         if transaction::is_exec(call.0) {
             return queued(session).try_for_each(admit);
@@ -111,7 +109,7 @@ impl IndexGrowth {
             }
         }
         let before = self.bound;
-        self.add(node, session, call)?;
+        self.add(node, session, call.0, call.1)?;
         node.search.add_unindexed(self.bound - before);
         Ok(())
     }
@@ -120,12 +118,13 @@ impl IndexGrowth {
         &mut self,
         node: &Node,
         session: &Session,
-        call: Call<'_, '_>,
+        command: &Command,
+        argv: Argv<'_>,
     ) -> Result<(), CommandError> {
-        if !adds_documents(node, session, call) {
+        if !adds_documents(node, session, command, argv) {
             return Ok(());
         }
-        let (usage, (command, argv)) = (node.search.usage(), call);
+        let usage = node.search.usage();
         self.bound += GROWTH_FACTOR * argv.span() as u64;
         // A cache makes room, so it refuses only what could never fit.
         let room = if node.indexes().can_evict() {

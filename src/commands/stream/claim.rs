@@ -213,12 +213,13 @@ fn parse_scan(argv: Argv<'_>, now_ms: u64) -> Result<(Claim<'_>, (Id, usize)), C
 /// unless that was deleted or is not replicated yet.
 fn candidates(
     stream: Stream<'_>,
-    group: (&[u8], &Group),
+    name: &[u8],
+    group: &Group,
     start: Id,
     count: usize,
 ) -> Read<Vec<Delivery>> {
     let pending: Vec<_> = stream
-        .pending(group, start)
+        .pending(name, group, start)
         .take(count * ATTEMPTS_FACTOR + 1)
         .collect();
     let entries = stream.find(pending.iter().map(|(key, _)| *key))?;
@@ -237,7 +238,7 @@ pub(super) fn reach_of_xautoclaim(asking: Asking<'_>) -> Result<Reach, CommandEr
             return Ok(());
         };
         stream.require_pending(name, start, count * ATTEMPTS_FACTOR + 1)?;
-        candidates(stream, (name, &group), start, count).map(drop)
+        candidates(stream, name, &group, start, count).map(drop)
     })
 }
 
@@ -248,7 +249,7 @@ pub(super) fn xautoclaim(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let missing = || no_key_or_group(key, name);
     let mut change = change(context, key)?.ok_or_else(missing)?;
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(missing)?;
-    let candidates = candidates(change.stream(), (name, &group.state), start, count)?;
+    let candidates = candidates(change.stream(), name, &group.state, start, count)?;
     let (mut claimed, mut deleted, mut next) = (Vec::new(), Vec::new(), Id::ZERO);
     for (attempts, ((key, pending), entry)) in candidates.into_iter().enumerate() {
         if attempts == count * ATTEMPTS_FACTOR || claimed.len() + deleted.len() == count {

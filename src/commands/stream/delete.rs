@@ -88,7 +88,7 @@ impl<'c> Groups<'c> {
     /// Whether a group still needs this ID. As in Redis, the entry need not exist.
     fn need(&self, id: Id) -> Read<bool> {
         let is_pending = self.all.iter().any(|(name, group)| {
-            let next = self.stream.pending((*name, group), id).next();
+            let next = self.stream.pending(name, group, id).next();
             next.is_some_and(|(key, _)| key.id == id)
         });
         let entries = self.stream.with_id(id)?;

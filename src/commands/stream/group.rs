@@ -73,7 +73,7 @@ pub(super) fn moved(
     start: Id,
     entries_read: Option<u64>,
 ) -> Group {
-    for (key, _) in change.stream().stale((name, group)) {
+    for (key, _) in change.stream().stale(name, group) {
         change.remove(&name::pending(name, key));
     }
     group.moved(start, entries_read)
@@ -204,7 +204,7 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let [key, name, consumer] = names(argv);
     let mut change = change(context, key)?.ok_or(NO_KEY)?;
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
-    let own = change.stream().assigned((name, &group.state), consumer);
+    let own = change.stream().assigned(name, &group.state, consumer);
     for (key, pending) in &own {
         group.remove_pending(&mut change, *key, pending);
     }

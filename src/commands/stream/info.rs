@@ -20,12 +20,12 @@ const FULL_COUNT: usize = 10;
 type Consumers<'c> = BTreeMap<&'c [u8], (Consumer, Vec<(EntryKey, Pending)>)>;
 
 /// The consumers of a group, each with its pending entries.
-fn consumers<'c>(stream: Stream<'c>, group: (&[u8], &Group)) -> Consumers<'c> {
+fn consumers<'c>(stream: Stream<'c>, name: &[u8], group: &Group) -> Consumers<'c> {
     let all = stream
-        .consumers(group.0)
+        .consumers(name)
         .map(|(name, consumer)| (name, (consumer, Vec::new())));
     let mut all: Consumers<'c> = all.collect();
-    for (key, pending) in stream.pending(group, Id::ZERO) {
+    for (key, pending) in stream.pending(name, group, Id::ZERO) {
         if let Some((_, own)) = all.get_mut(&*pending.consumer)
             && !pending.is_released()
         {
@@ -72,7 +72,7 @@ pub(super) fn xinfo_consumers(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let (key, name) = (args.bytes()?, args.bytes()?);
     let stream = context.keys.stream(key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(name)?.ok_or_else(|| no_group(key, name))?;
-    let (counts, reply) = (stream.pending_counts((name, &group)), &mut context.reply);
+    let (counts, reply) = (stream.pending_counts(name, &group), &mut context.reply);
     reply.array(stream.consumers(name).count());
     for (name, Consumer { seen_ms, active_ms }) in stream.consumers(name) {
         reply.map(4);
@@ -109,7 +109,7 @@ pub(super) fn xinfo_groups(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         reply.map(6);
         text(reply, "name", name);
         count(reply, "consumers", stream.consumers(name).count());
-        let pending = stream.pending_counts((name, &group)).total;
+        let pending = stream.pending_counts(name, &group).total;
         count(reply, "pending", pending);
         write_position(reply, stream, &group)?;
     }
@@ -197,7 +197,7 @@ pub(super) fn xinfo_stream(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     reply.bulk(b"groups");
     reply.array(groups.len());
     for (name, group) in &groups {
-        write_full_group(reply, stream, (name, group), most)?;
+        write_full_group(reply, stream, name, group, most)?;
     }
     Ok(Flow::Done)
 }
@@ -205,10 +205,11 @@ pub(super) fn xinfo_stream(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
 fn write_full_group(
     reply: &mut Reply<'_>,
     stream: Stream<'_>,
-    group: (&[u8], &Group),
+    name: &[u8],
+    group: &Group,
     most: usize,
 ) -> Read<()> {
-    let pending: Vec<_> = stream.pending(group, Id::ZERO).collect();
+    let pending: Vec<_> = stream.pending(name, group, Id::ZERO).collect();
     let released = pending.iter().filter(|(_, it)| it.is_released()).count();
     let write_pending =
         |reply: &mut Reply<'_>, all: &[(EntryKey, Pending)], names_consumer: bool| {
@@ -229,10 +230,10 @@ fn write_full_group(
             }
         };
     reply.map(7 + usize::from(released > 0));
-    text(reply, "name", group.0);
-    write_position(reply, stream, group.1)?;
+    text(reply, "name", name);
+    write_position(reply, stream, group)?;
     write_pending(reply, &pending, true);
-    let consumers = consumers(stream, group);
+    let consumers = consumers(stream, name, group);
     reply.bulk(b"consumers");
     reply.array(consumers.len());
     for (name, (Consumer { seen_ms, active_ms }, pending)) in consumers {

@@ -37,7 +37,7 @@ pub(in crate::commands) fn dump(stream: Stream<'_>, target: Target) -> Read<Vec<
             let saved = saved.consumers.entry(name.to_vec()).or_default();
             (saved.seen_ms, saved.active_ms) = (seen_ms, active_ms);
         }
-        for (key, pending) in stream.pending((name, &group), Id::ZERO) {
+        for (key, pending) in stream.pending(name, &group, Id::ZERO) {
             // The format has one pending entry for an ID.
             if saved
                 .pending

@@ -190,10 +190,10 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let stream = context.keys.stream(key)?.ok_or_else(missing)?;
     let (group, reply) = (stream.group(name)?.ok_or_else(missing)?, &mut context.reply);
     let Some(filter) = filter else {
-        write_summary(reply, stream, (name, &group));
+        write_summary(reply, stream, name, &group);
         return Ok(Flow::Done);
     };
-    let all = stream.pending((name, &group), filter.range.0);
+    let all = stream.pending(name, &group, filter.range.0);
     let wanted = all
         .take_while(|(key, _)| key.id <= filter.range.1)
         .filter(|(_, one)| {
@@ -218,11 +218,11 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-fn write_summary(reply: &mut Reply<'_>, stream: Stream<'_>, group: (&[u8], &Group)) {
-    let counts = stream.pending_counts(group);
+fn write_summary(reply: &mut Reply<'_>, stream: Stream<'_>, name: &[u8], group: &Group) {
+    let counts = stream.pending_counts(name, group);
     reply.array(4);
     reply.integer(counts.total as i64);
-    for end in stream.pending_ends(group) {
+    for end in stream.pending_ends(name, group) {
         match end {
             Some(id) => reply.bulk(&id.text()),
             None => reply.null(),

@@ -191,14 +191,15 @@ impl<'a> Request<'a> {
     fn claimable(
         &self,
         stream: Stream<'_>,
-        group: (&[u8], &Group),
+        name: &[u8],
+        group: &Group,
         count: usize,
     ) -> Read<Vec<(Entry, Pending)>> {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return Ok(Vec::new());
         };
         stream.require_all_pending()?;
-        let all = stream.pending(group, Id::ZERO);
+        let all = stream.pending(name, group, Id::ZERO);
         let mut idle: Vec<_> = all
             .filter(|(_, it)| it.is_idle(self.now_ms, min_idle_ms))
             .collect();
@@ -225,14 +226,14 @@ impl<'a> Request<'a> {
         match (stream.group(name)?, position) {
             (Some(group), Some(Position::Undelivered)) => {
                 stream.first_id()?;
-                self.claimable(stream, (name, &group), count)?;
+                self.claimable(stream, name, &group, count)?;
                 let entries = group.undelivered(stream, count)?;
                 stream.require_names(entries.iter().map(|entry| name::pending(name, entry.key)))
             }
             (Some(group), Some(Position::Behind(id))) => {
                 let first = id.next().unwrap_or(id);
                 stream.require_matching(name, first, count, |_, it| it.belongs_to(consumer))?;
-                history(stream, (name, &group), consumer, id, count).map(drop)
+                history(stream, name, &group, consumer, id, count).map(drop)
             }
             _ => Ok(()),
         }
@@ -265,12 +266,13 @@ fn behind(stream: Stream<'_>, position: Option<Position>, count: usize) -> Read<
 /// A consumer's pending entries after an ID, each with its stream entry unless that was deleted.
 fn history(
     stream: Stream<'_>,
-    group: (&[u8], &Group),
+    name: &[u8],
+    group: &Group,
     consumer: &[u8],
     id: Id,
     count: usize,
 ) -> Read<Vec<Delivery>> {
-    let all = stream.pending(group, id.next().unwrap_or(id));
+    let all = stream.pending(name, group, id.next().unwrap_or(id));
     let own: Vec<_> = all
         .filter(|(_, one)| one.belongs_to(consumer))
         .take(count)
@@ -398,7 +400,7 @@ impl GroupRead<'_, '_, '_> {
         let is_gapless = self.change.writer().is_gapless;
         let stream = self.change.stream();
         let before = stream.group(name)?.unwrap_or_default();
-        let mut claimed = self.request.claimable(stream, (name, &before), count)?;
+        let mut claimed = self.request.claimable(stream, name, &before, count)?;
         count -= claimed.len();
         let (mut entries, mut group) = (before.undelivered(stream, count)?, before.clone());
         let all = claimed.iter().map(|(entry, _)| entry).chain(&entries);
@@ -493,7 +495,7 @@ impl GroupRead<'_, '_, '_> {
     fn again(&mut self, id: Id, reply: &mut Reply<'_>) -> Read<()> {
         let ((name, consumer), stream) = (self.reader, self.change.stream());
         let group = stream.group(name)?.unwrap_or_default();
-        let history = history(stream, (name, &group), consumer, id, self.request.count)?;
+        let history = history(stream, name, &group, consumer, id, self.request.count)?;
         touch(self.change, name, consumer, self.now_ms, false);
         reply.array(history.len());
         for ((key, pending), entry) in history {

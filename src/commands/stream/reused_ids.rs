@@ -45,7 +45,7 @@ pub(super) fn inherit_pending(
     let (stream, mut moved) = (change.stream(), Vec::new());
     for (group, state) in stream.groups()? {
         let same = stream
-            .pending((group, &state), new.id)
+            .pending(group, &state, new.id)
             .take_while(|(key, _)| key.id == new.id);
         moved.extend(same.map(|(old, pending)| (group.to_vec(), old, pending)));
     }

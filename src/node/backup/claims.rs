@@ -39,11 +39,10 @@ struct CopyState {
 
 impl CopyState {
     /// Whether this copy has seen the version `dot` of a key, and no longer holds it.
-    fn claims(&self, key: &Key, dot: &GlobalDot) -> bool {
-        let (actor, hlc) = dot;
-        let has_seen = self.floor.get(actor).is_some_and(|known| hlc <= known);
-        let holds = self.versions.get(key).is_some_and(|it| it.contains(dot));
-        has_seen && !holds
+    fn claims(&self, key: &Key, actor: Actor, hlc: Hlc) -> bool {
+        let has_seen = self.floor.get(&actor).is_some_and(|known| hlc <= *known);
+        let held = self.versions.get(key);
+        has_seen && !held.is_some_and(|it| it.contains(&(actor, hlc)))
     }
 }
 
@@ -94,7 +93,7 @@ impl Claims {
         let all = || self.earlier.iter().chain([&self.current]);
         let mut dead: BTreeMap<&Key, BTreeSet<&GlobalDot>> = BTreeMap::new();
         for (key, dots) in all().flat_map(|copy| &copy.versions) {
-            let is_dead = |dot: &&GlobalDot| all().any(|copy| copy.claims(key, dot));
+            let is_dead = |&&(actor, hlc): &&GlobalDot| all().any(|it| it.claims(key, actor, hlc));
             for dot in dots.iter().filter(is_dead) {
                 dead.entry(key).or_default().insert(dot);
             }

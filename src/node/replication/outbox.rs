@@ -93,10 +93,9 @@ impl Batch {
 
     /// Like [`Self::share`], for a delta.
     fn share_delta(&mut self, flags: u8, key_ref: KeyRef<'_>, delta: &Bytes) {
-        let place = key_ref.location().into_tuple();
         let from = self.ops.len();
         let mut head = Vec::new();
-        append_delta_head(&mut head, flags, place, key_ref.key, delta.len());
+        append_delta_head(&mut head, flags, key_ref, delta.len());
         append_delta_of(&mut self.ops, flags, key_ref, &[]);
         self.large.push(LargeEntry {
             placeholder: from..self.ops.len(),

@@ -136,8 +136,9 @@ pub(super) fn read_some(
         // It cannot be loaded in part, for example because it is small or `marker` may cover some of its cells.
         return gather(tree, name, head, decoding).map(Some);
     };
-    for (of, bytes) in read_cells(tree, name, &collection, wanted, name_key)? {
-        learn(&mut collection, &of, bytes.as_deref(), decoding.actors)?;
+    for ((kind, cell), bytes) in read_cells(tree, name, &collection, wanted, name_key)? {
+        let bytes = bytes.as_deref();
+        learn(&mut collection, (kind, &cell), bytes, decoding.actors)?;
     }
     Ok(Some(Found::Collection(Box::new(collection))))
 }
@@ -177,14 +178,11 @@ pub(super) fn read_cells(
 /// Puts a cell that was read into its collection, or records its absence if there are no `bytes`.
 pub(super) fn learn(
     collection: &mut Collection,
-    element: &(Kind, Box<[u8]>),
+    element: (Kind, &[u8]),
     bytes: Option<&[u8]>,
     actors: &ActorTable,
 ) -> Result<(), TreeError> {
-    let (kind, name) = element;
-    collection
-        .learn((*kind, name), bytes, actors)
-        .map_err(unknown)
+    collection.learn(element, bytes, actors).map_err(unknown)
 }
 
 /// Splits the value of a cell into the element's name and its versions.

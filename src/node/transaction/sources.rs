@@ -151,7 +151,7 @@ impl Sources {
             LocalCopy::Packed(packed) => {
                 let write = CollectionWrite::new(copies, place, name, Hlc(0), Author::Others);
                 // Copies are neither logged nor replicated, so the delta can be empty.
-                copies.store_collection(write, (None, packed), Shape::Delta(&[]));
+                copies.store_collection(write, None, packed, Shape::Delta(&[]));
             }
             LocalCopy::Record(record) => {
                 copies.put(place, name, &record, record.last(), Author::Others);
@@ -263,7 +263,7 @@ fn put_record(copies: &mut Locked<'_>, name: &[u8], bytes: &[u8]) -> Result<(), 
             let place = copies.place(name);
             let write = CollectionWrite::new(copies, place, name, last, Author::Others);
             // As in `install`, the delta is unused. `None`: the memtable has no slot for the collection yet.
-            copies.store_collection(write, (None, Box::new(collection)), Shape::Delta(&[]));
+            copies.store_collection(write, None, Box::new(collection), Shape::Delta(&[]));
             return Ok(());
         }
     }

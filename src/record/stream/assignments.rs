@@ -112,7 +112,7 @@ impl UnloadedAssignments {
         });
         let is_clean = |name: &[u8]| {
             let group = stream.group(name);
-            group.is_ok_and(|it| it.is_none_or(|group| stream.stale((name, &group)).is_empty()))
+            group.is_ok_and(|it| it.is_none_or(|group| stream.stale(name, &group).is_empty()))
         };
         let counts = all.keys.iter();
         Self {
@@ -198,8 +198,7 @@ impl<'c> Stream<'c> {
     }
 
     /// The stale entries of a group. Without concurrent writes, its acknowledged spans hold no stored entry.
-    pub(crate) fn stale(self, named: (&[u8], &Group)) -> Vec<(EntryKey, Pending)> {
-        let (name, group) = named;
+    pub(crate) fn stale(self, name: &[u8], group: &Group) -> Vec<(EntryKey, Pending)> {
         let (mut stale, shared) = (Vec::new(), name::within(PENDING, name).len());
         for span in group.acknowledged.as_slice() {
             let first = name::pending(name, EntryKey::first(span.first));
@@ -216,19 +215,19 @@ impl<'c> Stream<'c> {
         stale
     }
 
-    pub(crate) fn pending_counts(self, group: (&[u8], &Group)) -> PendingCounts<'c> {
+    pub(crate) fn pending_counts(self, name: &[u8], group: &Group) -> PendingCounts<'c> {
         let (loaded, unloaded) = (&self.assignments().keys, self.unloaded_assignments());
-        let (mut counts, released) = (PendingCounts::default(), name::group(group.0));
+        let (mut counts, released) = (PendingCounts::default(), name::group(name));
         counts.total = loaded.get(&released).map_or(0, BTreeSet::len)
             + unloaded.map_or(0, |it| it.counts.get(&released).copied().unwrap_or(0));
         let unloaded = unloaded.into_iter();
-        let unloaded = unloaded.flat_map(|it| of_consumers(&it.counts, group.0));
-        let all = of_consumers(loaded, group.0).map(|(name, keys)| (name, keys.len()));
+        let unloaded = unloaded.flat_map(|it| of_consumers(&it.counts, name));
+        let all = of_consumers(loaded, name).map(|(name, keys)| (name, keys.len()));
         for (consumer, count) in all.chain(unloaded.map(|(name, count)| (name, *count))) {
             *counts.consumers.entry(consumer).or_default() += count;
             counts.total += count;
         }
-        for (_, pending) in self.stale(group) {
+        for (_, pending) in self.stale(name, group) {
             counts.total -= 1;
             let count = counts.consumers.get_mut(&*pending.consumer);
             if let Some(count) = count.filter(|_| !pending.is_released()) {
@@ -247,8 +246,7 @@ impl<'c> Stream<'c> {
     }
 
     /// The IDs of the first and the last pending entry of a group.
-    pub(crate) fn pending_ends(self, named: (&[u8], &Group)) -> [Option<Id>; 2] {
-        let (name, group) = named;
+    pub(crate) fn pending_ends(self, name: &[u8], group: &Group) -> [Option<Id>; 2] {
         let mut behind = name::pending(name, EntryKey::last(Id::MAX));
         behind.push(0);
         let ranks = self.rank(&name::within(PENDING, name))..self.rank(&behind);
@@ -297,10 +295,10 @@ impl<'c> Stream<'c> {
     /// The pending entries of a consumer.
     pub(crate) fn assigned(
         self,
-        named: (&[u8], &Group),
+        name: &[u8],
+        group: &Group,
         consumer: &[u8],
     ) -> Vec<(EntryKey, Pending)> {
-        let (name, group) = named;
         let names = self.assigned_names(&name::consumer(name, consumer));
         let stored = names.iter().map(|it| {
             let value = self.value(it).expect("the index has only stored entries");

@@ -158,8 +158,7 @@ impl<'c> Stream<'c> {
 
     /// The ranks of the consecutive loaded entries between two IDs, starting at `first`, or at `last` if `is_back`.
     /// Also returns the place at which loading must continue, if the range is incomplete.
-    fn loaded(self, ids: (Id, Id), is_back: bool) -> (Range<usize>, Option<u64>) {
-        let (first, last) = ids;
+    fn loaded(self, first: Id, last: Id, is_back: bool) -> (Range<usize>, Option<u64>) {
         let (low, high) = (name::place_of_entry(first), name::place_of_entry(last));
         let start = if is_back { high | STEP } else { low & !STEP };
         let Some((from, to)) = self.0.known_around(KIND, start) else {
@@ -186,7 +185,7 @@ impl<'c> Stream<'c> {
         if ids.0 > ids.1 || count == 0 {
             return Ok(Vec::new());
         }
-        let (ranks, gap) = self.loaded(ids, is_back);
+        let (ranks, gap) = self.loaded(ids.0, ids.1, is_back);
         if let Some(place) = gap.filter(|_| ranks.len() < count) {
             // The range may end long before the count is reached, so loads start small and grow.
             let cells = (count - ranks.len()).min(4 * ranks.len().max(LEAST_CELLS));
@@ -207,7 +206,7 @@ impl<'c> Stream<'c> {
 
     /// The first `count` entries of one run between two IDs.
     pub(super) fn entries_of(self, run: u64, ids: (Id, Id), count: usize) -> Read<Vec<Entry>> {
-        let (ranks, gap) = self.loaded(ids, false);
+        let (ranks, gap) = self.loaded(ids.0, ids.1, false);
         let elements = self.0.elements(KIND, ranks.clone());
         let of_run = elements.filter(|element| name::run_of(element.element()) == run);
         let entries: Vec<Entry> = of_run.take(count).map(entry_of).collect();
@@ -268,7 +267,7 @@ impl<'c> Stream<'c> {
     pub(crate) fn undelivered(self, group: &[u8]) -> usize {
         let group = self.group(group).ok().flatten();
         let first = group.and_then(|it| it.last_delivered.next());
-        first.map_or(0, |first| self.loaded((first, Id::MAX), false).0.len())
+        first.map_or(0, |first| self.loaded(first, Id::MAX, false).0.len())
     }
 
     /// Whether a group exists. Requires the same elements as [`Self::group`].
@@ -346,10 +345,10 @@ impl<'c> Stream<'c> {
     /// The pending entries of a group, from an ID on.
     pub(crate) fn pending<'g>(
         self,
-        named: (&[u8], &'g Group),
+        name: &[u8],
+        group: &'g Group,
         first: Id,
     ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c, 'g> {
-        let (name, group) = named;
         let all = self.stored_pending(name, first);
         all.filter(|(key, _)| !group.has_acknowledged(*key))
     }

@@ -3,7 +3,7 @@
 
 use smallvec::SmallVec;
 
-use crate::types::{Database, KeyRef, PartitionId, Token};
+use crate::types::{Database, KeyLocation, KeyRef, PartitionId, Token};
 
 /// The type of an entry. Unknown kinds decode as opaque bytes, but replay may skip only those from
 /// [`EntryKind::OPTIONAL`] on.
@@ -194,7 +194,8 @@ pub fn append_delta(
     delta: &[u8],
 ) {
     out.reserve(key.len() + delta.len() + 24);
-    append_delta_head(out, flags, place, key, delta.len());
+    let key_ref = KeyLocation::new(place.0, place.1, place.2).with_key(key);
+    append_delta_head(out, flags, key_ref, delta.len());
     out.extend_from_slice(delta);
 }
 
@@ -203,18 +204,17 @@ pub fn append_delta(
 pub(crate) fn append_delta_head(
     out: &mut Vec<u8>,
     flags: u8,
-    location: (PartitionId, Database, Token),
-    key: &[u8],
+    key_ref: KeyRef<'_>,
     delta_len: usize,
 ) {
-    let (partition, database, token) = location;
+    let key = key_ref.key;
     let key_length = varint(key.len() as u64);
     let length = 11 + key_length.len() + key.len() + delta_len;
     out.extend_from_slice(&[EntryKind::DELTA.0, flags]);
     append_varint(out, length as u64);
-    out.extend_from_slice(&partition.0.to_le_bytes());
-    out.push(database.0);
-    out.extend_from_slice(&token.0.to_le_bytes());
+    out.extend_from_slice(&key_ref.partition.0.to_le_bytes());
+    out.push(key_ref.database.0);
+    out.extend_from_slice(&key_ref.token.0.to_le_bytes());
     out.extend_from_slice(&key_length);
     out.extend_from_slice(key);
 }

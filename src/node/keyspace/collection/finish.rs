@@ -20,7 +20,7 @@
 
 use smallvec::SmallVec;
 
-use super::slab::{Lent, pack};
+use super::slab::pack;
 use crate::node::keyspace::Place;
 use crate::node::keyspace::eviction::victims::Use;
 use crate::node::keyspace::locked::Locked;
@@ -88,8 +88,7 @@ impl Locked<'_> {
         };
         observer::changing(self, place, key);
         let write = CollectionWrite::new(self, place, key, last, author);
-        let without_slot = (None, Box::new(collection));
-        self.store_collection(write, without_slot, Shape::Record(encoded));
+        self.store_collection(write, None, Box::new(collection), Shape::Record(encoded));
     }
 
     /// Stores a changed collection. `shape` is the change, for the write batch.
@@ -97,10 +96,10 @@ impl Locked<'_> {
     pub(in crate::node) fn store_collection(
         &mut self,
         mut write: CollectionWrite<'_>,
-        lent: Lent,
+        number: Option<u32>,
+        collection: Box<Collection>,
         shape: Shape<'_>,
     ) {
-        let (number, collection) = lent;
         write.number = number;
         write.deadline = collection.deadline(|| self.keyspace.actors.read().clone());
         let (partition, write_batch) = self.partition_and_write_batch(write.place.partition);
@@ -281,7 +280,7 @@ impl<'k> CollectionWrite<'k> {
         let new = space.hashes.digest(self.place.token, &collection);
         // A collection that has shrunk to the packed form first returns to its slab slot. `install` then removes it
         // from the size totals and the indexes.
-        space.collections.restore((self.number, collection));
+        space.collections.restore(self.number, collection);
         let digests = KnownDigests { old, new };
         self.install_packed(space, write_batch, &record, digests, shape);
         write_batch.scratch.packed = record;

@@ -90,8 +90,7 @@ impl Collections {
 
     /// Returns a lent collection to its slot. A packed one is only a copy, and is dropped.
     #[inline]
-    pub(in crate::node) fn restore(&mut self, lent: Lent) {
-        let (number, collection) = lent;
+    pub(in crate::node) fn restore(&mut self, number: Option<u32>, collection: Box<Collection>) {
         if let Some(number) = number {
             self.give_back(number, collection);
         }

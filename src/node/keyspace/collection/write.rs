@@ -345,15 +345,15 @@ impl Change<'_, '_> {
             return;
         };
         if !self.touched {
-            let lent = (self.number, collection);
-            return self.space().collections.restore(lent);
+            let number = self.number;
+            return self.space().collections.restore(number, collection);
         }
         let delta = self.draft_or_encode(&collection, has_put);
         let (locked, place) = (&mut *self.locked, self.place);
         locked.trim_clock(place.partition, &mut collection);
         let mut write = CollectionWrite::new(locked, place, self.key, self.last, Author::ThisNode);
         write.is_noted = self.is_noted;
-        locked.store_collection(write, (self.number, collection), Shape::Delta(&delta));
+        locked.store_collection(write, self.number, collection, Shape::Delta(&delta));
         // The next write reuses the buffer.
         locked.stage.scratch.keep_delta(delta);
     }

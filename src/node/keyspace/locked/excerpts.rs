@@ -37,7 +37,7 @@ impl Locked<'_> {
         let kind = made.kinds().next();
         let write = CollectionWrite::new(self, place, key, dot.hlc, Author::ThisNode);
         // It has no slab index yet. Its delta is empty, because a copy is neither logged nor replicated.
-        self.store_collection(write, (None, Box::new(made)), Shape::Delta(&[]));
+        self.store_collection(write, None, Box::new(made), Shape::Delta(&[]));
         if let Some(kind) = kind.filter(|_| expiry.is_some()) {
             self.change(key, kind)?.set_deadline(expiry);
         }

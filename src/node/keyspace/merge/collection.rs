@@ -190,7 +190,7 @@ impl Locked<'_> {
         }
         let our_latest = collection.clock().top(me);
         if !collection.take_puts(puts) {
-            space.collections.restore((number, collection));
+            space.collections.restore(number, collection);
             return false;
         }
         let mut encoded = Vec::new();
@@ -199,7 +199,7 @@ impl Locked<'_> {
         }
         self.trim_clock(place.partition, &mut collection);
         let write = CollectionWrite::new(self, place, key, puts.history.last(), author);
-        self.store_collection(write, (number, collection), Shape::Delta(&encoded));
+        self.store_collection(write, number, collection, Shape::Delta(&encoded));
         self.detect_rollback(place, our_latest, puts.history.top(me));
         true
     }
@@ -382,7 +382,7 @@ impl Locked<'_> {
         };
         drop(actors);
         if !changed {
-            space.collections.restore((number, collection));
+            space.collections.restore(number, collection);
             return Ok(outcome_if_unchanged);
         }
         // 4. Log and store the result.
@@ -397,7 +397,7 @@ impl Locked<'_> {
         }
         self.trim_clock(place.partition, &mut collection);
         let write = CollectionWrite::new(self, place, key, last, author);
-        self.store_collection(write, (number, collection), shape);
+        self.store_collection(write, number, collection, shape);
         self.detect_rollback(place, our_latest, their_latest);
         Ok(Absorbed::Changed { hidden: false })
     }

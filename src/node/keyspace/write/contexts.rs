@@ -185,7 +185,7 @@ impl Locked<'_> {
         // As in `put_exact`, the delete must keep its dot.
         self.stage.set_exact(true);
         let write = CollectionWrite::new(self, place, key, mint.dot.hlc, Author::ThisNode);
-        self.store_collection(write, (Some(number), ours), Shape::Record(&encoded));
+        self.store_collection(write, Some(number), ours, Shape::Record(&encoded));
         self.stage.set_exact(false);
         Some(mint.dot)
     }

@@ -66,8 +66,8 @@ impl Part {
     ) -> Result<(), TreeError> {
         match self {
             Self::Cells(cells, marks) => {
-                for (cell, bytes) in cells {
-                    learn(collection, &cell, bytes.as_deref(), actors)?;
+                for ((kind, name), bytes) in cells {
+                    learn(collection, (kind, &name), bytes.as_deref(), actors)?;
                 }
                 if let Some((from, to)) = marks {
                     collection.learned_scores(from, to);

@@ -87,10 +87,10 @@ impl<'a> Locked<'a> {
         let actors = || keyspace.actors.read().clone();
         let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
         // Give it back if it shows another type or has expired. With survivors, an expired one still shows its type.
-        if let Some(other) =
+        if let Some((number, other)) =
             live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
         {
-            space.collections.restore(other);
+            space.collections.restore(number, other);
             if shown.is_some_and(|shown| shown != kind) {
                 return Err(Refusal::WrongType);
             }

@@ -108,9 +108,9 @@ impl Replay {
                 retry_read(|| read_cells(&*self.tree, &name, collection, &lacking, &self.name_key));
             read.and_then(|cells| {
                 let mut cells = cells.iter();
-                cells.try_for_each(|(cell, bytes)| {
+                cells.try_for_each(|((kind, name), bytes)| {
                     // A cell without bytes is not in the tree, which the collection must know too.
-                    learn(collection, cell, bytes.as_deref(), &self.actors)
+                    learn(collection, (*kind, name), bytes.as_deref(), &self.actors)
                 })
             })
         };
