@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use proptest::prelude::*;
+
 use super::eviction::victims::EvictionPolicy;
 use super::locked::Locked;
 use super::scan::DatabaseSummary;
@@ -11,10 +14,10 @@ use super::{Founding, Keyspace};
 use crate::env::rng::Sampler;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::gc::horizon::Time;
-use crate::record::{self, Collection};
+use crate::record::{self, Collection, Kind, Payload, Record};
 use crate::store::table::Entry;
-use crate::types::{Actor, Database, Hlc, WallMs};
-use crate::version::{ActorTable, Floor};
+use crate::types::{Actor, ActorIndex, Database, Hlc, WallMs};
+use crate::version::{ActorTable, Dot, Floor, Mint};
 
 /// When tests begin.
 pub(super) const START: WallMs = WallMs(1_700_000_000_000);
@@ -140,4 +143,37 @@ impl Fixture {
         assert_eq!(summed, there as i64, "the sum is that of the entries");
         summed
     }
+}
+
+/// A record with one version and a history of several actors.
+pub(super) fn any_plain_record() -> impl Strategy<Value = Record> {
+    let actors = prop::collection::vec((0..4u32, 1..6u64, 0..6u64), 0..4);
+    (actors, 0..4u32, 1..12u64, any::<bool>()).prop_map(|(past, actor, hlc, live)| {
+        let mut record = Record::default();
+        let mint = |actor: u32, from: u64, to: u64| Mint {
+            dot: Dot::new(ActorIndex(actor), Hlc(to << 20)),
+            interval_from: Hlc(from << 20),
+        };
+        for (actor, from, more) in past {
+            record.cover(mint(actor, from - 1, from + more));
+        }
+        let value = live.then(|| Bytes::from(format!("{actor} at {hlc}")));
+        let payload = Payload {
+            value,
+            ..Payload::default()
+        };
+        record.overwrite(
+            mint(actor, hlc - 1, hlc),
+            Kind::String,
+            Bytes::new(),
+            payload,
+        );
+        record
+    })
+}
+
+pub(super) fn encoded(record: &Record) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    record::encode(record, &mut bytes);
+    bytes
 }

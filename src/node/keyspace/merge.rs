@@ -7,7 +7,7 @@
 //! | The two records | Merge |
 //! |---|---|
 //! | Have one version each, and only the same actor's history | `simple` |
-//! | Have one version each, and theirs supersedes ours | `write/single_version.rs` |
+//! | Have one version each, and theirs supersedes ours | `plain` |
 //! | Include a collection | `collection` |
 //! | Are any other strings | `merge_general`, by the reference merge of `record/merge.rs` |
 //!
@@ -21,6 +21,7 @@ mod collection;
 mod export;
 #[cfg(test)]
 mod laws;
+mod plain;
 mod simple;
 
 pub(crate) use actor_map::ActorMap;
@@ -33,7 +34,7 @@ use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Residency;
 use super::rewrites::keep_ticket;
-use crate::node::keyspace::write::{Author, Trimmer, merge_plain};
+use crate::node::keyspace::write::{Author, Trimmer};
 use crate::record::{self, CodecError, Collection, Peek, Record};
 use crate::store::table::entry;
 use crate::types::ActorIndex;
@@ -195,7 +196,7 @@ impl Locked<'_> {
         incoming: &Incoming<'_>,
         author: Author,
     ) -> Result<Absorbed, NotAbsorbed> {
-        if let Some(absorbed) = merge_plain(self, incoming, author)? {
+        if let Some(absorbed) = plain::merge_plain(self, incoming, author)? {
             return Ok(absorbed);
         }
         // A large record was copied before the lock was taken, to be stored as it is. That copy is now of no use.

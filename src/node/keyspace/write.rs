@@ -25,7 +25,7 @@ mod trim;
 mod ttl;
 
 pub(in crate::node) use install::{Author, KnownDigests, Write, drop_collection, is_tree, unindex};
-pub(super) use single_version::merge_plain;
+pub(super) use single_version::put_plain;
 pub(in crate::node) use trim::Trimmer;
 
 use std::borrow::Cow;

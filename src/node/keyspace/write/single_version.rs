@@ -1,24 +1,21 @@
-//! The fast write path for strings without siblings.
+//! The fast overwrite of a *plain* record: a string with one version, and any history.
 //!
-//! It handles records with one version and several actors in their history ([`Plain`]). After a change of seat, nearly
-//! every SET meets one, on the seat and on the replicas. They are rewritten without full decoding. Anything more
-//! complex falls back to the general path.
+//! After a change of seat, nearly every SET meets one, because the key's history names the old seat too. If actor `a`
+//! wrote the key at time 5, and actor `b` overwrites it at time 9:
 //!
-//! The tests `the_fast_overwrites_agree_with_the_general_one` and `the_fast_path_agrees_with_the_general_merge` compare
-//! the results.
+//! ```text
+//!            version      history
+//!   before   a:5 "old"    a: 0..=5
+//!   after    b:9 "new"    a: 0..=5, b: 0..=9
+//! ```
 //!
-//! The *floor* is the partition's GC watermark: this node has seen every write at or below it. Stored histories may be
-//! *trimmed* of the dots that it covers.
+//! The new record has seen `a:5` and no longer holds it, which tells each replica to drop that version
+//! (`merge/plain.rs`). So an overwrite needs only the old history, and never copies the old value. The test
+//! `the_fast_overwrites_agree_with_the_general_one` compares the result with that of `Record::overwrite`.
 
 use super::{Author, NewVersion, Trimmer};
-use crate::node::keyspace::Place;
-use crate::node::keyspace::large_values::AHEAD_BYTES;
-use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
-use crate::record::{self, Plain, Simple};
-use crate::types::planted::{Wrong, inject};
-
-use crate::version::History;
+use crate::node::{Locked, Place, Refusal};
+use crate::record::{self, Plain};
 
 /// Overwrites a plain record. Returns false, and changes nothing, if the general path is needed.
 pub(super) fn try_overwrite_plain(
@@ -27,154 +24,65 @@ pub(super) fn try_overwrite_plain(
     key: &[u8],
     new: NewVersion<'_>,
 ) -> Result<bool, Refusal> {
-    let Some(bytes) = locked.record_bytes_at(place, key) else {
+    let stored = locked.record_bytes_at(place, key);
+    let Some(old) = stored.map_or(Ok(None), record::plain)? else {
         return Ok(false);
     };
-    let Some(old) = record::plain(bytes)? else {
-        return Ok(false);
-    };
-    // Trimming could drop the old version's dot from the new history. Other owners would then not learn that it is
-    // superseded.
+    // `put_plain` needs the old version to be above the floor.
     if locked.floor_covers(place, old.version.dot) {
         return Ok(false);
     }
-    // The new version gets a fresh dot. It inherits the old history, and so supersedes the old version.
+    // Assign the new version's dot, and add it to the old history.
     let mut history = old.history;
     let mint = locked.mint_for(place, key, &history);
     history.insert(mint.dot.actor, mint.interval());
     let version = new.with_dot(mint.dot);
-    put_plain(locked, place, key, history, version, Author::ThisNode);
+    let plain = Plain { history, version };
+    put_plain(locked, place, key, plain, Author::ThisNode);
     Ok(true)
 }
 
-/// Merges a plain record that supersedes the local one, and ignores a long one that brings no new version. Returns
-/// `None`, and changes nothing, if the general path is needed.
-pub(in crate::node::keyspace) fn merge_plain(
-    locked: &mut Locked<'_>,
-    incoming: &Incoming<'_>,
-    author: Author,
-) -> Result<Option<Absorbed>, NotAbsorbed> {
-    let Incoming { place, key, .. } = *incoming;
-    let theirs = record::plain(incoming.record)?;
-    inject!(Wrong::OverwritesInsteadOfMerging, theirs = None);
-    let Some(theirs) = theirs else {
-        return Ok(None);
-    };
-    let here = locked.record_bytes_at(place, key);
-    let is_long = incoming.record.len().max(here.map_or(0, <[u8]>::len)) > AHEAD_BYTES;
-    let Some(ours) = here.map(record::plain).transpose()?.flatten() else {
-        return Ok(None);
-    };
-    // Each node numbers the actors in its own way, so convert the sender's numbers to ours.
-    let mut history = incoming.actor_map().history(&theirs.history)?;
-    let dot = incoming.actor_map().dot(theirs.version.dot)?;
-    let old = ours.version.dot;
-    let supersedes = history.covers(old) && !ours.history.covers(dot);
-    // Expiry drops a value and keeps its dot. So the same dot is news only if their value is gone and ours is not.
-    let brings_expiry = theirs.version.value.is_none() && ours.version.value.is_some();
-    let is_duplicate = dot == old && !brings_expiry;
-    let is_already_seen = ours.history.covers(dot) || locked.floor_covers(place, dot);
-    // Their version was superseded here, and their history does not supersede ours.
-    let is_late = is_already_seen && dot != old && !history.covers(old);
-    // A duplicate or late record could only add history that supersedes nothing here. That is not worth copying a large
-    // value under the lock.
-    if is_long && (is_duplicate || is_late) {
-        return Ok(Some(Absorbed::Known));
-    }
-    // A version below the floor or a FLUSHDB marker may be deleted although no history says so. Only the general path
-    // checks for that, and trims the history of such a version.
-    let may_be_deleted = |dot| locked.floor_covers(place, dot) || locked.is_flushed_dot(dot);
-    if !supersedes || may_be_deleted(dot) || may_be_deleted(old) {
-        return Ok(None);
-    }
-    // A peer that knows a later write of this node than the node itself may reveal that it was rolled back.
-    let me = locked.keyspace.actor();
-    locked.detect_rollback(place, ours.history.top(me), history.top(me));
-    history.join(&ours.history);
-    let version = Simple {
-        dot,
-        ..theirs.version
-    };
-    put_plain(locked, place, key, history, version, author);
-    Ok(Some(Absorbed::Changed { hidden: false }))
-}
-
-/// Encodes and installs a record with this one version. The version that it replaces must be above the floor.
-fn put_plain(
+/// Stores a plain record, local or received.
+///
+/// The version that it replaces must be above the partition's floor (GC watermark). This function may *trim* the
+/// history of the dots that the floor covers, and other owners drop the old version only if its dot stays there.
+pub(in crate::node::keyspace) fn put_plain(
     locked: &mut Locked<'_>,
     place: Place,
     key: &[u8],
-    history: History,
-    version: Simple<'_>,
+    mut plain: Plain<'_>,
     author: Author,
 ) {
     /// Enough for a history of three actors and a version's header.
     const HEAD_BYTES: usize = 64;
-    // If an intent holds a patch to the old value, save that value before it is replaced.
-    locked.keep_base(place, key, |dot| history.covers(dot));
-    let mut write = locked.write_of(place, key, &version, author);
-    // The history may reach beyond the version. A FLUSHDB must cover that too before it drops the record.
-    write.hlc = write.hlc.max(history.last());
-    let history = Trimmer::at(locked, place).trimmed(history);
-    let plain = Plain { history, version };
-    // A large value may have been copied before the lock was taken, with room for the record's header.
+    // A prepared transaction may hold a patch to the old value, such as an APPEND. If so, save that value for it.
+    locked.keep_base(place, key, |dot| plain.history.covers(dot));
+    let mut write = locked.write_of(place, key, &plain.version, author);
+    // FLUSHDB may drop the record only if it is later than every time in it. The history can be later than the version.
+    write.hlc = write.hlc.max(plain.history.last());
+    plain.history = Trimmer::at(locked, place).trimmed(plain.history);
+    // A large value may have been copied `ahead` of the lock, with room for the record's header.
     if let Some(shared) = locked.stage.ahead.take_plain(&plain) {
         return locked.put_encoded(&write, shared);
     }
-    let mut encoded = Vec::with_capacity(HEAD_BYTES + version.value.map_or(0, <[u8]>::len));
+    let mut encoded = Vec::with_capacity(HEAD_BYTES + plain.version.value.map_or(0, <[u8]>::len));
     plain.encode(&mut encoded);
     locked.put_encoded(&write, encoded);
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::node::keyspace::fixture::Fixture;
-    use crate::record::{Kind, Payload, Record};
+    use crate::node::keyspace::fixture::{Fixture, any_plain_record, encoded};
+    use crate::record::{Record, Simple};
     use crate::types::{ActorIndex, Hlc, WallMs};
-    use crate::version::{Dot, Floor, Interval, Mint};
-
-    /// A record with one version and a history of several actors.
-    fn any_record() -> impl Strategy<Value = Record> {
-        let actors = prop::collection::vec((0..4u32, 1..6u64, 0..6u64), 0..4);
-        (actors, 0..4u32, 1..12u64, any::<bool>()).prop_map(|(past, actor, hlc, live)| {
-            let mut record = Record::default();
-            let mint = |actor: u32, from: u64, to: u64| Mint {
-                dot: Dot::new(ActorIndex(actor), Hlc(to << 20)),
-                interval_from: Hlc(from << 20),
-            };
-            for (actor, from, more) in past {
-                record.cover(mint(actor, from - 1, from + more));
-            }
-            let value = live.then(|| Bytes::from(format!("{actor} at {hlc}")));
-            let payload = Payload {
-                value,
-                ..Payload::default()
-            };
-            record.overwrite(
-                mint(actor, hlc - 1, hlc),
-                Kind::String,
-                Bytes::new(),
-                payload,
-            );
-            record
-        })
-    }
-
-    fn encoded(record: &Record) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        record::encode(record, &mut bytes);
-        bytes
-    }
+    use crate::version::{Dot, History, Interval};
 
     proptest! {
         #[test]
-        fn plain_dot_agrees_with_the_decoded_version(record in any_record()) {
+        fn plain_dot_agrees_with_the_decoded_version(record in any_plain_record()) {
             let bytes = encoded(&record);
             if record::peek(&bytes) == Ok(record::Peek::General) {
                 let plain = record::plain(&bytes).expect("encoded here");
@@ -185,7 +93,7 @@ mod tests {
 
         #[test]
         fn the_fast_overwrites_agree_with_the_general_one(
-            old in prop::option::of(any_record()),
+            old in prop::option::of(any_plain_record()),
             writes in prop::collection::vec(0..3_usize, 1..4),
         ) {
             let versions = [
@@ -206,56 +114,6 @@ mod tests {
                 prop_assert_eq!(fast.count(), general.count());
             }
         }
-
-        #[test]
-        fn the_fast_path_agrees_with_the_general_merge(
-            ours in any_record(),
-            theirs in any_record(),
-        ) {
-            let mut fixture = Fixture::new(4, false);
-            fixture.run(|locked| locked.put_whole(b"k", &ours));
-            let place = fixture.keyspace.place(b"k");
-            let actors: Vec<ActorIndex> = (0..4).map(ActorIndex).collect();
-            let bytes = encoded(&theirs);
-            let incoming = Incoming { place, key: b"k", record: &bytes, actors: &actors };
-            let taken = fixture.run(|locked| merge_plain(locked, &incoming, Author::Others));
-            let after = fixture.run(|locked| locked.record(b"k")).expect("decodes");
-            let mut merged = ours.clone();
-            merged.merge_into(Floor::NONE, theirs, Floor::NONE);
-            if let Some(absorbed) = taken.expect("decodes") {
-                prop_assert_eq!(absorbed, Absorbed::Changed { hidden: false });
-                prop_assert_eq!(after, merged);
-            } else {
-                prop_assert_eq!(after, ours);
-            }
-        }
-    }
-
-    /// Anti-entropy may resend a write with the sender's floor added to its history.
-    #[test]
-    fn a_duplicate_of_a_large_value_is_not_rewritten() {
-        let mut fixture = Fixture::new(4, false);
-        fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
-        let mut record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
-        record.know(&[(ActorIndex(9), Hlc(5))].into_iter().collect());
-        let actors: Vec<ActorIndex> = (0..10).map(ActorIndex).collect();
-        let incoming = Incoming {
-            place: fixture.keyspace.place(b"k"),
-            key: b"k",
-            record: &encoded(&record),
-            actors: &actors,
-        };
-        for is_there in [true, false] {
-            assert_eq!(fixture.run(|l| l.absorb(&incoming)), Ok(Absorbed::Known));
-            assert_eq!(fixture.delete("k"), is_there);
-        }
-        // A late, superseded record does not cause a rewrite either.
-        let mut deleted = fixture.run(|locked| locked.record(b"k")).expect("decodes");
-        deleted.know(&[(ActorIndex(9), Hlc(5))].into_iter().collect());
-        fixture.set("k", &"v".repeat(AHEAD_BYTES + 1), None);
-        let record = &encoded(&deleted);
-        let absorbed = fixture.run(|l| l.absorb(&Incoming { record, ..incoming }));
-        assert_eq!(absorbed, Ok(Absorbed::Known));
     }
 
     /// FLUSHDB drops a memtable without a scan if its marker covers `newest`. That must not lose a history that records
@@ -276,7 +134,13 @@ mod tests {
             counted: None,
         };
         let newest = fixture.run(|locked| {
-            put_plain(locked, place, b"k", history, version, Author::Others);
+            put_plain(
+                locked,
+                place,
+                b"k",
+                Plain { history, version },
+                Author::Others,
+            );
             let space = locked.partition(place.partition).space(locked.database);
             space.map(|space| space.newest)
         });
@@ -305,73 +169,5 @@ mod tests {
         assert_eq!(dots.len(), 1);
         let me = (dots[0].actor, Interval::up_to(dots[0].hlc));
         assert!(record.history().iter().any(|entry| entry == me));
-    }
-
-    /// A returning owner sends our own superseded write. A false alarm would switch actors, and the old actor's
-    /// tombstones would never be collected.
-    #[test]
-    fn an_old_copy_of_a_local_write_is_not_a_rollback() {
-        let mut fixture = Fixture::new(4, false);
-        fixture.set("k", "ours", None);
-        let ours = fixture.run(|locked| locked.record(b"k")).expect("decodes");
-        let mut later = ours.clone();
-        let mint = Mint {
-            dot: Dot::new(ActorIndex(9), fixture.keyspace.clock.last().next()),
-            interval_from: Hlc(0),
-        };
-        let payload = Payload {
-            value: Some(Bytes::from_static(b"theirs")),
-            ..Payload::default()
-        };
-        later.overwrite(mint, Kind::String, Bytes::new(), payload);
-        let place = fixture.keyspace.place(b"k");
-        let actors: Vec<ActorIndex> = (0..10).map(ActorIndex).collect();
-        let mut take = |record: &Record| {
-            let record = &encoded(record);
-            let (key, actors) = (b"k".as_slice(), actors.as_slice());
-            fixture.run(|locked| {
-                locked.absorb(&Incoming {
-                    place,
-                    key,
-                    record,
-                    actors,
-                })
-            })
-        };
-        assert_eq!(take(&later), Ok(Absorbed::Changed { hidden: false }));
-        assert_eq!(take(&ours), Ok(Absorbed::Known));
-        assert!(!fixture.keyspace.is_forgetful());
-    }
-
-    /// A peer's history may include the floor that we reported, which is not a write of this key.
-    #[test]
-    fn an_echo_of_the_reported_floor_is_not_a_rollback() {
-        let mut fixture = Fixture::new(4, false);
-        fixture.set("k", "ours", None);
-        let keyspace = Arc::clone(&fixture.keyspace);
-        let place = keyspace.place(b"k");
-        let actors: Vec<ActorIndex> = (0..10).map(ActorIndex).collect();
-        let mut take = |known: Hlc| {
-            let mut record = fixture.run(|locked| locked.record(b"k")).expect("decodes");
-            record.know(&[(keyspace.actor(), known)].into_iter().collect());
-            let record = &encoded(&record);
-            let (key, actors) = (b"k".as_slice(), actors.as_slice());
-            let incoming = Incoming {
-                place,
-                key,
-                record,
-                actors,
-            };
-            fixture
-                .run(|locked| locked.absorb(&incoming))
-                .expect("decodes");
-            keyspace.is_forgetful()
-        };
-        let said = keyspace.tick(WallMs(1 << 40));
-        for _ in 0..2 {
-            keyspace.begin_period(&keyspace.moment(), std::iter::empty());
-        }
-        assert!(!take(said));
-        assert!(take(said.next()));
     }
 }
