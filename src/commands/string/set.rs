@@ -72,7 +72,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (key, value) = (args.bytes()?, args.bytes()?);
     // The fast path for a SET without options, for which every branch below is skipped.
-    // `set_takes_conditions_and_deadlines` in `tests.rs` runs both.
+    // `a_set_without_options_agrees_with_the_general_path` in `tests.rs` compares the two.
     if args.is_done() {
         put(context, key, value, Deadline::Unset)?;
         context.reply.ok();

@@ -3,7 +3,7 @@
 
 mod counters;
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::{Bench, render};
 
 const SYNTAX: &str = "-ERR syntax error";
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
@@ -32,6 +32,40 @@ fn set_takes_conditions_and_deadlines() {
     ]);
     bench.pass(250);
     bench.check(&[("GET k", "nil"), ("EXISTS k", ":0")]);
+}
+
+/// A condition that holds changes nothing, but takes a SET through the general path.
+#[test]
+fn a_set_without_options_agrees_with_the_general_path() {
+    let cases: [(&[&str], &str); 8] = [
+        (&[], "NX"),
+        (&["SET k old"], "XX"),
+        (&["SET k old EX 10"], "XX"),
+        (&["SET k old PX 1"], "NX"),
+        (&["SET k old", "DEL k"], "NX"),
+        (&["INCR k"], "XX"),
+        (&["HSET k f v"], "XX"),
+        (&["POLICY SET k LWW TTL 100"], "NX"),
+    ];
+    for (before, condition) in cases {
+        let [fast, general] = ["", condition].map(|option| {
+            let mut bench = Bench::new();
+            for line in before {
+                assert!(!bench.run(line).starts_with('-'), "{line}");
+            }
+            bench.pass(5);
+            bench.run("CONFIG SET notify-keyspace-events EAn");
+            let handle = &bench.session.handle;
+            bench.node.pubsub.psubscribe("*".into(), handle);
+            let set = format!("SET k new {option}");
+            let replies = [set.as_str(), "GET k", "PTTL k", "DBSIZE"].map(|it| bench.run(it));
+            let frames = bench.session.handle.mailbox.take();
+            let events: Vec<_> = frames.iter().map(|frame| render(frame).0).collect();
+            assert!(!events.is_empty());
+            (replies, events)
+        });
+        assert_eq!(fast, general, "after {before:?}");
+    }
 }
 
 #[test]

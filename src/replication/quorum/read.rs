@@ -394,8 +394,8 @@ impl Read {
     }
 
     /// The fast path, which needs no counting: each key has asked one owner, and that owner has the same copy. The
-    /// general path would lower `needed` to 0 and find nothing else to do. `replication/tests/quorums.rs` runs both,
-    /// with equal and with stale replicas.
+    /// general path would lower `needed` to 0 and find nothing else to do. The test
+    /// `the_fast_path_agrees_with_counting_the_answers` compares the two.
     #[inline]
     fn is_confirmed(&self, plane: &DataPlane) -> bool {
         let is_equal = |key: &Key| match *key.open.as_slice() {
@@ -532,3 +532,6 @@ impl Read {
         is_hopeless
     }
 }
+
+#[cfg(test)]
+mod tests;
