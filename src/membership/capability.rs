@@ -104,6 +104,8 @@ pub(crate) enum Capability {
     WiderSearch = 54,
     /// Effects that only touch a key, surveys of a partition, and wait queues that report earlier clients of other nodes.
     ExactCommits = 60,
+    /// Replicas that acknowledge the commit and the fsync of a strong write in one message.
+    JoinedAcks = 62,
     /// Epochs whose time is ahead of hybrid time.
     EpochClock = 42,
 }
@@ -152,6 +154,7 @@ impl Capability {
         Self::WiderSearch,
         Self::Documents,
         Self::ExactCommits,
+        Self::JoinedAcks,
         Self::ExactReplies,
         Self::EpochClock,
     ];
@@ -199,6 +202,7 @@ impl Capability {
             Self::WiderSearch => "wider-search",
             Self::Registration => "registration",
             Self::ExactReplies => "exact-replies",
+            Self::JoinedAcks => "joined-acks",
             Self::Documents => "documents",
             Self::ExactCommits => "exact-commits",
             Self::EpochClock => "epoch-clock",

@@ -31,6 +31,7 @@ use super::quorum::read_batch::ReadBatches;
 use super::quorum::restamp::Restamps;
 use super::route::reroute::Refusals;
 use super::wakeups::Waiting;
+use crate::membership::Capability;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::outbox::{Fanout, Missed};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
@@ -61,6 +62,8 @@ pub struct DataPlane {
     pub(super) read_batches: ReadBatches,
     /// A write in the next group waits for its replicas to fsync.
     pub(super) wants_disk: bool,
+    /// How many of the next group's operations count only once they are fsynced, summed over the peers.
+    pub(super) strong_operations: usize,
     /// Keys of operations that peers refused, or that were not sent to a slow peer (`shedding.rs`), for the missed
     /// lists.
     pub(super) refused: Vec<Missed>,
@@ -109,6 +112,7 @@ impl DataPlane {
             spare_lists: Vec::new(),
             read_batches: ReadBatches::default(),
             wants_disk: false,
+            strong_operations: 0,
             refused: Vec::new(),
             batch_us: 0,
             wants_group: false,
@@ -387,10 +391,15 @@ impl DataPlane {
         self.refresh_actors();
         let actors = std::mem::take(&mut self.actors);
         let wants_disk = std::mem::take(&mut self.wants_disk);
+        let strong_operations = std::mem::take(&mut self.strong_operations);
         let restamp_until_us = self.restamps.take_deadline();
         if let Some(fanout) = &mut write_batch.fanout {
             // `filled` lists the peers that have operations. It is put back empty, to keep its memory.
             let mut filled = std::mem::take(&mut fanout.filled);
+            let counts = filled.iter().map(|to| fanout.batch(*to).count as usize);
+            let awaits_only_fsync = wants_disk
+                && counts.sum::<usize>() == strong_operations
+                && self.view.supports(Capability::JoinedAcks);
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
                 let repair_bytes = batch.repair_bytes;
@@ -406,6 +415,7 @@ impl DataPlane {
                 let marks = Marks {
                     stamps: &stamps,
                     wants_disk,
+                    awaits_only_fsync,
                 };
                 link.push_ops(header, &actors, marks, batch.last, count, ops);
                 link.limit_restamps(restamp_until_us);
@@ -417,15 +427,17 @@ impl DataPlane {
         self.actors = actors;
     }
 
-    /// Whether a commit group would log, send or measure anything. After most answers it would not.
-    pub(crate) fn needs_group(&self, write_batch: &WriteBatch) -> bool {
+    /// Whether a commit group would log, send or measure anything. After most answers it would not. If the batch
+    /// `is_deferred`, its writes and the measurement can wait for the group that follows anyway.
+    pub(crate) fn needs_group(&self, write_batch: &WriteBatch, is_deferred: bool) -> bool {
         let has_operations = |it: &Fanout| !it.filled.is_empty() || !it.missed.is_empty();
         let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
-        !write_batch.is_empty()
+        let has_work = !write_batch.is_empty()
             || write_batch.fanout.as_deref().is_some_and(has_operations)
+            || self.node.replication.zone_lag.is_measured();
+        has_work && !is_deferred
             || self.restamps.is_due()
             || !self.refused.is_empty()
-            || self.node.replication.zone_lag.is_measured()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
     }
 

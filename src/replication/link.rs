@@ -184,6 +184,7 @@ impl Link {
                 stamps: &stamps(&group.ops.buffer),
                 // Any of these writes may be waiting for an fsync.
                 wants_disk: true,
+                awaits_only_fsync: false,
             };
             let (numbers, ops) = (group.first..=group.last, &group.ops);
             encode_apply(header, marks, numbers, ops, &mut self.out, &mut self.long);

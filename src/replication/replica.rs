@@ -93,6 +93,10 @@ pub struct Served {
     /// The peer has asked for an fsync on this connection, as every strong write does. From then on, acknowledgements
     /// carry the `majority_flags`.
     has_wanted_disk: bool,
+    /// The last operation whose acknowledgement must leave at its commit, and not wait for an fsync.
+    last_urgent: u64,
+    /// The last acknowledgement covers no such operation, and reports nothing that the peer must act on.
+    pub(crate) may_hold_ack: bool,
     /// An operation has changed nothing, so its log entry may still be in another worker's write batch. The driver
     /// takes the flag. If strong keys exist, it then persists all workers' batches before it reports an fsync.
     pub(crate) has_duplicate: bool,
@@ -141,11 +145,19 @@ impl Served {
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.has_wanted_disk |= self.wants_disk;
                 self.apply(&node, frame.body, write_batch, now)?;
+                if frame.extensions.get(epochs::ONLY_FSYNC).is_none() {
+                    self.last_urgent = self.taken;
+                }
             }
             // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
             // answer it asks other nodes, and learns the new layout meanwhile.
             FrameKind::READ if self.has_retired_layout => {}
-            FrameKind::READ => self.read(plane, frame, write_batch, now)?,
+            FrameKind::READ => {
+                if plane.has_strong {
+                    node.transactions.note_replica_use(plane.batch_us / 1_000);
+                }
+                self.read(plane, frame, write_batch, now)?;
+            }
             FrameKind::COMMAND => take_commands(frame, node.mono_us(), requests)?,
             _ => {}
         }
@@ -297,6 +309,7 @@ impl Served {
         if number <= self.acknowledged {
             return;
         }
+        let is_urgent = self.last_urgent > self.acknowledged;
         self.acknowledged = number;
         // The flags are read before the notices. A node that has lost data abstains until it has relearned its
         // promises. In the other order, that could end in between, and the peer would count a vote that lacks its
@@ -310,6 +323,7 @@ impl Served {
             shadowed: std::mem::take(&mut self.shadowed),
             notices: self.observed.notices(&plane.node, peer),
         };
+        self.may_hold_ack = !is_urgent && !ack.has_objection();
         self.acknowledge_receipts(plane, &ack);
         let flags = flags.unwrap_or_default().into_iter().flatten();
         let uptime = uptime_for_lease(&plane.node, &ack);

@@ -95,6 +95,7 @@ fn serve(
             Fingerprint::reply(&(watch(node, locked, &key, is_local) as i64), out);
         }
         Request::ConfirmReads(Raw(keys)) => {
+            node.transactions.note_replica_use(node.mono_ms());
             ConfirmReads::reply(&Checksum::of(node, locked, &keys), out);
         }
         Request::Attempts(()) => Attempts::reply(&node.transactions.attempts.all(), out),

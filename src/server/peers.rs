@@ -196,7 +196,7 @@ fn answers(worker: &Worker, to: NodeIndex, reader: &mut FrameReader) -> Result<(
             worker.start_ticker();
         }
         // The next group commits the merged records and sends the repairs.
-        if plane.needs_group(&write_batch) {
+        if plane.needs_group(&write_batch, worker.is_deferred(&write_batch)) {
             worker.want_fan_out();
         }
     }

@@ -5,6 +5,7 @@
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
 //! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`, `lease`: traffic with peers.
+//! - `deferred`: writes that wait for the next group.
 //! - `slow_disk`: commits on a disk that lags.
 //! - `ticker`: the wait for quorums.
 //! - `backlog`, `lookahead`, `buffers`: client input and output.
@@ -12,6 +13,7 @@
 
 pub(crate) mod backlog;
 mod buffers;
+mod deferred;
 pub(crate) mod durable_acks;
 mod flushes;
 pub(crate) mod inbox;
@@ -71,6 +73,7 @@ pub(super) struct Worker {
     waiting: RefCell<Vec<Waker>>,
     /// Wakes [`Self::run_committer`].
     wanted: Notify,
+    deferred: deferred::Deferred,
     ticker: ticker::Ticker,
     /// When the oldest command with unsent output for peers ran.
     unsent_since: Cell<Option<Instant>>,
@@ -129,6 +132,7 @@ impl Worker {
             commit_us: Cell::new(0),
             waiting: RefCell::default(),
             wanted: Notify::new(),
+            deferred: deferred::Deferred::default(),
             ticker: ticker::Ticker::default(),
             unsent_since: Cell::new(None),
             in_pieces: Cell::new(0),
@@ -233,11 +237,11 @@ impl Worker {
         }
     }
 
-    /// Whether writes are queued for replicas. With W = 1, no reply waits for them.
+    /// Whether writes are queued for replicas, and not deferred. With W = 1, no reply waits for them.
     pub(super) fn has_operations(&self) -> bool {
         let write_batch = self.write_batch.borrow();
         let fanout = write_batch.fanout.as_ref();
-        fanout.is_some_and(|fanout| !fanout.filled.is_empty())
+        fanout.is_some_and(|fanout| !fanout.filled.is_empty()) && !self.is_deferred(&write_batch)
     }
 
     /// Requests a group commit, which sends everything queued for peers.

@@ -7,6 +7,7 @@
 mod idle_consumers;
 mod paths;
 mod rounds;
+mod strong_commits;
 mod whole_collections;
 
 use std::collections::BTreeSet;

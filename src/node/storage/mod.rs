@@ -254,6 +254,9 @@ impl DiskEngine {
 
     /// Waits until everything appended so far is fsynced. Returns false after the timeout, or if the log has failed.
     pub async fn fsynced(&self, timeout: Option<Duration>) -> bool {
+        if self.is_fsynced() {
+            return true;
+        }
         let target = self.appended.load(Ordering::Acquire);
         self.want_sync();
         #[cfg(feature = "simulation")]

@@ -102,6 +102,9 @@ pub(crate) struct TransactionStats {
     pub(crate) oldest_orphan_ms: AtomicU64,
 }
 
+/// After a client of another node has used that node's replica, a seat defers no deltas for at least this long.
+const REPLICA_USE_MS: u64 = 2_000;
+
 /// The transaction state that all workers of a node share.
 #[derive(Debug)]
 pub(crate) struct Transactions {
@@ -112,6 +115,8 @@ pub(crate) struct Transactions {
     pub(crate) orphaned: Notify,
     /// The monotonic time at which a seat last moved, or a peer went up or down.
     pub(crate) rerouted_ms: AtomicU64,
+    /// The monotonic time until which clients count as using the replicas of other nodes.
+    replicas_used_until_ms: AtomicU64,
     /// The number for the next `TransactionId`.
     numbers: AtomicU64,
     /// This node has refused a strong step because it had no seat that a majority backs. Such steps can outlast the
@@ -127,9 +132,24 @@ impl Transactions {
             stats: TransactionStats::default(),
             orphaned: Notify::new(),
             rerouted_ms: AtomicU64::new(0),
+            replicas_used_until_ms: AtomicU64::new(0),
             numbers: AtomicU64::new(0),
             has_refused_strong: AtomicBool::new(false),
         }
+    }
+
+    /// Notes that another node has asked this one to confirm what a client has read there.
+    pub(crate) fn note_replica_use(&self, now_ms: u64) {
+        // Rounding saves the workers most writes to the shared value.
+        let until_ms = (now_ms + REPLICA_USE_MS).next_multiple_of(256);
+        if self.replicas_used_until_ms.load(Relaxed) < until_ms {
+            self.replicas_used_until_ms.store(until_ms, Relaxed);
+        }
+    }
+
+    /// Whether that has happened lately.
+    pub(crate) fn are_replicas_used(&self, now_ms: u64) -> bool {
+        now_ms < self.replicas_used_until_ms.load(Relaxed)
     }
 
     /// Whether this node's claim to a seat must overlap every majority of the owners, as strong keys require.

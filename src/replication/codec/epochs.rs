@@ -7,6 +7,7 @@
 //!   frame                 tag   field
 //!   apply                  1    stamps: entries, one for each partition whose writes need an epoch
 //!                          2    empty: requests an acknowledgement after the receiver's fsync
+//!                          3    empty: nothing waits for the acknowledgement before that
 //!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
 //!                          2    shadowed: count, numbers of shadowed operations
 //!                          3    empty: the sender may have lost data or promises
@@ -36,6 +37,8 @@ use crate::version::wire::{Reader, put_varint};
 pub(in crate::replication) const STAMPS: u64 = 1;
 /// On apply frames: the sender wants another acknowledgement after the fsync.
 pub(in crate::replication) const DISK: u64 = 2;
+/// On apply frames with `DISK`: nothing waits for the first acknowledgement, so both may share a message.
+pub(in crate::replication) const ONLY_FSYNC: u64 = 3;
 /// On acknowledgements: the replica's promised epochs, for partitions whose seat the writer does not hold.
 pub(super) const NOTICES: u64 = 1;
 /// On acknowledgements: the operations that a sibling shadows.

@@ -8,7 +8,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::epochs::{DISK, Epochs, STAMPS, put_epochs};
+use super::epochs::{DISK, Epochs, ONLY_FSYNC, STAMPS, put_epochs};
 use crate::node::replication::outbox::UNITED;
 use crate::node::replication::shared_entries::SharedEntries;
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, LongFrames, encode_long};
@@ -39,6 +39,8 @@ pub(in crate::replication) struct Marks<'a> {
     pub(in crate::replication) stamps: &'a Epochs,
     /// A write waits for the peer's fsync.
     pub(in crate::replication) wants_disk: bool,
+    /// With `wants_disk`: no write waits for the peer's commit alone.
+    pub(in crate::replication) awaits_only_fsync: bool,
 }
 
 /// Encodes a group as frames. `numbers` are those of its operations.
@@ -51,18 +53,24 @@ pub(in crate::replication) fn encode_apply(
     out: &mut Vec<u8>,
     long: &mut LongFrames,
 ) {
-    let Marks { stamps, wants_disk } = marks;
+    let Marks {
+        stamps,
+        wants_disk,
+        awaits_only_fsync,
+    } = marks;
     let (first, last) = numbers.into_inner();
     let field = if stamps.is_empty() {
         Vec::new()
     } else {
         put_epochs(stamps)
     };
-    // Each mark is an optional field of the frame. The four cases are spelled out to avoid an allocation.
+    // Each mark is an optional field of the frame. The cases are spelled out to avoid an allocation.
     let extensions: &[(u64, &[u8])] = match (stamps.is_empty(), wants_disk) {
         (true, false) => &[],
+        (true, true) if awaits_only_fsync => &[(DISK, &[]), (ONLY_FSYNC, &[])],
         (true, true) => &[(DISK, &[])],
         (false, false) => &[(STAMPS, &field)],
+        (false, true) if awaits_only_fsync => &[(STAMPS, &field), (DISK, &[]), (ONLY_FSYNC, &[])],
         (false, true) => &[(STAMPS, &field), (DISK, &[])],
     };
     // Emits one frame with the operations `first..=last`, which lie in `range`.

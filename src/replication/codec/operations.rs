@@ -133,6 +133,13 @@ pub(crate) struct Acknowledged {
     pub(in crate::replication) notices: Epochs,
 }
 
+impl Acknowledged {
+    /// Whether it reports a refusal, a shadowed write or another seat.
+    pub(in crate::replication) fn has_objection(&self) -> bool {
+        !(self.refused.is_empty() && self.shadowed.is_empty() && self.notices.is_empty())
+    }
+}
+
 pub(in crate::replication) fn put_ack(header: &Header, out: &mut Vec<u8>, ack: &Acknowledged) {
     put_flagged_ack(header, out, ack, std::iter::empty(), None);
 }

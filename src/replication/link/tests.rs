@@ -48,6 +48,7 @@ impl Link {
             Marks {
                 stamps: &Epochs::new(),
                 wants_disk: false,
+                awaits_only_fsync: false,
             },
             last,
             count,

@@ -71,6 +71,11 @@ impl Copies {
         }
     }
 
+    /// The number of operations, summed over the recipients.
+    pub(in crate::replication) fn operations(&self) -> usize {
+        self.count as usize * self.sent.len()
+    }
+
     /// Returns the copy counts if a quorum is not met, or `None` if all are met.
     pub(in crate::replication) fn shortfall(
         &self,

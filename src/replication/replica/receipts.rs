@@ -85,8 +85,7 @@ impl Served {
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
     pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
-        let has_objection =
-            !(ack.refused.is_empty() && ack.shadowed.is_empty() && ack.notices.is_empty());
+        let has_objection = ack.has_objection();
         // The objection may concern the part of the open group that has arrived.
         if has_objection && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;

@@ -167,6 +167,9 @@ impl Router<'_> {
                 needs_disk,
             })
         });
+        if let Some(write) = write.as_ref().filter(|it| it.needs_disk) {
+            self.plane.strong_operations += write.copies.operations();
+        }
         self.replicate_unawaited(keys);
         write
     }
@@ -192,6 +195,9 @@ impl Router<'_> {
         w: u8,
         dw: u8,
     ) {
+        // The waits below cover any quorum up to a majority, and 0 adds no further wait. `widest` is the highest N.
+        let majority = self.plane.view.widest / 2 + 1;
+        let [w, dw] = [w, dw].map(|asked| if asked > majority { asked } else { 0 });
         if let Some(fanout) = &keys.stage.fanout {
             let is_durable = !self.plane.node.is_logged();
             inject!(Wrong::StrongSkipsFsync, is_durable = true);
@@ -199,6 +205,9 @@ impl Router<'_> {
             for (touched, copies) in fanout.touched.iter().rev().zip(copies_of(fanout)) {
                 if !is_planted(Wrong::StrongSkipsFsync) {
                     self.plane.wants_disk = true;
+                }
+                if w == 0 {
+                    self.plane.strong_operations += copies.operations();
                 }
                 let write = Majority {
                     partition: touched.partition,
@@ -210,9 +219,6 @@ impl Router<'_> {
                 self.push(Waits::Majority(write));
             }
         }
-        // The waits above cover any quorum up to a majority, and 0 adds no further wait. `widest` is the highest N.
-        let majority = self.plane.view.widest / 2 + 1;
-        let [w, dw] = [w, dw].map(|asked| if asked > majority { asked } else { 0 });
         self.await_copies(keys, Some(w), Some(dw));
     }
 }

@@ -64,6 +64,7 @@ fn request_frames_match_the_fixture() {
         Marks {
             stamps: &Epochs::new(),
             wants_disk: false,
+            awaits_only_fsync: false,
         },
         300,
         1,

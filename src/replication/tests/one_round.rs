@@ -106,6 +106,25 @@ impl Cluster {
 }
 
 #[test]
+fn an_ordinary_write_beside_a_record_waits_for_no_fsync() {
+    for has_ordinary_write in [false, true] {
+        let (mut it, [a, b, _]) = Cluster::new();
+        let epoch = it.take_over(a);
+        if has_ordinary_write {
+            let key = format!("{{{}}}ordinary", it.name);
+            it.world.peers[a].advance(&mut Running::new(None, &["SET", &key, "v"]), false);
+        }
+        let mut step = RunningStep::new(a, executor(1), it.partition, proposal(it.key(), epoch));
+        let pending = step.attempt(&mut it.world);
+        step.settle(&mut it.world, pending);
+        assert_eq!(
+            it.world.peers[b].served[a].may_hold_ack,
+            !has_ordinary_write
+        );
+    }
+}
+
+#[test]
 fn a_strong_write_waits_for_the_replicas_once() {
     let (mut it, [a, b, c]) = Cluster::new();
     let epoch = it.take_over(a);

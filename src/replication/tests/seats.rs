@@ -83,6 +83,7 @@ fn a_held_acknowledgement_counts_even_if_no_client_waits() {
         Marks {
             stamps: &Epochs::new(),
             wants_disk: false,
+            awaits_only_fsync: false,
         },
         number,
         1,

@@ -154,7 +154,7 @@ impl<'a> Requests<'a> {
         let worker = self.worker;
         while self.served.owes(self.served.merged()) {
             let (merged, wants_disk) = (self.served.merged(), self.served.take_wants_disk());
-            let mut synced = 0;
+            let (mut synced, mut reports_fsync) = (0, false);
             // An fsync also vouches for earlier operations that asked for none, such as the merge of a commit record.
             let needs_barrier = (wants_disk || worker.node.fsyncs_each_group())
                 && std::mem::take(&mut self.served.has_duplicate)
@@ -167,10 +167,16 @@ impl<'a> Requests<'a> {
                     synced = merged;
                 } else if wants_disk {
                     ack_when_synced(worker, self.wire, merged);
+                    reports_fsync = true;
                 }
             }
             self.served
                 .committed(&worker.plane.borrow(), merged, synced);
+            if reports_fsync && self.served.may_hold_ack {
+                // `commit` has sent all earlier output. The ticker ends the hold if the fsync is slow.
+                self.wire.hold(&mut self.served.out);
+                worker.start_ticker();
+            }
             if worker.plane.borrow().has_long_links() {
                 // This copy may complete the write of a client of this worker.
                 worker.plane.borrow_mut().wake_concerned();

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use crate::env::clock::sleep;
-use crate::env::task;
+use crate::node::Node;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
@@ -16,10 +15,6 @@ use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
 const LOCK_POLL: Duration = Duration::from_millis(10);
-
-/// The removal of an applied intent waits this long for another write of the worker, to share its messages. It is
-/// in the write batch already and has freed the keys, unlike the entries that wait in `terms/cleanup.rs`.
-const REMOVAL_DELAY: Duration = Duration::from_millis(3);
 
 /// Loads may continue for this long after the request's deadline, because a large key takes seconds.
 pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
@@ -91,11 +86,8 @@ pub(super) async fn carry_out(
             write_batch.writes != writes
         };
         let mut is_logged = true;
-        if wrote && only_removes && pending.is_empty() {
-            task::local(
-                "intent removal",
-                commit_later(Rc::clone(worker), worker.group()),
-            );
+        if wrote && pending.is_empty() && (only_removes || may_defer_deltas(node, &all)) {
+            worker.commit_later();
         } else if wrote && node.is_logged() {
             is_logged = worker.commit(worker.group()).await;
         } else if wrote || !pending.is_empty() {
@@ -190,10 +182,12 @@ fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> An
     all.into_iter().map(Participant::into_answer).collect()
 }
 
-/// Commits the group after `REMOVAL_DELAY`, unless another write has done so.
-async fn commit_later(worker: Rc<Worker>, group: u64) {
-    sleep(REMOVAL_DELAY).await;
-    if worker.group() == group {
-        worker.want_fan_out();
-    }
+/// Whether the steps have only merged strong commit records, whose deltas can wait for the worker's next write.
+///
+/// A replica that lags would cost its clients a round trip. With several partitions, RANDOMKEY would also show the lag.
+/// The comparison with one server takes this path when all clients are at the seat.
+fn may_defer_deltas(node: &Node, all: &[Participant]) -> bool {
+    node.keyspace.partition_count() == 1
+        && all.iter().all(Participant::has_unawaited_deltas)
+        && !node.transactions.are_replicas_used(node.mono_ms())
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 pub(super) use self::cleanup::finish_later;
 pub(super) use self::upkeep::{DueWork, Upkeep};
-use crate::node::Refusal;
 use crate::node::transaction::Term;
+use crate::node::{Moment, Refusal};
 use crate::protocol::seat::Epoch;
 use crate::replication::PendingReplies;
 use crate::replication::transaction::StepContext;
@@ -84,13 +84,19 @@ impl<'w> TermWriter<'w> {
 /// Waits until the writes in `pending` have their majorities or time out. Returns false if this node's log has failed.
 ///
 /// A merge may have found its deltas in another worker's write batch, so this node's copy counts only once all of those
-/// are fsynced.
-async fn await_majorities(worker: &Worker, pending: &mut PendingReplies) -> bool {
+/// are fsynced. The caller takes `open` after its merges.
+async fn await_majorities(worker: &Worker, pending: &mut PendingReplies, open: &Moment) -> bool {
     let timeout = Duration::from_millis(worker.node.routing().request_timeout_ms);
     if pending.is_empty() {
         return true;
     }
-    if !worker.persist_all().await {
+    // Once those batches are logged, a commit would only send the deferred deltas of later records early.
+    let is_persisted = if open.is_logged() && worker.node.is_logged() {
+        worker.node.fsynced(None).await
+    } else {
+        worker.persist_all().await
+    };
+    if !is_persisted {
         return false;
     }
     pending.own_synced();

@@ -209,8 +209,9 @@ pub(in crate::server) async fn serve(
     let wait_ms = terms.wait_ms.min(DAY_MS);
     let terms = Terms { wait_ms, ..terms };
     let deadline_us = Some(deadline_us);
-    let mut answers = relay(worker, terms, steps, Relayed { deadline_us, id }).await;
     let node = &worker.node;
+    node.transactions.note_replica_use(node.mono_ms());
+    let mut answers = relay(worker, terms, steps, Relayed { deadline_us, id }).await;
     if node.keyspace.events.is_on() && node.routing().supports(Capability::ExactCommits) {
         let backlog = Bus(node).page(None);
         answers.push((PartitionId(0), Answer::Published { backlog }));

@@ -29,6 +29,8 @@ pub(crate) struct Wire {
     left: RefCell<Left>,
     /// Bytes that precede those of the next `send`.
     prefix: Cell<Vec<u8>>,
+    /// Even a `send` of no bytes writes the prefix.
+    is_prefix_due: Cell<bool>,
     /// The number of unwritten bytes, shared for back-pressure.
     pub(crate) left_bytes: Rc<Cell<usize>>,
     /// Wakes `drain` when there may be queued output to write.
@@ -139,6 +141,7 @@ impl Wire {
             stream,
             left: RefCell::default(),
             prefix: Cell::default(),
+            is_prefix_due: Cell::new(false),
             left_bytes: Rc::default(),
             stuck: Notify::new(),
             muted: Cell::new(false),
@@ -147,13 +150,30 @@ impl Wire {
 
     /// Takes bytes that the next [`Self::send`] writes first. The caller must make sure that one follows.
     pub(crate) fn send_with_next(&self, bytes: &mut Vec<u8>) {
+        if !bytes.is_empty() {
+            self.is_prefix_due.set(true);
+            self.hold(bytes);
+        }
+    }
+
+    /// Takes bytes that leave ahead of the next other output, or at [`Self::release`].
+    pub(crate) fn hold(&self, bytes: &mut Vec<u8>) {
         let mut prefix = self.prefix.take();
         prefix.append(bytes);
         self.prefix.set(prefix);
     }
 
+    /// Writes the bytes that are held.
+    pub(crate) fn release(&self) {
+        self.is_prefix_due.set(true);
+        self.send(&mut Vec::new());
+    }
+
     /// Writes what the socket takes, and keeps the rest: `bytes` is empty afterwards.
     pub(crate) fn send(&self, bytes: &mut Vec<u8>) {
+        if !self.is_prefix_due.take() && bytes.is_empty() {
+            return;
+        }
         let mut prefix = self.prefix.take();
         if !prefix.is_empty() {
             if bytes.len() <= JOINED_BYTES_MAX {

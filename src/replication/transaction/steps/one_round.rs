@@ -324,6 +324,11 @@ impl Participant {
         }
     }
 
+    /// Whether a `Record` step has merged deltas whose copies its answer does not wait for.
+    pub(crate) fn has_unawaited_deltas(&self) -> bool {
+        matches!(&self.written, Written::Merge(merged) if merged.unsynced.is_some())
+    }
+
     /// Ends a `Record` step. Returns its record if that must now become a stub.
     pub(crate) fn end_record(&mut self, node: &Node, terms: &Terms) -> Option<MergedEntry> {
         if !matches!(self.step, Step::Record { .. }) {

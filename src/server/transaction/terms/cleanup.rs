@@ -85,6 +85,7 @@ fn finish(worker: &Worker, entry: &MergedEntry) {
 
 /// Waits for the deltas of these entries, and returns the entries whose deltas are durable.
 async fn await_durable(worker: &Worker, entries: Vec<MergedEntry>) -> Vec<MergedEntry> {
+    let open = worker.node.keyspace.open_groups();
     for _ in 0..STUB_DELAYS_MAX {
         sleep(STUB_DELAY).await;
         let plane = worker.plane.borrow();
@@ -106,7 +107,7 @@ async fn await_durable(worker: &Worker, entries: Vec<MergedEntry>) -> Vec<Merged
             durable.push(entry);
         }
     }
-    if await_majorities(worker, &mut pending).await {
+    if await_majorities(worker, &mut pending, &open).await {
         let all = unsynced.into_iter().zip(pending.take_majorities());
         durable.extend(all.filter_map(|(entry, has_majority)| has_majority.then_some(entry)));
     }

@@ -142,7 +142,8 @@ async fn take_over(writer: TermWriter<'_>) {
     while !matches!(takeover, Takeover::Done) {
         match writer.write(Urgency::Durable, |term| takeover.advance(term)) {
             Ok(mut pending) => {
-                let is_durable = await_majorities(worker, &mut pending).await
+                let open = worker.node.keyspace.open_groups();
+                let is_durable = await_majorities(worker, &mut pending, &open).await
                     && pending.take_majorities().all(|it| it);
                 if !is_durable {
                     return;
