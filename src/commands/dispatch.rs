@@ -27,7 +27,9 @@ mod lookup;
 mod tracked;
 mod unknown;
 
-pub(crate) use batch::{BatchRequest, admit_to_batch, find_followers, has_only_strong_keys};
+pub(crate) use batch::{
+    BatchRequest, admit_to_batch, count_shareable_commits, find_followers, has_only_strong_keys,
+};
 pub(crate) use cold::add_cold_keys;
 pub(in crate::commands) use cold::{Earlier, named, next_cold};
 pub(crate) use count::{report_calls, report_end, report_start, show};

@@ -332,6 +332,10 @@ impl Machine {
         self.disks.log.written_bytes()
     }
 
+    pub(super) fn log_fsyncs(&self) -> u64 {
+        self.disks.log.fsyncs()
+    }
+
     /// Sets the size of the commit log's disk.
     pub(super) fn limit_disk(&self, bytes: u64) {
         self.disks.log.set_capacity(Some(bytes));

@@ -40,4 +40,10 @@ impl Cluster {
         let machines = self.machines.borrow();
         machines.iter().map(Machine::logged_bytes).sum()
     }
+
+    /// The fsyncs of all nodes' commit logs so far.
+    pub fn log_fsyncs(&self) -> u64 {
+        let machines = self.machines.borrow();
+        machines.iter().map(Machine::log_fsyncs).sum()
+    }
 }

@@ -9,7 +9,7 @@ use super::link::Link;
 use super::machine::{Machine, Shape};
 use super::oracle::Violation;
 use super::plan::{Fault, LARGE_CACHE_BYTES, PARTITIONS};
-use super::reply::{Reply, versions};
+use super::reply::{Reply, versions, words};
 use super::strike::strike;
 use super::world::{Machines, panics, run, scale, wrong_copy};
 use crate::config::Durability;
@@ -17,6 +17,7 @@ use crate::env::clock::{simulated_ms, sleep};
 use crate::env::net::simulated::{Delay, Host, with};
 use crate::node::clients::one_address::succession;
 use crate::store::disk::simulated::Survival;
+use crate::store::log::{Body, Entries, EntryKind, SavedRef};
 use crate::types::ColdSort as _;
 
 /// A handle for sending commands to a simulated cluster and injecting faults.
@@ -114,6 +115,11 @@ impl Cluster {
     /// Like `ask`, for a pipeline.
     pub async fn ask_all(&self, node: Host, commands: &[&str]) -> Vec<String> {
         self.connect(node).ask_all(commands).await
+    }
+
+    /// The requests that merge a node's records of a small partition into a cluster.
+    pub async fn restore_requests(&self, node: Host, partition: u16) -> Vec<Vec<Vec<u8>>> {
+        restore_requests(node, std::iter::once(partition), |_| true).await
     }
 
     /// A connection that stays open between requests.
@@ -287,6 +293,33 @@ impl Cluster {
     }
 }
 
+/// Backs up the first page of these partitions on a node. Returns the requests that restore the wanted keys.
+pub(super) async fn restore_requests(
+    node: Host,
+    partitions: impl Iterator<Item = u16>,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Vec<Vec<Vec<u8>>> {
+    let asked = partitions.map(|id| words(&format!("RING BACKUP {id}")));
+    let pages = Link::to(node).ask(&asked.collect::<Vec<_>>()).await;
+    let mut requests = Vec::new();
+    for page in pages.unwrap_or_default() {
+        let Reply::Array(fields) = page else { continue };
+        let Some(Reply::Bytes(entries)) = fields.last() else {
+            continue;
+        };
+        for entry in Entries::new(entries).flatten() {
+            if let (EntryKind::SAVED, Body::Opaque(bytes)) = (entry.kind, entry.body)
+                && let Some(saved) = SavedRef::parse(bytes)
+                && is_wanted(saved.key)
+            {
+                let words: [&[u8]; 4] = [b"RING", b"RESTORE", saved.key, saved.record];
+                requests.push(words.map(Vec::from).into());
+            }
+        }
+    }
+    requests
+}
+
 /// A client's connection to one node.
 pub struct Connection(Link);
 
@@ -304,6 +337,11 @@ impl Connection {
 
     /// Like [`Self::ask_all`], for words that may contain spaces.
     pub async fn ask_words(&mut self, requests: &[Vec<String>]) -> Vec<String> {
+        self.ask_bytes(requests).await
+    }
+
+    /// Like [`Self::ask_all`], for words of any bytes.
+    pub async fn ask_bytes(&mut self, requests: &[Vec<impl AsRef<[u8]>>]) -> Vec<String> {
         match self.0.ask(requests).await {
             Ok(replies) => replies.iter().map(shown).collect(),
             Err(silence) => vec![format!("{silence:?}")],

@@ -38,6 +38,7 @@ mod long_transactions;
 mod long_work;
 mod lost_writes;
 mod merges;
+mod mixed_keys;
 mod no_quorum;
 mod observers;
 mod one_address;

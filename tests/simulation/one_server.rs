@@ -85,6 +85,9 @@ const CONSUMER_LEAD_MS: u64 = 20;
 /// One seed in so many uses JSON documents. A draw would change the runs of all seeds that are kept as regressions.
 const DOCUMENTS_EVERY: u64 = 16;
 
+/// Likewise, one seed in so many mixes strong and ordinary keys.
+const MIXED_KEYS_EVERY: u64 = 16;
+
 thread_local! {
     static FEATURES: Cell<Option<Features>> = const { Cell::new(None) };
 }
@@ -466,6 +469,11 @@ impl Run {
                 .await;
             self.strong_ms.set(simulated_ms());
         }
+        let key_count = self.workload.borrow().key_count;
+        for key in (0..key_count).filter(|it| features.has_own_policy(*it)) {
+            let command = format!("POLICY SET {} STRONG", features.key(key));
+            self.administer(words(&command)).await;
+        }
         if features.w != 2 {
             self.administer(words(&format!("CONFIG SET cluster.w {}", features.w)))
                 .await;
@@ -649,7 +657,12 @@ struct Record {
 
 fn draw_features(seed: u64) -> (Features, Dice) {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
-    (Features::draw(&mut dice).with_observers(&mut dice), dice)
+    let features = if seed % MIXED_KEYS_EVERY == 5 {
+        Features::draw_mixed(&mut dice)
+    } else {
+        Features::draw(&mut dice)
+    };
+    (features.with_observers(&mut dice), dice)
 }
 
 /// Whether a seed has all the features in `SIM_FEATURES`, which are written as a run prints them.

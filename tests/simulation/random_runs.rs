@@ -171,7 +171,7 @@ fn applications_survive_outages() {
 
 #[test]
 fn a_cluster_answers_as_one_server() {
-    Kind::OneServer.check(1..=4, Variant::Correct);
+    Kind::OneServer.check(1..=5, Variant::Correct);
 }
 
 #[test]

@@ -3,6 +3,9 @@
 //! A request is a command, or a complete MULTI block. It can join if it does not block, does not use the session, and
 //! has the same kind of keys as the others. It skips dispatch, so it joins only if dispatch would accept it. Any other
 //! request ends the batch, and dispatch handles it as usual.
+//!
+//! A strong commit also *carries* the ordinary requests between its writes, because each would otherwise cost one more
+//! commit. `tests/simulation/mixed_keys.rs` compares that with separate requests.
 
 use super::{guard, lookup};
 use crate::commands::blocking::may_block;
@@ -46,10 +49,12 @@ enum Keys {
     Ordinary,
     /// Those of scripts that declare none. They need the cluster's quorums, and not those of another request's keys.
     Undeclared,
-    /// At least one is strong. A request on ordinary keys must not come to depend on a majority.
+    /// At least one is strong.
     Strong,
     /// A strong key into which a backup's record is merged. That changes no copy, so other commands would not see it.
     Merged,
+    /// Ordinary keys that the batch's strong commit can carry.
+    Carried,
 }
 
 /// What a request waits for outside a batch.
@@ -63,8 +68,17 @@ enum Wait {
     Commit,
 }
 
-/// Returns the requests at the start of `input` that join `first`, which is a transaction or publishes. The caller must
-/// pass each to [`admit_to_batch`].
+/// What a batch needs to know about a request.
+struct Class {
+    /// `None`: it uses no keys.
+    keys: Option<Keys>,
+    wait: Wait,
+    /// It may write a strong key, so its commit waits for fsyncs.
+    is_strong_write: bool,
+}
+
+/// Returns the requests at the start of `input` that join `first`, which can be a transaction or publishes. The caller
+/// must pass each to [`admit_to_batch`].
 pub(crate) fn find_followers(
     node: &Node,
     session: &Session,
@@ -84,16 +98,21 @@ pub(crate) fn find_followers(
         session,
         leader: &leader,
     };
-    let Some((mut kind, _)) = rule.classify(&leader, session.queue.is_some()) else {
+    let Some(class) = rule.classify(&leader, session.queue.is_some(), None) else {
         return followers;
     };
+    let mut kind = class.keys;
+    let mut carrier = kind.filter(|_| class.is_strong_write);
+    // The position of the first ordinary request that no strong write follows.
+    let mut trailing = None;
     let (mut keyed_requests, mut waits) = (usize::from(kind.is_some()), Vec::new());
     let (has_commit, mut in_place) = (kind.is_some(), 0);
     while let Some(request) = next_request(session, &mut input) {
         let commands: Vec<_> = request.commands.iter().map(OwnedArgv::argv).collect();
-        let Some((keys, mut wait)) = rule.classify(&commands, request.exec.is_some()) else {
+        let Some(class) = rule.classify(&commands, request.exec.is_some(), carrier) else {
             break;
         };
+        let (keys, mut wait) = (class.keys, class.wait);
         // A strong read would wait for the commit, and the next write would wait for the read.
         if has_commit && keys == Some(Keys::Strong) {
             wait = Wait::Commit;
@@ -106,16 +125,22 @@ pub(crate) fn find_followers(
         };
         // Quorums that a client has chosen may be meant to spare it the seats.
         let must_stay_in_place = wait == Wait::Quorum && session.quorum != Quorum::default();
-        if keys.is_some_and(|keys| *kind.get_or_insert(keys) != keys)
+        if keys.is_some_and(|keys| keys != Keys::Carried && *kind.get_or_insert(keys) != keys)
             || keyed_requests > KEYED_REQUESTS_MAX
             || in_place > IN_PLACE_MAX
             || must_stay_in_place
         {
             break;
         }
+        if class.is_strong_write {
+            (carrier, trailing) = (kind, None);
+        } else if keys == Some(Keys::Carried) {
+            trailing = trailing.or(Some(waits.len()));
+        }
         waits.push(wait);
         followers.push(request);
     }
+    waits.truncate(trailing.unwrap_or(waits.len()));
     followers.truncate(count_gaining(&waits, has_commit));
     followers
 }
@@ -216,8 +241,13 @@ struct Rule<'a> {
 }
 
 impl Rule<'_> {
-    /// The kind of a request's keys, if it uses any, and its wait. `None`: it cannot join a batch.
-    fn classify(&self, commands: &[Argv<'_>], is_exec: bool) -> Option<(Option<Keys>, Wait)> {
+    /// `None`: the request cannot join a batch. `carrier` is the kind of the batch, once that has a strong write.
+    fn classify(
+        &self,
+        commands: &[Argv<'_>],
+        is_exec: bool,
+        carrier: Option<Keys>,
+    ) -> Option<Class> {
         let (mut keyed, mut publishes) = (Vec::new(), false);
         for &argv in commands {
             let command = resolve(argv)?;
@@ -235,15 +265,26 @@ impl Rule<'_> {
             } else {
                 Wait::Nothing
             };
-            return Some((None, wait));
+            return Some(Class {
+                keys: None,
+                wait,
+                is_strong_write: false,
+            });
         }
-        let keys = self.kind_of_keys(&keyed, is_exec)?;
-        let wait = if publishes || self.needs_commit(&keyed, keys, is_exec) {
+        let keys = self.kind_of_keys(&keyed, is_exec, carrier)?;
+        let wait = if publishes || keys == Keys::Carried || self.needs_commit(&keyed, keys, is_exec)
+        {
             Wait::Commit
         } else {
             Wait::Quorum
         };
-        Some((Some(keys), wait))
+        let is_strong_write =
+            matches!(keys, Keys::Strong | Keys::Merged) && keyed.iter().any(|(it, _)| it.write);
+        Some(Class {
+            keys: Some(keys),
+            wait,
+            is_strong_write,
+        })
     }
 
     /// Whether a command that uses keys can run beside other requests in a transaction of this worker.
@@ -271,7 +312,12 @@ impl Rule<'_> {
     }
 
     /// `None`: the request is no single transaction, or this node holds it back.
-    fn kind_of_keys(&self, calls: &[(&Command, Argv<'_>)], is_exec: bool) -> Option<Keys> {
+    fn kind_of_keys(
+        &self,
+        calls: &[(&Command, Argv<'_>)],
+        is_exec: bool,
+        carrier: Option<Keys>,
+    ) -> Option<Keys> {
         let (node, keyspace) = (self.node, &self.node.keyspace);
         let (routing, policies) = (node.routing(), keyspace.policies.load());
         let (mut has_strong, mut has_ordinary) = (false, false);
@@ -284,7 +330,12 @@ impl Rule<'_> {
             has_ordinary |= !is_strong;
         }
         let &(command, argv) = calls.first()?;
+        let keys = ring::merged_key(command, argv).map_or(Keys::Strong, |_| Keys::Merged);
+        let fits = |call: &(&Command, Argv<'_>)| may_carry(node, self.session, call.0, call.1);
         if !has_strong {
+            if has_ordinary && carrier == Some(keys) {
+                return calls.iter().all(fits).then_some(Keys::Carried);
+            }
             let keys = if has_ordinary {
                 Keys::Ordinary
             } else {
@@ -292,8 +343,10 @@ impl Rule<'_> {
             };
             return (!node.holds(true, true) && !command.is(Trait::Restores)).then_some(keys);
         }
-        let is_split = has_ordinary && !is_exec && matches!(command.spec.plan, Plan::PerKey(_));
-        let keys = ring::merged_key(command, argv).map_or(Keys::Strong, |_| Keys::Merged);
+        let is_split = has_ordinary
+            && !is_exec
+            && matches!(command.spec.plan, Plan::PerKey(_))
+            && !calls.iter().all(fits);
         (!is_split && !node.holds_strong_writes()).then_some(keys)
     }
 
@@ -325,6 +378,52 @@ impl Rule<'_> {
                 && self.session.quorum == Quorum::default()
                 && (node.has_only_safe_writes() || is_compound())
     }
+}
+
+/// Whether a strong commit may carry the ordinary keys of a command. They must keep their policies and their
+/// availability, and must not make the strong keys wait for more than a majority.
+fn may_carry(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) -> bool {
+    let (routing, keyspace, chosen) = (node.routing(), &node.keyspace, session.quorum);
+    let policies = keyspace.policies.load();
+    let fits = |key: &[u8]| {
+        let policy = policies.of(key);
+        let r = chosen.r.or(policy.r).unwrap_or(routing.r);
+        let w = chosen.w.or(policy.w).unwrap_or(routing.w);
+        let dw = chosen.dw.or(policy.dw).unwrap_or(routing.dw);
+        (policy.strong || r.max(w).max(dw) <= routing.n / 2 + 1)
+            && !routing.is_local(keyspace, key, session.writes())
+            && routing.reaches_majority(keyspace.partition_of(key))
+    };
+    // Eviction holds ordinary writes back earlier than strong ones.
+    !node.holds(true, true)
+        // A commit reads only the seat's copy.
+        && (command.write || chosen.r.is_none())
+        && command.keys(argv).all(fits)
+        && (!command.is(Trait::Restores)
+            || routing.supports(Capability::StrongRestores) && !ring::writes_siblings(command, argv))
+}
+
+/// The commits that an MSET, a DEL or their like takes key by key, which is one for each strong key. It is 0 if the
+/// command cannot be one strong transaction instead.
+pub(crate) fn count_shareable_commits(
+    node: &Node,
+    session: &Session,
+    command: &Command,
+    argv: Argv<'_>,
+) -> usize {
+    let policies = node.keyspace.policies.load();
+    let may_share = policies.has_strong()
+        && command.write
+        && matches!(command.spec.plan, Plan::PerKey(_))
+        && may_batch(node, session)
+        && may_carry(node, session, command, argv);
+    if !may_share {
+        return 0;
+    }
+    command
+        .keys(argv)
+        .filter(|key| policies.is_strong(key))
+        .count()
 }
 
 /// Whether a command names keys, and all of them are strong.

@@ -6,7 +6,7 @@ use crate::commands::args::Args;
 use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait, Wait};
 use crate::membership::Capability;
 use crate::node::Locked;
-use crate::node::backup::{Ask, Page, RestoreTarget, Restored, Restorer};
+use crate::node::backup::{Ask, Page, RestoreTarget, Restored, Restorer, SavedValue};
 use crate::node::control::last_backup::{due_fact, time_fact};
 use crate::resp::{Argv, Reply};
 use crate::types::WallMs;
@@ -95,6 +95,17 @@ pub(in crate::commands) fn merged_key<'a>(command: &Command, argv: Argv<'a>) -> 
             .get(4)
             .is_none_or(|it| it.eq_ignore_ascii_case(b"DRYRUN"));
     argv.get(2).filter(|_| merges)
+}
+
+/// Whether a RING RESTORE writes siblings as new versions. The effect of a transaction would keep only one of them.
+pub(in crate::commands) fn writes_siblings(command: &Command, argv: Argv<'_>) -> bool {
+    if merged_key(command, argv).is_some() {
+        return false;
+    }
+    let mut copies: Vec<&[u8]> = argv.from(3).iter().collect();
+    // The last word is the option.
+    copies.pop();
+    SavedValue::of(&copies).is_ok_and(|it| it.has_siblings())
 }
 
 /// The key, if RING RESTORE must load more of it.

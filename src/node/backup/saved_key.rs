@@ -153,6 +153,11 @@ impl SavedValue {
         is_live(&self.record, now, &self.actors)
     }
 
+    /// Whether the key has concurrent versions, other than the increments of a counter.
+    pub(crate) fn has_siblings(&self) -> bool {
+        self.record.siblings().len() > 1 && !self.record.is_counted()
+    }
+
     /// The value and the expiry time of a string without siblings or increments.
     pub(crate) fn plain_string(&self) -> Option<(&[u8], Option<WallMs>)> {
         match self.record.siblings() {

@@ -9,7 +9,7 @@ use super::atomicity::needs_transaction;
 use super::locate::{Consistency, Places};
 use super::state::{Attempt, Batch, Hop, Origin};
 use crate::commands::blocking::may_block;
-use crate::commands::dispatch::has_only_strong_keys;
+use crate::commands::dispatch::{count_shareable_commits, has_only_strong_keys};
 use crate::commands::sort::names_others;
 use crate::commands::{
     Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability,
@@ -266,12 +266,14 @@ impl Chooser<'_> {
             }
             Request::Command(command, argv) => match command.spec.plan {
                 // MSET, DEL and their like share one commit if all keys are strong, or if none is and
-                // `client.safe_writes` covers even writes at their own seat. Mixed keys become subrequests.
+                // `client.safe_writes` covers even writes at their own seat. Mixed keys do if that saves a commit.
                 Plan::PerKey(_) => {
                     let is_ordinary = || !self.plane.names_strong(command, argv);
                     let is_remote = false;
                     has_only_strong_keys(&self.plane.node, command, argv)
                         || command.write && is_ordinary() && self.is_safe_write(is_remote)
+                        || count_shareable_commits(&self.plane.node, self.session, command, argv)
+                            > 1
                 }
                 // Any other command on keys is atomic, but local keys never take part in a transaction.
                 Plan::Keyed => !self.plane.names_local(self.session, command, argv),

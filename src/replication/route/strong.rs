@@ -187,6 +187,19 @@ impl Router<'_> {
         }
     }
 
+    /// Makes a step wait until a majority has the write that it has just taken, with or without an fsync.
+    pub(in crate::replication) fn await_unsynced(&mut self, write: &Majority) {
+        if write.needs_disk {
+            // The replicas must not hold their acknowledgements back for an fsync.
+            self.plane.strong_operations -= write.copies.operations();
+        }
+        self.push(Waits::Majority(Majority {
+            is_durable: true,
+            needs_disk: false,
+            ..write.clone()
+        }));
+    }
+
     /// Like [`Self::await_copies`], for a step of a strong transaction. `w` and `dw` count only if they exceed a
     /// majority.
     pub(in crate::replication) fn await_strong_copies(

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use super::statement::{self, Role, Statement};
 use super::transaction::{Patience, STOPPING, is_in_doubt, new_job, refuse, refuse_exec, run_job};
 use super::{Subrequests, publish};
+use crate::commands::dispatch::count_shareable_commits;
 use crate::commands::sort::names_others;
 use crate::commands::{
     BatchRequest, Executed, Group, Job, admit_to_batch, find_followers, is_script, report_end,
@@ -44,10 +45,14 @@ pub(super) fn take_followers(
     first: Argv<'_>,
     split: Split,
 ) -> Vec<BatchRequest> {
-    if split != Split::Transaction && !resolve(first).is_some_and(|it| it.publishes) {
+    let node = &sub.worker.node;
+    let may_lead = split == Split::Transaction
+        || resolve(first).is_some_and(|it| {
+            it.publishes || count_shareable_commits(node, sub.session, it, first) > 0
+        });
+    if !may_lead {
         return Vec::new();
     }
-    let node = &sub.worker.node;
     let mut followers = find_followers(node, sub.session, first, sub.parent.upcoming(BYTES_MAX));
     let admitted = followers
         .iter()

@@ -13,7 +13,7 @@ use crate::sim::link::Link;
 use crate::sim::machine::Machine;
 use crate::sim::plan::Fault;
 use crate::sim::reply::{Reply, words};
-use crate::store::log::{Body, Entries, EntryKind, SavedRef};
+use crate::sim::script::restore_requests;
 
 /// Long enough for floors to rise and tombstones to be collected.
 const FORGOTTEN_MS: u64 = 15_000;
@@ -78,28 +78,9 @@ impl Drill<'_> {
                 node.keyspace.partition_of(key.as_bytes())
             })
         };
-        let asked = keys
-            .iter()
-            .filter_map(of)
-            .map(|id| words(&format!("RING BACKUP {}", id.0)));
-        let pages = Link::to(self.first).ask(&asked.collect::<Vec<_>>()).await;
-        let mut requests = Vec::new();
-        for page in pages.unwrap_or_default() {
-            let Reply::Array(fields) = page else { continue };
-            let Some(Reply::Bytes(entries)) = fields.last() else {
-                continue;
-            };
-            for entry in Entries::new(entries).flatten() {
-                if let (EntryKind::SAVED, Body::Opaque(bytes)) = (entry.kind, entry.body)
-                    && let Some(saved) = SavedRef::parse(bytes)
-                    && self.keys.contains(&*String::from_utf8_lossy(saved.key))
-                {
-                    let words: [&[u8]; 4] = [b"RING", b"RESTORE", saved.key, saved.record];
-                    requests.push(words.map(Vec::from).into());
-                }
-            }
-        }
-        requests
+        let partitions = keys.iter().filter_map(of).map(|id| id.0);
+        let is_wanted = |key: &[u8]| self.keys.contains(&*String::from_utf8_lossy(key));
+        restore_requests(self.first, partitions, is_wanted).await
     }
 
     /// The first node writes and increments, then hands its partitions over and releases them. Once cut off, it does

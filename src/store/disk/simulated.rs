@@ -94,6 +94,12 @@ impl SimDisk {
         self.state.lock().calls
     }
 
+    /// The fsyncs of all files so far.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn fsyncs(&self) -> u64 {
+        self.state.lock().fsyncs
+    }
+
     /// The bytes of all writes so far.
     #[cfg(feature = "simulation")]
     pub(crate) fn written_bytes(&self) -> u64 {
@@ -335,6 +341,7 @@ impl DiskFile for SimFile {
             return Err(io::Error::other("the file was opened before the crash"));
         }
         let outcome = state.call(Operation::Sync);
+        state.fsyncs += 1;
         let inode = state.inodes.entry(self.inode).or_default();
         inode.sync_failed |= outcome.is_err();
         if !inode.sync_failed {

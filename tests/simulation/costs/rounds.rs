@@ -39,7 +39,7 @@ struct Case {
 }
 
 /// Expands `N x TEXT`.
-fn repeated(text: &str) -> Vec<String> {
+pub(super) fn repeated(text: &str) -> Vec<String> {
     let (count, text) = text.split_once(" x ").unwrap_or(("1", text));
     let numbers = 0..count.parse::<u32>().unwrap();
     numbers

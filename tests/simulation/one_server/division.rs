@@ -115,6 +115,13 @@ impl Division<'_> {
         all().filter(is_near).collect()
     }
 
+    fn are_mixed(&self, keys: KeySet) -> bool {
+        let named = (0..self.rules.key_count).filter(|key| keys.has(*key));
+        let mut kinds = named.map(|key| self.rules.features.has_own_policy(key));
+        let first = kinds.next();
+        kinds.any(|it| Some(it) != first)
+    }
+
     fn spans_partitions(&self, keys: KeySet) -> bool {
         let mut named = (0..self.rules.key_count).filter(|key| keys.has(*key));
         let first = named.next();
@@ -521,7 +528,7 @@ impl Division<'_> {
     fn divide(&self, part: Part) -> Vec<Stage> {
         let call = &part.request.calls[0];
         let is_divided = part.request.form == Form::Alone
-            && self.spans_partitions(part.request.keys())
+            && (self.spans_partitions(part.request.keys()) || self.are_mixed(part.request.keys()))
             && self.rules.allows(Exception::AtomicPerKey)
             && !part.reply.as_ref().is_some_and(|it| it.is_error(""));
         let (Plan::PerKey(join), true) = (call.command.spec.plan, is_divided) else {

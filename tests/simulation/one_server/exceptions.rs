@@ -140,7 +140,8 @@ impl Rules<'_> {
         let is_spread = features.entry == Entry::AnyNode;
         let has_one_order = features.is_strong && features.partitions == 1;
         match exception {
-            Exception::AtomicPerKey | Exception::ScansAreNotIsolated => features.partitions > 1,
+            Exception::AtomicPerKey => features.partitions > 1 || features.has_mixed_keys,
+            Exception::ScansAreNotIsolated => features.partitions > 1,
             Exception::PartitionsRunConcurrently => {
                 !has_one_order && !features.has_strict_pipelines
             }

@@ -42,6 +42,8 @@ pub(super) struct Features {
     pub(super) nodes: u8,
     pub(super) partitions: u16,
     pub(super) is_strong: bool,
+    /// Every other key is strong, in a run that has the rules of ordinary keys.
+    pub(super) has_mixed_keys: bool,
     /// `client.when_cut_off` and `client.unknown_outcome` are `close`, and a balancer picks the nodes.
     pub(super) closes: bool,
     pub(super) entry: Entry,
@@ -101,6 +103,7 @@ impl Features {
                 dice.pick(&[1, 8, 8, 64])
             },
             is_strong,
+            has_mixed_keys: false,
             closes: is_recipe || dice.one_in(4),
             entry: Entry::AnyNode,
             is_crowded: false,
@@ -134,6 +137,22 @@ impl Features {
             workers: if dice.one_in(6) { 2 } else { 1 },
             is_sloppy: !dice.one_in(4),
         }
+    }
+
+    /// Draws a run with both kinds of key. Most have one partition, in which a pipeline must keep its order.
+    pub(super) fn draw_mixed(dice: &mut Dice) -> Self {
+        let mut all = std::iter::repeat_with(|| Self::draw(dice));
+        let ordinary = all.find(|it| !it.is_strong && it.engine == Engine::Fjall);
+        Self {
+            has_mixed_keys: true,
+            partitions: dice.pick(&[1, 1, 8]),
+            ..ordinary.unwrap()
+        }
+    }
+
+    /// Whether a key is one of the strong ones among mixed keys.
+    pub(super) fn has_own_policy(&self, key: usize) -> bool {
+        self.has_mixed_keys && key.is_multiple_of(2)
     }
 
     /// Adds the features that only the comparison's own clients have.

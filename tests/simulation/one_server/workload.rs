@@ -151,7 +151,11 @@ impl Workload {
             sequences,
             waits,
             forms,
-            depth: dice.pick(&[1, 3, 5]),
+            depth: dice.pick(if features.has_mixed_keys {
+                &[5, 6, 8]
+            } else {
+                &[1, 3, 5]
+            }),
             mixes_types: dice.one_in(4),
             dumps: dumps(),
             many_consumers: many_consumers(),

@@ -247,11 +247,15 @@ impl<'a> Seat<'a> {
         }
         let is_busy = term.state().count_merge(MonoMs(self.node.mono_ms()));
         // Every read of a strong key asks the seat, so the reply need not wait for the replicas. Only the stub does
-        // (`unsynced`). Any R owners can serve an ordinary key, so its reply waits for them.
+        // (`unsynced`). Any R owners can serve an ordinary key, so its reply waits for their copies. It waits for their
+        // fsyncs only under a DW.
         let policies = self.node.keyspace.policies.load();
         let mut names = deltas.writes.iter().map(|it| &it.key.name);
         let unsynced = if self.terms.is_strong && names.all(|it| policies.is_strong(it)) {
             router.take_majority(keys, epoch, WITH_FSYNC)
+        } else if self.terms.is_strong && self.terms.dw == 0 {
+            let write = router.take_majority(keys, epoch, WITH_FSYNC);
+            write.inspect(|it| router.await_unsynced(it))
         } else {
             router.await_majority(keys, epoch, self.terms.is_strong);
             None
@@ -324,7 +328,7 @@ impl Participant {
         }
     }
 
-    /// Whether a `Record` step has merged deltas whose copies its answer does not wait for.
+    /// Whether a `Record` step has merged deltas whose fsyncs its answer does not wait for.
     pub(crate) fn has_unawaited_deltas(&self) -> bool {
         matches!(&self.written, Written::Merge(merged) if merged.unsynced.is_some())
     }

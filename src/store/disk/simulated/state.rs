@@ -15,6 +15,7 @@ pub(super) struct State {
     pub(super) incarnation: u64,
     pub(super) calls: u64,
     pub(super) written_bytes: u64,
+    pub(super) fsyncs: u64,
     pub(super) script: Vec<Scripted>,
     pub(super) capacity: Option<u64>,
 }
