@@ -28,7 +28,7 @@ use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::status::headroom::memory_limit;
 use crate::node::status::memory_watch::is_short;
-use crate::node::transaction::{Key, LedgerView};
+use crate::node::transaction::Key;
 use crate::record::collection::{Lack, packed_deadline};
 use crate::record::{self, Collection, Peek};
 use crate::store::table::{Entry, Slot, entry};
@@ -267,7 +267,7 @@ impl DiskEngine {
             for slot in pages.flat_map(|page| space.table.sample_page(page as u64)) {
                 let found = &slot.entry;
                 // `standing_for` finds the large collection that an entry refers to.
-                let pins = |it: &Collection| self.is_pinned(partition, database, it);
+                let pins = |it: &Collection| Self::is_pinned(database, it);
                 let must_stay =
                     || found.is(entry::COLLECTION) && space.standing_for(found).is_some_and(pins);
                 if is_evictable(found, epoch) && !must_stay() {
@@ -296,17 +296,11 @@ impl DiskEngine {
     /// Whether a collection must stay in memory although it is clean. There are two cases:
     ///
     /// - An incremental delete (a sieve) is running, and each eviction would restart it.
-    /// - It is the partition's ledger, and a prepared transaction in it changes part of a long string. Any other write
-    ///   of that string first saves the old value (the *base*) in the ledger, and cannot wait for the disk.
-    fn is_pinned(
-        &self,
-        partition: &Partition,
-        database: Database,
-        collection: &Collection,
-    ) -> bool {
-        let ledger = || LedgerView::Here(collection, &partition.term);
-        collection.has_sieve()
-            || (database == Database::INTERNAL && ledger().names_bases(&self.keyspace))
+    /// - It is the partition's ledger. Expiry and eviction look up the prepared keys there, and a write of a long
+    ///   string may have to save the old value there. None of them can wait for the disk. A ledger without intents
+    ///   stays too, because a replica would merge the next intent without loading the rest.
+    fn is_pinned(database: Database, collection: &Collection) -> bool {
+        collection.has_sieve() || database == Database::INTERNAL
     }
 
     /// Removes a clean key from the memtable. Returns false if it was not there.

@@ -6,7 +6,7 @@
 //! - A prepare counts only holders towards W ([`require_holders`]).
 //! - A holder *saves* the base in its ledger before anything but the patch replaces it. The same log group has both
 //!   writes. The ledger then carries the value to all owners.
-//! - A ledger that names a base stays in memory, because that save cannot wait for the disk.
+//! - A ledger with entries stays in memory, because that save cannot wait for the disk.
 //!
 //! A seat can lack the base although no holder has lost it. So holders also save the bases of intents that stay
 //! ([`BaseUpkeep`]).
@@ -79,11 +79,6 @@ impl LedgerView<'_> {
             }
         }
         all
-    }
-
-    /// Whether the cache must keep this ledger.
-    pub(in crate::node) fn names_bases(self, keyspace: &Keyspace) -> bool {
-        !self.dependents(keyspace, |_, _| true).is_empty()
     }
 
     fn has(self, wanted: Field) -> bool {

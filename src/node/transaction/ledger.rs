@@ -180,7 +180,7 @@ impl<'p> LedgerView<'p> {
     /// the whole partition.
     pub(in crate::node) fn prepared_keys(self) -> Scope {
         match self.locks() {
-            Ok(locks) if !matches!(self, Self::Unreadable) => Scope::Keys(locks),
+            Ok(locks) if !matches!(self, Self::Cold | Self::Unreadable) => Scope::Keys(locks),
             _ => Scope::Partition,
         }
     }

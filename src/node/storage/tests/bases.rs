@@ -1,4 +1,4 @@
-//! An owner saves the base of an intent's patch, even if its ledger has been flushed.
+//! An owner saves the base of an intent's patch, and spares prepared keys, even if its ledger has been flushed.
 
 use super::*;
 use crate::env::rng::Sampler;
@@ -6,6 +6,7 @@ use crate::node::transaction::{Applier as _, own_actor};
 use crate::node::transaction::{Direct, DryRun, Effect, Key, Ledger, Operation, lock_id};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent};
+use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::{TransactionId, Verdict};
 use crate::types::Hlc;
 
@@ -74,4 +75,24 @@ fn a_base_is_saved_after_an_eviction_and_after_a_restart() {
         });
         assert!(is_saved, "restarts: {restarts}");
     }
+}
+
+/// Regression: the cache evicted a ledger that named no base. Expiry and eviction then saw no prepared key.
+#[test]
+fn a_full_cache_still_knows_the_prepared_keys() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut settings = config(directory.path());
+    (settings.cache_bytes, settings.alone) = (0, false);
+    let store = Store::open(&settings);
+    let at = store.keyspace.partition_of(b"k");
+    // The delta of a short string has its whole value, and so needs no base.
+    store.set("k", "short");
+    store.on("k", prepare);
+    store.drain();
+    let (mut partition, mut sampler) = (store.keyspace.lock(at), Sampler::seeded(1));
+    while store.durable.evict_from(&mut partition, &mut sampler) > 0 {}
+    drop(partition);
+    let prepared = store.on("k", |keys| Ledger::new(keys, at).view().prepared_keys());
+    let lock = lock_id(&store.keyspace, Database(0), b"k");
+    assert_eq!(prepared, Scope::Keys([lock].into()));
 }
