@@ -119,6 +119,8 @@ struct Key {
     needed: u8,
     /// Too few owners are reachable, so a fallback was asked.
     has_fallback: bool,
+    /// A replica had a different copy or reported a lock.
+    differs: bool,
     /// `READS AVAILABLE`: fewer answers will do if there are no more.
     is_available: bool,
     /// Whether the replicas are all owners, or those of this zone (`WRITES LOCAL`).
@@ -138,6 +140,7 @@ impl Key {
             seat: None,
             needed: 0,
             has_fallback: false,
+            differs: false,
             is_available: false,
             writes,
         }
@@ -239,9 +242,7 @@ pub(crate) struct Read {
     r: u8,
     /// Set if fewer than R replicas of some key could be asked. It holds their number, and this attempt fails.
     too_few_asked: Option<u8>,
-    /// A replica had a different copy or reported a lock, so the command must run again.
-    must_rerun: bool,
-    /// Some replica had what this node lacked. Otherwise those that differed may only have been behind.
+    /// Some replica had a lock, or what this node lacked. Otherwise those that differed may only have been behind.
     has_grown: bool,
     /// No hedge before this time, in microseconds.
     hedges_from_us: u64,
@@ -483,10 +484,8 @@ impl Read {
         }
         // A fallback reports what it has seen, not whether its copy is the same. This node's copy covers that by now.
         // So if the copy has not changed since the read, the reply lacked nothing.
-        let mut by_fallback = self.keys.iter().filter(|key| key.has_fallback).peekable();
-        let is_current =
-            by_fallback.peek().is_some() && by_fallback.all(|key| key.is_unchanged(plane));
-        Some(if self.must_rerun && !is_current {
+        let is_stale = |key: &Key| key.differs && !(key.has_fallback && key.is_unchanged(plane));
+        Some(if self.has_grown || self.keys.iter().any(is_stale) {
             Settled::Stale
         } else {
             Settled::Final
@@ -503,8 +502,7 @@ impl Read {
                     Status::Answered(answer) if answer.counts => {
                         key.needed = key.needed.saturating_sub(1);
                         key.seat = key.seat.filter(|seat| *seat != to);
-                        self.must_rerun |=
-                            matches!(answer.compared, Compared::Grown | Compared::Known);
+                        key.differs |= matches!(answer.compared, Compared::Grown | Compared::Known);
                         self.has_grown |= answer.compared == Compared::Grown;
                         self.ahead.extend(answer.ahead.map(|ahead| *ahead));
                     }

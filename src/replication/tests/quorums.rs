@@ -758,6 +758,47 @@ fn a_fallback_answers_only_for_keys_that_it_holds() {
     assert_eq!(world.run(0, &["GET", "k"]), "$1\r\nv\r\n");
 }
 
+/// Regression: if one key had asked a fallback and was unchanged, no answer about any key caused a second run.
+#[test]
+fn a_fallback_excuses_only_its_own_difference() {
+    use crate::replication::link::Compared::{Equal, Grown, Known};
+    use crate::replication::link::ReplicaAnswer;
+    use crate::replication::pipeline::Settled::{Final, Stale};
+    // The answers about the key with a fallback, and about the other key.
+    for (answers, outcome) in [
+        ([Known, Equal], Final),
+        ([Equal, Known], Stale),
+        ([Known, Grown], Stale),
+        ([Grown, Equal], Stale),
+    ] {
+        let mut world = World::of_three();
+        world.set_routing(0, &[0, 2]);
+        let other = world.key_apart("k");
+        let (peer, dead, live) = (&mut world.peers[0], index(0, 1), index(0, 2));
+        let mut routing = RoutingTable::clone(&peer.node.routing());
+        let partition = peer.node.keyspace.partition_of(b"k");
+        let route = &mut Arc::make_mut(&mut routing.routes)[usize::from(partition.0)];
+        route.owners.retain(|it| *it != live);
+        route.targets[0].stands_for = Some(dead);
+        peer.node.view.store(Arc::new(routing));
+
+        let mut pending = PendingReplies::default();
+        peer.execute(&["MGET", "k", &other], Some(&mut pending), &mut Vec::new());
+        for (number, compared) in (1..).zip(answers) {
+            let answer = ReplicaAnswer {
+                compared,
+                ahead: None,
+                promised: None,
+                digest: None,
+                counts: true,
+            };
+            peer.plane.link(live).store_read_answer(number, answer);
+        }
+        assert!(pending.advance(&mut peer.plane, false));
+        assert_eq!(pending.settled(), [outcome], "{answers:?}");
+    }
+}
+
 /// Regression: the script's error was mistaken for a refusal, so the script ran repeatedly.
 #[test]
 fn a_script_error_is_not_mistaken_for_a_refusal() {
