@@ -8,17 +8,21 @@
 //! - *Terms* and *commit records* of the commit in one round (`term`). A *stub* is a record without its writes.
 //! - The saved *bases* of patches (`bases`).
 //!
-//! [`LedgerView`] reads it, and [`Ledger`] writes it.
+//! [`LedgerView`] reads it, and [`Ledger`] writes it. `summary` answers the questions that every request asks.
 //!
 //! An intent or a record is *spent* once its writes are merged and replicated, so that only its removal remains. An
 //! entry that cannot be read is not absent: `blocks` assumes that it locks every key. `Field::writer` returns the
 //! transaction of an entry that holds writes, which is an intent or a record that is no stub.
+
+mod summary;
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use smallvec::SmallVec;
 
+use self::summary::HeldLock;
+pub(in crate::node) use self::summary::LedgerSummary;
 use crate::node::keyspace::locked::Readiness;
 use crate::node::keyspace::partition::{Partition, Residency};
 use crate::node::{Keyspace, Locked, Refusal};
@@ -72,7 +76,11 @@ pub(crate) enum LedgerView<'p> {
     /// It has entries, but loading them has failed.
     Unreadable,
     /// It is in memory. `TermState` is this node's own note of the entries that it has merged.
-    Here(&'p Collection, &'p TermState),
+    Here(
+        &'p Collection,
+        &'p TermState,
+        &'p OnceLock<Box<LedgerSummary>>,
+    ),
 }
 
 impl<'p> LedgerView<'p> {
@@ -93,9 +101,9 @@ impl<'p> LedgerView<'p> {
             // A failed load leaves a placeholder that does not parse.
             Residency::Here(found) if record::peek(found.record()).is_err() => Self::Unreadable,
             // `standing_for` finds the entry's collection. The tombstone of an emptied ledger has none.
-            Residency::Here(found) => space
-                .standing_for(found)
-                .map_or(Self::Empty, |it| Self::Here(it, &partition.term)),
+            Residency::Here(found) => space.standing_for(found).map_or(Self::Empty, |it| {
+                Self::Here(it, &partition.term, space.collections.ledger_summary())
+            }),
             Residency::Absent => Self::Empty,
             Residency::Partly(_) | Residency::Cold | Residency::Loading => Self::Cold,
         }
@@ -109,7 +117,34 @@ impl<'p> LedgerView<'p> {
     /// Whether loading it has failed, or a field's name does not decode. Such a field may be any transaction's intent
     /// or decision.
     pub(crate) fn is_unreadable(self) -> bool {
-        matches!(self, Self::Unreadable) || self.decoded().any(|entry| entry.is_err())
+        let has_unreadable_name = self.summary().is_some_and(|(it, _)| it.has_unreadable_name);
+        debug_assert_eq!(has_unreadable_name, self.decoded().any(|it| it.is_err()));
+        matches!(self, Self::Unreadable) || has_unreadable_name
+    }
+
+    /// Whether a known entry is the term of another epoch.
+    pub(super) fn has_foreign_term(self, own: Epoch) -> bool {
+        let is_foreign = |(field, _)| matches!(field, Field::Term { epoch } if epoch != own);
+        let terms = self.summary().map(|(it, _)| &it.terms);
+        let has_foreign = terms.is_some_and(|all| all.iter().any(|it| *it != own));
+        debug_assert_eq!(has_foreign, self.entries().any(is_foreign));
+        has_foreign
+    }
+
+    #[inline]
+    fn summary(self) -> Option<(&'p LedgerSummary, &'p TermState)> {
+        let Self::Here(_, term, summary) = self else {
+            return None;
+        };
+        let summary = summary.get_or_init(|| Box::new(LedgerSummary::of(self, term)));
+        Some((&**summary, term))
+    }
+
+    /// See [`LedgerSummary::locks`].
+    #[inline]
+    fn summarized_locks(self) -> Option<(&'p [HeldLock], &'p TermState)> {
+        let (summary, term) = self.summary()?;
+        Some((summary.locks(term)?, term))
     }
 
     /// The known entries with their encoded values. A caller that relies on the absence of an entry must rule out
@@ -120,7 +155,7 @@ impl<'p> LedgerView<'p> {
 
     fn decoded(self) -> impl Iterator<Item = Result<(Field, &'p [u8]), Malformed>> {
         let collection = match self {
-            Self::Here(collection, _) => Some(collection),
+            Self::Here(collection, ..) => Some(collection),
             Self::Empty | Self::Cold | Self::Unreadable => None,
         };
         let all = collection.into_iter();
@@ -142,13 +177,13 @@ impl<'p> LedgerView<'p> {
     /// The transaction of an entry that locks its keys: an intent, or a commit record that this node has not merged.
     pub(crate) fn unapplied(self, field: Field, value: &[u8]) -> Option<TransactionId> {
         let id = field.writer(value)?;
-        let is_merged = matches!(self, Self::Here(_, term) if term.has_merged(id));
+        let is_merged = matches!(self, Self::Here(_, term, _) if term.has_merged(id));
         (!is_merged).then_some(id)
     }
 
     /// Whether this node has merged the entry of a transaction, and its deltas are durable.
     pub(crate) fn is_spent(self, id: TransactionId) -> bool {
-        matches!(self, Self::Here(_, term) if term.is_spent(id))
+        matches!(self, Self::Here(_, term, _) if term.is_spent(id))
     }
 
     /// The encoded intent of a transaction.
@@ -204,11 +239,39 @@ impl<'p> LedgerView<'p> {
     /// Whether an intent may lock a key in `scope`, which is assumed while the entries are unknown. `opened` lists
     /// the intents whose keys recovery has unlocked.
     pub(in crate::node) fn blocks(self, scope: &Scope, opened: &[TransactionId]) -> bool {
+        let Some((locks, term)) = self.summarized_locks() else {
+            return self.blocks_by_scan(scope, opened);
+        };
+        let mut conflicts = locks.iter().filter(|(lock, _)| scope.contains(lock));
+        let blocks = conflicts.any(|(_, id)| !term.has_merged(*id) && !opened.contains(id));
+        debug_assert_eq!(blocks, self.blocks_by_scan(scope, opened));
+        blocks
+    }
+
+    /// [`Self::blocks`] for one key. It needs no allocation, and visits only that key's locks.
+    pub(super) fn blocks_key(self, key: LockId, opened: &[TransactionId]) -> bool {
+        let scan = || self.blocks_by_scan(&Scope::Keys([key].into()), opened);
+        let Some((locks, term)) = self.summarized_locks().filter(|_| key != LockId::PARTITION)
+        else {
+            return !matches!(self, Self::Empty) && scan();
+        };
+        let is_held = |wanted: LockId| {
+            let (_, rest) = locks.split_at(locks.partition_point(|(lock, _)| *lock < wanted));
+            let mut conflicts = rest.iter().take_while(|(lock, _)| *lock == wanted);
+            conflicts.any(|(_, id)| !term.has_merged(*id) && !opened.contains(id))
+        };
+        let blocks = is_held(key) || is_held(LockId::PARTITION);
+        debug_assert_eq!(blocks, scan());
+        blocks
+    }
+
+    /// The general path of [`Self::blocks`].
+    fn blocks_by_scan(self, scope: &Scope, opened: &[TransactionId]) -> bool {
         let locks_scope = |(field, value)| {
             self.unapplied(field, value)
                 .is_some_and(|id| !opened.contains(&id) && Intent::may_lock(value, scope))
         };
-        // A field that does not decode blocks too. `is_unknown` would find it, but in a second pass on a hot path.
+        // A field that does not decode blocks too.
         matches!(self, Self::Cold | Self::Unreadable)
             || self.decoded().any(|entry| entry.map_or(true, locks_scope))
     }

@@ -128,10 +128,11 @@ impl Locks {
         if !self.may_block(keys) {
             return false;
         }
-        let (scope, is_strong) = (Scope::Keys([lock].into()), true);
+        let is_strong = true;
         let ledger = LedgerView::of(keys.keyspace(), partition, keys.partition(partition));
         self.with(partition, |state| {
-            state.table.is_locked(&scope, now) || ledger.blocks(&scope, state.opened_for(is_strong))
+            state.table.is_key_locked(lock, now)
+                || ledger.blocks_key(lock, state.opened_for(is_strong))
         })
     }
 
@@ -165,8 +166,7 @@ impl Locks {
 
     /// Does any transaction hold this key here under a lease that still runs?
     pub(super) fn is_leased(&self, partition: PartitionId, key: LockId, now: MonoMs) -> bool {
-        let scope = Scope::Keys([key].into());
-        self.with(partition, |state| state.table.is_locked(&scope, now))
+        self.with(partition, |state| state.table.is_key_locked(key, now))
     }
 
     /// Makes a transaction's locks outlast its commit, until `end_retention` or the end of their lease. Its keyspace

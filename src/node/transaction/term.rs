@@ -72,9 +72,8 @@ impl Partition {
             return true;
         }
         let ledger = LedgerView::of(keyspace, id, self);
-        let is_foreign = |(field, _)| matches!(field, Field::Term { epoch: of } if of != epoch);
         // While it is sealing, this node has removed the earlier terms, but that is not durable yet.
-        !(self.term.is_sealing || ledger.is_unknown() || ledger.entries().any(is_foreign))
+        !(self.term.is_sealing || ledger.is_unknown() || ledger.has_foreign_term(epoch))
     }
 }
 

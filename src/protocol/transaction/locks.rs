@@ -105,6 +105,13 @@ impl<W: Clone> LockTable<W> {
         holders.any(|holder| scope.overlaps(&holder.keys))
     }
 
+    /// [`Self::is_locked`] for one key. It builds no scope unless some holder may conflict.
+    pub(crate) fn is_key_locked(&mut self, key: LockId, now: MonoMs) -> bool {
+        let covers = |it: &Holder| it.keys.contains(&key) || it.keys.contains(&LockId::PARTITION);
+        (key == LockId::PARTITION || self.holders.iter().any(covers))
+            && self.is_locked(&Scope::Keys([key].into()), now)
+    }
+
     /// Queues a request, or renews its place, and wounds younger holders. True: no other transaction holds its locks.
     pub(crate) fn wait(&mut self, owner: Owner, scope: &Scope, wake: &W, now: MonoMs) -> bool {
         let until = MonoMs(now.0 + WAITER_LEASE_MS);

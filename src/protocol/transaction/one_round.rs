@@ -165,6 +165,8 @@ pub(crate) struct TermState {
     unfenced: Option<(Epoch, MonoMs)>,
     /// These entries lock no key here.
     merged: BTreeMap<TransactionId, Merged>,
+    /// Counts the entries that have left `merged`.
+    forgotten_merges: u64,
     last_merge: Option<MonoMs>,
     /// For each executor, the latest attempt that this seat has reported as aborted.
     refused: BTreeMap<(Epoch, Actor), u64>,
@@ -251,13 +253,20 @@ impl TermState {
 
     /// The entry is gone, or has become a stub.
     pub(crate) fn note_finished(&mut self, id: TransactionId) {
-        self.merged.remove(&id);
+        self.forgotten_merges += u64::from(self.merged.remove(&id).is_some());
         self.unfinished.remove(&id);
     }
 
     /// Forgets the merges of all entries but these.
     pub(crate) fn retain_merged(&mut self, ids: &[TransactionId]) {
+        let before = self.merged.len();
         self.merged.retain(|id, _| ids.contains(id));
+        self.forgotten_merges += (before - self.merged.len()) as u64;
+    }
+
+    /// While this number stays the same, every merged entry stays merged.
+    pub(crate) fn forgotten_merges(&self) -> u64 {
+        self.forgotten_merges
     }
 
     /// Rules out an attempt whose proposal may still arrive. The executor's earlier attempts restart too, which keeps

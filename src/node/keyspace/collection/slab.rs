@@ -9,7 +9,9 @@
 //! lock.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
+use crate::node::transaction::LedgerSummary;
 use crate::record::collection::ElementKey;
 use crate::record::{self, Collection, Peek};
 use crate::types::Database;
@@ -39,9 +41,17 @@ pub struct Collections {
     /// An empty slot is unused if `free` lists it. Otherwise its collection is lent.
     slots: Vec<Option<Box<Collection>>>,
     free: Vec<u32>,
+    /// Describes the ledger, which is the only collection of the internal database. Every method that fills a slot, or
+    /// lets its collection be changed in place, must drop this. A lent ledger cannot be read.
+    ledger_summary: OnceLock<Box<LedgerSummary>>,
 }
 
 impl Collections {
+    #[inline]
+    pub(in crate::node) fn ledger_summary(&self) -> &OnceLock<Box<LedgerSummary>> {
+        &self.ledger_summary
+    }
+
     /// The collection at this slab index.
     #[inline]
     pub fn get(&self, number: u32) -> Option<&Collection> {
@@ -50,6 +60,7 @@ impl Collections {
 
     /// The collection at this slab index, for writing.
     pub fn get_mut(&mut self, number: u32) -> Option<&mut Collection> {
+        self.ledger_summary.take();
         self.slots.get_mut(number as usize)?.as_deref_mut()
     }
 
@@ -98,6 +109,7 @@ impl Collections {
 
     /// Stores a collection, and returns its index.
     pub fn add(&mut self, mut collection: Box<Collection>) -> u32 {
+        self.ledger_summary.take();
         collection.ensure_generation(serial);
         if let Some(number) = self.free.pop()
             && let Some(slot) = self.slots.get_mut(number as usize)
@@ -116,6 +128,7 @@ impl Collections {
 
     /// Returns a lent collection to its reserved slot.
     pub fn give_back(&mut self, number: u32, collection: Box<Collection>) {
+        self.ledger_summary.take();
         if let Some(slot) = self.slots.get_mut(number as usize) {
             *slot = Some(collection);
         }
@@ -123,6 +136,7 @@ impl Collections {
 
     /// Frees a slot, and returns its collection unless that is lent.
     pub fn remove(&mut self, number: u32) -> Option<Box<Collection>> {
+        self.ledger_summary.take();
         let taken = self.slots.get_mut(number as usize)?.take();
         self.free.push(number);
         taken
