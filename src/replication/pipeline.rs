@@ -21,6 +21,7 @@ pub(super) mod lost;
 mod order;
 pub(super) mod overtime;
 mod publish;
+pub(super) mod shared_votes;
 mod waits;
 
 pub(crate) use self::forwarded::Sent;
@@ -368,7 +369,9 @@ impl PendingReplies {
             self.settled.reserve(self.items.len());
         }
         // Settle the items in order, and stop at the first that must still wait.
-        while let Some([item, later @ ..]) = self.items.get_mut(self.settled.len()..) {
+        while let Some((earlier, [item, later @ ..])) =
+            self.items.split_at_mut_checked(self.settled.len())
+        {
             // `is_late`: the timeout has passed, and was not renewed. Even then, this item does not time out while a
             // live peer still owes its answer (`overtime.rs`).
             let is_late = timed_out && !self.overtime.is_renewed();
@@ -391,6 +394,11 @@ impl PendingReplies {
                     let later = later.iter_mut().filter_map(|it| it.waits.votes_mut());
                     let settled = votes.advance(plane, timed_out, later);
                     settled.map(|it| self.order.adjust_read(std::iter::once(votes.partition), it))
+                }
+                Waits::SharedVotes(shared) => {
+                    let settled = shared.outcome(earlier, &self.settled);
+                    let partitions = std::iter::once(shared.partition);
+                    Some(self.order.adjust_read(partitions, settled))
                 }
                 Waits::Consult(read) => read.advance(plane, timed_out).then_some(Settled::Final),
                 Waits::Lock(ticket) => self.overtime.await_lock(plane, ticket, timed_out),

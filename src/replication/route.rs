@@ -304,10 +304,17 @@ impl Elsewhere for Router<'_> {
             return self.check_zone_seat(keys, named, is_write);
         }
         self.command.unread.clear();
+        self.command.unlocked_epoch = None;
         if self.command.places.consistency == Consistency::OwnCopy || !self.may_be_locked(keys) {
             return Before::Run;
         }
-        let named: Vec<_> = named.collect();
+        let named: SmallVec<[_; 4]> = named.collect();
+        if self.command.places.consistency == Consistency::Majority
+            && let [(_, key)] = *named.as_slice()
+            && self.admit_strong_read(keys, key)
+        {
+            return Before::Run;
+        }
         // The second run of a read of one key need not wait. The key was unlocked at the first run, so its stored value
         // was current at some time during the read. Several keys could show half a transaction.
         if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {

@@ -117,6 +117,7 @@ wrong! {
     StrongCountsRebuilding "an owner that has lost its data counts towards a majority"
     StrongClaimFollowsW "a claim meets every write quorum, but not every majority"
     StrongReadIsUnconfirmed "a read of a strong key asks no other owner"
+    StrongReadJoinsSentRequest "a read of a strong key shares a request for votes that has already left"
     StrongExpiresInPlace "a seat deletes an expired strong collection without a transaction"
     StrongLocksOutliveEpoch "a lock on a strong key still counts after the seat has moved and returned"
     StrongTrustsDeletedDecision "an executor accepts a verdict although the decision may have been deleted"

@@ -9,6 +9,7 @@ mod mixed_keys;
 mod paths;
 mod rounds;
 mod strong_commits;
+mod strong_reads;
 mod whole_collections;
 
 use std::collections::BTreeSet;

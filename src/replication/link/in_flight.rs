@@ -264,6 +264,12 @@ impl<T> Requests<T> {
         matches!(self.slot(number), Some(Slot::Waiting { .. }))
     }
 
+    /// Whether the request is not in a frame yet.
+    #[inline]
+    pub(in crate::replication) fn is_pending(&self, number: u64) -> bool {
+        self.pending_count > 0 && number >= self.pending_first
+    }
+
     /// The answer, if it has arrived.
     #[inline]
     pub(in crate::replication) fn peek(&self, number: u64) -> Option<&T> {
@@ -350,7 +356,7 @@ impl<T> Requests<T> {
     /// of that frame. Returns `None` if it is unsent. Returns `(0, 0)` if neither its frame nor a later one is still
     /// being timed, so that an unanswered request counts as overdue.
     pub(in crate::replication) fn sent_at_and_backlog(&self, number: u64) -> Option<(u64, u64)> {
-        if self.pending_count > 0 && number >= self.pending_first {
+        if self.is_pending(number) {
             return None;
         }
         let mut frames = self.timed_frames.iter();

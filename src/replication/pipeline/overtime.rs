@@ -211,6 +211,7 @@ impl Waits {
             }
             Self::Majority(write) => owes_copy(&write.copies, write.needs_disk),
             Self::Consult(_)
+            | Self::SharedVotes(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)

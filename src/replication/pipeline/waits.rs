@@ -8,6 +8,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::Sent;
+use super::shared_votes::SharedVotes;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::Ticket;
 use crate::replication::data_plane::DataPlane;
@@ -31,6 +32,8 @@ pub(crate) enum Waits {
     Majority(Majority),
     /// Confirmation that the seat of a strong key has not been replaced.
     Votes(Votes),
+    /// The same confirmation, for which an earlier read has asked.
+    SharedVotes(SharedVotes),
     /// The quorum read before a write. This item has no reply.
     Consult(ReadBeforeWrite),
     /// Nothing: the request is retried once the reads before it have finished.
@@ -90,6 +93,7 @@ impl Waits {
             }
             Self::Votes(votes) => plane.forget_reads(&mut votes.open),
             Self::Majority(_)
+            | Self::SharedVotes(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)

@@ -4,7 +4,7 @@
 //! and adds its own vote to the seat's. Both kinds of request travel as digest reads.
 //!
 //! For a read in place, a seat asks only one owner if the two are a majority. It asks the others if that one fails or
-//! is late.
+//! is late. Later reads of the pipeline share those votes while the requests are unsent (`pipeline/shared_votes.rs`).
 //!
 //! An *epoch* identifies one claim to the seat, and an owner's *vote* is the latest epoch that it has promised. A new
 //! seat needs a majority too, so the votes prove that no other seat can have written before the read.
@@ -23,6 +23,7 @@ use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::Settled;
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, MonoMs, PartitionId, Token, WallMs};
 
 /// The votes that one read waits for.
@@ -37,6 +38,8 @@ pub(crate) struct Votes {
     granted: SmallVec<[NodeIndex; 4]>,
     /// The one owner that this seat has asked, while it can still ask the others.
     first_choice: Option<NodeIndex>,
+    /// Set for a read at the seat, whose votes later reads may share. It is the first request, which no other has.
+    pub(in crate::replication) id: Option<(NodeIndex, u64)>,
 }
 
 impl Votes {
@@ -47,6 +50,7 @@ impl Votes {
             open: SmallVec::new(),
             granted: SmallVec::new(),
             first_choice: None,
+            id: None,
         }
     }
 
@@ -68,17 +72,33 @@ impl Votes {
     }
 
     /// Like [`Self::for_epoch`], but asks only one owner at first if its vote is enough.
-    fn for_read_at_seat(plane: &mut DataPlane, partition: PartitionId, epoch: Epoch) -> Self {
+    pub(in crate::replication) fn for_read_at_seat(
+        plane: &mut DataPlane,
+        partition: PartitionId,
+        epoch: Epoch,
+    ) -> Self {
         let routing = &plane.view;
         let is_enough =
             |to: &NodeIndex| routing.is_majority(partition, [NodeIndex::ME, *to].into_iter());
-        let Some(to) = best_owner(plane, routing.route(partition), &[]).filter(is_enough) else {
-            return Self::for_epoch(plane, partition, epoch);
-        };
+        let first_choice = best_owner(plane, routing.route(partition), &[]).filter(is_enough);
         let mut votes = Self::new(partition, Some(epoch));
-        votes.ask_for_promise(plane, to);
-        votes.first_choice = Some(to);
+        match first_choice {
+            Some(to) => votes.ask_for_promise(plane, to),
+            None => votes.ask_other_owners(plane),
+        }
+        (votes.first_choice, votes.id) = (first_choice, votes.open.first().copied());
         votes
+    }
+
+    /// Whether these votes also confirm a read that has just run under this epoch: no owner can have cast its vote yet.
+    #[inline]
+    pub(in crate::replication) fn can_confirm(&self, plane: &DataPlane, epoch: Epoch) -> bool {
+        let is_unsent = self.open.iter().all(|&(to, number)| {
+            let link = plane.link_of(to);
+            link.is_some_and(|it| it.reads.is_pending(number))
+        });
+        inject!(Wrong::StrongReadJoinsSentRequest, is_unsent = true);
+        is_unsent && !self.open.is_empty() && self.granted.is_empty() && self.epoch == Some(epoch)
     }
 
     /// Asks all owners that have not been asked for their promises.
@@ -108,17 +128,14 @@ impl Votes {
         self.ask(plane, to, &item);
     }
 
-    /// Asks for the votes that show this node's copy of a key to be current. `keys` still holds the read's lock.
+    /// Asks the seat whether this node's copy of a key is current. `keys` still holds the read's lock.
     pub(in crate::replication) fn for_key(
         plane: &mut DataPlane,
         keys: &mut Locked<'_>,
         key: &[u8],
     ) -> Self {
         let place = keys.place(key);
-        if let Some(epoch) = epoch_if_unlocked(plane, keys, place) {
-            return Self::for_read_at_seat(plane, place.partition, epoch);
-        }
-        // Ask the seat. If that is impossible, or it is this node, no request is open and the read runs again.
+        // If the seat cannot be asked, or is this node, no request is open and the read runs again.
         let mut votes = Self::new(place.partition, None);
         if let Some(seat) = plane.seat(place.partition)
             && let Some(digest) = keys.digest_at(place, key, &plane.actors)
@@ -230,7 +247,11 @@ fn promise(plane: &DataPlane, partition: PartitionId) -> Option<Epoch> {
 }
 
 /// This node's epoch, if it is the key's seat and no transaction has locked the key.
-fn epoch_if_unlocked(plane: &DataPlane, keys: &Locked<'_>, place: Place) -> Option<Epoch> {
+pub(in crate::replication) fn epoch_if_unlocked(
+    plane: &DataPlane,
+    keys: &Locked<'_>,
+    place: Place,
+) -> Option<Epoch> {
     let epoch = plane.node.routing().seats.strong_epoch(place.partition)?;
     let lock = LockId {
         database: keys.database,

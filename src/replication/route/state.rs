@@ -14,6 +14,7 @@ use super::{Fence, Router, Waits};
 use crate::config::SafeWrites;
 use crate::node::transaction::Ticket;
 use crate::protocol::receipts::{Repeat, RequestId};
+use crate::protocol::seat::Epoch;
 use crate::replication::{Consulted, SavedSession};
 use crate::session::Quorum;
 use crate::types::Database;
@@ -107,6 +108,9 @@ pub(super) struct CommandState {
     pub(super) is_batched: bool,
     /// The digest of the key that it has read, if the entry node compares that with a witness.
     pub(super) unconfirmed: Option<u64>,
+    /// It is a strong read, and this seat has found its key unlocked under this epoch. That holds only while the read
+    /// keeps its partition's lock.
+    pub(super) unlocked_epoch: Option<Epoch>,
 }
 
 /// Why the router has left a command to its caller.

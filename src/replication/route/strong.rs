@@ -18,7 +18,7 @@ use crate::protocol::seat::Epoch;
 use crate::replication::DataPlane;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::majority::Majority;
-use crate::replication::quorum::votes::Votes;
+use crate::replication::quorum::votes::{Votes, epoch_if_unlocked};
 use crate::resp::Argv;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Database, PartitionId};
@@ -73,7 +73,11 @@ impl Chooser<'_> {
         };
         let routing = &self.plane.view;
         let partition = self.plane.node.keyspace.partition_of(key);
-        if !self.hop.is_from_peer() && !routing.reaches_majority(partition) {
+        // This test only makes a read fail early, so a pipeline need not repeat it for each key.
+        if !self.hop.is_from_peer()
+            && self.pending.recent_votes(partition).is_none()
+            && !routing.reaches_majority(partition)
+        {
             return Path::NoMajority;
         }
         // This node's vote and the seat's are a majority of up to three owners.
@@ -124,6 +128,14 @@ impl Router<'_> {
         self.hop.origin != Origin::Direct && named.iter().any(|(_, key)| self.plane.is_strong(key))
     }
 
+    /// Returns whether this node is the key's seat, and no transaction has locked the key. Keeps the result for
+    /// [`Self::confirm_strong_read`], so that a read checks the locks only once.
+    pub(super) fn admit_strong_read(&mut self, keys: &mut Locked<'_>, key: &[u8]) -> bool {
+        let place = keys.place(key);
+        self.command.unlocked_epoch = epoch_if_unlocked(self.plane, keys, place);
+        self.command.unlocked_epoch.is_some()
+    }
+
     /// Makes the reply of a read in place wait for its votes.
     pub(super) fn confirm_strong_read(
         &mut self,
@@ -133,12 +145,21 @@ impl Router<'_> {
         if is_planted(Wrong::StrongReadIsUnconfirmed) {
             return;
         }
-        if let Some(key) = read.next() {
-            let votes = Votes::for_key(self.plane, keys, key);
-            // The read may run again, so later writes with a hash tag wait for it (`overtakes_read` in `locate.rs`).
-            self.pending.order.awaits_votes = true;
-            self.push(Waits::Votes(votes));
-        }
+        let Some(key) = read.next() else {
+            return;
+        };
+        let (plane, place) = (&mut *self.plane, keys.place(key));
+        let admitted = self.command.unlocked_epoch.take();
+        let waits = match admitted.or_else(|| epoch_if_unlocked(plane, keys, place)) {
+            Some(epoch) => match self.pending.votes_to_share(plane, place.partition, epoch) {
+                Some(shared) => Waits::SharedVotes(shared),
+                None => Waits::Votes(Votes::for_read_at_seat(plane, place.partition, epoch)),
+            },
+            None => Waits::Votes(Votes::for_key(plane, keys, key)),
+        };
+        // The read may run again, so later writes with a hash tag wait for it (`overtakes_read` in `locate.rs`).
+        self.pending.order.awaits_votes = true;
+        self.push(waits);
     }
 
     /// Makes a transaction's step wait until a majority has confirmed this seat's epoch.

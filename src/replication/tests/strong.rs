@@ -8,6 +8,7 @@ use crate::protocol::transaction::message::{
     Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want,
 };
 use crate::protocol::transaction::{Key, Verdict};
+use crate::replication::pipeline::Settled::{Final, Stale};
 use crate::types::planted::{Wrong, plant};
 
 const ABORT: Step = Step::Resolve {
@@ -134,6 +135,13 @@ impl Cluster {
         self.world.run(at, &["GET", &self.name])
     }
 
+    /// Adds a read to a pipeline. Its provisional reply must be that the key is missing.
+    fn begin_get(&mut self, at: usize, pending: &mut PendingReplies) {
+        let mut output = Vec::new();
+        self.world.peers[at].execute(&["GET", &self.name], Some(pending), &mut output);
+        assert_eq!(output, MISSING.as_bytes());
+    }
+
     /// Cuts a node off. The others notice, but the node itself does not.
     pub(super) fn replace(&mut self, seat: usize) {
         self.world.isolate(seat);
@@ -191,6 +199,45 @@ fn a_replaced_seat_answers_no_read() {
         it.set(b, 1);
         it.world.heal();
         it.get(a) != MISSING
+    });
+}
+
+#[test]
+fn the_reads_of_a_pipeline_share_one_request_and_its_outcome() {
+    for (is_replaced, outcome) in [(false, Final), (true, Stale)] {
+        let (mut cluster, [a, ..]) = Cluster::new();
+        if is_replaced {
+            cluster.replace(a);
+            cluster.world.heal();
+        }
+        let mut pending = PendingReplies::default();
+        for _ in 0..64 {
+            cluster.begin_get(a, &mut pending);
+        }
+        let links = cluster.world.peers[a].plane.links().iter();
+        assert_eq!(links.map(|link| link.reads.kept()).sum::<usize>(), 1);
+        assert!((0..ROUNDS).any(|_| {
+            cluster.world.pump();
+            pending.advance(&mut cluster.world.peers[a].plane, false)
+        }));
+        let outcomes = pending.settled().iter();
+        assert_eq!(outcomes.filter(|it| **it == outcome).count(), 64);
+    }
+}
+
+#[test]
+fn a_read_shares_no_request_that_has_left() {
+    needs_rule(Wrong::StrongReadJoinsSentRequest, |it, [a, b, _]| {
+        let mut pending = PendingReplies::default();
+        it.begin_get(a, &mut pending);
+        // An owner votes for the seat, and only then replaces it.
+        it.world.pump();
+        it.replace(a);
+        it.set(b, 1);
+        it.begin_get(a, &mut pending);
+        assert!(pending.advance(&mut it.world.peers[a].plane, true));
+        assert_eq!(pending.settled()[0], Final);
+        pending.settled()[1] != Final
     });
 }
 
