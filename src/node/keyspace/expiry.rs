@@ -284,12 +284,16 @@ fn reap(
         keyspace.events.note(EXPIRED, at.database, at.key);
         space.change_count(at.token, -1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
-        // In a cluster, queue it by its expiry time, so that all owners drop it together.
-        let since = match decoded.last_deadline() {
-            Some(expiry) if write_batch.fanout.is_some() => last.max(Hlc::from_wall(expiry)),
-            _ => last,
-        };
-        space.dead.push(since, at.token);
+        // In a cluster, queue it by its expiry time, so that all owners drop it together. Those on which it was cold
+        // reap it later than the others.
+        match decoded.last_deadline() {
+            Some(expiry) if write_batch.fanout.is_some() => {
+                space
+                    .dead
+                    .push_ahead(last.max(Hlc::from_wall(expiry)), at.token);
+            }
+            _ => space.dead.push(last, at.token),
+        }
     } else if let Some(next) = decoded.last_expiry() {
         // A sibling lives on, and expires later.
         space.expiring.insert((next, at.token));

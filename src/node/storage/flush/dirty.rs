@@ -14,7 +14,7 @@
 //! 3. The changes are sorted, and merged with the *cells* (elements of collections), which are encoded on demand.
 //!
 //! A `Change` is a *name* (a key of the tree) with its value, or with `None` for a delete. An `Agenda` tells the
-//! *sweep*, which removes dead entries from the tree, when to scan a partition. A *released* partition is one that this
+//! *sweep*, which removes dead entries from the tree, when to read each record. A *released* partition is one that this
 //! node has stopped owning: the flush also deletes its old entries (`released.rs`).
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::agenda::{Agenda, Event};
+use super::agenda::Event;
 use crate::node::keyspace::partition::Space;
 use crate::node::storage::cells::{cell_change, head_change, index_change, sort_cells};
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES};
@@ -76,8 +76,6 @@ pub(in crate::node::storage) struct Collected {
     pub(super) epoch: u8,
     /// The keys that this flush deletes. Their markers leave the memtable when it ends.
     pub(super) absent: Vec<OwnedKey>,
-    /// What the records wait for, in the partitions that the sweep must visit.
-    pub(super) agendas: Vec<(PartitionId, Agenda)>,
     /// The size of the collected records. It leaves the node's dirty total when the flush ends.
     pub(super) dirty_bytes: i64,
     /// How much longer the flush may wait for large records. The simulator has one thread, and cannot wait.
@@ -114,7 +112,6 @@ pub(in crate::node::storage) struct Taken {
     shared: BTreeMap<Vec<u8>, LargeRecord>,
     cells: Vec<TakenCells>,
     absent: Vec<OwnedKey>,
-    agenda: Agenda,
     dirty_bytes: usize,
     work: usize,
 }
@@ -233,6 +230,7 @@ impl DiskEngine {
         if partition.given_up != cursor.release {
             cursor.next = None;
         }
+        let is_resident = partition.complete;
         while let Some((first, from)) = cursor.next
             && taken.work < STEP_WORK
         {
@@ -247,43 +245,51 @@ impl DiskEngine {
             }
             let from = if database == first { from } else { Token(0) };
             let page = KeyLocation::new(cursor.id, database, from);
-            cursor.next = match self.take_page(space, page, collected.epoch, &mut taken) {
-                Some(token) => Some((database, token)),
-                // This database is done, so go to the start of the next.
-                None => database.0.checked_add(1).map(|it| (Database(it), Token(0))),
-            };
+            cursor.next =
+                match self.take_page(space, page, collected.epoch, is_resident, &mut taken) {
+                    Some(token) => Some((database, token)),
+                    // This database is done, so go to the start of the next.
+                    None => database.0.checked_add(1).map(|it| (Database(it), Token(0))),
+                };
         }
         // Otherwise the next step could take the lock again before a waiting worker wakes up.
         MutexGuard::unlock_fair(partition);
         collected.absent.append(&mut taken.absent);
         collected.dirty_bytes += taken.dirty_bytes as i64;
-        if !taken.agenda.is_empty() {
-            let agenda = std::mem::take(&mut taken.agenda);
-            collected.agendas.push((cursor.id, agenda));
-        }
         taken
     }
 
     /// Takes the dirty records from a token to the end of its page. Returns the start of the next page, if any.
+    /// `is_resident`: the whole partition is in memory.
     fn take_page(
         &self,
         space: &mut Space,
         from: KeyLocation,
         epoch: u8,
+        is_resident: bool,
         taken: &mut Taken,
     ) -> Option<Token> {
-        let agenda = &mut taken.agenda;
+        // The sweep does not run during a flush, so the tree has these records before it reads the agenda.
+        let mut walk = self.flusher.walk.lock();
+        let agenda = walk.agenda(from.partition);
         // `stale` here and `HAS_CELLS` below both mean that the tree has obsolete cells, which the sweep must remove.
-        agenda.extend(std::mem::take(&mut space.stale).then_some(Event::NextScan));
+        agenda.is_all_due |= std::mem::take(&mut space.stale);
+        let timetable = agenda.timetable(from.database);
+        self.fit_timetable(timetable, space);
         taken.work += PAGE_WORK;
         let table = &mut space.table;
         table.collect_dirty_page(from.token, epoch, |token, found| {
+            let mut note = |event: Option<Event>| {
+                if let Some(event) = event {
+                    timetable.add(token, event);
+                }
+            };
             let key = found.key();
             let key_ref = KeyLocation { token, ..from }.with_key(key);
             let name = record_key(key_ref, &self.name_key);
             taken.dirty_bytes += found.bytes();
             taken.work += 1 + found.bytes() / BYTES_PER_WORK;
-            agenda.extend(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
+            note(found.is(entry::HAS_CELLS).then_some(Event::NextScan));
             if found.is(entry::ABSENT) {
                 // An "absent" marker deletes the key from the tree.
                 taken.absent.push(key_ref.into());
@@ -295,9 +301,9 @@ impl DiskEngine {
                 };
                 taken.dirty_bytes += collection.take_dirty();
                 let expiry = collection.indexed();
-                agenda.extend(expiry.map(Event::CollectionExpires));
+                note(expiry.map(Event::CollectionExpires));
                 let fields = collection.field_deadlines();
-                agenda.extend(fields.map(|it| Event::FieldExpires(it.first)));
+                note(fields.map(|it| Event::FieldExpires(it.first)));
                 self.flusher.has_had_cells.store(true, Ordering::Relaxed);
                 let mut indexed = collection.take_indexed();
                 indexed.extend(collection.take_deadline_entries());
@@ -313,7 +319,10 @@ impl DiskEngine {
                 });
             } else {
                 // Any other record is one tree entry. A large one has a buffer that can be shared.
-                agenda.extend(Event::of_record(found.record()));
+                note(match Event::of_record(found.record()) {
+                    Some(it) if is_resident && !it.is_for_cold_keys() => Some(Event::MayBeCold),
+                    event => event,
+                });
                 if let Some(record) = found.shared().cloned() {
                     let large = LargeRecord {
                         database: from.database,

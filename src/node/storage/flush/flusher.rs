@@ -212,7 +212,7 @@ impl DiskEngine {
         let mut idle_from = REST_AFTER;
         // Many keys were deleted, so the next compaction would free much space.
         let mut frees_space = false;
-        // An urgent sweep goes on without a pause.
+        // The sweep goes on without a pause.
         let mut keeps_sweeping = false;
         while !self.stopping.load(Ordering::Acquire) {
             let flusher = &self.flusher;
@@ -239,7 +239,7 @@ impl DiskEngine {
             } else {
                 self.tend_tree();
                 let has_swept = self.may_sweep() && self.sweep_step() > 0;
-                keeps_sweeping = has_swept && flusher.is_sweep_urgent();
+                keeps_sweeping = has_swept && flusher.walk.lock().skips_pause();
                 if now >= idle_from {
                     self.compact_past(REST_PERCENT);
                     idle_from = now + REST_AFTER;

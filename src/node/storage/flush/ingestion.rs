@@ -137,7 +137,7 @@ impl DiskEngine {
         // The metadata says whether the sweep has work: for these records, or for a FLUSHDB that came meanwhile. The
         // sweep does not run during a flush, so it cannot finish that work in between.
         let has_changes = flush.collected.dirty_bytes != 0 || !flusher.emptied.lock().is_empty();
-        let sweep = self.plan_sweep(flush.collected.agendas, has_changes);
+        let sweep = self.plan_sweep(has_changes);
         self.put_meta(flush.sealed, flush.sealed_at, flush.metadata, sweep)?;
         // No start replays a write below the stored floors, so the tombstones that they cover may now be dropped.
         self.keyspace.floors.set_flushed(self.stored_floors());

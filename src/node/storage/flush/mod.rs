@@ -9,3 +9,4 @@ pub(super) mod released;
 pub(super) mod retained;
 mod schedule;
 pub(super) mod sweep;
+mod timetable;

@@ -1,20 +1,21 @@
 //! Removes expired records and old tombstones from the LSM tree.
 //!
 //! No in-memory index lists cold records that have expired, can be garbage-collected or were deleted by FLUSHDB. The
-//! flusher finds them with a slow scan of the tree, the *sweep*. It speeds up where it finds many, and skips each
-//! partition whose [`Agenda`] has nothing due.
+//! flusher finds them with a slow scan of the tree, the *sweep*. It speeds up where it finds many, and reads only
+//! the ranges in which a partition's [`Agenda`] has something due.
 //!
 //! Each ingestion adds a run, and every ten runs start a merge. So the sweep leaves the delete of a key to the next
 //! flush, and deletes the cells of old generations in large batches.
 //!
 //! The disk limit cannot wait for that pace. It asks for an *urgent* scan, which starts at once and has no pauses.
 //!
-//! A scan (`Walk`) runs in short *steps* between flushes. `sweep_step` calls `sweep_partition`, which calls
+//! A scan (`Walk`) runs in short *steps* between flushes. `sweep_step` calls `sweep_range`, which calls
 //! `visit_entry`:
 //!
 //! - An expired key is loaded into the memtable, where active expiry deletes it.
 //! - A key that FLUSHDB has deleted gets a dirty "absent" marker, which the next flush turns into a delete.
-//! - So does a tombstone below the *floor*, the version vector up to which this node has seen every write.
+//! - So does a tombstone below the *floor*, the version vector up to which this node has seen every write. It goes
+//!   at the same age as one in the memtable, so the owners' Merkle trees stay equal whichever of them have it cached.
 //! - A *cell* (an element of a collection) is deleted unless its header has the same *generation* (lifetime).
 //! - A record that is not due yet adds the `Event` that it waits for to the partition's agenda.
 
@@ -23,8 +24,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::agenda::{Agenda, Event, Present};
-use crate::node::keyspace::partition::Partition;
+use super::agenda::{Agenda, Event, Present, Ranges};
+use super::timetable::Timetable;
+use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::sim_hooks::copies;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{head_of, surviving_flushdb};
@@ -33,7 +35,9 @@ use crate::node::storage::wal::batch::WriteBatch;
 use crate::protocol::gc::Floors;
 use crate::record::collection::stored::Head;
 use crate::record::{self, Record};
-use crate::store::key::{generation_of, parse_record_key, parse_record_value, partition_range};
+use crate::store::key::{
+    generation_of, parse_record_key, parse_record_value, partition_range, token_range,
+};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError, TreeSizes};
 use crate::types::{KeyLocation, KeyRef, PartitionId, WallMs};
@@ -42,8 +46,20 @@ use crate::version::Floor;
 /// The records in a step that finds nothing. There are up to ten steps a second.
 const STEP_RECORDS: usize = 2_000;
 
-/// Each entry that a step loads or deletes extends it by this many records.
-const RECORDS_PER_FIND: usize = 10;
+/// Each entry that a step loads or deletes extends it by this many records, which pays for a few slices.
+const RECORDS_PER_FIND: usize = 128;
+
+/// Each further range of a partition counts as this many records.
+const RECORDS_PER_SEEK: usize = 16;
+
+/// The timetables of one database take at most this fraction of the cache's size, within the bounds below. The upper
+/// one limits the search for the slices that are due to a few milliseconds.
+const TIMETABLE_FRACTION: u64 = 8;
+const TIMETABLE_BYTES_MIN: u64 = 1 << 20;
+const TIMETABLE_BYTES_MAX: u64 = 64 << 20;
+
+/// The most entries of `Walk::loaded`, which then takes a megabyte. The slices of further keys are read again.
+const LOADED_MAX: usize = 1 << 15;
 
 /// The most records in one step. Active expiry reaps that many before the next step.
 const STEP_RECORDS_MAX: usize = 20_000;
@@ -54,7 +70,7 @@ const STEP_BYTES: usize = 4 << 20;
 /// Dead cells are deleted once their names have this size, or when the scan ends.
 const CELL_BATCH_BYTES: usize = 4 << 20;
 
-/// The pause between two scans is this multiple of a scan's duration, within the bounds below.
+/// The pause after a scan that has removed no key is this multiple of its duration, within the bounds below.
 const REST_FACTOR: u32 = 9;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -69,8 +85,12 @@ pub(in crate::node::storage) struct Walk {
     agendas: Vec<Agenda>,
     /// The partition that the scan has reached. It equals their count at the end.
     partition: u16,
-    /// The next tree key, if the scan has begun that partition.
-    from: Option<Vec<u8>>,
+    /// The rest of the current range of tree keys, if the scan has begun that partition.
+    range: Option<(Vec<u8>, Vec<u8>)>,
+    /// The partition's later ranges. Its agenda no longer has them.
+    later: Ranges,
+    /// The expired keys that were left to active expiry. The next scan checks that the cache has not evicted them first.
+    loaded: Vec<(KeyLocation, Event)>,
     began: Option<Instant>,
     /// When the next scan may begin.
     rests_until: Option<Instant>,
@@ -78,8 +98,10 @@ pub(in crate::node::storage) struct Walk {
     short_rest_until: Option<Instant>,
     /// The disk limit waits for the end of this scan.
     pub(in crate::node::storage) is_urgent: bool,
-    /// A flush has asked for another scan.
-    again: bool,
+    /// Keys are expiring or being collected, so the next scan must not be late.
+    has_removed: bool,
+    /// The last step has used the largest budget on tombstones. The owners differ until all have dropped theirs.
+    is_collecting: bool,
     /// A part of the tree could not be read.
     has_gaps: bool,
     /// Identifies the scan, so that a running step notices a restart by FLUSHDB.
@@ -110,15 +132,14 @@ impl Walk {
     /// Begins again at once, and skips no partition.
     pub(super) fn restart_everywhere(&mut self) {
         self.restart();
-        self.agendas
-            .iter_mut()
-            .for_each(|it| it.add(Event::NextScan));
+        self.agendas.iter_mut().for_each(|it| it.is_all_due = true);
     }
 
-    /// Begins again at once.
+    /// Begins again at once. The rest of a partition that the scan has begun is forgotten.
     pub(in crate::node::storage) fn restart(&mut self) {
         *self = Self {
             agendas: std::mem::take(&mut self.agendas),
+            loaded: std::mem::take(&mut self.loaded),
             number: self.number + 1,
             is_urgent: self.is_urgent,
             ..Self::default()
@@ -127,7 +148,32 @@ impl Walk {
 
     /// Changes with each step that makes progress.
     pub(in crate::node::storage) fn position(&self) -> (u64, u16, Option<Vec<u8>>) {
-        (self.number, self.partition, self.from.clone())
+        let from = self.range.as_ref().map(|(from, _)| from.clone());
+        (self.number, self.partition, from)
+    }
+
+    pub(super) fn skips_pause(&self) -> bool {
+        self.is_urgent || self.is_collecting
+    }
+
+    /// Moves on to the partition's next range, or else to the next partition.
+    fn advance(&mut self) {
+        let id = PartitionId(self.partition);
+        let next = self.later.pop_front();
+        self.range = next.map(|(database, it)| token_range(id, database, *it.start(), *it.end()));
+        self.partition += u16::from(self.range.is_none());
+    }
+
+    fn add(&mut self, events: impl IntoIterator<Item = (KeyLocation, Event)>) {
+        for (at, event) in events {
+            self.agenda(at.partition)
+                .timetable(at.database)
+                .add(at.token, event);
+        }
+    }
+
+    fn has_work(&self) -> bool {
+        !(self.loaded.is_empty() && self.agendas.iter().all(Agenda::is_empty))
     }
 
     fn is_resting(&self, now: Instant, lacks_space: bool) -> bool {
@@ -139,7 +185,7 @@ impl Walk {
         until.is_some_and(|until| now < until)
     }
 
-    fn agenda(&mut self, id: PartitionId) -> &mut Agenda {
+    pub(super) fn agenda(&mut self, id: PartitionId) -> &mut Agenda {
         self.agendas
             .get_mut(usize::from(id.0))
             .expect("each partition has an agenda")
@@ -147,30 +193,35 @@ impl Walk {
 
     /// Ends the scan, and returns whether another is needed.
     fn end(&mut self, now: Instant) -> bool {
-        let again = self.again || !self.agendas.iter().all(Agenda::is_empty);
         let took = self
             .began
+            .filter(|_| !self.has_removed)
             .map_or(Duration::ZERO, |began| now.duration_since(began));
         // An unreadable part stays due, so it gets the longest pause.
         let least = if self.has_gaps { PAUSE_MAX } else { PAUSE_MIN };
         self.restart();
         self.rests_until = Some(now + (took * REST_FACTOR).clamp(least, PAUSE_MAX));
         (self.short_rest_until, self.is_urgent) = (Some(now + least), false);
-        again
+        self.has_work()
     }
 }
 
 /// The inputs and findings of one step.
 struct StepFindings {
     present: Present,
-    /// The floors stored in the tree's metadata.
-    stored: Arc<Floors>,
+    /// On a single node, the floors stored in the tree's metadata. See `Floors::replay_bound`.
+    stored: Option<Arc<Floors>>,
     /// The step ends when dirty records exceed this size.
     dirty_max: u64,
     records: usize,
     bytes: usize,
-    /// What the visited records of the current partition wait for.
-    agenda: Agenda,
+    seeks: usize,
+    /// What the visited records of the current range wait for.
+    events: Vec<(KeyLocation, Event)>,
+    /// Additions to the fields of `Agenda` and `Walk` with the same names.
+    uncovered: Floor,
+    loaded: Vec<(KeyLocation, Event)>,
+    has_removed: bool,
     /// The entries that were loaded or will be deleted.
     finds: usize,
     /// The log entries for the dropped tombstones.
@@ -179,21 +230,45 @@ struct StepFindings {
 
 impl StepFindings {
     fn new(engine: &DiskEngine, dirty_max: u64) -> Self {
+        let (floors, flushes) = (&engine.keyspace.floors, engine.flusher.finished_flushes());
         Self {
-            present: Present::of(&engine.keyspace, engine.certain_time()),
-            stored: engine.keyspace.floors.flushed().unwrap_or_default(),
+            present: Present::of(&engine.keyspace, engine.certain_time(), flushes),
+            stored: floors
+                .is_alone()
+                .then(|| floors.flushed().unwrap_or_default()),
             dirty_max,
             records: 0,
             bytes: 0,
-            agenda: Agenda::default(),
+            seeks: 0,
+            events: Vec::new(),
+            uncovered: Floor::default(),
+            loaded: Vec::new(),
+            has_removed: false,
             finds: 0,
             drop_log: None,
         }
     }
 
+    fn note(&mut self, key_ref: KeyRef<'_>, event: Event) {
+        self.events.push((key_ref.location(), event));
+    }
+
+    /// The floors that must cover a tombstone of a partition, given its current one.
+    fn floors<'a>(&'a self, id: PartitionId, current: &'a Floor) -> [&'a Floor; 2] {
+        let stored = self.stored.as_ref();
+        [
+            current,
+            stored.map_or(current, |it| it.get(&id).unwrap_or(Floor::NONE)),
+        ]
+    }
+
+    fn work(&self) -> usize {
+        self.records + self.seeks * RECORDS_PER_SEEK
+    }
+
     fn is_full(&self) -> bool {
         let records = (STEP_RECORDS + self.finds * RECORDS_PER_FIND).min(STEP_RECORDS_MAX);
-        self.records >= records || self.bytes >= STEP_BYTES
+        self.work() >= records || self.bytes >= STEP_BYTES
     }
 }
 
@@ -227,12 +302,14 @@ impl DiskEngine {
         if is_first {
             // A FLUSHDB may have restarted the scan in the middle of a batch, whose names must stay in ascending order.
             self.delete_dead_cells(&mut dead_cells);
+            self.check_loaded();
         }
         let mut findings = StepFindings::new(self, dirty_max);
         let mut flow = ControlFlow::Continue(());
         while flow.is_continue() {
-            flow = self.sweep_partition(number, &mut findings, &mut dead_cells);
+            flow = self.sweep_range(number, &mut findings, &mut dead_cells);
         }
+        let is_collecting = findings.drop_log.is_some() && findings.work() >= STEP_RECORDS_MAX;
         if let Some(write_batch) = findings.drop_log.take() {
             self.append_unsynced(write_batch);
         }
@@ -241,6 +318,8 @@ impl DiskEngine {
             self.delete_dead_cells(&mut dead_cells);
         }
         let mut walk = flusher.walk.lock();
+        walk.is_collecting = is_collecting;
+        walk.has_removed |= findings.has_removed;
         // Another number means that the scan was restarted during this step, and must go on.
         if has_ended && walk.number == number {
             let needs_another = walk.end(now);
@@ -251,8 +330,31 @@ impl DiskEngine {
         findings.records
     }
 
-    /// Scans or skips the current partition of scan `number`. Breaks when the step is over.
-    fn sweep_partition(
+    /// Returns the keys that the last scan has loaded to the agenda, unless they have changed since.
+    fn check_loaded(&self) {
+        let mut loaded = std::mem::take(&mut self.flusher.walk.lock().loaded);
+        let count = loaded.len();
+        let has_changed = |at: &KeyLocation| {
+            let partition = self.keyspace.lock_unless_busy(at.partition).ok()?;
+            let slots = partition.space(at.database)?.table.slots_of(at.token);
+            slots.map(|it| it.entry.is(entry::DIRTY)).min()
+        };
+        loaded.retain(|(at, _)| has_changed(at) != Some(true));
+        let mut walk = self.flusher.walk.lock();
+        walk.has_removed |= loaded.len() < count;
+        walk.add(loaded);
+    }
+
+    /// Sizes the slices of a database's timetable.
+    pub(super) fn fit_timetable(&self, timetable: &mut Timetable, space: &Space) {
+        let bytes = self.limits.cache_bytes() / TIMETABLE_FRACTION;
+        let bytes = bytes.clamp(TIMETABLE_BYTES_MIN, TIMETABLE_BYTES_MAX) as usize;
+        let times_max = bytes / size_of::<u64>() / usize::from(self.keyspace.partition_count());
+        timetable.fit(space.keys + space.dead.len() as u64, times_max);
+    }
+
+    /// Reads the next range of scan `number`, or skips a partition. Breaks when the step is over.
+    fn sweep_range(
         &self,
         number: u64,
         findings: &mut StepFindings,
@@ -267,29 +369,36 @@ impl DiskEngine {
         if id.0 == self.keyspace.partition_count() {
             return ControlFlow::Break(());
         }
-        // FLUSHDB locks the walk under the partitions' locks, so never take them in the other order.
-        let (floor, is_resident) = match self.keyspace.lock_unless_busy(id) {
-            Ok(partition) => (Arc::clone(&partition.floor), partition.complete),
-            // A long script must not hold up the flusher.
-            Err(_) => return ControlFlow::Break(()),
+        // A long script must not hold up the flusher.
+        let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
+            return ControlFlow::Break(());
         };
+        // FLUSHDB locks the walk under the partitions' locks, so never take them in the other order.
         let mut walk = lock_walk()?;
-        let from = walk.from.take();
-        // At the start of a partition, skip it if nothing is due. Otherwise the scan rebuilds its agenda.
-        if from.is_none() {
-            let agenda = walk.agenda(id);
-            let stored = findings.stored.get(&id).unwrap_or(Floor::NONE);
-            if !agenda.is_due(&findings.present, &[&floor, stored], is_resident) {
-                agenda.request_progress(&self.keyspace, &floor);
-                walk.partition += 1;
-                return ControlFlow::Continue(());
-            }
-            *agenda = Agenda::default();
+        for (database, space) in partition.spaces() {
+            self.fit_timetable(walk.agenda(id).timetable(database), space);
         }
+        let (floor, is_resident) = (Arc::clone(&partition.floor), partition.complete);
+        drop(partition);
+        // At the start of a partition, take what is due from its agenda. The scan adds what still waits there.
+        if walk.range.is_some() {
+            findings.seeks += 1;
+        } else if walk.agenda(id).is_all_due {
+            walk.agenda(id).clear();
+            walk.range = Some(partition_range(id));
+        } else {
+            let floors = findings.floors(id, &floor);
+            walk.later = walk
+                .agenda(id)
+                .take_due(&findings.present, &floors, is_resident);
+            walk.advance();
+        }
+        let Some((from, end)) = walk.range.clone() else {
+            walk.agenda(id).request_progress(&self.keyspace, &floor);
+            return ControlFlow::Continue(());
+        };
         drop(walk);
-        let (first, end) = partition_range(id);
         let (mut heads, mut next) = (Heads::new(&*self.tree), None);
-        let from = from.unwrap_or(first);
         let visited = self.tree.visit(&from, Some(&end), &mut |name, value| {
             self.visit_entry(&mut heads, findings, dead_cells, name, value);
             findings.records += 1;
@@ -301,46 +410,47 @@ impl DiskEngine {
             }
             ControlFlow::Continue(())
         });
-        findings.agenda.request_progress(&self.keyspace, &floor);
         let mut walk = lock_walk()?;
-        walk.agenda(id).join(std::mem::take(&mut findings.agenda));
-        if next.is_some() {
-            // The step is full, and the next one resumes in this partition.
-            walk.from = next;
+        if walk.loaded.len() + findings.loaded.len() <= LOADED_MAX {
+            walk.loaded.append(&mut findings.loaded);
+        }
+        walk.add(findings.events.drain(..).chain(findings.loaded.drain(..)));
+        let agenda = walk.agenda(id);
+        agenda
+            .uncovered
+            .join(&std::mem::take(&mut findings.uncovered));
+        agenda.request_progress(&self.keyspace, &floor);
+        if let Some(next) = next {
+            // The step is full, and the next one resumes in this range.
+            walk.range = Some((next, end));
             return ControlFlow::Break(());
         }
-        walk.partition += 1;
-        let Err(error) = visited else {
-            return ControlFlow::Continue(());
+        walk.advance();
+        let error = match visited {
+            Ok(()) if findings.is_full() => return ControlFlow::Break(()),
+            Ok(()) => return ControlFlow::Continue(()),
+            Err(error) => error,
         };
-        // Leave the rest of the unreadable partition to the next scan, and continue with the others.
-        walk.agenda(id).add(Event::NextScan);
+        // Leave the rest of the unreadable range to the next scan, and continue with the others.
+        walk.agenda(id).is_all_due = true;
         if !std::mem::replace(&mut walk.has_gaps, true) {
             tracing::warn!(%error, "the GC scan is skipping an unreadable part of the LSM tree");
         }
         ControlFlow::Break(())
     }
 
-    /// Adds what the records of a flush wait for. Returns whether a sweep is pending.
-    pub(super) fn plan_sweep(
-        &self,
-        flushed: Vec<(PartitionId, Agenda)>,
-        has_changes: bool,
-    ) -> bool {
+    /// Starts the sweep if a flush has added to an agenda. Returns whether a sweep is pending.
+    pub(super) fn plan_sweep(&self, has_changes: bool) -> bool {
         // An agenda keeps the events of records that a flush has replaced. If one step can scan the whole tree, do so
         // to clear those events, so that the sweep can end.
         let fits_one_step = |sizes: TreeSizes| sizes.entries < STEP_RECORDS as u64;
         let rescans_small_tree = has_changes && self.tree.sizes().is_ok_and(fits_one_step);
         let mut walk = self.flusher.walk.lock();
-        for (id, agenda) in flushed {
-            walk.agenda(id).join(agenda);
-            walk.again = true;
+        if walk.has_work() {
             self.flusher.needs_sweep.store(true, Ordering::Release);
         }
         for agenda in &mut walk.agendas {
-            if agenda.awaits_flush() || (rescans_small_tree && !agenda.is_empty()) {
-                agenda.add(Event::NextScan);
-            }
+            agenda.is_all_due |= rescans_small_tree && !agenda.is_empty();
         }
         self.flusher.needs_sweep.load(Ordering::Acquire)
     }
@@ -395,8 +505,9 @@ impl DiskEngine {
         };
         let key_ref = KeyLocation::new(place.partition, place.database, place.token).with_key(key);
         match surviving_flushdb(&self.keyspace, place.database, bytes) {
-            // A FLUSHDB has deleted the key. The cells of a collection follow in a later scan.
+            // A FLUSHDB has deleted the key. The cells of a collection follow after the next flush.
             None => {
+                findings.note(key_ref, Event::Flushes(self.flusher.finished_flushes() + 1));
                 let mut partition = self.keyspace.lock(place.partition);
                 // The FLUSHDB has reset the Merkle tree, so that has no record of the key.
                 if self.drop_key(findings, &mut partition, key_ref, None) {
@@ -414,11 +525,13 @@ impl DiskEngine {
         let was_cold = self.loader.load_header(&self.keyspace, database, key);
         if was_cold {
             findings.finds += 1;
+            // A collection may have to wait for its seat.
+            findings.has_removed |= matches!(expiry, Event::StringExpires(_));
         } else if is_dirty(&self.keyspace.lock(key_ref.partition), key_ref) {
-            // The stored record is outdated, and another look is useless until a flush has replaced it.
-            return findings.agenda.add(Event::NextFlush);
+            // The stored record is outdated, and the flush that replaces it adds to the agenda.
+            return;
         }
-        findings.agenda.add(expiry);
+        findings.loaded.push((key_ref.location(), expiry));
     }
 
     /// Makes the next flush delete a key from the tree, and returns whether it did. `hashed` is the record that the
@@ -430,8 +543,6 @@ impl DiskEngine {
         key_ref: KeyRef<'_>,
         hashed: Option<&[u8]>,
     ) -> bool {
-        // In every case, a scan after the next flush checks what is left of the key, such as its cells.
-        findings.agenda.add(Event::NextFlush);
         // The next flush replaces a dirty key, and deletes a released partition.
         if partition.given_up.is_some() || is_dirty(partition, key_ref) {
             return false;
@@ -440,10 +551,14 @@ impl DiskEngine {
         // record.
         let hashed = hashed.filter(|_| !partition.complete);
         let space = partition.space_mut(key_ref.database);
-        // A version in the memtable is at least as new. Look again, because it may be evicted before GC finds it there.
-        if space.table.get(key_ref.token, key_ref.key).is_some() {
-            findings.agenda.add(Event::NextScan);
-            return false;
+        if let Some(found) = space.table.get(key_ref.token, key_ref.key) {
+            // Another entry is at least as new. Look again, because it may be evicted before GC finds it there.
+            if hashed != Some(found.record()) {
+                findings.note(key_ref, Event::MayBeCold);
+                return false;
+            }
+            // A read has loaded this tombstone, which has put it at the end of the GC queue.
+            self.evict_key(space, key_ref.token, key_ref.key);
         }
         if let Some(record) = hashed {
             // Toggling a record that the Merkle tree has removes it.
@@ -468,7 +583,7 @@ impl DiskEngine {
             if findings.present.has_come(expiry, NO_FLOORS) {
                 self.load_expired(findings, key_ref, expiry);
             } else {
-                findings.agenda.add(expiry);
+                findings.note(key_ref, expiry);
             }
         }
     }
@@ -478,7 +593,7 @@ impl DiskEngine {
         // Most records are permanent or not due yet, and need no full decode.
         match Event::of_record(bytes) {
             Some(event) if findings.present.has_come(event, NO_FLOORS) => {}
-            Some(later) => return findings.agenda.add(later),
+            Some(later) => return findings.note(key_ref, later),
             None => return,
         }
         let Ok(decoded) = record::decode(bytes) else {
@@ -492,12 +607,12 @@ impl DiskEngine {
             self.load_expired(findings, key_ref, expiry);
         } else {
             let expiry = Event::string_expires(decoded.last_expiry());
-            findings.agenda.add(expiry);
+            findings.note(key_ref, expiry);
         }
     }
 
-    /// Drops a tombstone, or notes what it waits for. It may go once it has met all concurrent writes, and both the
-    /// partition's floor and the floor stored in the LSM tree cover it.
+    /// Drops a tombstone, or notes what it waits for. As in the memtable, it may go once it is old, has met all
+    /// concurrent writes, and is below the floors.
     fn visit_tombstone(
         &self,
         findings: &mut StepFindings,
@@ -510,16 +625,16 @@ impl DiskEngine {
         let floors = &self.keyspace.floors;
         let heard = floors.have_all_heard();
         let covers = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
-        // A write can reach the log after its delete. Unless the stored floor covers it, a replay would resurrect the
-        // key.
-        let stored = findings.stored.get(&key_ref.partition);
-        let stored = stored.unwrap_or(Floor::NONE);
+        let both = findings.floors(key_ref.partition, &partition.floor);
+        let is_awaited = |event: &Event| !findings.present.has_come(*event, &both);
+        let awaited = Event::of_tombstone(decoded).find(is_awaited);
         let has_ended = floors.has_ended_everywhere(decoded, now);
-        if has_ended && covers(&partition.floor) && covers(stored) {
+        if awaited.is_none() && has_ended && both.into_iter().all(covers) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, key_ref.database, bytes);
             let is_dropped = self.drop_key(findings, &mut partition, key_ref, hashed.as_deref());
             if is_dropped {
+                findings.has_removed = true;
                 // The drop goes to the commit log (`true`), but to no other node. `copies` only informs the simulator.
                 let new_batch = || self.keyspace.write_batch(true);
                 let write_batch = findings.drop_log.get_or_insert_with(new_batch);
@@ -532,14 +647,11 @@ impl DiskEngine {
         // The tombstone stays. Note the writes that a floor has yet to cover, and the first event that it waits for.
         if has_ended {
             for (actor, span) in decoded.history().iter() {
-                findings.agenda.uncovered.raise(actor, span.to);
+                findings.uncovered.raise(actor, span.to);
             }
         }
-        let both: [&Floor; 2] = [&partition.floor, stored];
-        let is_awaited = |event: &Event| !findings.present.has_come(*event, &both);
-        let awaited = Event::of_tombstone(decoded).find(is_awaited);
         // If no event explains the wait, look again: an agenda may be due too early, but never too late.
-        findings.agenda.add(awaited.unwrap_or(Event::NextScan));
+        findings.note(key_ref, awaited.unwrap_or(Event::NextScan));
     }
 }
 

@@ -1,10 +1,12 @@
-//! Tests that the sweep reads the LSM tree only when something is due.
+//! Tests that the sweep reads the LSM tree only when and where something is due.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::*;
 use crate::env::rng::Sampler;
+use crate::node::keyspace::expiry::reap_due;
 use crate::protocol::gc::horizon::Time;
+use crate::types::Hlc;
 
 const START_MS: u64 = 1_700_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -18,14 +20,34 @@ struct Idle {
 
 impl Idle {
     fn new() -> Self {
+        let idle = Self::empty(64);
+        idle.store.add("permanent", 0..2_100);
+        idle
+    }
+
+    /// With cold strings from `k0` on, which expire after 100 hours.
+    fn with_strings(partitions: u16, count: usize) -> Self {
+        let idle = Self::empty(partitions);
+        let deadline = Deadline::At(WallMs(START_MS + 100 * HOUR_MS));
+        idle.store.on("k0", |locked| {
+            for key in (0..count).map(|i| format!("k{i}")) {
+                locked.lock_one(key.as_bytes());
+                locked.set(key.as_bytes(), b"v", deadline).expect("sets");
+            }
+        });
+        idle.flush();
+        assert_eq!(idle.scan(0), (0, 0));
+        idle
+    }
+
+    fn empty(partitions: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let mut cold = config(directory.path());
-        cold.cache_bytes = 0;
+        (cold.cache_bytes, cold.partitions) = (0, partitions);
         let time = Arc::new(AtomicU64::new(START_MS));
         let store = Store::open_at(&cold, Clock::Manual(Arc::clone(&time)), |it| {
             it.threads = false;
         });
-        store.add("permanent", 0..2_100);
         Self {
             store,
             time,
@@ -51,7 +73,9 @@ impl Idle {
             keyspace, durable, ..
         } = &self.store;
         for id in keyspace.partition_ids() {
-            while durable.evict_from(&mut keyspace.lock(id), &mut Sampler::seeded(1)) > 0 {}
+            let (mut partition, mut sampler) = (keyspace.lock(id), Sampler::seeded(1));
+            // A sample can have only empty pages.
+            while (0..32).any(|_| durable.evict_from(&mut partition, &mut sampler) > 0) {}
         }
         self.time.store(START_MS + hour * HOUR_MS + 1, Relaxed);
         durable.flusher.walk.lock().restart();
@@ -119,4 +143,68 @@ fn nothing_is_read_while_the_horizon_is_held() {
     );
     floors.horizon.lock().advance(Time::END);
     assert_eq!(idle.scan(3), (2, 1));
+}
+
+/// The numbers of partitions and keys at which the sweep must read equally little.
+const SIZES: [(u16, usize); 4] = [(1, 2_100), (1, 21_000), (256, 2_100), (256, 21_000)];
+
+/// The most entries that the sweep may read for ten keys.
+const TEN_SLICES: usize = 200;
+
+/// Regression: the sweep read a whole partition for one expired key, and did so again after each flush.
+#[test]
+fn an_expiry_costs_one_slice_at_any_size() {
+    for (partitions, count) in SIZES {
+        let idle = Idle::with_strings(partitions, count);
+        let keyspace = &idle.store.keyspace;
+        keyspace.floors.until.store(0, Relaxed);
+        (0..10).for_each(|i| idle.expire(&format!("k{i}"), 1));
+        idle.flush();
+        // The cache evicts the keys of the first scan before they are reaped.
+        for (read, loaded) in [idle.scan(1), idle.scan(1)] {
+            assert!(
+                read <= TEN_SLICES && loaded == 10,
+                "{count}: {read}, {loaded}"
+            );
+        }
+        let (mut write_batch, now) = (keyspace.write_batch(true), idle.store.clock.wall());
+        assert_eq!(
+            reap_due(keyspace, &mut write_batch, now, 100, &mut Vec::new()),
+            10
+        );
+        keyspace.add_sums(write_batch.table_bytes, write_batch.dirty_bytes);
+        idle.store.durable.append_unsynced(write_batch);
+        assert_eq!(idle.scan(1), (0, 0));
+        idle.flush();
+        assert_eq!(idle.scan(1), (0, 0));
+    }
+}
+
+/// Regression: a cold tombstone went after the owner's next flush and scan, whatever its age. The Merkle trees of the
+/// owners differed meanwhile.
+#[test]
+fn a_member_drops_a_cold_tombstone_at_the_common_age_and_reads_one_slice() {
+    for (partitions, count) in SIZES {
+        let idle = Idle::with_strings(partitions, count);
+        let (keyspace, durable) = (&idle.store.keyspace, &idle.store.durable);
+        let floors = &keyspace.floors;
+        floors.until.store(0, Relaxed);
+        assert!((0..10).all(|i| idle.store.delete(&format!("k{i}"))));
+        idle.flush();
+        keyspace.raise_own_floor(keyspace.clock.last());
+        floors.have_company();
+        floors.horizon.lock().advance(Time::END);
+        assert_eq!(idle.scan(1), (0, 0));
+        // One of them is back in the cache.
+        assert_eq!(idle.store.get("k0"), None);
+        floors
+            .until
+            .store(Hlc::from_wall(idle.store.clock.wall()).0, Relaxed);
+        durable.flusher.walk.lock().restart();
+        let read = durable.sweep_step();
+        assert!(read <= TEN_SLICES, "{count}: {read}");
+        assert_eq!(keyspace.sums.forgotten.load(Relaxed), 10);
+        idle.flush();
+        assert_eq!(idle.scan(2), (0, 0));
+    }
 }
