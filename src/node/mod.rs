@@ -53,8 +53,8 @@ pub use keyspace::merge::{
 pub use keyspace::policy::{Conflict, Policies, Policy};
 pub use keyspace::prefetch::TOGETHER;
 pub(crate) use keyspace::rewrites::BeforeWrite;
+pub(crate) use keyspace::scan::{ColdRecords, Scanner, Select};
 pub use keyspace::scan::{DatabaseSummary, HeldPage, Scanned, Wanted, cursor_at, partition_of};
-pub(crate) use keyspace::scan::{Scanner, Select};
 pub use keyspace::write::Deadline;
 pub use keyspace::{Founding, Keyspace, Place};
 pub use repair::anti_entropy::Hashing;

@@ -13,7 +13,7 @@ use super::writers::Writers;
 use crate::env::clock::sleep;
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::{Locked, Place};
+use crate::node::{Locked, Place, WriteBatch};
 use crate::protocol::missed_keys::MissedKey;
 use crate::replication::rpc::RpcError;
 use crate::replication::{DataPlane, DeliveryStatus};
@@ -118,7 +118,7 @@ impl<'w> Sending<'w> {
         key: &MissedKey,
         with_floor: bool,
     ) -> Result<usize, RepairError> {
-        let (worker, to) = (self.worker, self.to);
+        let worker = self.worker;
         let named = KeyRef {
             partition: key.partition,
             database: key.database,
@@ -159,10 +159,8 @@ impl<'w> Sending<'w> {
                 };
                 let record = record.unwrap_or_default();
                 let is_short = !cold && !record.is_empty() && !worker.uses_bulk_link(record.len());
-                if let Some(fanout) = locked.stage.fanout.as_mut().filter(|_| is_short) {
-                    fanout.repair(to, named, &record);
-                    self.operations.add(fanout.batch(to).last);
-                    self.bytes += record.len();
+                if is_short {
+                    self.queue(locked.stage, named, &record);
                 }
                 (!cold).then_some((record, floor))
             };
@@ -180,6 +178,20 @@ impl<'w> Sending<'w> {
             worker.node.load(key.database, &key.key).await;
         }
         send_cells(worker, self.peer()?, key).await
+    }
+
+    /// Adds a small record to the next commit group.
+    pub(super) fn queue(
+        &mut self,
+        write_batch: &mut WriteBatch,
+        key_ref: KeyRef<'_>,
+        record: &[u8],
+    ) {
+        if let Some(fanout) = &mut write_batch.fanout {
+            fanout.repair(self.to, key_ref, record);
+            self.operations.add(fanout.batch(self.to).last);
+            self.bytes += record.len();
+        }
     }
 
     fn peer(&self) -> Result<NodeId, RpcError> {

@@ -11,12 +11,14 @@
 //! has enough keys or has used its budget. A partition is `complete` if it has no cold keys.
 
 mod cold;
+mod cold_records;
 mod digests;
 pub(in crate::node) mod recount;
 mod select;
 pub(in crate::node) mod stored;
 mod unreaped;
 
+pub(crate) use cold_records::ColdRecords;
 pub use digests::{HeldPage, Wanted};
 pub(crate) use select::Select;
 pub(in crate::node) use stored::{TokenRange, read_stored};

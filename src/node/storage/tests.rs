@@ -4,6 +4,7 @@ mod agenda;
 mod bases;
 mod clock;
 mod cold;
+mod cold_records;
 mod collections;
 mod counters;
 mod dense;

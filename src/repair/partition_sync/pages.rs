@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::records::keys_at;
 use super::{PeerFloor, RepairDriver};
-use crate::node::HeldPage;
 use crate::node::repair::throttle::Work;
+use crate::node::{ColdRecords, HeldPage};
 use crate::protocol::partition_sync::{
     Absence, Answer, Input, JobId, Leaves, Offer, Place, Stretch, decode_reply,
 };
@@ -19,6 +19,7 @@ use crate::version::Floor;
 pub(super) struct Page {
     partition: PartitionId,
     held: HeldPage,
+    cold: Rc<ColdRecords>,
     /// When it was read, in microseconds.
     began_us: u64,
     /// The local floor before the page was read.
@@ -51,7 +52,7 @@ impl RepairDriver {
         let known = self.repair.known(partition);
         let (from, leaves) = (stretch.from, stretch.leaves.clone());
         let wanted = self.repair.wanted(partition, stretch);
-        let Some(held) = self.worker.node.held(wanted).await else {
+        let Some((held, cold)) = self.worker.node.held_with_records(wanted).await else {
             return self.fail(job, RepairError::Unreadable);
         };
         // Records that were released during the read are missing from the page. The floor would
@@ -67,6 +68,7 @@ impl RepairDriver {
         let page = Page {
             partition,
             held,
+            cold: Rc::new(cold),
             began_us,
             known,
             lost,
@@ -159,10 +161,10 @@ impl RepairDriver {
             let page = pages.get(&job);
             page.map(|page| {
                 let keys = keys_at(&page.held, &absence.places);
-                (page.partition, keys, page.lost)
+                (page.partition, keys, Rc::clone(&page.cold), page.lost)
             })
         };
-        let Some((partition, keys, lost)) = found else {
+        let Some((partition, keys, cold, lost)) = found else {
             return;
         };
         if is_first {
@@ -172,7 +174,7 @@ impl RepairDriver {
             };
             self.peer_floors.borrow_mut().insert(job, peer_floor);
         }
-        let dead = self.repair.drop_dead(partition, keys, &floor).await;
+        let dead = self.repair.drop_dead(partition, keys, &cold, &floor).await;
         answer.wanted.retain(|place| !dead.contains(place));
         if let Some(page) = self.pages.borrow_mut().get_mut(&job) {
             page.absent = absence.places;
@@ -185,7 +187,7 @@ impl RepairDriver {
         };
         let (repair, keys) = (&self.repair, keys_at(&page.held, &wanted));
         let sent = repair
-            .send_records(to, page.partition, keys, &page.absent)
+            .send_records(to, page.partition, keys, &page.cold, &page.absent)
             .await;
         self.worker.node.took_since(Work::Exchange, page.began_us);
         self.record(job, &sent);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::env::clock::sleep;
 use crate::node::repair::throttle::Work;
-use crate::node::{self, Absorbed, HeldPage, Incoming, Locked, Wanted};
+use crate::node::{self, Absorbed, ColdRecords, HeldPage, Incoming, Locked, Wanted};
 use crate::protocol::missed_keys::MissedKey;
 use crate::protocol::partition_sync::{
     Absence, Answer, Held, PAGE_ITEMS, Place, Stretch, compare, encode_answer, encode_reply,
@@ -19,7 +19,7 @@ use crate::repair::sender::{LOAD_ATTEMPTS, Sending};
 use crate::repair::writers::Writers;
 use crate::repair::{Repair, RepairError};
 use crate::replication::rpc::{self, PageOffer, RpcError, SyncMode};
-use crate::types::{Database, NodeId, PartitionId};
+use crate::types::{Database, KeyLocation, NodeId, PartitionId};
 use crate::version::Floor;
 use crate::worker::rpc::RPC_TIMEOUT;
 
@@ -87,13 +87,26 @@ impl Repair {
     pub(super) async fn drop_dead(
         &self,
         partition: PartitionId,
-        keys: Vec<(Place, Vec<u8>)>,
+        mut keys: Vec<(Place, Vec<u8>)>,
+        cold: &ColdRecords,
         floor: &Floor,
     ) -> BTreeSet<Place> {
         let (mut dead, mut left) = (BTreeSet::new(), BTreeSet::new());
         if floor.is_empty() {
             return dead;
         }
+        let (keyspace, durable) = (
+            &self.worker.node.keyspace,
+            self.worker.node.durable.as_deref(),
+        );
+        keys.retain(|(place, key)| {
+            let key_ref = KeyLocation::new(partition, place.database, place.token).with_key(key);
+            let is_unaffected = cold
+                .current_above(keyspace, durable, key_ref, floor)
+                .is_some();
+            left.extend(is_unaffected.then_some(*place));
+            !is_unaffected
+        });
         let mut loaded = 0;
         for (number, (place, key)) in keys.iter().enumerate() {
             if number == loaded {
@@ -161,6 +174,50 @@ impl Repair {
         total.fetch_add(bytes as u64, Relaxed);
     }
 
+    fn note_sent(&self, record_bytes: usize) {
+        let repairs = &self.worker.node.repairs;
+        repairs.records.fetch_add(1, Relaxed);
+        repairs.record_bytes.fetch_add(record_bytes as u64, Relaxed);
+    }
+
+    /// Waits until the record with this number may be sent.
+    async fn pace(&self, sending: &mut Sending<'_>, number: usize) -> Result<(), RepairError> {
+        if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
+            self.worker.want_fan_out();
+            tokio::task::yield_now().await;
+        }
+        sending.has_room().await
+    }
+
+    /// Sends the `cold` records that the peer lacks, without loading their keys. Returns the other keys.
+    async fn send_cold(
+        &self,
+        sending: &mut Sending<'_>,
+        partition: PartitionId,
+        keys: Vec<(Place, Vec<u8>)>,
+        cold: &ColdRecords,
+        absent: &[Place],
+    ) -> Result<Vec<(Place, Vec<u8>)>, RepairError> {
+        let (keyspace, durable) = (
+            &self.worker.node.keyspace,
+            self.worker.node.durable.as_deref(),
+        );
+        let (mut others, mut sent) = (Vec::new(), 0);
+        for (place, key) in keys {
+            let key_ref = KeyLocation::new(partition, place.database, place.token).with_key(&key);
+            let current = |_| cold.current_above(keyspace, durable, key_ref, Floor::NONE);
+            let Some(record) = absent.binary_search(&place).ok().and_then(current) else {
+                others.push((place, key));
+                continue;
+            };
+            sending.queue(&mut self.worker.write_batch.borrow_mut(), key_ref, &record);
+            self.note_sent(record.len());
+            sent += 1;
+            self.pace(sending, sent).await?;
+        }
+        Ok(others)
+    }
+
     /// Sends records as operations, and waits until all are acknowledged. Unless its location
     /// is in `absent`, a record includes the floor in its history, because the peer has a different
     /// version.
@@ -169,11 +226,15 @@ impl Repair {
         to: NodeId,
         partition: PartitionId,
         keys: Vec<(Place, Vec<u8>)>,
+        cold: &ColdRecords,
         absent: &[Place],
     ) -> Result<(), RepairError> {
         debug_assert!(absent.is_sorted());
         let index = self.worker.node.routing().index_of(to);
         let mut sending = Sending::new(&self.worker, index.ok_or(RpcError::Unreachable)?);
+        let keys = self
+            .send_cold(&mut sending, partition, keys, cold, absent)
+            .await?;
         let differing = keys
             .iter()
             .filter(|(place, _)| absent.binary_search(place).is_err());
@@ -185,10 +246,6 @@ impl Repair {
             if number == loaded {
                 loaded += self.worker.node.load_ahead(named(&keys, number)).await;
             }
-            if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
-                self.worker.want_fan_out();
-                tokio::task::yield_now().await;
-            }
             let with_floor = absent.binary_search(place).is_err();
             let Place { database, token } = *place;
             let key = MissedKey {
@@ -197,11 +254,8 @@ impl Repair {
                 token,
                 key: key.clone().into(),
             };
-            sending.has_room().await?;
-            let bytes = sending.send(&key, with_floor).await?;
-            let repairs = &self.worker.node.repairs;
-            repairs.records.fetch_add(1, Relaxed);
-            repairs.record_bytes.fetch_add(bytes as u64, Relaxed);
+            self.pace(&mut sending, number).await?;
+            self.note_sent(sending.send(&key, with_floor).await?);
         }
         sending.arrived().await
     }
@@ -260,8 +314,8 @@ impl Repair {
             leaves: request.leaves,
         };
         let wanted = self.wanted(offer.partition, stretch);
-        let page = self.worker.node.held(wanted).await;
-        let page = page.ok_or(RepairError::Unreadable)?;
+        let page = self.worker.node.held_with_records(wanted).await;
+        let (page, cold) = page.ok_or(RepairError::Unreadable)?;
         // Records that were released during the read are missing from the page. The floor would
         // mark them as dead.
         let is_lost = keyspace.floors.lost() != lost;
@@ -276,7 +330,7 @@ impl Repair {
         absent.retain(|place| !is_held(&theirs, *place));
         if let Some(known) = &known {
             let keys = keys_at(&page, &absent);
-            let dead = self.drop_dead(offer.partition, keys, known).await;
+            let dead = self.drop_dead(offer.partition, keys, &cold, known).await;
             difference.send.retain(|place| !dead.contains(place));
         }
         let keys = keys_at(&page, &difference.send);
@@ -288,7 +342,7 @@ impl Repair {
                 self.worker.node.turn(Work::Answer).await;
             }
             let began = self.worker.node.mono_us();
-            let sent = self.send_records(peer, offer.partition, keys, &absent);
+            let sent = self.send_records(peer, offer.partition, keys, &cold, &absent);
             sent.await?;
             self.worker.node.took_since(Work::Answer, began);
         }

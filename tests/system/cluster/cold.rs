@@ -53,6 +53,13 @@ fn cold_keys_of_a_pipeline_share_commit_groups_and_new_keys_need_no_lookup() {
     assert!(reads < KEYS / 10, "{reads} lookups");
     evict(cluster);
 
+    let loads_of_sources = |cluster: &Cluster| -> usize {
+        let sources = cluster.wires().into_iter().take(2);
+        sources
+            .map(|mut wire| figure(&mut wire, "cold_reads"))
+            .sum()
+    };
+    let reads = loads_of_sources(cluster);
     cluster.kill(2);
     cluster.empty_disk(2);
     cluster.restart(2);
@@ -62,4 +69,7 @@ fn cold_keys_of_a_pipeline_share_commit_groups_and_new_keys_need_no_lookup() {
         let held = cluster.held(2, &old);
         held.iter().all(|values| values.iter().eq([&appended]))
     });
+    // Regression: a source loaded each key that it had just read for its digest.
+    let reads = loads_of_sources(cluster) - reads;
+    assert!(reads < KEYS / 3, "{reads} loads");
 }

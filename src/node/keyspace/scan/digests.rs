@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use siphasher::sip::SipHasher13;
 
-use super::Locked;
 use super::stored::{Found, TokenRange, read_stored};
+use super::{ColdRecords, Locked};
 use crate::node::keyspace::digest::digest_in;
 use crate::node::storage::DiskEngine;
 use crate::node::{Node, WriteBatch};
@@ -82,6 +82,17 @@ impl Locked<'_> {
         durable: Option<&DiskEngine>,
         actors: &[Actor],
     ) -> Option<HeldPage> {
+        self.held_keeping(wanted, durable, actors, &mut ColdRecords::new(None))
+    }
+
+    /// Like [`Self::held`], and adds the records that it reads from the disk to `kept`.
+    pub(in crate::node) fn held_keeping(
+        &mut self,
+        wanted: &Wanted,
+        durable: Option<&DiskEngine>,
+        actors: &[Actor],
+        kept: &mut ColdRecords,
+    ) -> Option<HeldPage> {
         // While the page is filled, its `end` is the next place to read.
         let mut page = HeldPage {
             end: wanted.next(wanted.stretch.from),
@@ -93,7 +104,7 @@ impl Locked<'_> {
             self.database = start.database;
             let left = wanted.items - page.keys.len();
             let Digests { mut found, end } =
-                read_digests(self, wanted, start, left, durable, actors)?;
+                read_digests(self, wanted, start, left, durable, actors, kept)?;
             found.sort_unstable();
             for (token, key, digest) in found {
                 let (database, digest) = (start.database, keyed_digest(&key, digest));
@@ -145,6 +156,7 @@ fn read_digests(
     items: usize,
     durable: Option<&DiskEngine>,
     actors: &[Actor],
+    kept: &mut ColdRecords,
 ) -> Option<Digests> {
     let database = start.database;
     let is_wanted = |token| wanted.has(Place { database, token });
@@ -178,7 +190,13 @@ fn read_digests(
     read.truncate(leaves.and_then(|leaves| leaves.end(start)));
     // The memtable takes precedence, so the LSM tree's records of its keys are skipped.
     let hot: BTreeSet<&[u8]> = read.found.iter().map(|(_, key, _)| &**key).collect();
-    let known = |key: &[u8]| hot.contains(key) || gone.contains(key);
+    let known = |token: Token, key: &[u8], stored: &[u8]| {
+        let is_known = hot.contains(key) || gone.contains(key);
+        if !is_known && is_wanted(token) {
+            kept.keep(Place { database, token }, key, stored);
+        }
+        is_known
+    };
     let range = TokenRange {
         partition: wanted.partition,
         database,
@@ -213,11 +231,21 @@ fn keyed_digest(key: &[u8], digest: Option<u64>) -> u64 {
 impl Node {
     /// Reads a page of keys and digests, on a reader thread if it may need the disk. Returns `None` on a read error.
     pub async fn held(self: &Arc<Self>, wanted: Wanted) -> Option<HeldPage> {
+        Some(self.held_with_records(wanted).await?.0)
+    }
+
+    /// Like [`Self::held`], with the page's cold records.
+    pub(crate) async fn held_with_records(
+        self: &Arc<Self>,
+        wanted: Wanted,
+    ) -> Option<(HeldPage, ColdRecords)> {
         let node = Arc::clone(self);
         let job = move || {
             // Locking needs a write batch, although nothing is written.
             let mut write_batch = WriteBatch::unlogged();
-            node.held_now(&wanted, &mut write_batch)
+            let mut kept = ColdRecords::new(node.durable.as_deref());
+            let page = read_page(&node, &wanted, &mut write_batch, &mut kept)?;
+            Some((page, kept))
         };
         match self.durable.as_ref().filter(|_| self.may_be_cold()) {
             Some(durable) => durable.run_blocking(job).await.flatten(),
@@ -228,10 +256,19 @@ impl Node {
 
     /// Like [`Self::held`], on the calling thread. Keys evicted before the partition is locked are read from disk.
     pub fn held_now(&self, wanted: &Wanted, write_batch: &mut WriteBatch) -> Option<HeldPage> {
-        let actors = self.keyspace.actors.lock().entries().to_vec();
-        let now = self.clock.wall();
-        let database = wanted.stretch.from.database;
-        let mut locked = Locked::new(&self.keyspace, database, now, write_batch);
-        locked.held(wanted, self.durable.as_deref(), &actors)
+        read_page(self, wanted, write_batch, &mut ColdRecords::new(None))
     }
+}
+
+fn read_page(
+    node: &Node,
+    wanted: &Wanted,
+    write_batch: &mut WriteBatch,
+    kept: &mut ColdRecords,
+) -> Option<HeldPage> {
+    let actors = node.keyspace.actors.lock().entries().to_vec();
+    let now = node.clock.wall();
+    let database = wanted.stretch.from.database;
+    let mut locked = Locked::new(&node.keyspace, database, now, write_batch);
+    locked.held_keeping(wanted, node.durable.as_deref(), &actors, kept)
 }

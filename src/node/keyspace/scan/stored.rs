@@ -34,14 +34,14 @@ pub(in crate::node) struct TokenRange {
 }
 
 /// Reads about `items` records that are not `known`, without splitting a token. Also returns the next token if it
-/// stopped early. Returns `None` on a read error.
+/// stopped early. Returns `None` on a read error. `known` gets each token, key, and stored record or header.
 pub(in crate::node) fn read_stored(
     keyspace: &Keyspace,
     durable: &DiskEngine,
     at: TokenRange,
     items: usize,
     actors: &[Actor],
-    known: impl Fn(&[u8]) -> bool,
+    mut known: impl FnMut(Token, &[u8], &[u8]) -> bool,
 ) -> Option<(Vec<Found>, Option<Token>)> {
     let last = at.to.map_or(Token(u64::MAX), |to| Token(to.0 - 1));
     let (low, high) = token_range(at.partition, at.database, at.from, last);
@@ -71,7 +71,7 @@ pub(in crate::node) fn read_stored(
             stopped = Some(parsed.token);
             return ControlFlow::Break(());
         }
-        reading.add_record(&parsed, value, &known);
+        reading.add_record(&parsed, value, &mut known);
         ControlFlow::Continue(())
     });
     reading.close();
@@ -96,11 +96,16 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     /// Lists a record, or opens a collection at its header. Skips a key that is `known`, or that a FLUSHDB has deleted.
-    fn add_record(&mut self, at: &RecordKey<'_>, value: &[u8], known: impl Fn(&[u8]) -> bool) {
+    fn add_record(
+        &mut self,
+        at: &RecordKey<'_>,
+        value: &[u8],
+        known: impl FnOnce(Token, &[u8], &[u8]) -> bool,
+    ) {
         let Some((key, bytes)) = parse_record_value(at.name, value) else {
             return;
         };
-        if known(key) {
+        if known(at.token, key, bytes) {
             return;
         }
         let Some(left) = surviving_flushdb(self.keyspace, self.database, bytes) else {

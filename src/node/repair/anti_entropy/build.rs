@@ -124,7 +124,7 @@ impl Keyspace {
         let flushed = self.flushed.load_full();
         let actors = self.actors.read().entries().to_vec();
         // 2. Read it. No key is skipped, because only phase 3 knows which ones the memtable has.
-        let read = read_stored(self, durable, at, COLD_RECORDS, &actors, |_| false);
+        let read = read_stored(self, durable, at, COLD_RECORDS, &actors, |_, _, _| false);
         let Some((cold, stopped)) = read else {
             return Some(Hashing::Cold);
         };

@@ -56,6 +56,8 @@ pub(in crate::node::storage) struct Flusher {
     signal: Condvar,
     /// The number of finished flushes.
     pub(in crate::node::storage) finished_flushes: AtomicU64,
+    /// See [`DiskEngine::tree_version`].
+    pub(super) tree_version: AtomicU64,
     /// When the last flush ended, in wall-clock milliseconds, or 0.
     pub(in crate::node::storage) last_drain: AtomicU64,
     /// The epoch of the running ingestion, or 0 if there is none. Collected entries carry this tag, and the cache does
@@ -87,6 +89,7 @@ impl Flusher {
             served: Mutex::default(),
             signal: Condvar::new(),
             finished_flushes: AtomicU64::new(0),
+            tree_version: AtomicU64::new(0),
             last_drain: AtomicU64::new(0),
             epoch: AtomicU8::new(0),
             needs_sweep: AtomicBool::new(sweep),
@@ -202,6 +205,11 @@ impl Flusher {
 }
 
 impl DiskEngine {
+    /// Rises once the tree has the records of a flush, and before the cache may evict them.
+    pub(in crate::node) fn tree_version(&self) -> u64 {
+        self.flusher.tree_version.load(Ordering::Acquire)
+    }
+
     /// The flusher thread. Until the node stops, it waits up to a `STEP` for work, and then either flushes or takes a
     /// step of the sweep.
     pub(in crate::node::storage) fn run_flusher_thread(self: &Arc<Self>) {

@@ -146,6 +146,7 @@ impl DiskEngine {
             flush.collected.epoch,
             "invariant 5: collected records stay pinned until their flush ends"
         );
+        flusher.tree_version.fetch_add(1, Ordering::Release);
         flusher.epoch.store(0, Ordering::Release);
         // Record the segment in the high-water file, by which a start detects an old copy of the tree. No fsynced
         // position is given, because the syncer records that every second.
