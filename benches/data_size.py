@@ -2,11 +2,13 @@
 """Compares the operations of three nodes at two data sizes: by default, 2 and 20 million keys of 200 bytes.
 
     benches/data_size.py --binary target/release/dynamo
-    benches/data_size.py --binary target/release/dynamo --keys 1000 --idle 1    # only tries the script
+    benches/data_size.py --binary target/release/dynamo --partitions 1
+    benches/data_size.py --keys 10000 --memory 16 --peak 256 --idle 5 --forget-after 6    # a few minutes
 
 Each node gets the cache and the write buffer that it would choose with `--memory` MB. No cgroup enforces that limit, so
 the page cache is not bounded. The exit code is 1 if a node's resident set exceeds the limit, or if a time grows over
-1.2 times as much as the data. A time below a second counts as a second.
+1.2 times as much as the data. The CPU time for a fixed rate of expiries may only double.
+A time below a second counts as a second.
 """
 
 import argparse
@@ -35,6 +37,8 @@ DEADLINE_MARGIN = 1.5
 DEADLINE_SLACK_S = 15
 TIMEOUT_S = 7200
 GROWTH_TOLERANCE = 1.2
+STEADY_EXPIRY = "A fixed rate of expiries, CPU time"
+STEADY_GROWTH_MAX = 2
 
 
 class Cost(NamedTuple):
@@ -58,6 +62,8 @@ class Operations:
         self.lab, self.keys = lab, keys
         memory = lab.options.memory << 20
         self.settings = [f"storage.cache_bytes={memory // 4}", f"storage.dirty_bytes={memory * 12 // 100}"]
+        self.settings.append(f"cluster.partitions={lab.options.partitions}")
+        self.settings.append(f"repair.forget_after_ms={lab.options.forget_after * 1000}")
         # The throttle would count this script's polls as clients, and slow a rebuild whenever they are late.
         self.settings.append("repair.foreground_p99_ms=0")
         self.chunks = [range(first, min(first + CHUNK_KEYS, keys)) for first in range(0, keys, CHUNK_KEYS)]
@@ -87,6 +93,34 @@ class Operations:
         self.system.drain()
         before = self.system.cpu_seconds()
         time.sleep(self.lab.options.idle)
+        return self.system.cpu_seconds() - before
+
+    def await_count(self, keys: int) -> None:
+        def have_expired() -> bool:
+            time.sleep(0.2)
+            return all(System([node]).call("DBSIZE") == keys for node in self.cluster.nodes)
+
+        wait_until(have_expired, "the keys expire", TIMEOUT_S)
+
+    def expire_steadily(self) -> float:
+        """Further cold keys expire at `--rate` for `--idle` seconds. Includes the collection of their tombstones."""
+        options = self.lab.options
+        first = time.time() + DEADLINE_SLACK_S + options.idle / 2
+        commands = enumerate(sets(self.keys, max(int(options.rate * options.idle), 1), VALUE_BYTES))
+        expiring = ((*words, "PXAT", int((first + at / options.rate) * 1000)) for at, words in commands)
+        self.lab.load(self.system, expiring)
+        # Empty the caches, as the traffic during a longer TTL would.
+        for max_memory in 1 << 20, 0:
+            for node in self.cluster.nodes:
+                System([node]).call("CONFIG", "SET", "storage.max_memory", max_memory)
+            self.system.drain()
+        if time.time() > first:
+            raise RuntimeError("the keys expired before all were cold")
+        time.sleep(max(first - time.time(), 0))
+        before = self.system.cpu_seconds()
+        time.sleep(options.idle)
+        self.await_count(self.keys)
+        time.sleep(options.forget_after * DEADLINE_MARGIN)
         return self.system.cpu_seconds() - before
 
     def scan(self) -> None:
@@ -124,12 +158,7 @@ class Operations:
         if time.time() > deadline:
             raise RuntimeError("the keys expired before all were loaded")
         time.sleep(max(deadline - time.time(), 0))
-        left = sum(len(chunk[::2]) for chunk in self.chunks)
-
-        def have_expired() -> bool:
-            return all(System([node]).call("DBSIZE") == left for node in self.cluster.nodes)
-
-        wait_until(have_expired, "half of the keys expire", TIMEOUT_S)
+        self.await_count(sum(len(chunk[::2]) for chunk in self.chunks))
         return time.time() - deadline
 
 
@@ -141,6 +170,7 @@ OPERATIONS: dict[str, Callable[[Operations], float | None]] = {
     "SCAN": Operations.scan,
     "Backup": Operations.back_up,
     "Rebuild": Operations.rebuild,
+    STEADY_EXPIRY: Operations.expire_steadily,
     "Join": Operations.join,
     "EXPIRE of every 40th key": Operations.set_ttls,
     "Expiry of half the keys": Operations.expire,
@@ -166,12 +196,16 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=2_000_000, help="of the smaller run")
     parser.add_argument("--factor", type=int, default=10, help="the larger run has this many times the keys")
     parser.add_argument("--memory", type=int, default=512, help="MB of each node")
-    parser.add_argument("--idle", type=float, default=60, help="seconds for which idle nodes are measured")
+    parser.add_argument("--idle", type=float, default=60, help="seconds for which CPU time is measured")
+    parser.add_argument("--rate", type=int, default=500, help="expiries per second")
+    parser.add_argument("--forget-after", type=int, default=60, help="seconds for which a tombstone stays")
+    parser.add_argument("--partitions", type=int, default=256)
+    parser.add_argument("--peak", type=int, help="MB that a node may use, if --memory is too small for its fixed needs")
     parser.add_argument("--directory", default=tempfile.gettempdir(), help="where the servers keep their data")
     parser.add_argument("--cli", default=tool("redis-cli") or "redis-cli", help="the path of redis-cli")
     options = parser.parse_args()
-    if min(options.keys, options.factor, options.memory) < 1:
-        parser.error("--keys, --factor and --memory must be at least 1")
+    if min(options.keys, options.factor, options.memory, options.rate) < 1:
+        parser.error("--keys, --factor, --memory and --rate must be at least 1")
     few, many = options.keys, options.keys * options.factor
     if shutil.disk_usage(options.directory).free < many * DISK_BYTES_PER_KEY:
         parser.error(f"{options.directory} needs {many * DISK_BYTES_PER_KEY / 1e9:,.1f} GB of free space")
@@ -179,7 +213,8 @@ def main() -> int:
     print(f"| Operation | {few:,} keys, s | {many:,} keys, s | Growth | Peak memory, MB | |\n" + "|---" * 6 + "|")
     for name, small, large in rows:
         growth = max(large.seconds, 1) / max(small.seconds, 1)
-        is_met = growth <= GROWTH_TOLERANCE * options.factor and max(small.peak_mb, large.peak_mb) <= options.memory
+        growth_max = STEADY_GROWTH_MAX if name == STEADY_EXPIRY else GROWTH_TOLERANCE * options.factor
+        is_met = growth <= growth_max and max(small.peak_mb, large.peak_mb) <= (options.peak or options.memory)
         has_missed |= not is_met
         times = f"{small.seconds:,.1f} | {large.seconds:,.1f} | {growth:.1f}"
         print(f"| {name} | {times} | {small.peak_mb:,.0f}; {large.peak_mb:,.0f} | {'' if is_met else 'MISSED'} |")
