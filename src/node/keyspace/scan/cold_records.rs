@@ -4,8 +4,8 @@
 //! This fast path applies to strings and packed collections. `node/storage/tests/cold_records.rs` compares it with a
 //! load, which every other key gets.
 //!
-//! Invariant: a copy is used only while it is the key's current record. A key that changes stays in the memtable until a
-//! flush ends. So it is unchanged if it is still cold, and no flush has ended since before the read.
+//! Invariant: a copy is used only while it is the key's current record. A key that changes stays in the memtable
+//! until a flush ends. So it is unchanged if it is still cold, and no flush has ended since before the read.
 
 use std::borrow::Cow;
 

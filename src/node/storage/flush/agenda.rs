@@ -7,8 +7,8 @@
 //! both the partition's *floor*, up to which this node has seen each actor's writes, and the GC *horizon*, up to which
 //! all concurrent writes have arrived.
 //!
-//! An agenda keeps only the earliest event of each kind in each *slice* of neighbouring keys (`timetable`). If two strings
-//! there expire at 10:00 and 11:00, it holds 10:00. The scan at that time meets the other string, and notes 11:00.
+//! An agenda keeps only the earliest event of each kind in each *slice* of neighbouring keys (`timetable`). If two
+//! strings there expire at 10:00 and 11:00, it holds 10:00. The scan at that time meets the other, and notes 11:00.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

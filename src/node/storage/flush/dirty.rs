@@ -273,7 +273,8 @@ impl DiskEngine {
         let mut walk = self.flusher.walk.lock();
         let agenda = walk.agenda(from.partition);
         // `stale` here and `HAS_CELLS` below both mean that the tree has obsolete cells, which the sweep must remove.
-        agenda.is_all_due |= std::mem::take(&mut space.stale);
+        // Only the first page takes `stale`. Later, it may be for a key that this flush has passed.
+        agenda.is_all_due |= from.token == Token(0) && std::mem::take(&mut space.stale);
         let timetable = agenda.timetable(from.database);
         self.fit_timetable(timetable, space);
         taken.work += PAGE_WORK;

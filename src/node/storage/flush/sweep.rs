@@ -89,7 +89,7 @@ pub(in crate::node::storage) struct Walk {
     range: Option<(Vec<u8>, Vec<u8>)>,
     /// The partition's later ranges. Its agenda no longer has them.
     later: Ranges,
-    /// The expired keys that were left to active expiry. The next scan checks that the cache has not evicted them first.
+    /// The expired keys that were left to active expiry. The next scan checks that none was evicted instead.
     loaded: Vec<(KeyLocation, Event)>,
     began: Option<Instant>,
     /// When the next scan may begin.

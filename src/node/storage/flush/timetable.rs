@@ -91,8 +91,8 @@ impl Timetable {
         self.columns.clear();
     }
 
-    /// Empties the slices in which an event is due, and returns ascending ranges that contain them. The caller must read
-    /// those, and add what their records still wait for.
+    /// Empties the slices in which an event is due, and returns ascending ranges that contain them. The caller must
+    /// read those, and add what their records still wait for.
     pub(super) fn take_due(
         &mut self,
         is_due: impl Fn(Event) -> bool,
