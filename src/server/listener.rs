@@ -309,6 +309,7 @@ fn start_worker(
 pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> Rc<Worker> {
     let worker = Worker::new(node, number, spread);
     task::local("committer", Rc::clone(&worker).run_committer());
+    task::local("leftovers", Rc::clone(&worker).commit_leftovers());
     task::local("silent", close_silent(Rc::clone(&worker)));
     if number == 0 {
         task::local("housekeeping", housekeeping(Rc::clone(&worker)));

@@ -11,6 +11,9 @@ use super::Worker;
 use crate::env::clock::sleep;
 use crate::replication::PendingReplies;
 
+/// The longest that a log entry stays in an idle worker's batch. It is long, so that idle workers rarely wake.
+const LEFTOVER_MAX: Duration = Duration::from_secs(10);
+
 #[derive(Default)]
 pub(super) struct Ticker {
     /// Starts the ticks when a request begins to wait.
@@ -75,6 +78,16 @@ impl Worker {
         }
     }
 
+    /// Commits the entries for which nothing has requested a commit. A flush to the LSM tree waits for every open batch.
+    pub(crate) async fn commit_leftovers(self: Rc<Self>) {
+        loop {
+            sleep(LEFTOVER_MAX).await;
+            if !self.write_batch.borrow().is_empty() {
+                self.want_fan_out();
+            }
+        }
+    }
+
     /// Records the latency of a batch that was read at `read_at`, with one clock reading. Only a cluster needs this, to
     /// throttle its background work.
     pub(crate) fn record_latency(&self, read_at: Instant) {
@@ -84,5 +97,32 @@ impl Worker {
         let took = self.node.clock.now().saturating_duration_since(read_at);
         let took = took.as_micros() as u64;
         self.stats.answered(took + self.ticker.late_us.get());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+    use crate::store::log::EntryKind;
+
+    #[test]
+    fn an_idle_worker_commits_its_leftover_entries() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(async {
+            let worker = Worker::alone();
+            worker.write_batch.borrow_mut().logged = true;
+            for has_entry in [false, true] {
+                let task = Rc::clone(&worker).commit_leftovers();
+                assert!(tokio::time::timeout(2 * LEFTOVER_MAX, task).await.is_err());
+                assert_eq!(pin!(worker.wanted.notified()).enable(), has_entry);
+                worker
+                    .write_batch
+                    .borrow_mut()
+                    .add_opaque(EntryKind::MISSED, &[]);
+            }
+        });
     }
 }
