@@ -16,7 +16,7 @@ use crate::node::control::admin_queue::{
     Answer, Moved, NEEDS_REVIEW, Plan, Planned, Request, Wanted,
 };
 use crate::ring::{Capacity, Layout, Member, claim, moves};
-use crate::types::{NodeId, ShellWord, hex};
+use crate::types::{ColdCollect as _, NodeId, ShellWord, hex};
 
 /// The minimum length of the hash prefix that COMMIT accepts.
 const HASH_SHOWN: usize = 12;
@@ -132,7 +132,8 @@ impl Control {
         let newest = self.newest()?;
         // The next layout always drops members that were declared lost.
         let placed = newest.members().iter().filter(|m| !self.is_removed(m.id));
-        let mut members: BTreeMap<NodeId, Member> = placed.map(|m| (m.id, m.clone())).collect();
+        let mut members: BTreeMap<NodeId, Member> =
+            placed.map(|m| (m.id, m.clone())).cold_collect();
         let comes = |members: &mut BTreeMap<NodeId, Member>, node| {
             let known = self.gossip.state().members();
             let entry = known.present().find(|entry| entry.id == node);

@@ -19,7 +19,7 @@ use crate::protocol::rebalance::{
 };
 use crate::repair::gc::replication_barrier::end_writes;
 use crate::ring::{Capacity, Layout, LayoutId, Member, claim, decode, encode};
-use crate::types::{MonoMs, NodeId};
+use crate::types::{ColdCollect as _, MonoMs, NodeId};
 use crate::worker::inbox::WorkerMessage;
 
 /// A node that has left the layout runs this much longer, and until its hints are delivered. Gossip needs a round or
@@ -103,7 +103,7 @@ impl Layouts {
         let announced = state.facts().with_prefix(PROGRESS_PREFIX);
         let announced =
             announced.filter_map(|(name, value)| Some((node_of(name)?, Progress::decode(value)?)));
-        self.progress = announced.collect();
+        self.progress = announced.cold_collect();
     }
 }
 

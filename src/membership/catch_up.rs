@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::exchange::{Delta, Digest};
 use super::state::{Key, State};
-use crate::types::{MonoMs, NodeId};
+use crate::types::{ColdCollect as _, MonoMs, NodeId};
 
 /// A page is requested again after this time: a message was lost, or the answer did not fit into one.
 const RETRY_MS: u64 = 100;
@@ -57,7 +57,7 @@ impl CatchUp {
             ends: BTreeSet::new(),
             due: now,
         };
-        let pending: BTreeMap<_, _> = peers.map(|peer| (peer, first_page())).collect();
+        let pending: BTreeMap<_, _> = peers.map(|peer| (peer, first_page())).cold_collect();
         Self {
             end: fact_key(prefix.as_bytes(), b"\xff"),
             is_informed: pending.is_empty(),

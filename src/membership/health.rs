@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::facts::Facts;
 use super::staged::about;
-use crate::types::{MonoMs, NodeId};
+use crate::types::{ColdCollect as _, MonoMs, NodeId};
 
 const PREFIX: &str = "impaired/";
 
@@ -72,7 +72,7 @@ pub(crate) fn impaired(facts: &Facts) -> BTreeMap<NodeId, Impairment> {
         _ => Impairment::Cpu,
     };
     let all = about(facts, PREFIX.as_bytes());
-    all.map(|(of, value)| (of, reason(value))).collect()
+    all.map(|(of, value)| (of, reason(value))).cold_collect()
 }
 
 /// The delays from one cause.

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::facts::Facts;
-use crate::types::NodeId;
+use crate::types::{ColdCollect as _, NodeId};
 
 const STAGED: &[u8] = b"staged/";
 /// The name prefix of the facts that mark drained members.
@@ -128,7 +128,7 @@ pub fn drained(facts: &Facts) -> BTreeMap<NodeId, Drained> {
         _ => Drained::Yes,
     };
     let all = about(facts, DRAINED_PREFIX);
-    all.map(|(of, value)| (of, why(value))).collect()
+    all.map(|(of, value)| (of, why(value))).cold_collect()
 }
 
 /// The fact that marks a member as read-only, or clears the mark.
@@ -154,7 +154,7 @@ pub(crate) fn least_ws(facts: &Facts) -> BTreeMap<NodeId, u8> {
     let parsed = |value: &[u8]| std::str::from_utf8(value).ok()?.parse::<u8>().ok();
     about(facts, b"least-w/")
         .map(|(of, value)| (of, parsed(value).unwrap_or(1)))
-        .collect()
+        .cold_collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::codec::wire_struct;
-use crate::types::{NodeId, WallMs};
+use crate::types::{ColdCollect as _, NodeId, WallMs};
 
 /// Writes that a peer has not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(crate) fn of_zone(
     let best = partitions.filter_map(|owners| owners.into_iter().max_by_key(rank));
     let behind: Backlogs = best
         .filter_map(|id| Some((id, *backlogs.get(&id)?)))
-        .collect();
+        .cold_collect();
     behind.into_values().reduce(Backlog::plus)
 }
 

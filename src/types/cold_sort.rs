@@ -1,9 +1,21 @@
-//! Stable sorts for code that is not on the request path.
+//! Stable sorts and ordered maps for code that is not on the request path.
 //!
-//! The standard library compiles a whole sort for each element type and each closure. These sort positions instead, so
-//! all callers share one copy. That costs an allocation, and an indirect call for each comparison.
+//! The standard library compiles a whole sort for each element type and each closure. `ColdSort` sorts positions
+//! instead, so all callers share one copy. That costs an allocation, and an indirect call for each comparison.
 
 use std::cmp::Ordering;
+
+/// Builds a `BTreeMap` or a `BTreeSet` by insertion. `collect` gives the same result, but compiles a sort and a bulk
+/// load for each type of map, which pay only for many items.
+pub(crate) trait ColdCollect: Iterator + Sized {
+    fn cold_collect<C: Default + Extend<Self::Item>>(self) -> C {
+        let mut all = C::default();
+        all.extend(self);
+        all
+    }
+}
+
+impl<I: Iterator> ColdCollect for I {}
 
 /// The stable sorts of a slice, with less machine code.
 pub(crate) trait ColdSort<T> {
@@ -53,9 +65,18 @@ fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
 
 #[cfg(test)]
 mod tests {
-    use super::ColdSort as _;
+    use std::collections::BTreeMap;
+
+    use super::{ColdCollect as _, ColdSort as _};
 
     proptest::proptest! {
+        #[test]
+        fn the_map_is_that_of_the_standard_collect(bytes: Vec<u8>) {
+            let pairs = bytes.iter().map(|byte| (byte % 8, *byte));
+            let map: BTreeMap<u8, u8> = pairs.clone().cold_collect();
+            assert_eq!(map, pairs.collect());
+        }
+
         #[test]
         fn the_order_is_that_of_the_standard_stable_sort(mut bytes: Vec<u8>) {
             let mut expected = bytes.clone();

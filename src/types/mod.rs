@@ -18,7 +18,7 @@ mod shell_word;
 mod time;
 mod writes;
 
-pub(crate) use cold_sort::ColdSort;
+pub(crate) use cold_sort::{ColdCollect, ColdSort};
 pub use digits::hex;
 pub(crate) use event_classes::EventClasses;
 pub use fetch::{fetch, fetch_all};

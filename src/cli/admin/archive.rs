@@ -24,7 +24,7 @@ use crate::env::rng;
 use crate::node::backup::{Frame, Piece, Position, SavedValue};
 use crate::store::disk::RealDisk;
 use crate::store::log::{Body, EntryKind, EntryRef, LogConfig, SavedRef, about, replay, report};
-use crate::types::{MAX_BULK_BYTES, PartitionId, Token, WallMs};
+use crate::types::{ColdCollect as _, MAX_BULK_BYTES, PartitionId, Token, WallMs};
 
 /// The first words of the metadata frames.
 pub(super) const BEGINS: &[u8] = b"backup";
@@ -303,7 +303,7 @@ impl Found {
                 let pairs = pairs.as_chunks::<2>().0.iter();
                 self.settings = pairs
                     .map(|[name, value]| (text(name), text(value)))
-                    .collect();
+                    .cold_collect();
             }
             [INSTANT, id, time] => {
                 (self.id, self.instant) = (text(id), Some(WallMs(text(time).parse()?)));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::folder::{APPLY, AUTHORITY, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY, Node};
-use crate::types::ShellWord;
+use crate::types::{ColdCollect as _, ShellWord};
 
 const FUNCTIONS: &str = include_str!("apply.sh");
 
@@ -45,7 +45,7 @@ impl Procedure {
                 .nodes()?
                 .into_iter()
                 .map(|it| (it.directory, 0))
-                .collect(),
+                .cold_collect(),
             balancer_stage: 0,
             lines: Vec::new(),
             password: None,

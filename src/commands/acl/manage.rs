@@ -11,6 +11,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome, help, resolve};
 use crate::env::rng;
 use crate::node::Node;
 use crate::resp::{Argv, Reply};
+use crate::types::ColdCollect as _;
 use crate::types::hex;
 
 pub(super) fn setuser(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -37,7 +38,7 @@ pub(super) fn deluser(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let edit = node.edit_users(catalog());
     let accounts = names.iter().filter_map(|name| node.users.account(name));
-    let deleted: BTreeMap<_, _> = accounts.map(|it| (it.name.clone(), None)).collect();
+    let deleted: BTreeMap<_, _> = accounts.map(|it| (it.name.clone(), None)).cold_collect();
     let count = deleted.len() as i64;
     let ticket = edit.commit(deleted)?;
     Ok(context.once_kept(ticket, Some(count)))

@@ -9,7 +9,7 @@ use crate::membership::{drained, refuses};
 use crate::protocol::seat::Input;
 use crate::ring::Layout;
 use crate::types::planted::{Wrong, inject};
-use crate::types::{NodeId, PartitionId};
+use crate::types::{ColdSort as _, NodeId, PartitionId};
 
 impl Control {
     /// The fewest owners that claims and partition moves assume to hold an acknowledged write. A strong write needs
@@ -61,7 +61,7 @@ impl Control {
                 // No write needs a quorum of them: see `control::routing_table`.
                 owners.clear();
             }
-            owners.sort_by_key(|owner| {
+            owners.cold_sort_by_key(|owner| {
                 let is_impaired = self.impaired.contains_key(owner);
                 let health = (refuses.contains(owner), drained.get(owner), is_impaired);
                 (health, Some(*owner) != host)

@@ -9,6 +9,7 @@ use super::failure::Failure;
 use crate::commands::ring::report::{
     AntiEntropy, Compared, Hints, Lag, Link, Status, Transfer, Unanswered,
 };
+use crate::types::ColdCollect as _;
 
 /// The maps are by the node that reports.
 #[derive(Debug, Default, Serialize)]
@@ -60,11 +61,11 @@ pub(super) async fn report(client: &mut Client) -> Result<Repair, Failure> {
     let lags = lags.map(|it| it.answered).unwrap_or_default();
     Ok(Repair {
         change: status.change,
-        hints: hints.into_iter().collect(),
+        hints: hints.into_iter().cold_collect(),
         transfers,
-        anti_entropy: anti_entropy.into_iter().collect(),
+        anti_entropy: anti_entropy.into_iter().cold_collect(),
         compared_age_ms,
-        links: links.into_iter().collect(),
+        links: links.into_iter().cold_collect(),
         zone_lag: by_zones(lags.into_iter().flat_map(|(_, rows)| rows)),
         unanswered,
     })

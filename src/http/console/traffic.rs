@@ -13,6 +13,7 @@ use super::failure::Failure;
 use crate::commands::ring::report::{Interval, Unanswered, Usage, info_field as field};
 use crate::metrics::Histogram;
 use crate::node::status::history::{Counters, HOUR_MS, INTERVAL_MS};
+use crate::types::ColdCollect as _;
 
 /// The time that the finer samples cover.
 pub(super) const WINDOW_MS: u64 = 120_000;
@@ -173,7 +174,7 @@ impl History {
         let read = |(_, info): &(String, String)| {
             (field(info, "run_id").to_owned(), Counters::of_info(info))
         };
-        let before = std::mem::replace(&mut self.counters, infos.iter().map(read).collect());
+        let before = std::mem::replace(&mut self.counters, infos.iter().map(read).cold_collect());
         self.read_at_ms = Some(now_ms);
         self.last_of_node.clear();
         self.samples.retain(|(at, _)| now_ms - at <= WINDOW_MS);
@@ -212,7 +213,7 @@ impl History {
         });
         Traffic {
             samples: samples.collect(),
-            nodes: nodes.collect(),
+            nodes: nodes.cold_collect(),
             ..Traffic::default()
         }
     }

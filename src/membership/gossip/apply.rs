@@ -10,7 +10,7 @@ use super::super::member::default_name;
 use super::super::message::Message;
 use super::super::state::{Item, Key, Outcome};
 use super::{Change, Effect, Gossip, PUSH_GAP_MS, PUSH_TO, Reason, StepRng};
-use crate::types::{Actor, MonoMs};
+use crate::types::{Actor, ColdCollect as _, MonoMs};
 
 /// How many reported losing layouts are remembered. They are rare, since each takes a commit by an
 /// operator or by `auto_join`.
@@ -222,7 +222,7 @@ impl Gossip {
         let unpushed = std::mem::take(&mut self.unpushed);
         let mut keys = unpushed.iter();
         let items = self.gather(&mut keys);
-        let rest: BTreeSet<Key> = keys.cloned().collect();
+        let rest: BTreeSet<Key> = keys.cloned().cold_collect();
         let mut peers = self.peers();
         for _ in 0..PUSH_TO {
             let Some(at) = chance.pick(peers.len()) else {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::portable::{self, Portable};
 use crate::store::log::{SavedRef, append_saved};
-use crate::types::{Actor, Database, Hlc};
+use crate::types::{Actor, ColdCollect as _, Database, Hlc};
 use crate::version::{ActorTable, Dot, History};
 
 /// A dot in its cluster-wide form.
@@ -83,7 +83,7 @@ impl Claims {
             // The floor arrives as a history. Each actor's interval ends at that actor's floor.
             let known = floor.decoded.history().iter();
             let known = known.map(|(actor, known)| Dot::new(actor, known.to));
-            self.current.floor = known.filter_map(|dot| floor.name(dot)).collect();
+            self.current.floor = known.filter_map(|dot| floor.name(dot)).cold_collect();
         }
     }
 

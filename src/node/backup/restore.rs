@@ -21,7 +21,7 @@ use crate::node::keyspace::write::{Deadline, NewVersion};
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, WriteBatch};
 use crate::record::{Collection, Kind, Version};
-use crate::types::{ActorIndex, Database, Hlc, WallMs};
+use crate::types::{ActorIndex, ColdSort as _, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
 const FUTURE_TIMESTAMP: &str = "ERR record timestamp is in the future; check this node's clock, or restore with ANEW to assign a new timestamp";
@@ -285,7 +285,7 @@ fn put_siblings(
     mut siblings: Vec<&Version>,
     actors: &ActorTable,
 ) -> Result<(), Refusal> {
-    siblings.sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
+    siblings.cold_sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
     for (place, version) in siblings.into_iter().enumerate() {
         let value = version.value.as_deref();
         // The first replaces the key. The others have an empty context, so they supersede nothing.

@@ -22,6 +22,7 @@ use super::script_cache::Name;
 use crate::membership::{Fact, Facts, MAX_VALUE_BYTES, Namespace};
 use crate::node::Node;
 use crate::node::control::settings::FactUpdate;
+use crate::types::ColdCollect as _;
 use crate::version::wire::{Reader, put_varint};
 
 const HEAD_PREFIX: &str = "function/";
@@ -156,7 +157,7 @@ impl Functions {
         let state = &mut *self.state.lock();
         let (mut next, mut updates) = (state.libraries.clone(), Vec::new());
         edit(&mut next)?;
-        let names: BTreeSet<_> = state.libraries.keys().chain(next.keys()).collect();
+        let names: BTreeSet<&String> = state.libraries.keys().chain(next.keys()).cold_collect();
         for name in names {
             let library = next.get(name);
             if library == state.libraries.get(name) {

@@ -23,7 +23,7 @@ use crate::membership::{Fact, Facts};
 use crate::node::transaction::own_actor;
 use crate::node::{Conflict, Node, Policy};
 use crate::protocol::activation::{Basis, Report, Task};
-use crate::types::ColdSort as _;
+use crate::types::{ColdCollect as _, ColdSort as _};
 
 /// The fact that lists the active versions, in 8 bytes each.
 const ACTIVE: &[u8] = b"strong/active";
@@ -94,7 +94,7 @@ impl Activation {
             let is_active = active.as_chunks::<8>().0.contains(&version.to_le_bytes());
             (name.slice(POLICY.len()..), Status { version, is_active })
         });
-        let all: BTreeMap<_, _> = all.collect();
+        let all: BTreeMap<_, _> = all.cold_collect();
         self.is_pending
             .store(all.values().any(|it| !it.is_active), Ordering::Release);
         *self.by_prefix.lock() = all;

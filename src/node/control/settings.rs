@@ -33,7 +33,7 @@ use crate::membership::{self, Capability, MAX_NAME_BYTES, MAX_POLICIES, Namespac
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
 use crate::node::keyspace::policy::{Policies, Policy};
-use crate::types::{Database, Hlc, ShellWord};
+use crate::types::{ColdCollect as _, Database, Hlc, ShellWord};
 
 pub(crate) const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
@@ -325,7 +325,7 @@ impl Node {
         let policy_facts: BTreeSet<Bytes> = names
             .filter(|name| name.starts_with(POLICY))
             .cloned()
-            .collect();
+            .cold_collect();
         // If the cluster has never had policies, keep the local ones.
         let policies = if policy_facts.is_empty() {
             (*current).clone()

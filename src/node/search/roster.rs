@@ -19,6 +19,7 @@ use crate::node::keyspace::lazy_free::free;
 use crate::node::status::memory_watch::room_bytes;
 use crate::search::SchemaHash;
 use crate::search::capacity::{self, Claim, Tenure, Usage};
+use crate::types::ColdCollect as _;
 use crate::types::planted::{Wrong, is_planted};
 
 /// An index outlives its last definition this long, because some clients drop and create theirs at each start.
@@ -110,7 +111,7 @@ impl Roster {
                 .entries
                 .iter()
                 .map(|(hash, it)| (*hash, Arc::clone(&it.index)));
-            node.search.indexes.store(Arc::new(indexes.collect()));
+            node.search.indexes.store(Arc::new(indexes.cold_collect()));
             self.activate();
             // This comes last, so that `active` no longer holds the rows and a background thread can drop them.
             free(dropped);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
-use crate::types::{ClusterId, ShellWord};
+use crate::types::{ClusterId, ColdSort as _, ShellWord};
 
 const RECEIPT: &str = "redis-import.done";
 
@@ -71,7 +71,7 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
         .map(|it| it.path())
         .filter(|it| rank(it).is_some())
         .collect();
-    files.sort_by_cached_key(|it| (rank(it), it.clone()));
+    files.cold_sort_by_key(|it| (rank(it), it.clone()));
     files
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::codec::wire_struct;
-use crate::types::{Actor, Hlc, NodeId, PartitionId};
+use crate::types::{Actor, ColdCollect as _, Hlc, NodeId, PartitionId};
 
 /// After the first pass this node has the dead actors' writes. After the second, all owners have them. After the third,
 /// this node also has each write whose coordinator had seen only some of them.
@@ -61,7 +61,7 @@ pub(crate) struct Pass {
 impl Pass {
     pub(crate) fn of(pairs: &[Pair]) -> Self {
         Self {
-            pending: pairs.iter().map(|pair| (*pair, None)).collect(),
+            pending: pairs.iter().map(|pair| (*pair, None)).cold_collect(),
         }
     }
 
@@ -127,7 +127,7 @@ impl Round {
     pub(crate) fn counted(&mut self, census: &Census) -> Next {
         let first = self.first.get_or_insert_with(|| census.clone());
         let state = |(node, it): (&NodeId, &Presence)| (*node, it.actor, it.layout, it.restored);
-        let layouts: BTreeSet<u64> = census.values().map(|it| it.layout).collect();
+        let layouts: BTreeSet<u64> = census.values().map(|it| it.layout).cold_collect();
         if !self.pass.is_over()
             || layouts.len() != 1
             || !first.iter().map(state).eq(census.iter().map(state))

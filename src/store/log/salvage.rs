@@ -19,7 +19,7 @@ use super::scan::{
 };
 use super::{Damage, LogConfig, LogError, Reason};
 use crate::store::disk::{Disk, DiskFile};
-use crate::types::WallMs;
+use crate::types::{ColdCollect as _, WallMs};
 
 /// The result of salvaging a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,7 +90,7 @@ pub fn set_aside<D: Disk>(disk: &D, config: &LogConfig) -> Result<SetAside, LogE
         }
     }
     let headers = found.scans.values().filter_map(|(_, scan)| scan.header);
-    let salts = headers.map(|header| header.salt).collect();
+    let salts = headers.map(|header| header.salt).cold_collect();
     rewrite(disk, config, &present, &salts, &mut done)?;
     Ok(done)
 }

@@ -1,6 +1,6 @@
 //! The result of a backup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::cli::admin::series::Retention;
@@ -90,7 +90,7 @@ impl Copied {
     pub(in crate::cli::admin) fn answer(&self) -> Value {
         let number = |number: u64| Value::Integer(number as i64);
         let text = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        let fields: BTreeMap<&str, Value> = BTreeMap::from([
+        let fields = [
             ("bytes", number(self.bytes)),
             ("directory", text(&self.directory)),
             ("elapsed_ms", number(self.elapsed_ms)),
@@ -99,8 +99,8 @@ impl Copied {
                 Value::Array(self.incomplete.iter().map(|id| number(*id)).collect()),
             ),
             ("one_instant", number(self.instant.is_some().into())),
-            ("pause_ms", number(self.pause_ms)),
             ("partitions", number(self.partitions)),
+            ("pause_ms", number(self.pause_ms)),
             (
                 "problems",
                 Value::Array(self.problems.iter().map(|it| text(it)).collect()),
@@ -111,8 +111,7 @@ impl Copied {
                 "unread_hints",
                 Value::Array(self.unread_hints.iter().map(|it| text(it)).collect()),
             ),
-        ]);
-        let fields = fields.into_iter();
-        Value::Map(fields.map(|(name, value)| (text(name), value)).collect())
+        ];
+        Value::Map(fields.map(|(name, value)| (text(name), value)).into())
     }
 }

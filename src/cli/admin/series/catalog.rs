@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 use super::receipt::Receipt;
 use crate::node::status::doctor::words::counted;
-use crate::types::{ColdSort as _, WallMs};
+use crate::types::{ColdCollect as _, ColdSort as _, WallMs};
 
 const SECOND_MS: u64 = 1_000;
 const DAY_MS: u64 = 86_400 * SECOND_MS;
@@ -159,7 +159,7 @@ impl Catalog {
         points.cold_sort_by_key(|it| it.name);
         let complete = points.iter().filter(|it| !it.name.is_degraded);
         Self {
-            complete: complete.map(|it| (it.name.time, *it)).collect(),
+            complete: complete.map(|it| (it.name.time, *it)).cold_collect(),
             points,
         }
     }
@@ -253,7 +253,7 @@ impl Catalog {
         let names = || self.points.iter().map(|it| it.name);
         let kept_since = |is_degraded: bool, period_ms: u64| {
             let full = names().filter(|it| it.base.is_none() && it.is_degraded == is_degraded);
-            let periods: BTreeSet<u64> = full.map(|it| it.time.0 / period_ms).collect();
+            let periods: BTreeSet<u64> = full.map(|it| it.time.0 / period_ms).cold_collect();
             let oldest = periods.into_iter().nth_back(count.saturating_sub(1));
             WallMs(oldest.unwrap_or(0) * period_ms)
         };
@@ -263,7 +263,7 @@ impl Catalog {
         let earlier_days =
             (added.time.0 / DAY_MS + 1).saturating_sub(count as u64)..added.time.0 / DAY_MS;
         let increments = names().filter(|it| it.base.is_some());
-        let scheduled: BTreeSet<Name> = increments.map(|it| self.root(it)).collect();
+        let scheduled: BTreeSet<Name> = increments.map(|it| self.root(it)).cold_collect();
         let is_expired = |name: &Name| {
             let root = self.root(*name);
             if earlier_days.contains(&(root.time.0 / DAY_MS)) && scheduled.contains(&root) {

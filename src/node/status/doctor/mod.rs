@@ -14,7 +14,7 @@ mod search;
 mod sites;
 pub(crate) mod words;
 
-use crate::types::ShellWord;
+use crate::types::{ColdSort as _, ShellWord};
 pub use catalog::{AILMENTS, Ailment};
 pub(crate) use catalog::{
     BACKUPS_NEVER_RAN, NEEDS_STRONG, NO_PASSWORD, POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER,
@@ -155,7 +155,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             .iter()
             .for_each(|check| check(facts, &mut found));
     }
-    found.0.sort_by_key(|finding| finding.ailment.severity);
+    found.0.cold_sort_by_key(|finding| finding.ailment.severity);
     found.0
 }
 
