@@ -124,6 +124,26 @@ fn an_exec_and_a_script_on_many_keys_need_no_locks() {
     });
 }
 
+/// Regression: the first call on each node locked all of its keys.
+#[test]
+fn a_script_that_names_no_write_is_optimistic_from_its_first_call() {
+    script(3, |cluster| async move {
+        let keys = accounts(&cluster, false).await.join(" ");
+        let sum = "local\tn=0\tfor\ti=2,#ARGV\tdo\tn=n+redis.call('GET',ARGV[i])+redis.call(ARGV[1],ARGV[i])end\treturn\tn";
+        // The text does not show the second command, which may be a write.
+        for (node, command, reply, optimistic) in [
+            (0, "STRLEN", "3", 1),
+            (1, "INCR", "3", 0),
+            (2, "GET", "6", 1),
+        ] {
+            let call = format!("EVAL {sum} 0 {command} {keys}");
+            assert_eq!(cluster.ask(node, &call).await, reply);
+            assert_eq!(optimistic_reads(&cluster, node).await, optimistic);
+            cluster.wait_ms(500).await;
+        }
+    });
+}
+
 #[test]
 #[ignore = "CI: a few seconds"]
 fn strong_keys_are_read_optimistically_also_after_a_restart() {

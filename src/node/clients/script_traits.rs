@@ -43,7 +43,7 @@ pub(crate) struct Traits {
     /// It uses no key but its declared ones, so a single node locks only those.
     pub(crate) is_confined: bool,
     pub(crate) pace: Pace,
-    /// Its last transaction made many calls and only read, so the next one tries an optimistic read.
+    /// Its text or an earlier transaction suggests many reads and no write, so its next call tries an optimistic read.
     pub(crate) reads_many: bool,
 }
 

@@ -4,7 +4,7 @@
 //! `KEYS[...]`, or a local variable that is only ever bound to a declared key. Anything else may touch any key.
 
 use super::tokens::{Token, tokens};
-use crate::commands::{Command, Group, KeySpec, Registry, Semantics, Trait};
+use crate::commands::{Command, Flag, Group, KeySpec, Registry, Semantics, Trait};
 use crate::node::clients::script_traits::{Pace, ScriptReach, Traits};
 use crate::resp::OwnedArgv;
 use crate::types::MonoMs;
@@ -51,8 +51,20 @@ pub(super) fn scan(text: &[u8]) -> Traits {
         reach,
         is_confined,
         pace: if can_loop { Pace::Untried } else { Pace::Quick },
-        reads_many: false,
+        reads_many: matches!(reach, ScriptReach::Open { .. }) && reads_in_loop(&tokens),
     }
+}
+
+/// Whether the text has a `for` loop, and names commands that read keys but none that writes. This is only a hint: an
+/// optimistic read checks each command that it runs.
+fn reads_in_loop(tokens: &[Token<'_>]) -> bool {
+    let mut commands = tokens.iter().filter_map(|token| match token {
+        Token::Text(word) => Registry::get().find(word),
+        _ => None,
+    });
+    tokens.contains(&Token::Name(b"for"))
+        && commands.clone().any(|it| it.spec.has(Flag::Readonly))
+        && !commands.any(|it| it.write)
 }
 
 /// Whether a word is the name of a command that reaches beyond its keys, such as PUBLISH or KEYS.
@@ -333,6 +345,22 @@ mod tests {
                 (ScriptReach::Declared, true),
                 "{script}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_loop_of_undeclared_reads_starts_optimistically() {
+        for (script, reads_many) in [
+            ("for i = 1, 9 do redis.call('get', i) end", true),
+            ("for i = 1, 9 do redis.call(ARGV[1], i) end", false),
+            ("for i = 1, 9 do redis.call('get', KEYS[1]) end", false),
+            (
+                "for i = 1, 9 do redis.call('del', redis.call('get', i)) end",
+                false,
+            ),
+            ("return redis.call('get', 'x')", false),
+        ] {
+            assert_eq!(scan(script.as_bytes()).reads_many, reads_many, "{script}");
         }
     }
 
