@@ -124,6 +124,38 @@ fn an_exec_and_a_script_on_many_keys_need_no_locks() {
     });
 }
 
+/// Regression: a reader that met another's locks took locks too, so the readers never became optimistic again.
+#[test]
+fn a_large_read_outwaits_locks_unless_its_keys_change() {
+    script(3, |cluster| async move {
+        let keys = accounts(&cluster, false).await;
+        let padding = (0..400).map(|number| format!("missing{number}"));
+        let many: Vec<String> = keys.iter().cloned().chain(padding).collect();
+        cluster.slow(0, 2, 20);
+        for (command, shown, optimistic) in [("GET", 0, 1), ("INCR", 1, 0)] {
+            let before = optimistic_reads(&cluster, 1).await;
+            let [near, far] = [1, 2].map(|seat| format!("{command} {}", keys[seat]));
+            let holder = ["MULTI", &near, &far, "EXEC"];
+            let reader = async {
+                cluster.wait_ms(10).await;
+                let mget = format!("MGET {}", many.join(" "));
+                cluster
+                    .ask_all(1, &["MULTI", &mget, "EXEC"])
+                    .await
+                    .pop()
+                    .unwrap()
+            };
+            let (_, seen) = tokio::join!(cluster.ask_all(0, &holder), reader);
+            assert!(
+                seen.starts_with(&format!("[[0, {shown}, {shown}, ")),
+                "{seen}"
+            );
+            assert_eq!(optimistic_reads(&cluster, 1).await - before, optimistic);
+            cluster.wait_ms(500).await;
+        }
+    });
+}
+
 /// Regression: the first call on each node locked all of its keys.
 #[test]
 fn a_script_that_names_no_write_is_optimistic_from_its_first_call() {

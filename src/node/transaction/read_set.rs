@@ -17,6 +17,7 @@ use std::hash::Hasher as _;
 use siphasher::sip::SipHasher13;
 
 use super::is_fenced;
+use crate::membership::Capability;
 use crate::node::{Locked, Node, Place};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::LockId;
@@ -152,9 +153,12 @@ impl Checksum {
 
     /// The checksum of these encoded keys as this node holds them now. `None`: the request is malformed, or this node
     /// cannot vouch for some key. `keys` holds no lock.
+    ///
+    /// If a transaction has locked a key, the checksum is inverted. That confirms nothing, but shows the reader whether
+    /// its versions are still current.
     pub(crate) fn of(node: &Node, keys: &mut Locked<'_>, encoded: &[u8]) -> Option<u64> {
         let mut reader = Reader::new(encoded);
-        let mut checksum = Self::default();
+        let (mut checksum, mut has_met_lock) = (Self::default(), false);
         let now = MonoMs(node.mono_ms());
         let may_be_cold = node.may_be_cold();
         // The locked partition and its promise, which consecutive keys share.
@@ -177,14 +181,16 @@ impl Checksum {
             let is_cold = version == MISSING
                 && may_be_cold
                 && keys.request_header_at(key.place, key.name).is_pending();
-            if is_locked || is_cold {
+            if is_cold || is_locked && !node.routing().supports(Capability::ExactCommits) {
                 return None;
             }
+            has_met_lock |= is_locked;
             // For eviction, the read counts as a use of the key.
             keys.note_remote_read(key.place, key.name);
             checksum.add(version, promise);
         }
-        Some(checksum.value())
+        let value = checksum.value();
+        Some(if has_met_lock { !value } else { value })
     }
 }
 
