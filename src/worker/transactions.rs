@@ -25,6 +25,9 @@ use crate::types::{MonoMs, NodeId, PartitionId};
 const CONTENDED_MS: u64 = 100;
 const CONTENDED_ROUND_TRIPS: u64 = 20;
 
+/// A key whose guesses keep failing waits twice as many of those intervals each time, up to this many.
+const CONTENDED_INTERVALS_MAX: u64 = 16;
+
 /// The quorums and the timeout of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quorums {
@@ -161,23 +164,69 @@ impl TransactionQueue {
     }
 }
 
-/// The keys whose guesses have failed lately.
-#[derive(Debug, Default)]
-pub(crate) struct Contended {
-    keys: BTreeSet<LockId>,
+/// How long transactions lock a key before they run.
+#[derive(Debug)]
+struct Backoff {
+    intervals: u64,
     until: MonoMs,
 }
 
+/// The keys whose guesses have failed lately.
+#[derive(Debug, Default)]
+pub(crate) struct Contended {
+    /// An entry outlasts its backoff by an interval, in which another failure doubles it.
+    keys: BTreeMap<LockId, Backoff>,
+    /// When the current interval began.
+    began: MonoMs,
+    interval_ms: u64,
+}
+
 impl Contended {
-    pub(crate) fn at(
-        &mut self,
-        now: MonoMs,
-        round_trip_ms: impl FnOnce() -> u64,
-    ) -> &mut BTreeSet<LockId> {
-        if now >= self.until {
-            self.keys.clear();
-            self.until = MonoMs(now.0 + CONTENDED_MS + CONTENDED_ROUND_TRIPS * round_trip_ms());
+    /// Begins the next interval if it is due.
+    pub(crate) fn advance(&mut self, now: MonoMs, round_trip_ms: impl FnOnce() -> u64) {
+        if now.0 >= self.began.0 + self.interval_ms {
+            let interval_ms = CONTENDED_MS + CONTENDED_ROUND_TRIPS * round_trip_ms();
+            self.keys.retain(|_, it| now.0 < it.until.0 + interval_ms);
+            (self.began, self.interval_ms) = (now, interval_ms);
         }
-        &mut self.keys
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    pub(crate) fn contains(&self, key: &LockId) -> bool {
+        self.keys.get(key).is_some_and(|it| self.began < it.until)
+    }
+
+    pub(crate) fn note_failures(&mut self, keys: impl Iterator<Item = LockId>) {
+        for key in keys {
+            let intervals = match self.keys.get(&key) {
+                Some(running) if self.began < running.until => continue,
+                Some(ended) => CONTENDED_INTERVALS_MAX.min(2 * ended.intervals),
+                None => 1,
+            };
+            let until = MonoMs(self.began.0 + intervals * self.interval_ms);
+            self.keys.insert(key, Backoff { intervals, until });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guesses_back_off_while_they_fail() {
+        let (mut contended, key) = (Contended::default(), LockId::PARTITION);
+        let mut guessed = Vec::new();
+        for interval in (0..50).chain(70..74) {
+            contended.advance(MonoMs(interval * CONTENDED_MS), || 0);
+            if !contended.contains(&key) {
+                guessed.push(interval);
+                contended.note_failures([key, key].into_iter());
+            }
+        }
+        assert_eq!(guessed, [0, 1, 3, 7, 15, 31, 47, 70, 71, 73]);
     }
 }

@@ -5,6 +5,7 @@
 //! [`paths`] counts what one request costs on each path, and [`rounds`] what requests cost that arrive together.
 
 mod idle_consumers;
+mod idle_workers;
 mod mixed_keys;
 mod paths;
 mod rounds;

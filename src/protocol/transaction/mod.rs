@@ -61,7 +61,7 @@ impl TransactionId {
 /// one, and wins a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
-    /// When the first attempt began. Restarts keep it, so every transaction becomes the oldest in the end.
+    /// When the request began. Only a few restarts change it, so every transaction becomes the oldest in the end.
     pub(crate) since: Hlc,
     pub(crate) id: TransactionId,
 }

@@ -162,6 +162,11 @@ impl Attempt {
         outcome
     }
 
+    /// Whether a failed attempt has met no fault, and has not run out of time in the queue for a lock.
+    pub(super) fn has_failed_harmlessly(&self) -> bool {
+        self.setback == Setback::Harmless
+    }
+
     async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
         let (workspace, drafted) = match self.draft(jobs).await {
             Ok(drafted) => drafted,

@@ -4,6 +4,7 @@
 //! commit. `execute` queues a job, `schedule` starts the batches, and `run` makes [`Attempt`]s. After a failed attempt,
 //! a batch splits, so that one blocked or refused job does not hold up the others.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -48,6 +49,9 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_millis(80);
 
 /// A busy executor starts its next batch when one finishes, or after this long.
 const GATHER_MAX: Duration = Duration::from_millis(2);
+
+/// A batch gives up its age after this many lost conflicts at most. Then it keeps it, so that it cannot starve.
+const REQUEUES_MAX: u8 = 3;
 
 /// Queues a job at once. The future gives it back with its result.
 pub(in crate::server) fn execute(
@@ -180,7 +184,8 @@ fn schedule(worker: &Rc<Worker>) {
             let running = Rc::new(Running {
                 worker: Rc::clone(&worker),
                 keys: batch.keys,
-                since: age(&worker.node),
+                since: Cell::new(age(&worker.node)),
+                requeues: Cell::new(0),
             });
             spawn(&running, batch.jobs, BATCH_WAIT_MS, Approach::Guess);
         }
@@ -193,7 +198,19 @@ struct Running {
     keys: Vec<LockId>,
     /// When the batch started, which is its age in conflicts over locks. If it had the age of its oldest job, it would
     /// take the locks that another executor's batch has just been granted.
-    since: Hlc,
+    since: Cell<Hlc>,
+    requeues: Cell<u8>,
+}
+
+impl Running {
+    /// Moves the batch behind its rivals. Its locks have passed to the next of them. With its old age it would take them
+    /// back, and that rival would restart and do the same to the next.
+    fn requeue(&self) {
+        if self.requeues.get() < REQUEUES_MAX {
+            self.requeues.set(self.requeues.get() + 1);
+            self.since.set(age(&self.worker.node));
+        }
+    }
 }
 
 fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64, approach: Approach) {
@@ -252,7 +269,7 @@ async fn run(
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
         let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
         let terms = Terms {
-            owner: node.transactions.attempts.begin(node, running.since),
+            owner: node.transactions.attempts.begin(node, running.since.get()),
             r,
             w,
             dw,
@@ -298,6 +315,11 @@ async fn run(
         lease_ms = (2 * took_ms).min(most_ms).max(lease_ms);
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
+        // In a slow queue, further turns could outlast the jobs' timeout.
+        let has_time = took_ms * u64::from(REQUEUES_MAX + 1) < request_timeout_ms;
+        if error == CONTENDED && attempt.has_failed_harmlessly() && has_time {
+            running.requeue();
+        }
         split(running, &mut jobs, failed);
         // The reason for the failure decides how the next attempt differs. A *sloppy* one accepts coordinators that are
         // not seated. A conflict needs no pause, because the next attempt waits for the locks.

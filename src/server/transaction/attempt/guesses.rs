@@ -11,11 +11,11 @@ use crate::commands::{Complete, Workspace};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Replica, lock_id};
+use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Guesses, Want};
-use crate::protocol::transaction::{Key, LockId};
 use crate::types::{MonoMs, PartitionId, WallMs};
-use crate::worker::transactions::Queued;
+use crate::worker::transactions::{Contended, Queued};
 
 /// A commit confirms at most this many guesses, because a wrong one would waste too much work.
 const GUESSES_MAX: usize = 2_048;
@@ -58,11 +58,11 @@ impl Attempt {
     }
 
     /// The keys whose guesses have failed lately.
-    fn contended(&self) -> RefMut<'_, BTreeSet<LockId>> {
-        let (node, contended) = (&self.worker.node, &self.worker.transactions.contended);
-        RefMut::map(contended.borrow_mut(), |it| {
-            it.at(MonoMs(node.mono_ms()), || node.routing().round_trip_ms())
-        })
+    fn contended(&self) -> RefMut<'_, Contended> {
+        let node = &self.worker.node;
+        let mut contended = self.worker.transactions.contended.borrow_mut();
+        contended.advance(MonoMs(node.mono_ms()), || node.routing().round_trip_ms());
+        contended
     }
 
     fn may_guess<'k>(
@@ -82,7 +82,8 @@ impl Attempt {
     /// Makes the next transactions on these keys lock them first.
     pub(super) fn avoid_guesses<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
         let lock_of = |key: &Key| lock_id(&self.worker.node.keyspace, key.database, &key.name);
-        self.contended().extend(keys.take(GUESSES_MAX).map(lock_of));
+        self.contended()
+            .note_failures(keys.take(GUESSES_MAX).map(lock_of));
     }
 
     /// Whether the last run is as good as one that reads the clock under all of its locks.
