@@ -3,6 +3,10 @@
 As in redis-benchmark, a connection sends its next pipeline when it has all replies to the last. The requests are
 encoded beforehand, and the client only counts the lines of the replies. So every key that a load reads must exist, and
 no value may contain a newline or a minus sign.
+
+Valkey asks its replicas for their offsets when a client begins to wait, which is before they have fsynced its write.
+Unasked, they report only once a second. So that this timer does not set Valkey's rate, the client makes the primary ask
+again whenever no reply has come for a millisecond.
 """
 
 import contextlib
@@ -38,6 +42,9 @@ SET = Command("SET", KEY, VALUE)
 SCRIPT = Command("EVAL", TRANSFER, 2, KEY, KEY)
 # Returns when the primary and one replica have fsynced the connection's writes.
 WAITAOF = Command("WAITAOF", 1, 1, 0, reply_lines=3)
+# There is no third replica, so this makes the primary ask the two, and then times out.
+PROMPT = Client.encode("WAIT", 3, 1)
+PROMPT_AFTER_S = 0.001
 
 
 class Pipeline(NamedTuple):
@@ -83,18 +90,30 @@ class Connection:
             raise RuntimeError(f"an error, a missing key or a closed connection: {arrived[:2000]!r}")
 
 
+def wait_for_replies(poll: select.epoll, prompter: Client | None) -> list[tuple[int, int]]:
+    deadline = time.monotonic() + REPLY_TIMEOUT_S
+    while not (ready := poll.poll(PROMPT_AFTER_S if prompter else REPLY_TIMEOUT_S)):
+        if not prompter or time.monotonic() > deadline:
+            raise RuntimeError(f"no reply for {REPLY_TIMEOUT_S} s")
+        prompter.socket.sendall(PROMPT)
+    return ready
+
+
 def run(system: System, load: Load, pipelines: Iterator[Pipeline], seconds: float) -> tuple[float, int]:
     """Returns the rate and the number of operations. WAITAOF does not count as one."""
     with contextlib.ExitStack() as stack, select.epoll() as poll:
         clients = [stack.enter_context(contextlib.closing(system.servers[0].client())) for _ in range(load.connections)]
         connections = {client.socket.fileno(): Connection(client, pipelines) for client in clients}
+        prompter = None
+        if system.needs_waitaof and any(one.is_write for one in load.commands):
+            primary = next(one for one in system.servers if one.name == "valkey")
+            prompter = stack.enter_context(contextlib.closing(primary.client()))
         began, active = time.monotonic(), len(connections)
         for descriptor, connection in connections.items():
             poll.register(descriptor, select.EPOLLIN)
             connection.send()
         while active:
-            if not (ready := poll.poll(REPLY_TIMEOUT_S)):
-                raise RuntimeError(f"no reply for {REPLY_TIMEOUT_S} s")
+            ready = wait_for_replies(poll, prompter)
             is_over = time.monotonic() - began >= seconds
             for descriptor, _ in ready:
                 connection = connections[descriptor]
