@@ -61,7 +61,7 @@ pub(crate) use self::read_set::{Checksum, ReadSet};
 pub(crate) use self::replica::{Replica, Writers};
 pub(in crate::node) use self::reservations::ReservedDots;
 pub(crate) use self::reservations::{LedgerScan, Reservations};
-pub(crate) use self::snapshot::{CopyError, snapshot};
+pub(crate) use self::snapshot::{CopyError, snapshot, versions_of};
 pub(crate) use self::sources::Sources;
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 pub(crate) use self::term::{Attempts, Term, is_fenced};

@@ -15,7 +15,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::snapshot::{Extent, check_parts, check_whole, collection_digest, copy_extent, copy_key};
+use super::snapshot::{
+    Extent, check_parts, check_whole, collection_digest, copy_extent, versions_of,
+};
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Residency;
@@ -141,7 +143,7 @@ impl Replica {
     pub(super) fn copy(&self, key: &Key, now: WallMs) -> Option<(Snapshot, LocalCopy)> {
         self.read(key, now, |keys| {
             let (name, place) = (&*key.name, keys.place(&key.name));
-            let mut snapshot = copy_key(keys, name, &self.parts(), StreamExcerpt::Split).ok()?;
+            let mut snapshot = versions_of(keys, name, &self.parts()).ok()?;
             // For a stream, predict the seat's answer from its last one.
             if let Content::Digest {
                 writer: Some(writer),

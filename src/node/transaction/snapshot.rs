@@ -26,7 +26,7 @@ use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
 use crate::record::collection::{Lack, Lacking, Reach, StreamExcerpt};
-use crate::record::{CodecError, Collection, Kind, Record};
+use crate::record::{self, CodecError, Collection, Kind, Peek, Record};
 use crate::types::{Actor, ActorIndex};
 
 /// Elements from each end of a large list that every excerpt has. A queue then needs no second round.
@@ -76,15 +76,30 @@ pub(crate) fn snapshot(
     form: StreamExcerpt,
 ) -> Result<Snapshot, CopyError> {
     let name = select(keys, &want.key);
-    copy_key(keys, name, &want.parts, form)
+    copy_key(keys, name, &want.parts, Purpose::Send(form))
 }
 
-/// Like [`snapshot`], for a key of the selected database.
-pub(super) fn copy_key(
+/// Like [`snapshot`], for a result that is only [compared](Snapshot::has_same_versions) and never decoded. The key is in
+/// the selected database.
+pub(crate) fn versions_of(
     keys: &mut Locked<'_>,
     name: &[u8],
     parts: &Parts,
-    form: StreamExcerpt,
+) -> Result<Snapshot, CopyError> {
+    copy_key(keys, name, parts, Purpose::Compare)
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    Send(StreamExcerpt),
+    Compare,
+}
+
+fn copy_key(
+    keys: &mut Locked<'_>,
+    name: &[u8],
+    parts: &Parts,
+    purpose: Purpose,
 ) -> Result<Snapshot, CopyError> {
     if keys.request_header(name).is_pending() {
         return Err(CopyError::Cold);
@@ -106,7 +121,16 @@ pub(super) fn copy_key(
         // Only a stream has a writer, which says what a write to it may assume.
         let writer = keys.stream_writer(name);
         Content::Digest { digest, writer }
+    } else if let Purpose::Compare = purpose
+        && let Some(bytes) = stored_string(keys, name)
+    {
+        // The fingerprint decides the comparison, and only the length of these bytes is used.
+        Content::Record { bytes }
     } else {
+        let form = match purpose {
+            Purpose::Send(form) => form,
+            Purpose::Compare => StreamExcerpt::Split,
+        };
         let extent = Extent::for_peer(keys, name, parts, form)?;
         copy_extent(keys, name, &extent)?
     };
@@ -114,6 +138,14 @@ pub(super) fn copy_key(
         fingerprint,
         content,
     })
+}
+
+/// The record of a short string, with this node's actor indexes.
+fn stored_string(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
+    let place = keys.place(name);
+    let bytes = keys.record_bytes_at(place, name)?;
+    let is_string = matches!(record::peek(bytes), Ok(Peek::Simple(_) | Peek::General));
+    (is_string && bytes.len() < EXCERPT_BYTES_MIN).then(|| bytes.into())
 }
 
 /// Copies the requested ranges, if the key is a long string and the executor accepts a part of one.

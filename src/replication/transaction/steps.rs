@@ -32,7 +32,7 @@ use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::headroom::Meter;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot,
+    CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot, versions_of,
 };
 use crate::node::{Locked, Node, Refusal, has_only_expired, is_as_it_was};
 use crate::protocol::transaction::effect::{Effect, Operation};
@@ -347,7 +347,8 @@ impl<'a> Seat<'a> {
             return Ok(false);
         }
         for (want, guess) in guesses {
-            match snapshot(keys, want, StreamExcerpt::Split) {
+            let name = select(keys, &want.key);
+            match versions_of(keys, name, &want.parts) {
                 Ok(real) if real.has_same_versions(guess) => {}
                 Err(CopyError::Cold) => {
                     return Err(Wait::Load(super::cold_keys([want.key.clone()])));
@@ -355,7 +356,6 @@ impl<'a> Seat<'a> {
                 _ if is_planted(Wrong::UndeclaredKeysAreAssumed) => {}
                 _ => return Ok(false),
             }
-            let name = select(keys, &want.key);
             // A digest does not show that a field has expired since the run. So a guess that has only a digest fails
             // for any hash whose fields can expire.
             if guess.content.digest().is_some()
