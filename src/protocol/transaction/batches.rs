@@ -3,7 +3,9 @@
 //! A batch shares one lock round and one commit. A transaction waits while a running batch has one of its keys, so
 //! the transactions on a hot key gather and form the next batch. Transactions on the same key start in arrival order.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+
+use hashbrown::HashTable;
 
 use super::LockId;
 
@@ -15,6 +17,35 @@ const KEYS_MAX: usize = 2_048;
 
 /// With this many batches running, the executor gains more from a larger batch than from an earlier one.
 const BUSY_BATCHES: usize = 4;
+
+/// A set of locks. Their tokens are keyed hashes already.
+#[derive(Debug, Default)]
+struct LockSet(HashTable<LockId>);
+
+impl LockSet {
+    fn contains(&self, lock: &LockId) -> bool {
+        self.0.find(lock.token.0, |it| it == lock).is_some()
+    }
+
+    fn extend(&mut self, locks: &[LockId]) {
+        for lock in locks {
+            let entry = self.0.entry(lock.token.0, |it| it == lock, |it| it.token.0);
+            entry.or_insert(*lock);
+        }
+    }
+
+    fn remove(&mut self, locks: &[LockId]) {
+        for lock in locks {
+            if let Ok(entry) = self.0.find_entry(lock.token.0, |it| it == lock) {
+                entry.remove();
+            }
+        }
+        // One huge transaction must not keep its memory.
+        if self.0.is_empty() {
+            self.0.shrink_to(KEYS_MAX, |it| it.token.0);
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Queued<J, C> {
@@ -35,7 +66,7 @@ pub(crate) struct Batch<J> {
 pub(crate) struct Batches<J, C> {
     waiting: VecDeque<Queued<J, C>>,
     /// The keys that the running batches have declared.
-    running: BTreeSet<LockId>,
+    running: LockSet,
     /// The number of running batches.
     unfinished: usize,
 }
@@ -44,7 +75,7 @@ impl<J, C> Default for Batches<J, C> {
     fn default() -> Self {
         Self {
             waiting: VecDeque::new(),
-            running: BTreeSet::new(),
+            running: LockSet::default(),
             unfinished: 0,
         }
     }
@@ -69,7 +100,7 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
     /// The next batch that may start. Pass its keys to [`Self::finish`] when it has ended.
     pub(crate) fn start(&mut self) -> Option<Batch<J>> {
         let (mut jobs, mut keys) = (Vec::new(), Vec::new());
-        let (mut class, mut skipped) = (None, BTreeSet::new());
+        let (mut class, mut skipped) = (None, LockSet::default());
         for queued in std::mem::take(&mut self.waiting) {
             let is_taken = |key| self.running.contains(key) || skipped.contains(key);
             let fits = jobs.is_empty()
@@ -82,7 +113,7 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
                 keys.extend(queued.keys);
                 jobs.push(queued.job);
             } else {
-                skipped.extend(queued.keys.iter().copied());
+                skipped.extend(&queued.keys);
                 self.waiting.push_back(queued);
             }
         }
@@ -98,8 +129,6 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
             "a key belongs to one running batch"
         );
         self.unfinished -= 1;
-        for key in keys {
-            self.running.remove(key);
-        }
+        self.running.remove(keys);
     }
 }
