@@ -427,15 +427,14 @@ impl DataPlane {
         self.actors = actors;
     }
 
-    /// Whether a commit group would log, send or measure anything. After most answers it would not. If the batch
-    /// `is_deferred`, its writes and the measurement can wait for the group that follows anyway.
+    /// Whether a commit group would log or send anything. After most answers it would not. If the batch `is_deferred`,
+    /// its writes do not count.
     pub(crate) fn needs_group(&self, write_batch: &WriteBatch, is_deferred: bool) -> bool {
         let has_operations = |it: &Fanout| !it.filled.is_empty() || !it.missed.is_empty();
         let mut used = self.flush_due.iter().filter_map(|to| self.link_of(*to));
-        let has_work = !write_batch.is_empty()
-            || write_batch.fanout.as_deref().is_some_and(has_operations)
-            || self.node.replication.zone_lag.is_measured();
-        has_work && !is_deferred
+        let has_writes =
+            !write_batch.is_empty() || write_batch.fanout.as_deref().is_some_and(has_operations);
+        has_writes && !is_deferred
             || self.restamps.is_due()
             || !self.refused.is_empty()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
