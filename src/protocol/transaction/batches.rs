@@ -18,6 +18,9 @@ const KEYS_MAX: usize = 2_048;
 /// With this many batches running, the executor gains more from a larger batch than from an earlier one.
 const BUSY_BATCHES: usize = 4;
 
+/// With one partition, all batches queue for the same fsyncs. One is prepared while the other waits.
+const BUSY_BATCHES_OF_ONE_PARTITION: usize = 2;
+
 /// A set of locks. Their tokens are keyed hashes already.
 #[derive(Debug, Default)]
 struct LockSet(HashTable<LockId>);
@@ -93,8 +96,12 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
     }
 
     /// Whether the waiting jobs should give others a moment to join them.
-    pub(crate) fn should_gather(&self) -> bool {
-        self.unfinished >= BUSY_BATCHES && (1..BATCH_MAX).contains(&self.waiting.len())
+    pub(crate) fn should_gather(&self, partitions: u16) -> bool {
+        let busy = match partitions {
+            1 => BUSY_BATCHES_OF_ONE_PARTITION,
+            _ => BUSY_BATCHES,
+        };
+        self.unfinished >= busy && (1..BATCH_MAX).contains(&self.waiting.len())
     }
 
     /// The next batch that may start. Pass its keys to [`Self::finish`] when it has ended.

@@ -155,13 +155,14 @@ fn jobs_gather_only_while_several_batches_run() {
     let mut batches: Batches<(), u8> = Batches::default();
     for key in 0..4 {
         batches.push((), vec![lock(key)], Some(0));
-        assert!(!batches.should_gather());
+        assert!(!batches.should_gather(256));
+        assert_eq!(batches.should_gather(1), key >= 2);
         batches.start().unwrap();
     }
     batches.push((), vec![lock(4)], Some(0));
-    assert!(batches.should_gather());
+    assert!(batches.should_gather(256));
     batches.finish(&[lock(0)]);
-    assert!(!batches.should_gather());
+    assert!(!batches.should_gather(256));
 }
 
 fn effect(operations: Vec<Operation>) -> Effect {

@@ -175,7 +175,12 @@ fn schedule(worker: &Rc<Worker>) {
     let worker = Rc::clone(worker);
     task::local("transactions", async move {
         tokio::task::yield_now().await;
-        let should_gather = worker.transactions.batches.borrow().should_gather();
+        let partitions = worker.node.keyspace.partition_count();
+        let should_gather = worker
+            .transactions
+            .batches
+            .borrow()
+            .should_gather(partitions);
         if should_gather {
             let _ = tokio::time::timeout(GATHER_MAX, worker.transactions.finished.notified()).await;
         }
