@@ -117,7 +117,6 @@ wrong! {
     StrongCountsRebuilding "an owner that has lost its data counts towards a majority"
     StrongClaimFollowsW "a claim meets every write quorum, but not every majority"
     StrongReadIsUnconfirmed "a read of a strong key asks no other owner"
-    StrongReadJoinsSentRequest "a read of a strong key shares a request for votes that has already left"
     StrongExpiresInPlace "a seat deletes an expired strong collection without a transaction"
     StrongLocksOutliveEpoch "a lock on a strong key still counts after the seat has moved and returned"
     StrongTrustsDeletedDecision "an executor accepts a verdict although the decision may have been deleted"
@@ -206,6 +205,7 @@ wrong! {
     LedgerFollowsLowW "an intent and a decision count with the client's W, although the next seat can miss them"
     ReadIgnoresFlushes "the answer to a read carries no flush marker"
     RebuildingZoneSeatTrustsItself "a zone's seat that has lost its data asks no other zone"
+    StrongReadJoinsSentRequest "a read of a strong key shares a request for votes that has already left"
 }
 
 #[cfg(any(test, feature = "simulation"))]

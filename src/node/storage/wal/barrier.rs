@@ -12,6 +12,7 @@
 //! *floor* is a GC watermark, which claims that this node has every write up to some time.
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -34,6 +35,9 @@ struct BatchState {
     number: AtomicU64,
     changes: UnloggedChanges,
 }
+
+// The public `Moment` is unwind safe. No panic can leave the list behind the mutex half changed.
+impl RefUnwindSafe for BatchState {}
 
 impl Groups {
     #[inline]
