@@ -4,7 +4,10 @@ use super::{eval, failed};
 use crate::commands::testing::Bench;
 
 fn check(cases: &[(&str, &str)]) {
-    let mut bench = Bench::new();
+    check_on(Bench::new(), cases);
+}
+
+fn check_on(mut bench: Bench, cases: &[(&str, &str)]) {
     for (script, expected) in cases {
         let reply = eval(&mut bench, script, "0");
         assert!(reply.starts_with(expected), "{script}: {reply:.200}");
@@ -203,33 +206,39 @@ fn functions_that_reach_beyond_the_sandbox_do_not_exist() {
 #[test]
 fn a_script_out_of_memory_says_so() {
     let full = "-ERR not enough memory script: ";
-    check(&[
-        ("local s = 'x' while true do s = s .. s end", full),
-        ("return ('x'):rep(2^30)", full),
-        ("local s = ('x'):rep(4e7) return s:rep(1) .. 'y'", full),
-        ("return ('x'):rep(1e4):gsub('.+', ('%0'):rep(1e6))", full),
-        (
-            "return cmsgpack.unpack('\\221\\1\\0\\0\\0' .. ('\\1'):rep(2^24))",
-            full,
-        ),
-        // These loops allocate only where the limit may be lifted.
-        (
-            "local s, t = '[' .. ('{},'):rep(2000) .. '1]' \
+    // On a busy machine, the time limit would come first.
+    let mut bench = Bench::new();
+    bench.check(&[("CONFIG SET client.script_timeout_ms 60000", "+OK")]);
+    check_on(
+        bench,
+        &[
+            ("local s = 'x' while true do s = s .. s end", full),
+            ("return ('x'):rep(2^30)", full),
+            ("local s = ('x'):rep(4e7) return s:rep(1) .. 'y'", full),
+            ("return ('x'):rep(1e4):gsub('.+', ('%0'):rep(1e6))", full),
+            (
+                "return cmsgpack.unpack('\\221\\1\\0\\0\\0' .. ('\\1'):rep(2^24))",
+                full,
+            ),
+            // These loops allocate only where the limit may be lifted.
+            (
+                "local s, t = '[' .. ('{},'):rep(2000) .. '1]' \
              while true do local new = cjson.decode(s) new[1], t = t, new end",
-            full,
-        ),
-        (
-            "local s, t = '\\220\\8\\0' .. ('\\128'):rep(2048) \
+                full,
+            ),
+            (
+                "local s, t = '\\220\\8\\0' .. ('\\128'):rep(2048) \
              while true do local new = cmsgpack.unpack(s) new[1], t = t, new end",
-            full,
-        ),
-        // CVE-2025-46819.
-        (
-            "return loadstring('return [' .. ('='):rep(2^30) .. '[')",
-            full,
-        ),
-        ("return 1", ":1"),
-    ]);
+                full,
+            ),
+            // CVE-2025-46819.
+            (
+                "return loadstring('return [' .. ('='):rep(2^30) .. '[')",
+                full,
+            ),
+            ("return 1", ":1"),
+        ],
+    );
 }
 
 /// CVE-2018-11218, CVE-2021-32626, CVE-2022-24834 and CVE-2024-31449.
