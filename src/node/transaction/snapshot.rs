@@ -79,8 +79,8 @@ pub(crate) fn snapshot(
     copy_key(keys, name, &want.parts, Purpose::Send(form))
 }
 
-/// Like [`snapshot`], for a result that is only [compared](Snapshot::has_same_versions) and never decoded. The key is in
-/// the selected database.
+/// Like [`snapshot`], for a result that is only [compared](Snapshot::has_same_versions) and never decoded. The key is
+/// in the selected database.
 pub(crate) fn versions_of(
     keys: &mut Locked<'_>,
     name: &[u8],
@@ -142,8 +142,7 @@ fn copy_key(
 
 /// The record of a short string, with this node's actor indexes.
 fn stored_string(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
-    let place = keys.place(name);
-    let bytes = keys.record_bytes_at(place, name)?;
+    let bytes = keys.record_bytes(name)?;
     let is_string = matches!(record::peek(bytes), Ok(Peek::Simple(_) | Peek::General));
     (is_string && bytes.len() < EXCERPT_BYTES_MIN).then(|| bytes.into())
 }
