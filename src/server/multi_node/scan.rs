@@ -136,7 +136,7 @@ fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
 }
 
 /// Runs one step at R owners of the cursor's partition. A former or rebuilding owner makes no progress, and another
-/// is asked instead. So it is for an owner that cannot read its disk.
+/// is asked instead. The scan also replaces an owner that cannot read its disk.
 async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
     let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
     let partition = later.find(|it| listing == Listing::Conflicts || shows(sub, *it));

@@ -31,8 +31,7 @@ pub(super) const KEYS_MAX: usize = 6;
 /// The first byte of a payload of DUMP, for a hash whose fields have TTLs.
 const HASH_WITH_TTLS: RangeInclusive<u8> = 22..=25;
 
-/// A paused runtime that never runs. Inside it, the model's monotonic clock stands still, so no script times out on a
-/// busy machine.
+/// The model enters this paused runtime to stop its monotonic clock, so that no script times out on a busy machine.
 static STOPPED_TIME: LazyLock<Runtime> = LazyLock::new(|| {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap()
