@@ -317,6 +317,49 @@ fn a_script_that_lists_keys_is_isolated() {
     });
 }
 
+/// The executor gets only the SCAN of this EXEC, and once ran it without a lock, as if it stood alone.
+#[test]
+fn a_scan_in_an_exec_shows_the_writes_whose_messages_precede_its_own() {
+    under_recipe(|cluster, seat| async move {
+        let subscription = Subscription::to(seat, "c").await.unwrap();
+        for offset in [1, 2] {
+            cluster.set_round_trip(seat, (seat + offset) % 3, 20);
+        }
+        let write = "redis.call('SET',KEYS[1],1) redis.call('PUBLISH','c','set')";
+        for delay_ms in (0..40).step_by(4) {
+            cluster.ask(seat, "DEL k").await;
+            let exec = replies(&cluster, seat, "MULTI; PUBLISH c scan; SCAN 0; EXEC");
+            let (listed, _) = tokio::join!(biased; exec, async {
+                cluster.wait_ms(delay_ms).await;
+                cluster.ask(seat, &eval(write, "1 k")).await
+            });
+            cluster.wait_ms(100).await;
+            let expected = if listed.contains('k') {
+                "set scan"
+            } else {
+                "scan set"
+            };
+            assert_eq!(subscription.messages().join(" "), expected, "{delay_ms} ms");
+        }
+    });
+}
+
+/// An EXEC without keys has no commit that could give it a place among the messages.
+#[test]
+fn no_message_comes_between_those_of_an_exec_without_keys() {
+    under_recipe(|cluster, seat| async move {
+        let subscription = Subscription::to(seat, "c").await.unwrap();
+        for offset in [1, 2] {
+            cluster.set_round_trip(seat, (seat + offset) % 3, 50);
+        }
+        let exec = "MULTI; PUBLISH c a; CLIENT ID; PUBLISH c b; EXEC";
+        let twice = || replies(&cluster, seat, exec);
+        tokio::join!(biased; twice(), twice());
+        cluster.wait_ms(100).await;
+        assert_eq!(subscription.messages().join(" "), "a b a b");
+    });
+}
+
 #[test]
 fn a_script_lists_its_own_writes() {
     wherever_commits_are_shared(|cluster, node| async move {

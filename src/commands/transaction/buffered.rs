@@ -68,6 +68,8 @@ pub(crate) struct Job {
     pub(crate) wants_intents: bool,
     /// It may write several keys, so that holds at their seat too, at any size, and without a seated node.
     pub(crate) is_compound: bool,
+    /// It is an EXEC outside a batch. `commands` lacks what its connection runs, so it can look like a lone command.
+    pub(crate) is_exec: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
     pub(crate) protocol: Protocol,

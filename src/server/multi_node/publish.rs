@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::node::clients::channel_pins::{PIN_MAX_MS, yield_to_subscribers};
 use crate::node::clients::isolation::{Fault, closing_fault};
 use crate::node::clients::message_bus::Bus;
-use crate::node::clients::message_order::PublishTurn;
+use crate::node::clients::message_order::{PublishTurn, has_total_order};
 use crate::replication::PendingReplies;
 use crate::replication::rpc::decode_reply;
 use crate::resp::{Argv, OwnedArgv};
@@ -103,9 +103,24 @@ pub(super) async fn await_turn<'a>(
             ))
         }
     };
+    await_due(&turn).await;
+    Some(turn)
+}
+
+/// Takes a turn for a request that has none, but publishes in several rounds. No other message can come between them.
+pub(super) async fn exclude_others(node: &Node) -> Option<PublishTurn> {
+    if !has_total_order(node) {
+        return None;
+    }
+    let pin = node.observers.channel_pins.pin([].into(), node.mono_ms());
+    let turn = node.observers.message_order.turn(Arc::new(pin));
+    await_due(&turn).await;
+    Some(turn)
+}
+
+async fn await_due(turn: &PublishTurn) {
     // An EXEC can run a slow command between its messages.
     let _ = tokio::time::timeout(Duration::from_millis(PIN_MAX_MS), turn.wait()).await;
-    Some(turn)
 }
 
 /// Publishes messages in one round, and returns the number of receivers of each. Call [`await_turn`] first.

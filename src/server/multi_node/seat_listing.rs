@@ -48,6 +48,7 @@ pub(super) async fn run(
 ) -> Option<(Job, Finish)> {
     let (worker, (questions, mut asked)) = (Rc::clone(&sub.worker), mpsc::channel(1));
     let locks = !applies_alone(sub)
+        || job.is_exec
         || !matches!(&*job.commands, [only] if scan_of(only) == Some(Scan::Page));
     let finished = execute(&worker, job, quorum, Some(Lister { locks, questions }));
     let mut answers = Gathered::default();

@@ -89,6 +89,7 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
         part.iter()
             .for_each(|it| preload_script(&sub.worker.node, it.words.argv()));
         let job = Job {
+            is_exec: true,
             watched: std::mem::take(&mut watched),
             channels: statement::channels(part).collect(),
             ..new_job(sub, statement::for_executor(part).collect())
@@ -137,6 +138,9 @@ async fn conclude_all(
     let publishers = |all: &[Statement]| all.iter().filter(|it| it.has_messages()).count();
     let mut left = publishers(statements);
     turn = statement::await_turn(sub, statements.iter(), turn).await;
+    if turn.is_none() && left > 1 && statements.iter().any(Statement::divides_messages) {
+        turn = Box::pin(publish::exclude_others(&sub.worker.node)).await;
+    }
     for group in statements.split_inclusive_mut(Statement::divides_messages) {
         left -= publishers(group);
         let turn = if left > 0 { turn.clone() } else { turn.take() };
@@ -155,6 +159,7 @@ pub(super) fn new_job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         request_ends: Vec::new(),
         wants_intents: safe_writes.covers(sub.session.consumer_writes > 0),
         is_compound: false,
+        is_exec: false,
         watched: Vec::new(),
         database: sub.session.database,
         protocol: sub.session.protocol,

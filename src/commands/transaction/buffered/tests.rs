@@ -25,6 +25,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         request_ends: Vec::new(),
         wants_intents: false,
         is_compound: false,
+        is_exec: false,
         watched: Vec::new(),
         database: Database(0),
         protocol: Protocol::Resp2,

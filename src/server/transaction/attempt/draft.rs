@@ -121,12 +121,8 @@ impl Attempt {
         // A listed key may have expired since. The run after its lock leaves it out.
         let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
         let commit = match &result {
-            // A place among the messages needs the locks. This node's seat takes them at once.
-            Some(RunResult::Complete(complete))
-                if !self.is_local(PartitionId(0)) && needs_place(node, jobs, complete) =>
-            {
-                None
-            }
+            // A place among the messages needs the locks. Even at this node, a commit may wait before it takes them.
+            Some(RunResult::Complete(complete)) if needs_place(node, jobs, complete) => None,
             Some(RunResult::Complete(complete))
                 if guessed.is_empty() && self.is_current(workspace) =>
             {

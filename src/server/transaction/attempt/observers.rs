@@ -20,6 +20,10 @@ use crate::worker::transactions::Queued;
 /// A node that takes longer to count its subscribers counts as having none.
 const SUBSCRIBER_COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// The most runs that are repeated for their place. A script that names a channel after the microsecond needs a new
+/// place with each clock reading.
+const RENEWALS_MAX: u32 = 4;
+
 /// The state of one attempt.
 #[derive(Debug, Default)]
 pub(super) struct Observers {
@@ -27,8 +31,10 @@ pub(super) struct Observers {
     pin: Option<Arc<ChannelPin>>,
     /// The pin's place among the node's messages, if it [needs one](needs_place).
     place: Option<Place>,
-    /// A run has been repeated with a clock reading from the moment of its place.
+    /// A run has been repeated with a clock reading from the moment of this place.
     has_renewed_clock: bool,
+    /// How many places have had such a run.
+    renewals: u32,
     /// A run has been repeated for a client that blocked meanwhile. Later ones count as arriving after the commit.
     has_admitted_arrivals: bool,
 }
@@ -71,7 +77,7 @@ impl Observers {
         complete: &mut Complete,
     ) -> bool {
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
-        if self.place.is_some() && !self.has_renewed_clock {
+        if self.place.is_some() && !self.has_renewed_clock && self.renewals < RENEWALS_MAX {
             // The run takes effect at its place, so it must not show a key or a time from before then.
             let mut shows_time = workspace.clock.differs_from(node.clock.wall());
             for queued in jobs.iter_mut() {
@@ -79,6 +85,7 @@ impl Observers {
             }
             if shows_time {
                 self.has_renewed_clock = true;
+                self.renewals += 1;
                 workspace.read_clock(node);
                 return false;
             }
@@ -113,10 +120,12 @@ impl Observers {
             return true;
         }
         let has_yielded = self.pin.is_none() && yield_to_subscribers(node, &channels).await;
-        if !self.pin.as_ref().is_some_and(|it| it.covers(&channels)) {
+        let is_ordered = needs_place(node, jobs, complete);
+        let is_pinned = self.pin.as_ref().is_some_and(|it| it.covers(&channels));
+        if !is_pinned || is_ordered && self.place.is_none() {
             let pin = node.observers.channel_pins.pin(channels, node.mono_ms());
-            self.place = needs_place(node, jobs, complete)
-                .then(|| node.observers.message_order.reserve(&pin));
+            self.place = is_ordered.then(|| node.observers.message_order.reserve(&pin));
+            self.has_renewed_clock = false;
             self.pin = Some(Arc::new(pin));
         }
         let mut counted = complete.subscribers.iter();
