@@ -43,7 +43,7 @@ impl DataPlane {
         self.refresh(write_batch);
         let node = Arc::clone(&self.node);
         // Only time that has certainly passed counts, because a clock that is ahead would delete live keys.
-        let now = node.time().certain();
+        let now = node.expiry_limit(node.time().certain());
         let (mut ended, mut fields) = (0, 0);
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
         // During a split, collections stay longer. Expired fields may have to stay too, because they can outrank the

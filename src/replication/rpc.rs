@@ -83,7 +83,7 @@ fn serve(
     out: &mut Reply<'_>,
 ) -> Option<Box<[u8]>> {
     match request {
-        Request::Count(Raw(bitmap)) => match count(locked, &bitmap) {
+        Request::Count(Raw(bitmap)) => match count(node, locked, &bitmap) {
             Some(keys) => Count::reply(&keys, out),
             None => out.error("TRYAGAIN this node is counting its keys"),
         },
@@ -158,9 +158,12 @@ fn serve(
 }
 
 /// Counts the keys of these partitions in the selected database. `None`: this node does not know their number yet.
-fn count(locked: &mut Locked<'_>, bitmap: &[u8]) -> Option<i64> {
+fn count(node: &Node, locked: &mut Locked<'_>, bitmap: &[u8]) -> Option<i64> {
     let (database, mut keys, mut is_exact) = (locked.database, 0, true);
-    let (keyspace, now) = (locked.keyspace(), locked.now);
+    let (keyspace, now) = (
+        locked.keyspace(),
+        node.stopped_clock().unwrap_or(locked.now),
+    );
     locked.for_each_partition(|id, partition| {
         if let Some(space) = partition.space(database).filter(|_| has(bitmap, id)) {
             keys += space.live_keys(keyspace, now);

@@ -122,6 +122,7 @@ pub(super) async fn walk_off_thread(
     reply: &mut Reply<'_>,
 ) {
     let (protocol, now) = (reply.protocol(), node.clock.wall());
+    let now = node.stopped_clock().unwrap_or(now);
     await_undecided_expiries(node, database, now).await;
     let Some(durable) = &node.durable else {
         while !step_blocking(node, &mut walk, database, now, reply) {}

@@ -360,6 +360,48 @@ fn no_message_comes_between_those_of_an_exec_without_keys() {
     });
 }
 
+/// The seat used to judge each listing and each lock by its running clock.
+#[test]
+fn a_script_that_lists_keys_sees_one_moment_while_they_expire() {
+    at_each_position(|cluster, node| async move {
+        for offset in [1, 2] {
+            cluster.set_round_trip(node, (node + offset) % 3, 20);
+        }
+        let _subscription = Subscription::to(node, "c").await.unwrap();
+        let now = "local t=redis.call('TIME') t=t[1]*1000+math.floor(t[2]/1000)";
+        // One counter expires in each millisecond.
+        let fill = format!(
+            "{now} for i=1,900 do redis.call('INCR','e'..i) redis.call('PEXPIREAT','e'..i,t+300+i) end return t+1200"
+        );
+        let check = format!(
+            "{now} local keys,read=redis.call('KEYS','*'),0 \
+             for _,k in ipairs(keys) do read=read+(redis.call('GET',k) or 0) redis.call('PERSIST',k) end \
+             local scanned,size=#redis.call('SCAN',0)[2],redis.call('DBSIZE') \
+             if ARGV[2] then redis.call('PUBLISH',ARGV[2],1) end \
+             return table.concat({{ARGV[1]-t,#keys,read,scanned,size}},',')"
+        );
+        let sum = "local n=0 for i=1,900 do n=n+(redis.call('GET','e'..i) or 0) redis.call('DEL','e'..i) end return n";
+        // A message makes the transaction advance its clock.
+        for arguments in ["", " c"] {
+            let last = cluster.ask(node, &eval(&fill, "0")).await;
+            cluster.wait_ms(300).await;
+            let reply = cluster
+                .ask(node, &eval(&check, &format!("0 {last}{arguments}")))
+                .await;
+            let counts: Vec<i64> = reply
+                .split(',')
+                .map(|it| it.parse().expect(&reply))
+                .collect();
+            assert!((1..900).contains(&counts[0]), "{reply}");
+            assert_eq!(counts, [counts[0]; 5]);
+            // The replicas have reaped some of the keys that the script has kept.
+            cluster.wait_ms(1_000).await;
+            let kept = cluster.ask((node + 1) % 3, &eval(sum, "0")).await;
+            assert_eq!(kept, counts[0].to_string());
+        }
+    });
+}
+
 #[test]
 fn a_script_lists_its_own_writes() {
     wherever_commits_are_shared(|cluster, node| async move {

@@ -129,7 +129,10 @@ pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Ou
     {
         return Ok(Flow::Wait(Wait::Walk { walk, database }));
     }
+    let now = keys.now;
+    keys.now = node.stopped_clock().unwrap_or(now);
     while !step(&mut walk, keys, node, reply) {}
+    keys.now = now;
     Ok(Flow::Done)
 }
 

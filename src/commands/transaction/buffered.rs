@@ -286,6 +286,17 @@ impl Workspace {
             .note_reading(|key| self.snapshots.contains_key(key));
     }
 
+    /// Takes the time at which the seat has stopped the partition's clock as the reading.
+    pub(crate) fn stop_clock(&mut self, at_us: u64) {
+        self.again.since_us = at_us;
+        self.clock.stopped_at = Some(self.now());
+    }
+
+    /// The reading, if it has been renewed and now differs from the stopped clock.
+    pub(crate) fn renewed_clock_us(&self) -> Option<u64> {
+        (self.clock.stopped_at? != self.now()).then_some(self.again.since_us)
+    }
+
     /// The transaction's clock reading.
     pub(crate) fn now(&self) -> WallMs {
         WallMs(self.again.since_us / 1_000)

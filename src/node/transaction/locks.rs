@@ -26,7 +26,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
 use crate::protocol::transaction::{Branch, LockId, Owner, TransactionId};
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Database, MonoMs, PartitionId};
+use crate::types::{Database, MonoMs, PartitionId, WallMs};
 
 /// Wakes the task that waits with a ticket, from any thread.
 #[derive(Debug, Default)]
@@ -159,6 +159,15 @@ impl Locks {
         self.with(partition, |state| state.table.pin(id, keys, until))
     }
 
+    /// See [`LockTable::stop_clock`]. It calls `read_us` under the table's mutex, for [`Node::expiry_limit`].
+    pub(crate) fn stop_clock(
+        &self,
+        Branch { partition, id }: Branch,
+        read_us: impl FnOnce() -> u64,
+    ) -> Option<u64> {
+        self.with(partition, |state| state.table.stop_clock(id, read_us()))
+    }
+
     /// Does the transaction hold locks here under a lease that still runs?
     pub(crate) fn is_active(&self, Branch { partition, id }: Branch, now: MonoMs) -> bool {
         self.with(partition, |state| state.table.is_active(id, now))
@@ -204,6 +213,25 @@ impl Locks {
             state.opened.retain(|id| intents.contains(id));
             state.table.expire(cutoff);
         });
+    }
+}
+
+impl Node {
+    /// The time by which deadlines are judged here while a transaction that lists keys holds the only partition.
+    pub(crate) fn stopped_clock(&self) -> Option<WallMs> {
+        let locks = &self.transactions.locks;
+        if !matches!(&*locks.busy, [only] if only.load(Ordering::Acquire)) {
+            return None;
+        }
+        let now = MonoMs(self.mono_ms());
+        let at_us = locks.with(PartitionId(0), |state| state.table.stopped_clock_us(now))?;
+        Some(WallMs(at_us / 1_000))
+    }
+
+    /// The time up to which expired data may be removed, if `now` has certainly passed. Read `now` first: a clock that
+    /// stops after this call then shows a later time.
+    pub(crate) fn expiry_limit(&self, now: WallMs) -> WallMs {
+        self.stopped_clock().map_or(now, |it| it.min(now))
     }
 }
 

@@ -17,6 +17,10 @@ use crate::types::MonoMs;
 /// A waiter that has not asked again for this long no longer holds its place.
 const WAITER_LEASE_MS: u64 = 100;
 
+/// A holder that has stopped the clock loses its locks this long after its lease, even without a rival. A failed
+/// executor would otherwise delay all expiry. A slower script restarts once, with a longer lease.
+const STOPPED_CLOCK_GRACE_MS: u64 = 2_000;
+
 /// The locks that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
@@ -57,6 +61,8 @@ struct Holder {
     /// The transaction has prepared or is committing, so an older request cannot take its locks.
     is_pinned: bool,
     retention: Retention,
+    /// The wall time at which the holder of the whole partition has stopped its clock.
+    clock_us: Option<u64>,
 }
 
 /// Whether a transaction's locks outlast its commit, so that its keyspace events precede those of the next writer.
@@ -144,6 +150,8 @@ impl<W: Clone> LockTable<W> {
         until: MonoMs,
     ) -> bool {
         let held = self.holder(owner.id).map(|holder| &holder.keys);
+        // Every waiter waits for the holder of the whole partition, which so must not wait in turn.
+        let holds_all = held.is_some_and(|it| it.contains(&LockId::PARTITION));
         let new: BTreeSet<LockId> = match held {
             Some(held) => keys.difference(held).copied().collect(),
             None => keys.clone(),
@@ -151,7 +159,7 @@ impl<W: Clone> LockTable<W> {
         let is_ahead = |waiter: &Waiter<W>| {
             waiter.owner < owner && now < waiter.until && waiter.scope.overlaps(&new)
         };
-        let must_yield = !new.is_empty() && self.waiters.iter().any(is_ahead);
+        let must_yield = !holds_all && !new.is_empty() && self.waiters.iter().any(is_ahead);
         let is_contended = self
             .holders
             .iter()
@@ -180,6 +188,7 @@ impl<W: Clone> LockTable<W> {
                 until,
                 is_pinned: false,
                 retention: Retention::Off,
+                clock_us: None,
             }),
         }
         true
@@ -203,6 +212,21 @@ impl<W: Clone> LockTable<W> {
         holds
     }
 
+    /// Stops the partition's clock for as long as this transaction holds the whole partition. Returns the time that
+    /// applies: a stopped clock never goes back, because keys may have been reaped by it.
+    pub(crate) fn stop_clock(&mut self, id: TransactionId, at_us: u64) -> Option<u64> {
+        let holder = self.holder(id)?;
+        holder.clock_us = holder.clock_us.max(Some(at_us));
+        holder.clock_us
+    }
+
+    /// The time at which the clock is stopped. It runs again only when the lock ends, which fails the validation.
+    pub(crate) fn stopped_clock_us(&mut self, now: MonoMs) -> Option<u64> {
+        let cutoff = MonoMs(now.0.saturating_sub(STOPPED_CLOCK_GRACE_MS));
+        self.evict(|it| it.clock_us.is_some() && it.until <= cutoff);
+        self.holders.iter().find_map(|it| it.clock_us)
+    }
+
     /// Makes a transaction's present and future locks stay until [`Self::end_retention`], or the end of their lease.
     pub(crate) fn retain(&mut self, owner: Owner, until: MonoMs) {
         match self.holder(owner.id) {
@@ -213,6 +237,7 @@ impl<W: Clone> LockTable<W> {
                 until,
                 is_pinned: true,
                 retention: Retention::Requested,
+                clock_us: None,
             }),
         }
     }

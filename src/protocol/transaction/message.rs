@@ -310,7 +310,9 @@ pub(crate) enum Step {
     /// Make sure that the seat's copy has every acknowledged write, so that the executor can list its keys. With `locks`
     /// the copy also stays as it is, which a later step validates as [`Key::whole_partition`]. Needs the capability
     /// `exact-commits`.
-    Survey { locks: bool },
+    ///
+    /// The lock stops the partition's clock. Its holder can repeat the step to advance that clock to `clock_us`.
+    Survey { locks: bool, clock_us: Option<u64> },
     /// Keeps the transaction's locks until its `Release`, even if a later step commits it. Needs the capability
     /// `exact-commits`.
     Retain,
@@ -334,7 +336,7 @@ wire_enum!(Step {
     32 => LockAndPrepare { guesses, writes, participants },
     40 => LockPartition {},
     41 => PrepareFlush { flush, participants },
-    50 => Survey { locks },
+    50 => Survey { locks, clock_us },
     51 => Retain {},
 });
 
@@ -380,6 +382,8 @@ pub(crate) enum Answer {
     /// The node that has carried out a `Survey`, which another may have passed on.
     Surveyed {
         seat: NodeId,
+        /// The wall time at which the lock has stopped the partition's clock.
+        clock_us: Option<u64>,
     },
     /// While notifications are on, this follows a peer's answers. It has no entries, and counts the messages that the
     /// transaction's events must follow. Needs the capability `exact-commits`.
@@ -399,7 +403,7 @@ wire_enum!(Answer {
     7 => Lost {},
     20 => Presumed { verdict },
     30 => OtherEpoch { epoch },
-    50 => Surveyed { seat },
+    50 => Surveyed { seat, clock_us },
     51 => Published { backlog },
 });
 

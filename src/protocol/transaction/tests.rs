@@ -357,9 +357,15 @@ fn the_encoding_of_strong_transactions_is_frozen() {
 
 #[test]
 fn the_encoding_of_exact_commits_is_frozen() {
-    let steps = vec![Step::Survey { locks: true }, Step::Retain];
+    let steps = vec![
+        Step::Survey {
+            locks: true,
+            clock_us: None,
+        },
+        Step::Retain,
+    ];
     let value = (steps, Operation::Touch);
-    let bytes = [1, 2, 50, 1, 51, 9];
+    let bytes = [1, 2, 50, 1, 0, 51, 9];
     assert_eq!(encode(&value), bytes);
     assert_eq!(decode(&bytes), Ok(value));
 }
@@ -800,6 +806,22 @@ fn the_lock_of_a_partition_conflicts_with_every_key() {
     assert!(table.acquire(owner(2), &all, &2, now, until));
     assert!(!table.acquire(owner(3), &locks(&[3]), &3, now, until));
     assert!(table.is_locked(&Scope::Keys(locks(&[4])), now));
+}
+
+#[test]
+fn a_stopped_clock_only_advances_and_ends_with_its_lock() {
+    let (mut table, all) = (LockTable::default(), [LockId::PARTITION].into());
+    let (id, now, until) = (owner(2).id, MonoMs(0), MonoMs(400));
+    assert!(table.acquire(owner(2), &all, &2, now, until));
+    let readings = [5, 7, 6].map(|at_us| table.stop_clock(id, at_us));
+    assert_eq!(readings, [5, 7, 7].map(Some));
+    // The pinned holder does not yield to an older request that waits for it.
+    assert!(table.pin(id, std::iter::empty(), until));
+    assert!(!table.acquire(owner(1), &locks(&[1]), &1, now, until));
+    assert!(table.acquire(owner(2), &locks(&[1]), &2, now, until));
+    assert_eq!(table.stopped_clock_us(until), Some(7));
+    assert_eq!(table.stopped_clock_us(MonoMs(3_000)), None);
+    assert!(!table.has_holders());
 }
 
 #[test]

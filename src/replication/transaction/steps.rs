@@ -134,7 +134,9 @@ impl<'a> Seat<'a> {
                 let effects = effects.clone();
                 return self.revoke(state, &mut keys, router, &effects);
             }
-            &mut Step::Survey { locks } => return survey(self, state, &mut keys, router, locks),
+            &mut Step::Survey { locks, clock_us } => {
+                return survey(self, state, &mut keys, router, locks, clock_us);
+            }
             Step::LockPartition => return self.lock_partition(state, &mut keys),
             // An unseated node may lack acknowledged writes. Only a *sloppy* transaction accepts that risk.
             Step::Prepare { .. } | Step::LockAndPrepare { .. } | Step::PrepareFlush { .. }
@@ -269,6 +271,7 @@ impl<'a> Seat<'a> {
         self.await_fence(keys, partition)
             .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
+        keys.now = self.node.stopped_clock().unwrap_or(keys.now);
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         // The meter refuses copies for which this node has no memory.
         let mut meter = Meter::default();
@@ -320,12 +323,15 @@ impl<'a> Seat<'a> {
                 .filter(|it| it.operations == [Operation::Delete]);
             deletes.map(|it| &it.key).collect::<BTreeSet<_>>()
         });
+        let wall = keys.now;
+        keys.now = self.node.stopped_clock().unwrap_or(wall);
         let is_unchanged = reads.iter().all(|(key, then)| {
             let name = select(keys, key);
             let now = keys.fingerprint(name);
             is_as_it_was(*then, now)
                 || has_only_expired(*then, now) && !self.terms.is_strong && deleted.contains(key)
         });
+        keys.now = wall;
         let is_valid =
             is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)));
         inject!(Wrong::PrepareIsUnchecked, is_valid = true);

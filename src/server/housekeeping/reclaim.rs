@@ -91,7 +91,7 @@ async fn expire_chunk(worker: &Worker, now: WallMs) -> usize {
     let reaped = reap_due_except(
         keyspace,
         &mut worker.write_batch.borrow_mut(),
-        now,
+        worker.node.expiry_limit(now),
         CHUNK_KEYS,
         &mut overdue,
         &unpublished,

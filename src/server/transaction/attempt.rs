@@ -113,6 +113,8 @@ pub(super) struct Attempt {
     observers: Observers,
     /// The seat at which its only job lists keys.
     surveyed: Option<NodeId>,
+    /// It holds the only partition, and no older transaction can take that lock.
+    has_pinned_partition: bool,
     /// The home has stored "commit".
     is_decided: bool,
 }
@@ -136,6 +138,7 @@ impl Attempt {
             leased: Vec::new(),
             observers: Observers::default(),
             surveyed: None,
+            has_pinned_partition: false,
             is_decided: false,
         }
     }
@@ -259,7 +262,7 @@ impl Attempt {
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
     async fn lock(&mut self, wanted: Vec<Want>) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
         let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
-        if !wanted.is_empty() {
+        if !wanted.is_empty() && !self.has_pinned_partition {
             // Their holder may wait for this attempt's place among the messages.
             self.observers.unpin(&mut []);
         }

@@ -23,6 +23,8 @@ pub(crate) struct ClockReading {
     /// The transaction has strong keys, so it renews its reading whenever that has aged. Any other keeps it once it
     /// holds locks: a purge may delete keys that expire meanwhile, but would have to restart if it found them expired.
     pub(crate) is_strong: bool,
+    /// The time at which the seat has stopped the clock of the only partition. No key is late under that lock.
+    pub(crate) stopped_at: Option<WallMs>,
     /// The readings since the declared keys were locked.
     readings: u32,
     /// A run has used a key that was not locked at the reading.
@@ -54,7 +56,7 @@ impl ClockReading {
     /// Whether the last run counts with this reading. `is_old`: the attempt has waited long since the reading.
     /// It will have all of its locks by `locked_by`.
     pub(crate) fn stands(&self, is_old: bool, locked_by: WallMs) -> bool {
-        if is_planted(Wrong::ClockPrecedesLocks) {
+        if self.stopped_at.is_some() || is_planted(Wrong::ClockPrecedesLocks) {
             return true;
         }
         let is_old = is_old && (self.is_strong || self.readings == 0);

@@ -6,28 +6,51 @@
 use super::{Seat, Tried};
 use crate::node::Locked;
 use crate::node::transaction::Ledger;
-use crate::protocol::transaction::message::Answer;
+use crate::protocol::transaction::LockId;
+use crate::protocol::transaction::message::{Answer, HELD};
 use crate::replication::route::Router;
 use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, is_seated};
 use crate::types::MonoMs;
 
-/// With `locks`, locks the whole partition. Otherwise waits for recovery to finish all orphans, and has a majority
-/// confirm that this node is still the seat.
+/// With `locks`, locks the whole partition and stops its clock, or advances that to `clock_us`. Otherwise waits for
+/// recovery to finish all orphans, and has a majority confirm that this node is still the seat.
 pub(super) fn survey(
     seat: &Seat<'_>,
     state: &mut Participant,
     keys: &mut Locked<'_>,
     router: &mut Router<'_>,
     locks: bool,
+    clock_us: Option<u64>,
 ) -> Tried {
     let (node, partition) = (seat.node, state.partition);
     if !is_seated(seat.routing, partition) {
         return Ok(Answer::retry(SEAT_MOVING));
     }
+    let branch = seat.terms.branch(partition);
+    let surveyed = |clock_us| Answer::Surveyed {
+        seat: node.id,
+        clock_us,
+    };
     if locks {
-        // The commit confirms the lock, and with it the epoch.
+        if clock_us.is_none() {
+            // The commit confirms the lock, and with it the epoch.
+            seat.lock_partition(state, keys)?;
+        } else if !seat.pin(partition, std::iter::once(LockId::PARTITION)) {
+            // The executor has a place among the messages by now, so it must not wait for another transaction.
+            return Ok(Answer::retry(HELD));
+        }
+        let read_us = || clock_us.unwrap_or_else(|| node.clock.wall_micros());
+        let stopped_us = node.transactions.locks.stop_clock(branch, read_us);
+        return Ok(match stopped_us {
+            Some(_) => surveyed(stopped_us),
+            None => Answer::retry(HELD),
+        });
+    }
+    // A clock that has stopped before this request would show expired keys, so queue behind its transaction.
+    if state.ticket.is_some() || node.stopped_clock().is_some() {
         seat.lock_partition(state, keys)?;
-        return Ok(Answer::Surveyed { seat: node.id });
+        state.ticket = None;
+        node.transactions.locks.release(branch);
     }
     // Wait until this seat has finished the one-round commits of earlier seats.
     seat.await_fence(keys, partition)?;
@@ -47,5 +70,5 @@ pub(super) fn survey(
         return Ok(Answer::retry(SEAT_MOVING));
     };
     state.confirmation.ask(router, partition, epoch);
-    Ok(Answer::Surveyed { seat: node.id })
+    Ok(surveyed(None))
 }

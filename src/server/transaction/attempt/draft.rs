@@ -67,11 +67,16 @@ impl Attempt {
             .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
         let snapshots = self.lock(declared.collect()).await?;
         workspace.learn(snapshots);
-        workspace.read_clock(node);
+        if workspace.clock.stopped_at.is_none() {
+            workspace.read_clock(node);
+        }
         let stopped = |jobs: &[Queued]| jobs.iter().map(|it| it.job.stopped.len()).sum::<usize>();
         let mut is_first_listing = self.surveyed.is_some();
         let script_limit = Duration::from_millis(node.config.load().client.script_timeout_ms);
         while node.clock.now() < began + DISCOVERY_MAX.max(6 * script_limit) {
+            if let Some(clock_us) = workspace.renewed_clock_us() {
+                Box::pin(self.advance_clock(&mut workspace, clock_us)).await?;
+            }
             // The copies may have shown that the run needs a longer lease.
             self.lock(Vec::new()).await?;
             let stopped_before = stopped(jobs);
@@ -118,7 +123,7 @@ impl Attempt {
             Err(error) if is_locked => return Err(Outcome::Refused(error)),
             _ => return Ok(None),
         };
-        // A listed key may have expired since. The run after its lock leaves it out.
+        // A replica may have reaped a listed key, so the commit must not depend on a guess.
         let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
         let commit = match &result {
             // A place among the messages needs the locks. Even at this node, a commit may wait before it takes them.
@@ -201,11 +206,39 @@ impl Attempt {
             self.locked.insert(PartitionId(0));
             workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
         }
-        let answers = self
-            .send(vec![(PartitionId(0), Step::Survey { locks })])
-            .await;
-        if let [(_, Answer::Surveyed { seat })] = *answers {
+        let clock_us = None;
+        self.send_survey(workspace, Step::Survey { locks, clock_us })
+            .await
+    }
+
+    /// Moves the seat's stopped clock to the reading that came with a place among the messages. Some locked keys may
+    /// have expired by then, so it reads them again.
+    async fn advance_clock(
+        &mut self,
+        workspace: &mut Workspace,
+        clock_us: u64,
+    ) -> Result<(), Outcome> {
+        let (locks, clock_us) = (true, Some(clock_us));
+        self.send_survey(workspace, Step::Survey { locks, clock_us })
+            .await?;
+        self.has_pinned_partition = true;
+        let keys = workspace
+            .snapshots
+            .keys()
+            .filter(|it| !it.is_whole_partition());
+        let wanted = keys.map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
+        let snapshots = self.lock(wanted.collect()).await?;
+        workspace.learn(snapshots);
+        Ok(())
+    }
+
+    async fn send_survey(&mut self, workspace: &mut Workspace, step: Step) -> Result<(), Outcome> {
+        let answers = self.send(vec![(PartitionId(0), step)]).await;
+        if let [(_, Answer::Surveyed { seat, clock_us })] = *answers {
             self.surveyed = Some(seat);
+            if let Some(at_us) = clock_us {
+                workspace.stop_clock(at_us);
+            }
         }
         failure(&answers).map_or(Ok(()), Err)
     }
