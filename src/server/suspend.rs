@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::commands::Wait;
 use crate::commands::context::Walk;
-use crate::commands::generic::walks::step_blocking;
+use crate::commands::generic::walks::{earlier_writers, step_blocking};
 use crate::commands::ring::{write_page, write_plan};
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
@@ -123,7 +123,11 @@ pub(super) async fn walk_off_thread(
 ) {
     let (protocol, now) = (reply.protocol(), node.clock.wall());
     let now = node.stopped_clock().unwrap_or(now);
+    let writers = earlier_writers(node, &walk, database);
     await_undecided_expiries(node, database, now).await;
+    while writers.iter().any(|it| it.is_awaited(node)) {
+        sleep(Duration::from_millis(1)).await;
+    }
     let Some(durable) = &node.durable else {
         while !step_blocking(node, &mut walk, database, now, reply) {}
         return;

@@ -7,7 +7,7 @@ use dynamo::sim::{Cluster, Subscription, script};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::batches::{replies, under_recipe};
-use super::scenarios::NOTICED_MS;
+use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 /// Runs a test under the recipe, at the seat and at another node.
 fn at_each_position<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
@@ -414,7 +414,7 @@ fn a_script_lists_its_own_writes() {
 }
 
 #[test]
-fn a_scan_waits_for_no_commit_but_needs_a_majority() {
+fn a_scan_takes_no_lock_but_needs_a_majority() {
     under_recipe(|cluster, seat| async move {
         cluster.ask(seat, "SET a 1").await;
         cluster.set_round_trip(seat, (seat + 1) % 3, 50);
@@ -457,6 +457,51 @@ fn a_scan_lists_a_key_whose_ttl_a_running_commit_extends() {
             }
         }
         assert!(extended > 20);
+    });
+}
+
+/// Regression: a step asked only the seat of its first partition.
+#[test]
+fn a_listing_knows_a_ttl_that_only_the_seat_has() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        for (seat, reader) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+            let key = key_of(&cluster, |it| it[0] == seat);
+            for (ttl_ms, new_ttl_ms, is_listed) in [(9_000, 5, false), (40, 9_000, true)] {
+                let delay = |ms: u64| {
+                    cluster.slow(seat, (seat + 1) % 3, ms);
+                    cluster.slow(seat, (seat + 2) % 3, ms);
+                };
+                cluster.wait_ms(200).await;
+                let set = format!("SET {key} v PX {ttl_ms}");
+                assert_eq!(cluster.ask_all(seat, &["QUORUM W 3", &set]).await[1], "OK");
+                delay(80);
+                let write = begin(&cluster, seat, &format!("PEXPIRE {key} {new_ttl_ms}"));
+                cluster.wait_ms(45).await;
+                let read = begin(&cluster, reader, &format!("EXISTS {key}"));
+                let listed = cluster.ask(reader, &format!("KEYS {key}")).await;
+                assert_eq!(write.await.unwrap(), "1");
+                assert_eq!(listed.contains(&key), is_listed, "{seat}, {reader}");
+                assert_eq!(read.await.unwrap() == "1", is_listed, "{seat}, {reader}");
+                delay(1);
+            }
+        }
+    });
+}
+
+/// Regression: a scan waited only for a key that looked expired already.
+#[test]
+fn a_scan_omits_a_key_whose_new_deadline_passes_during_the_commit() {
+    under_recipe(|cluster, seat| async move {
+        assert_eq!(cluster.ask(seat, "SET k v").await, "OK");
+        for offset in [1, 2] {
+            cluster.slow(seat, (seat + offset) % 3, 60);
+        }
+        // The scan has the seat confirmed first, so it reads the keys during the commit.
+        let scan = begin(&cluster, seat, "SCAN 0");
+        cluster.wait_ms(25).await;
+        assert_eq!(cluster.ask(seat, "PEXPIRE k 10").await, "1");
+        assert_eq!(scan.await.unwrap(), "[0, []]");
     });
 }
 

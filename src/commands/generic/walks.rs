@@ -8,7 +8,7 @@ use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
 use crate::glob;
 use crate::json;
-use crate::node::transaction::UndecidedExpiry;
+use crate::node::transaction::{EarlierWriter, UndecidedExpiry};
 use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, Reply, gathered_bytes_max};
@@ -125,7 +125,9 @@ pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Ou
     } = context;
     let database = keys.database;
     if keys.is_unlocked()
-        && (node.may_be_cold() || !UndecidedExpiry::find(node, database, keys.now).is_empty())
+        && (node.may_be_cold()
+            || !UndecidedExpiry::find(node, database, keys.now).is_empty()
+            || !earlier_writers(node, &walk, database).is_empty())
     {
         return Ok(Flow::Wait(Wait::Walk { walk, database }));
     }
@@ -134,6 +136,14 @@ pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Ou
     while !step(&mut walk, keys, node, reply) {}
     keys.now = now;
     Ok(Flow::Done)
+}
+
+/// The transactions that a scan waits for. On a cluster, KEYS consists of SCANs too.
+pub(crate) fn earlier_writers(node: &Node, walk: &Walk, database: Database) -> Vec<EarlierWriter> {
+    match walk {
+        Walk::Scan { cursor, .. } => EarlierWriter::find(node, database, partition_of(*cursor)),
+        _ => Vec::new(),
+    }
 }
 
 /// Runs one step of a scan, and may block. Returns true once the scan has ended and its reply is written.

@@ -173,6 +173,26 @@ impl Locks {
         self.with(partition, |state| state.table.is_active(id, now))
     }
 
+    /// The active transactions whose locks `select` accepts, each with the time at which it took its last lock.
+    pub(super) fn holders(
+        &self,
+        partition: PartitionId,
+        now: MonoMs,
+        select: impl Fn(TransactionId, &BTreeSet<LockId>) -> bool,
+    ) -> Vec<(TransactionId, MonoMs)> {
+        self.with(partition, |state| {
+            let active = state.table.active(now);
+            let selected = active.filter(|(id, keys, _)| select(*id, keys));
+            selected.map(|(id, _, at)| (id, at)).collect()
+        })
+    }
+
+    /// Whether any transaction has locks in the partition.
+    pub(super) fn has_holders(&self, partition: PartitionId) -> bool {
+        let busy = self.busy.get(usize::from(partition.0));
+        busy.is_some_and(|busy| busy.load(Ordering::Acquire))
+    }
+
     /// Does any transaction hold this key here under a lease that still runs?
     pub(super) fn is_leased(&self, partition: PartitionId, key: LockId, now: MonoMs) -> bool {
         self.with(partition, |state| state.table.is_key_locked(key, now))

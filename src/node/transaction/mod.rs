@@ -18,7 +18,7 @@
 //! | `patches` | the deltas of long strings, which need their base version |
 //! | `bases` | keeps those versions while an intent names them |
 //! | `term` | writes the terms and records of the commit in one round |
-//! | `undecided_expiry` | finds the expired keys whose TTL a prepared transaction may extend |
+//! | `undecided_expiry` | finds the transactions that may change a TTL which a scan must judge |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 //!
 //! The *executor* is the client's node. It runs the commands on copies, which yields an *effect* for each changed key.
@@ -65,7 +65,7 @@ pub(crate) use self::snapshot::{CopyError, snapshot, versions_of};
 pub(crate) use self::sources::Sources;
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 pub(crate) use self::term::{Attempts, Term, is_fenced};
-pub(crate) use self::undecided_expiry::UndecidedExpiry;
+pub(crate) use self::undecided_expiry::{EarlierWriter, UndecidedExpiry};
 use super::{Keyspace, Locked, Node};
 use crate::membership::Capability;
 // The data that this module's functions take and return.

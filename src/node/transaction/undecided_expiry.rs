@@ -1,13 +1,16 @@
-//! Finds the keys whose expiry a running commit may still undo.
+//! Finds the keys whose expiry a running transaction may still undo or cause.
 //!
 //! A transaction that prepares just before a key's deadline can extend the TTL, and merge that only afterwards. A read
 //! of the key waits for its lock meanwhile. A scan takes no locks, so it would omit a key that exists throughout.
+//!
+//! A transaction can also set a deadline that passes before its commit, so a scan would show a key that has expired.
+//! The seat sees no sign of that but the lock, because the executor reads its clock before it sends any write.
 
 use super::ledger::LedgerView;
 use crate::node::Node;
-use crate::protocol::transaction::LockId;
 use crate::protocol::transaction::locks::Scope;
-use crate::types::{Database, MonoMs, WallMs};
+use crate::protocol::transaction::{Branch, LockId};
+use crate::types::{Database, MonoMs, PartitionId, WallMs};
 
 /// A key that a prepared transaction writes, and that may look expired until the transaction ends.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,5 +54,52 @@ impl UndecidedExpiry {
             }
         }
         found
+    }
+}
+
+/// A transaction that has locked keys before a scan, and so may give them a deadline that the scan's clock has passed.
+#[derive(Debug)]
+pub(crate) struct EarlierWriter {
+    branch: Branch,
+    /// The wait ends before a peer gives up the scan. It counts from the lock, so a long script delays only one step.
+    until: MonoMs,
+}
+
+impl EarlierWriter {
+    /// Those in the partitions that a step from `first` on can reach. The caller holds no partition.
+    pub(crate) fn find(node: &Node, database: Database, first: PartitionId) -> Vec<Self> {
+        let (keyspace, locks, routing) = (&node.keyspace, &node.transactions.locks, node.routing());
+        let mut found = Vec::new();
+        if routing.alone {
+            return found;
+        }
+        let (now, wait_ms) = (MonoMs(node.mono_ms()), routing.request_timeout_ms / 4 * 3);
+        let later = (first.0..keyspace.partition_count()).map(PartitionId);
+        let owned = later.take_while(|it| routing.route(*it).mine);
+        for partition in owned.filter(|it| locks.has_holders(*it)) {
+            let Ok(held) = keyspace.lock_unless_busy(partition) else {
+                continue;
+            };
+            let holders = locks.holders(partition, now, |id, keys| {
+                if keys.contains(&LockId::PARTITION) {
+                    // Until it has prepared, the scan may be its own.
+                    LedgerView::of(keyspace, partition, &held).holds_deltas_of(id)
+                } else {
+                    keys.iter().any(|it| it.database == database)
+                }
+            });
+            found.extend(holders.into_iter().map(|(id, locked_at)| Self {
+                branch: id.at(partition),
+                until: MonoMs(locked_at.0 + wait_ms),
+            }));
+        }
+        found.retain(|it| now < it.until);
+        found
+    }
+
+    /// Whether the scan must still wait for it.
+    pub(crate) fn is_awaited(&self, node: &Node) -> bool {
+        let now = MonoMs(node.mono_ms());
+        now < self.until && node.transactions.locks.is_active(self.branch, now)
     }
 }

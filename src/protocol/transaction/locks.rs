@@ -57,12 +57,20 @@ fn conflict(one: &BTreeSet<LockId>, other: &BTreeSet<LockId>) -> bool {
 struct Holder {
     owner: Owner,
     keys: BTreeSet<LockId>,
+    /// When it last took a lock.
+    locked_at: MonoMs,
     until: MonoMs,
     /// The transaction has prepared or is committing, so an older request cannot take its locks.
     is_pinned: bool,
     retention: Retention,
     /// The wall time at which the holder of the whole partition has stopped its clock.
     clock_us: Option<u64>,
+}
+
+impl Holder {
+    fn is_active(&self, now: MonoMs) -> bool {
+        now < self.until && self.retention != Retention::Publishing
+    }
 }
 
 /// Whether a transaction's locks outlast its commit, so that its keyspace events precede those of the next writer.
@@ -179,12 +187,16 @@ impl<W: Clone> LockTable<W> {
         self.waiters.retain(|waiter| waiter.owner != owner);
         match self.holder(owner.id) {
             Some(holder) => {
+                if !new.is_empty() {
+                    holder.locked_at = now;
+                }
                 holder.keys.extend(new);
                 holder.until = until;
             }
             None => self.holders.push(Holder {
                 owner,
                 keys: new,
+                locked_at: now,
                 until,
                 is_pinned: false,
                 retention: Retention::Off,
@@ -234,6 +246,7 @@ impl<W: Clone> LockTable<W> {
             None => self.holders.push(Holder {
                 owner,
                 keys: BTreeSet::new(),
+                locked_at: MonoMs(0),
                 until,
                 is_pinned: true,
                 retention: Retention::Requested,
@@ -261,8 +274,18 @@ impl<W: Clone> LockTable<W> {
     /// Does this transaction hold locks for its commit, under a lease that still runs?
     pub(crate) fn is_active(&self, id: TransactionId, now: MonoMs) -> bool {
         let mut holders = self.holders.iter();
+        holders.any(|it| it.owner.id == id && it.is_active(now))
+    }
+
+    /// Each transaction that [is active](Self::is_active), with its locks and the time at which it took the last.
+    pub(crate) fn active(
+        &self,
+        now: MonoMs,
+    ) -> impl Iterator<Item = (TransactionId, &BTreeSet<LockId>, MonoMs)> {
+        let holders = self.holders.iter();
         holders
-            .any(|it| it.owner.id == id && now < it.until && it.retention != Retention::Publishing)
+            .filter(move |it| it.is_active(now))
+            .map(|it| (it.owner.id, &it.keys, it.locked_at))
     }
 
     /// Drops a transaction's locks, unless they are retained. Returns the waiters that should ask again.

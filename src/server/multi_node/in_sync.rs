@@ -1,7 +1,8 @@
 //! Lets a long KEYS read a partition at this node alone, if another owner has the same Merkle root.
 //!
 //! With equal roots, this node's copy shows all that a read of both owners would have shown at the comparison. That
-//! replaces a quorum of two, so the caller uses it only if R <= 2.
+//! replaces a quorum of two, so the caller uses it only if R <= 2. This node must be the seat, because a TTL can
+//! change after the comparison, and no root shows a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,14 +18,16 @@ use crate::types::planted::{Wrong, inject};
 pub(super) struct InSync(BTreeSet<PartitionId>);
 
 impl InSync {
-    /// Compares the root of each partition that this node owns with that of one other owner.
+    /// Compares the root of each partition whose seat is this node with that of one other owner.
     pub(super) async fn find(sub: &mut Subrequests<'_>) -> Self {
         let count = sub.worker.node.keyspace.partition_count();
         let mut by_peer: BTreeMap<NodeIndex, Vec<PartitionId>> = BTreeMap::new();
         for partition in (0..count).map(PartitionId) {
             let owners = sub.worker.plane.borrow().owners_up(partition);
             let peer = owners.iter().find(|it| **it != NodeIndex::ME);
-            if let Some(peer) = peer.filter(|_| owners.contains(&NodeIndex::ME)) {
+            let is_seat = sub.worker.plane.borrow().seat(partition) == Some(NodeIndex::ME);
+            inject!(Wrong::KeysIgnoresRoots, is_seat = true);
+            if let Some(peer) = peer.filter(|_| is_seat && owners.contains(&NodeIndex::ME)) {
                 by_peer.entry(*peer).or_default().push(partition);
             }
         }

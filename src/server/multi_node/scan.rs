@@ -6,6 +6,9 @@
 //! R owners run each step of SCAN, CONFLICTS and KEYS. So a key that exists throughout is returned, despite failures
 //! and layout changes. A quorum read decides on a key that only some of them list. RANDOMKEY and DBSIZE ask one
 //! owner, and so does KEYS in a partition that is [in sync](InSync).
+//!
+//! Only a seat knows its locks, and a TTL that has just changed. So unless R is 1, a step of SCAN or KEYS also asks the
+//! seat of each partition that it covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +31,7 @@ use crate::server::suspend::{CLIENT_GONE, is_client_gone};
 use crate::types::{PartitionId, Token, Writes};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
-const STEPS_MAX: usize = 32;
+const STEPS_MAX: usize = 64;
 
 /// SCAN's COUNT if the client gives none. Each step costs a round trip between nodes, so it is larger than on one node.
 const SCAN_COUNT: &[u8] = b"50";
@@ -121,7 +124,6 @@ fn sources(sub: &Subrequests<'_>, listing: Listing, partition: PartitionId) -> V
     match listing {
         Listing::KeysAt(seat) => vec![seat],
         Listing::Keys | Listing::Conflicts => {
-            // The seat follows this node, because only the seat knows of a TTL that has just been extended.
             let seat = sub.worker.plane.borrow().seat(partition);
             let mut owners = owners_up(sub, partition);
             owners.sort_by_key(|it| (*it != NodeIndex::ME, Some(*it) != seat));
@@ -135,6 +137,30 @@ fn owners_up(sub: &Subrequests<'_>, partition: PartitionId) -> Vec<NodeIndex> {
     plane.owners_up(partition).to_vec()
 }
 
+/// The partitions from `first` on that all pages cover, and whose seats are reachable owners that were not asked.
+fn unasked_seats(
+    sub: &Subrequests<'_>,
+    first: PartitionId,
+    pages: &[OwnerPage],
+    asked: &[NodeIndex],
+) -> Vec<(PartitionId, NodeIndex)> {
+    let plane = sub.worker.plane.borrow();
+    let is_covered = |start: u64| pages.iter().all(|it| it.cursor == 0 || start < it.cursor);
+    (first.0..partition_count(sub))
+        .map(PartitionId)
+        .take_while(|it| is_covered(start_of(*it)))
+        .filter(|it| shows(sub, *it))
+        .filter_map(|it| Some((it, plane.seat(it)?)))
+        .filter(|(it, seat)| !asked.contains(seat) && plane.owners_up(*it).contains(seat))
+        .collect()
+}
+
+/// The first cursor of a partition.
+fn start_of(partition: PartitionId) -> u64 {
+    let token = Token(0);
+    cursor_at(Place { partition, token })
+}
+
 /// Runs one step at R owners of the cursor's partition. A former or rebuilding owner makes no progress, and another
 /// is asked instead. The scan also replaces an owner that cannot read its disk.
 async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
@@ -144,10 +170,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     let cursor = if partition == partition_of(cursor) {
         cursor
     } else {
-        cursor_at(Place {
-            partition,
-            token: Token(0),
-        })
+        start_of(partition)
     };
     if partition.0 >= partition_count(sub) {
         return Step::Page {
@@ -158,7 +181,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
     let start = cursor.to_string();
     let words = [&[listing.command(), start.as_bytes()], options].concat();
     let deadline = sub.deadline();
-    let (mut asked, mut pages) = (Vec::new(), Vec::new());
+    let (mut asked, mut pages) = (Vec::new(), Vec::<OwnerPage>::new());
     let is_at_seat = matches!(listing, Listing::KeysAt(_));
     let mut has_read_error = false;
     loop {
@@ -170,8 +193,26 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
         let left = r.saturating_sub(pages.len());
         let mut nodes = sources(sub, listing, partition);
         nodes.retain(|owner| !asked.contains(owner));
-        nodes.truncate(left);
-        if nodes.is_empty() && left > 0 {
+        if left > 0 {
+            nodes.truncate(left);
+        } else {
+            let seats = if listing == Listing::Keys && r > 1 {
+                unasked_seats(sub, partition, &pages, &asked)
+            } else {
+                Vec::new()
+            };
+            // Only an owner of the cursor's partition can run this step. Any other seat begins the next one.
+            let foreign = seats.iter().find(|(_, seat)| !nodes.contains(seat));
+            if let (Some((end, _)), Some(page)) = (foreign, pages.first_mut()) {
+                page.cursor = start_of(*end);
+            }
+            let kept = seats.iter().take_while(|it| Some(*it) != foreign);
+            nodes.retain(|owner| kept.clone().any(|(_, seat)| seat == owner));
+            if nodes.is_empty() {
+                break;
+            }
+        }
+        if nodes.is_empty() {
             if has_read_error {
                 return Step::Refused(error(UNREADABLE_KEYS));
             }
@@ -196,10 +237,8 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
                 _ => {}
             }
         }
-        if pages.len() >= r {
-            return join(sub, listing, pages).await;
-        }
     }
+    join(sub, listing, pages).await
 }
 
 /// Runs one step of KEYS at this node alone. `None`: the step needs a quorum.
@@ -226,8 +265,7 @@ async fn own_step(
     let mut page = parse_page(both).filter(|page| page.cursor != cursor)?;
     let has_overrun = page.cursor == 0 || partition_of(page.cursor) >= partition;
     if has_overrun && partition.0 < partition_count(sub) {
-        let token = Token(0);
-        page.cursor = cursor_at(Place { partition, token });
+        page.cursor = start_of(partition);
     }
     Some(join(sub, Listing::Keys, vec![page]).await)
 }
