@@ -167,10 +167,17 @@ fn fits(pattern: &[u8], key: &[u8]) -> bool {
 /// Runs one step over the partitions that this node owns and is not rebuilding. A cluster-wide scan visits the nodes in
 /// turn.
 fn step(walk: &mut Walk, locked: &mut Locked<'_>, node: &Node, reply: &mut Reply<'_>) -> bool {
-    try_step(walk, locked, node, reply).unwrap_or_else(|| {
+    let Some(progress) = try_step(walk, locked, node, reply) else {
         reply.error(UNREADABLE_KEYS);
-        true
-    })
+        return true;
+    };
+    progress == Progress::Replied
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    NeedsStep,
+    Replied,
 }
 
 /// `None`: a read of the LSM tree has failed, and no reply is written.
@@ -179,7 +186,7 @@ fn try_step(
     locked: &mut Locked<'_>,
     node: &Node,
     reply: &mut Reply<'_>,
-) -> Option<bool> {
+) -> Option<Progress> {
     let (routing, durable) = (node.routing(), node.durable.as_deref());
     let mine = |id| routing.route(id).mine && (routing.alone || !node.rebuild_state().lacks(id));
     match walk {
@@ -203,7 +210,7 @@ fn try_step(
             match step.keys.iter().find(|(key, _)| found.is_visible(key)) {
                 Some((key, _)) => reply.bulk(key),
                 None if *cursor == 0 && std::mem::replace(has_wrapped, true) => reply.null(),
-                None => return Some(false),
+                None => return Some(Progress::NeedsStep),
             }
         }
         Walk::Keys {
@@ -219,7 +226,7 @@ fn try_step(
             *cursor = step.cursor;
             // An oversized reply is rejected when it is written, so stop searching once it is full.
             if *cursor != 0 && !found.is_full() {
-                return Some(false);
+                return Some(Progress::NeedsStep);
             }
             found.write_all(reply);
         }
@@ -258,7 +265,7 @@ fn try_step(
             return Some(end_page(*cursor, *count, found, &mine, reply));
         }
     }
-    Some(true)
+    Some(Progress::Replied)
 }
 
 /// What SCAN selects for its option TYPE, and the type that the selected keys must have besides.
@@ -271,21 +278,21 @@ fn selection<'k>(node: &Node, kind: Option<&'k [u8]>) -> (Select<'static>, Optio
     (Select::Live, kind)
 }
 
-/// Writes the reply of SCAN or CONFLICTS. Returns false if the scan needs another step first.
+/// Writes the reply of SCAN or CONFLICTS, unless the scan needs another step first.
 fn end_page(
     cursor: u64,
     count: usize,
     found: &Found,
     mine: &dyn Fn(PartitionId) -> bool,
     reply: &mut Reply<'_>,
-) -> bool {
+) -> Progress {
     if cursor != 0 && count > 0 && !found.is_full() && mine(partition_of(cursor)) {
-        return false;
+        return Progress::NeedsStep;
     }
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     found.write(reply);
-    true
+    Progress::Replied
 }
 
 /// Runs one step of a scan for a slot. It scans the slot's entire partition, because the keys are spread over it.
@@ -294,7 +301,7 @@ fn step_in_slot(
     locked: &mut Locked<'_>,
     node: &Node,
     reply: &mut Reply<'_>,
-) -> Option<bool> {
+) -> Option<Progress> {
     let Walk::Slot {
         slot,
         cursor,
@@ -303,7 +310,7 @@ fn step_in_slot(
         found,
     } = walk
     else {
-        return Some(true);
+        return Some(Progress::Replied);
     };
     let partition = partition_of(*cursor);
     let mine = |id| id == partition;
@@ -320,13 +327,13 @@ fn step_in_slot(
     *cursor = step.cursor;
     let has_more = *cursor != 0 && partition_of(*cursor) == partition;
     if has_more && Some(*count) != *limit && !found.is_full() {
-        return Some(false);
+        return Some(Progress::NeedsStep);
     }
     match limit {
         Some(_) => found.write_all(reply),
         None => reply.integer(*count as i64),
     }
-    Some(true)
+    Some(Progress::Replied)
 }
 
 #[cfg(test)]
