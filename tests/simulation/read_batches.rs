@@ -79,7 +79,9 @@ fn a_long_listing_has_the_keys_that_its_node_lacks() {
             };
             let count = async |prefix: &str| {
                 let reply = cluster.ask(READER, &format!("KEYS {prefix}*")).await;
-                reply.matches(prefix).count()
+                reply
+                    .starts_with('[')
+                    .then(|| reply.matches(prefix).count())
             };
             cluster.wait_ms(HANDOVER_MS).await;
             let fillers: Vec<String> = (0..2_500).map(|it| format!("filler{it}")).collect();
@@ -87,16 +89,24 @@ fn a_long_listing_has_the_keys_that_its_node_lacks() {
                 set(some).await;
             }
             cluster.wait_ms(3_000).await;
-            assert_eq!(count("filler").await, fillers.len());
+            assert_eq!(count("filler").await, Some(fillers.len()));
 
-            // The reader compares its roots with those of node 1, which gets the late keys first.
+            // The reader misses writes in its own partitions, and the node that has their hints fails.
             let late = (0..).map(|it| format!("late{it}"));
-            let late = late.filter(|key| cluster.owners(key)[0] == SEAT);
+            let late = late.filter(|key| cluster.owners(key)[..2] == [READER, SEAT]);
             let late: Vec<String> = late.take(20).collect();
-            cluster.deafen(SEAT, READER);
+            cluster.part(&[READER]);
             cluster.wait_ms(NOTICED_MS).await;
             set(&late).await;
-            count("late").await
+            cluster.kill(SEAT);
+            cluster.heal();
+            cluster.slow(1, READER, 40);
+            let mut counts = Vec::new();
+            while counts.len() < 8 {
+                counts.extend(count("late").await);
+                cluster.wait_ms(10).await;
+            }
+            counts.into_iter().min().unwrap()
         });
         plant(None);
         assert_eq!(listed == 20, bug.is_none(), "{listed}");

@@ -26,7 +26,6 @@ impl InSync {
             let owners = sub.worker.plane.borrow().owners_up(partition);
             let peer = owners.iter().find(|it| **it != NodeIndex::ME);
             let is_seat = sub.worker.plane.borrow().seat(partition) == Some(NodeIndex::ME);
-            inject!(Wrong::KeysIgnoresRoots, is_seat = true);
             if let Some(peer) = peer.filter(|_| is_seat && owners.contains(&NodeIndex::ME)) {
                 by_peer.entry(*peer).or_default().push(partition);
             }
