@@ -344,6 +344,31 @@ fn a_scan_in_an_exec_shows_the_writes_whose_messages_precede_its_own() {
     });
 }
 
+/// The key expires while a majority confirms the read.
+#[test]
+fn expired_follows_the_message_of_a_reader_that_has_seen_the_key() {
+    under_recipe(|cluster, seat| async move {
+        let enable = "CONFIG SET notify-keyspace-events Ex";
+        assert_eq!(cluster.ask(seat, enable).await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        let channel = "__keyevent@0__:expired";
+        let subscription = Subscription::to(seat, channel).await.unwrap();
+        // This registers the node as a publisher, so the EXEC reads at once.
+        let mut client = cluster.connect(seat);
+        client.ask_all(&["PUBLISH other m"]).await;
+        assert_eq!(cluster.ask(seat, "SET k v PX 100").await, "OK");
+        cluster.wait_ms(40).await;
+        for offset in [1, 2] {
+            cluster.set_round_trip(seat, (seat + offset) % 3, 180);
+        }
+        let publish = format!("PUBLISH {channel} seen");
+        let said = client.ask_all(&["MULTI", "GET k", &publish, "EXEC"]).await;
+        assert_eq!(said[3], "[v, 1]");
+        cluster.wait_ms(1_000).await;
+        assert_eq!(subscription.messages().join(" "), "seen k");
+    });
+}
+
 /// An EXEC without keys has no commit that could give it a place among the messages.
 #[test]
 fn no_message_comes_between_those_of_an_exec_without_keys() {

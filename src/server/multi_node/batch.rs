@@ -243,6 +243,12 @@ async fn reply_to_finished(sub: &mut Subrequests<'_>, requests: &mut VecDeque<Re
             State::Open | State::Failed(_) => false,
         };
         let (count, began) = (requests.iter().take_while(is_ready).count(), sub.now());
+        if let Some(refused) = requests.get_mut(count)
+            && matches!(refused.state, State::Keyless)
+        {
+            // `abandon` publishes the rest of the commit's messages.
+            refused.turn.clone_from(&turn);
+        }
         let ready = requests.iter_mut().take(count);
         statement::publish_messages(sub, ready.flat_map(|it| &mut it.statements).collect(), turn)
             .await;
@@ -297,9 +303,12 @@ async fn abandon(sub: &mut Subrequests<'_>, mut requests: VecDeque<Request>) {
             bus.report_unpublished(keys);
         }
     }
+    let turn = requests.iter_mut().find_map(|it| it.turn.take());
     requests.retain(is_committed);
+    let statements = requests.iter().flat_map(|it| &it.statements);
+    let turn = statement::await_turn(sub, statements, turn).await;
     let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
-    statement::publish_messages(sub, statements.collect(), None).await;
+    statement::publish_messages(sub, statements.collect(), turn).await;
     // This only reports them.
     let statements = requests.iter_mut().flat_map(|it| &mut it.statements);
     for statement in statements.filter(|it| !it.is_for_connection()) {

@@ -180,9 +180,9 @@ impl Attempt {
         };
         let (worker, terms) = (Rc::clone(&self.worker), self.terms);
         let has_messages = jobs.iter().any(|it| it.pin.is_some());
-        let Some(retention) =
-            Retention::of(&worker.node, &drafted.complete.effects).filter(|_| has_messages)
-        else {
+        let is_ordered = self.observers.has_place() && !self.locked.is_empty();
+        let retention = Retention::of(&worker.node, &drafted.complete.effects, is_ordered);
+        let Some(retention) = retention.filter(|_| has_messages) else {
             return self.commit_draft(jobs, workspace, drafted).await;
         };
         let commit = Box::pin(async {

@@ -164,7 +164,7 @@ impl Attempt {
         };
         let is_held = self
             .observers
-            .hold(node, jobs, workspace, &mut drafted.complete)
+            .hold(node, jobs, workspace, &mut drafted)
             .await;
         Ok(is_held.then_some(drafted))
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Drafted;
 use super::draft::forget_listings;
 use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
@@ -68,15 +69,25 @@ pub(super) fn needs_place(node: &Node, jobs: &[Queued], complete: &Complete) -> 
 }
 
 impl Observers {
+    pub(super) fn has_place(&self) -> bool {
+        self.place.is_some()
+    }
+
     /// Pins the channels of a run, and claims the calls that it has served. False: the run must be repeated.
     pub(super) async fn hold(
         &mut self,
         node: &Node,
         jobs: &mut [Queued],
         workspace: &mut Workspace,
-        complete: &mut Complete,
+        drafted: &mut Drafted,
     ) -> bool {
+        let complete = &mut drafted.complete;
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
+        if self.has_place() && !drafted.unlocked.is_empty() {
+            // A first subscriber has arrived since the run. The next run takes its locks before its place.
+            self.unpin(jobs);
+            return false;
+        }
         if self.place.is_some() && !self.has_renewed_clock && self.renewals < RENEWALS_MAX {
             // The run takes effect at its place, so it must not show a key or a time from before then.
             let mut shows_time = workspace.clock.differs_from(node.clock.wall());
@@ -120,11 +131,12 @@ impl Observers {
             return true;
         }
         let has_yielded = self.pin.is_none() && yield_to_subscribers(node, &channels).await;
-        let is_ordered = needs_place(node, jobs, complete);
+        let is_ordered = || needs_place(node, jobs, complete);
         let is_pinned = self.pin.as_ref().is_some_and(|it| it.covers(&channels));
-        if !is_pinned || is_ordered && self.place.is_none() {
+        if !is_pinned || self.place.is_none() && is_ordered() {
             let pin = node.observers.channel_pins.pin(channels, node.mono_ms());
-            self.place = is_ordered.then(|| node.observers.message_order.reserve(&pin));
+            // Only the pin keeps a client of another thread from subscribing.
+            self.place = is_ordered().then(|| node.observers.message_order.reserve(&pin));
             self.has_renewed_clock = false;
             self.pin = Some(Arc::new(pin));
         }

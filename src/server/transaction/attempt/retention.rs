@@ -16,15 +16,17 @@ use crate::types::planted::{Wrong, is_planted};
 pub(super) struct Retention(BTreeSet<PartitionId>);
 
 impl Retention {
-    /// What a commit with messages needs.
-    pub(super) fn of(node: &Node, effects: &[Effect]) -> Option<Self> {
+    /// What a commit with messages needs. `is_ordered`: it has locks in the only partition, and a place among the
+    /// messages. Even if it only reads, `expired` for one of its keys must then follow its messages.
+    pub(super) fn of(node: &Node, effects: &[Effect], is_ordered: bool) -> Option<Self> {
         let applies = node.keyspace.events.is_on()
-            && !effects.is_empty()
+            && (is_ordered || !effects.is_empty())
             && node.routing().supports(Capability::ExactCommits)
             && !is_planted(Wrong::EventsFollowRelease);
         let partitions = effects
             .iter()
-            .map(|it| node.keyspace.partition_of(&it.key.name));
+            .map(|it| node.keyspace.partition_of(&it.key.name))
+            .chain(is_ordered.then_some(PartitionId(0)));
         applies.then(|| Self(partitions.collect()))
     }
 
