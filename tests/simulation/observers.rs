@@ -344,10 +344,19 @@ fn a_scan_in_an_exec_shows_the_writes_whose_messages_precede_its_own() {
     });
 }
 
-/// The key expires while a majority confirms the read.
 #[test]
 fn expired_follows_the_message_of_a_reader_that_has_seen_the_key() {
-    under_recipe(|cluster, seat| async move {
+    assert_message_precedes_expiry("GET k", "[v, 1]");
+}
+
+#[test]
+fn expired_follows_the_message_of_an_earlier_commit_on_another_key() {
+    assert_message_precedes_expiry("INCR other", "[1, 1]");
+}
+
+/// The key `k` expires while a majority confirms an EXEC of this command and a PUBLISH.
+fn assert_message_precedes_expiry(command: &'static str, reply: &'static str) {
+    under_recipe(move |cluster, seat| async move {
         let enable = "CONFIG SET notify-keyspace-events Ex";
         assert_eq!(cluster.ask(seat, enable).await, "OK");
         cluster.wait_ms(NOTICED_MS).await;
@@ -362,8 +371,8 @@ fn expired_follows_the_message_of_a_reader_that_has_seen_the_key() {
             cluster.set_round_trip(seat, (seat + offset) % 3, 180);
         }
         let publish = format!("PUBLISH {channel} seen");
-        let said = client.ask_all(&["MULTI", "GET k", &publish, "EXEC"]).await;
-        assert_eq!(said[3], "[v, 1]");
+        let said = client.ask_all(&["MULTI", command, &publish, "EXEC"]).await;
+        assert_eq!(said[3], reply);
         cluster.wait_ms(1_000).await;
         assert_eq!(subscription.messages().join(" "), "seen k");
     });

@@ -122,6 +122,13 @@ impl ChannelPins {
         waiters.any(|it| now_ms < it.until_ms && matches_any(&it.names, channels))
     }
 
+    /// The age of the oldest pin that has not ended.
+    pub(crate) fn oldest_age_ms(&self, now_ms: u64) -> Option<u64> {
+        let state = self.0.lock();
+        let oldest = state.pins.values().find(|it| now_ms < it.until_ms)?;
+        Some(PIN_MAX_MS.saturating_sub(oldest.until_ms - now_ms))
+    }
+
     /// Pins these channels, without waiting. Call [`yield_to_subscribers`] first.
     pub(crate) fn pin(&self, names: BTreeSet<Text>, now_ms: u64) -> ChannelPin {
         let mut state = self.0.lock();

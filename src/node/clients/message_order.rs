@@ -30,6 +30,19 @@ pub(crate) fn has_total_order(node: &Node) -> bool {
         && !is_planted(Wrong::MessagesOvertakeCommit)
 }
 
+/// How far expiry must lag behind the clock. `expired` takes no place in the queue, and would overtake a waiting message
+/// that shows an earlier time.
+pub(crate) fn expiry_lag_ms(node: &Node) -> u64 {
+    let observers = &node.observers;
+    if !node.keyspace.events.is_on() || !has_total_order(node) || observers.message_order.is_empty()
+    {
+        return 0;
+    }
+    let age_ms = observers.channel_pins.oldest_age_ms(node.mono_ms());
+    // The wall clock and the monotonic clock do not tick together.
+    age_ms.map_or(0, |it| it + 1)
+}
+
 /// The sort key of a place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {

@@ -21,6 +21,7 @@ use std::task::Waker;
 use parking_lot::Mutex;
 
 use super::ledger::LedgerView;
+use crate::node::clients::message_order::expiry_lag_ms;
 use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
@@ -251,6 +252,7 @@ impl Node {
     /// The time up to which expired data may be removed, if `now` has certainly passed. Read `now` first: a clock that
     /// stops after this call then shows a later time.
     pub(crate) fn expiry_limit(&self, now: WallMs) -> WallMs {
+        let now = WallMs(now.0.saturating_sub(expiry_lag_ms(self)));
         self.stopped_clock().map_or(now, |it| it.min(now))
     }
 }
