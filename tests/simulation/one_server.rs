@@ -54,7 +54,7 @@ use self::observers::Observers;
 use self::reply::Value;
 use self::request::{Form, OTHER_KEY, Words, load_code, words};
 use self::schedule::{Outage, Schedule};
-use self::search::{Search, Verdict};
+use self::search::{Frontier, Search, Verdict};
 use self::workload::Workload;
 use crate::number;
 
@@ -605,6 +605,22 @@ fn check_order(
     let keys = (0..rules.key_count)
         .map(|key| rules.features.key(key))
         .collect();
+    let describe = |Frontier { step, objections }| {
+        let step = &steps[step];
+        let mut lines = vec![format!(
+            "no order explains {}",
+            rules.history[step.exchange]
+        )];
+        lines.extend(objections.iter().map(|(index, objection)| {
+            format!("If {} comes next, {objection}", steps[*index].request)
+        }));
+        let is_near = |it: &Exchange| {
+            it.to_ms + BURST_MS >= step.from_ms || it.request.keys().overlaps(step.keys)
+        };
+        let near = timeline(rules.history, subscriptions, step.to_ms + 2, is_near);
+        lines.extend_from_slice(&near[near.len().saturating_sub(LISTED)..]);
+        lines.join("\n      ")
+    };
     match Search::new(
         &steps,
         &observers,
@@ -615,26 +631,16 @@ fn check_order(
     .run()
     {
         Verdict::Explained => {}
-        Verdict::Undecided => *outcome.faults.entry(UNDECIDED).or_default() += 1,
-        Verdict::Stuck { step, objections } => {
-            let step = &steps[step];
-            let mut lines = vec![format!(
-                "no order explains {}",
-                rules.history[step.exchange]
-            )];
-            lines.extend(objections.iter().map(|(index, objection)| {
-                format!("If {} comes next, {objection}", steps[*index].request)
-            }));
-            let is_near = |it: &Exchange| {
-                it.to_ms + BURST_MS >= step.from_ms || it.request.keys().overlaps(step.keys)
-            };
-            let near = timeline(rules.history, subscriptions, step.to_ms + 2, is_near);
-            lines.extend_from_slice(&near[near.len().saturating_sub(LISTED)..]);
-            outcome.violations.push(Violation {
-                invariant: SAME_REPLIES,
-                text: lines.join("\n      "),
-            });
+        Verdict::Undecided(frontier) => {
+            *outcome.faults.entry(UNDECIDED).or_default() += 1;
+            outcome
+                .log
+                .push(format!("{UNDECIDED}: so far, {}", describe(frontier)));
         }
+        Verdict::Stuck(frontier) => outcome.violations.push(Violation {
+            invariant: SAME_REPLIES,
+            text: describe(frontier),
+        }),
     }
 }
 

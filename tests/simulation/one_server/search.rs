@@ -63,12 +63,16 @@ impl fmt::Display for Objection {
 
 pub(super) enum Verdict {
     Explained,
-    /// No order gets past this step. The objections, by step, are from the longest orders.
-    Stuck {
-        step: usize,
-        objections: BTreeMap<usize, Objection>,
-    },
-    Undecided,
+    /// No order gets further.
+    Stuck(Frontier),
+    /// No order has got further within the limits of the search.
+    Undecided(Frontier),
+}
+
+/// The first step that the longest orders leave unexplained, and their objections by step.
+pub(super) struct Frontier {
+    pub(super) step: usize,
+    pub(super) objections: BTreeMap<usize, Objection>,
 }
 
 /// The state after some steps, and the steps that must still run.
@@ -160,7 +164,11 @@ impl<'a> Search<'a> {
                 };
                 // A position with fewer optional steps left offers nothing new.
                 let earlier = visited.entry(position.progress.clone()).or_default();
-                if !earlier.iter().any(|left| position.optional.is_within(left)) {
+                if !earlier
+                    .iter()
+                    .rev()
+                    .any(|left| position.optional.is_within(left))
+                {
                     earlier.push(position.optional.clone());
                     let distance = (self.steps[due].to_ms, due, stack.len());
                     if distance > furthest {
@@ -171,14 +179,12 @@ impl<'a> Search<'a> {
                     stack.push((position, moves, distance));
                 }
             }
+            let step = furthest.1;
             if self.model.runs > RUNS_MAX || visited.len() > POSITIONS_MAX {
-                return Verdict::Undecided;
+                return Verdict::Undecided(Frontier { step, objections });
             }
             let Some((position, moves, distance)) = stack.last_mut() else {
-                return Verdict::Stuck {
-                    step: furthest.1,
-                    objections,
-                };
+                return Verdict::Stuck(Frontier { step, objections });
             };
             match moves.pop() {
                 Some(Move::Run { step, time_ms }) => match self.take(position, step, time_ms) {
