@@ -41,7 +41,9 @@ use self::library::{first_line, uncaught};
 pub(crate) use self::merge::enable_merge_functions;
 pub(super) use self::merge::find_merge_function;
 pub(crate) use self::reach::{Placement, end_trials, is_script, note_refusal, placement};
-pub(super) use self::reach::{is_confined, is_quick, locks_all, moves, reads_many, set_reads_many};
+pub(super) use self::reach::{
+    changes_policy, is_confined, is_quick, locks_all, moves, reads_many, set_reads_many,
+};
 pub(super) use self::table::COMMANDS;
 pub(crate) use self::watchdog::begin_worker;
 use self::watchdog::{Stop, Watchdog};

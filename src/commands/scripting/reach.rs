@@ -88,6 +88,11 @@ pub(in crate::commands) fn is_confined(node: &Node, command: &Command, argv: Arg
     traits(node, command, argv).is_none_or(|(_, traits)| traits.is_confined)
 }
 
+/// Whether the text of a call's script changes a policy.
+pub(in crate::commands) fn changes_policy(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
+    traits(node, command, argv).is_some_and(|(_, traits)| traits.changes_policy)
+}
+
 /// Whether this node knows the script of a call, and has seen it finish quickly.
 pub(in crate::commands) fn is_quick(node: &Node, command: &Command, argv: Argv<'_>) -> bool {
     traits(node, command, argv).is_some_and(|(_, traits)| traits.pace == Pace::Quick)
@@ -223,6 +228,7 @@ pub(crate) fn note_refusal(node: &Node, command: &Command, argv: Argv<'_>) {
         is_confined: false,
         pace: Pace::Untried,
         reads_many: false,
+        changes_policy: false,
     };
     let cache = &node.scripts.traits;
     if traits(node, command, argv).is_none() {

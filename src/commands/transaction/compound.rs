@@ -3,7 +3,7 @@
 //! In place, a seat that is cut off would strand its writes, and each would later merge on its own. So a compound write
 //! is a safe write unless `client.safe_writes` is `none` (`docs/internals/failover.md`).
 
-use crate::commands::scripting::is_confined;
+use crate::commands::scripting::{changes_policy, is_confined};
 use crate::commands::{Command, Trait, is_script, is_to_write};
 use crate::config::SafeWrites;
 use crate::membership::Capability;
@@ -26,9 +26,12 @@ pub(crate) fn is_compound_write<'c, 'a>(
         if !is_to_write(node, command, argv) {
             continue;
         }
-        has_several |= has_selected
-            || command.crosses_databases
-            || is_script(command) && !is_confined(node, command, argv);
+        let is_open = is_script(command) && !is_confined(node, command, argv);
+        // Only a script that runs in place can do that.
+        if is_open && changes_policy(node, command, argv) {
+            return false;
+        }
+        has_several |= has_selected || command.crosses_databases || is_open;
         for key in command.keys(argv) {
             has_several |= *first.get_or_insert(key) != key;
             w = w.max(Some(policies.of(key).w.unwrap_or(routing.w)));

@@ -45,6 +45,8 @@ pub(crate) struct Traits {
     pub(crate) pace: Pace,
     /// Its text or an earlier transaction suggests many reads and no write, so its next call tries an optimistic read.
     pub(crate) reads_many: bool,
+    /// Its text calls POLICY SET or POLICY DEL, which a transaction refuses.
+    pub(crate) changes_policy: bool,
 }
 
 /// The traits of all scripts, by name.

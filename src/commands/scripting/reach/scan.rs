@@ -4,7 +4,7 @@
 //! `KEYS[...]`, or a local variable that is only ever bound to a declared key. Anything else may touch any key.
 
 use super::tokens::{Token, tokens};
-use crate::commands::{Command, Flag, Group, KeySpec, Registry, Semantics, Trait};
+use crate::commands::{Command, Flag, Group, KeySpec, Plan, Registry, Semantics, Trait, resolve};
 use crate::node::clients::script_traits::{Pace, ScriptReach, Traits};
 use crate::resp::OwnedArgv;
 use crate::types::MonoMs;
@@ -29,6 +29,7 @@ pub(super) fn scan(text: &[u8]) -> Traits {
             is_confined: false,
             pace: Pace::Untried,
             reads_many: false,
+            changes_policy: false,
         };
     }
     let tokens = tokens(text);
@@ -52,7 +53,24 @@ pub(super) fn scan(text: &[u8]) -> Traits {
         is_confined,
         pace: if can_loop { Pace::Untried } else { Pace::Quick },
         reads_many: matches!(reach, ScriptReach::Open { .. }) && reads_in_loop(&tokens),
+        changes_policy: tokens.windows(5).any(is_policy_change),
     }
+}
+
+/// Whether these tokens begin a call of POLICY SET or POLICY DEL.
+fn is_policy_change(tokens: &[Token<'_>]) -> bool {
+    let [
+        Token::Name(b"call" | b"pcall"),
+        Token::Sign(b'('),
+        Token::Text(name),
+        _,
+        Token::Text(subcommand),
+    ] = *tokens
+    else {
+        return false;
+    };
+    let words = OwnedArgv::from_words([name, subcommand]);
+    resolve(words.argv()).is_some_and(|it| it.write && it.spec.plan == Plan::ClusterSetting)
 }
 
 /// Whether the text has a `for` loop, and names commands that read keys but none that writes. This is only a hint: an
@@ -324,6 +342,18 @@ impl<'t> Script<'_, 't> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_call_counts_as_a_change_of_policy() {
+        for (script, changes) in [
+            ("redis.call('policy', 'del', ARGV[1])", true),
+            ("redis.pcall('POLICY', 'SET', 'a', 'LWW')", true),
+            ("redis.call('policy', 'get', 'a')", false),
+            ("redis.call('hset', KEYS[1], 'policy', 'del')", false),
+        ] {
+            assert_eq!(scan(script.as_bytes()).changes_policy, changes, "{script}");
+        }
+    }
 
     #[test]
     fn scripts_that_use_only_their_keys_are_recognised() {

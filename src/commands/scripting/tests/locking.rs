@@ -22,6 +22,7 @@ fn mislead(bench: &Bench, script: &str) {
         is_confined: true,
         pace: Pace::Quick,
         reads_many: false,
+        changes_policy: false,
     };
     let cache = &bench.node.scripts.traits;
     cache.get_or_insert(sha1hex(script.as_bytes()), traits);

@@ -23,6 +23,7 @@ use crate::resp::{Argv, Reply, line_number, split_line};
 const SCRIPT_SCAN_COUNT: [&[u8]; 2] = [b"COUNT", b"10000"];
 
 const NO_FLUSH: &str = "ERR a script cannot flush a database on a cluster";
+const NO_POLICY_CHANGE: &str = "ERR a script that runs as a transaction cannot change a policy";
 
 /// A transaction's later RANDOMKEYs draw among at least this many keys, if the database has them.
 const SAMPLE_MIN: usize = 1_000;
@@ -69,9 +70,11 @@ pub(super) fn answer(
     is_from_script: bool,
 ) -> Option<Ended> {
     if command.write {
-        let is_swap = command.spec.plan == Plan::SwapDb;
-        let refusal = if is_swap { SWAPDB_ON_CLUSTER } else { NO_FLUSH };
-        context.reply.error(refusal);
+        context.reply.error(match command.spec.plan {
+            Plan::SwapDb => SWAPDB_ON_CLUSTER,
+            Plan::ClusterSetting => NO_POLICY_CHANGE,
+            _ => NO_FLUSH,
+        });
         return Some(Ended::Replied);
     }
     let (database, plan) = (context.session.database, command.spec.plan);
