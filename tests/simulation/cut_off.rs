@@ -211,6 +211,17 @@ fn a_node_that_resumes_pops_no_job_for_a_worker_that_has_left() {
     });
 }
 
+#[test]
+fn a_wait_that_times_out_in_a_long_stall_gets_no_reply() {
+    closing(async |cluster| {
+        let (blocked, ()) = tokio::join!(ask(&cluster, "BLPOP s:q 1"), async {
+            cluster.wait_ms(300).await;
+            cluster.stand_still(0, 1_500).await;
+        });
+        assert_eq!(blocked, CLOSED);
+    });
+}
+
 /// Synapse catches up from the last message that it has heard, so it would never learn of an overtaken one.
 #[test]
 fn subscribers_close_before_a_publisher_moves_but_not_again() {

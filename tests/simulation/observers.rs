@@ -137,6 +137,20 @@ fn blocked_clients_are_served_after_each_request() {
 }
 
 #[test]
+fn a_commit_serves_a_client_that_has_waited_through_a_short_stall() {
+    at_each_position(|cluster, node| async move {
+        let closes = "CONFIG SET client.when_cut_off close";
+        assert_eq!(cluster.ask(node, closes).await, "OK");
+        let blocked = begin(&cluster, node, "BLPOP l 4");
+        cluster.wait_ms(300).await;
+        cluster.stand_still(node, 520).await;
+        cluster.wait_ms(1_000).await;
+        assert_eq!(replies(&cluster, node, "LPUSH l a; LPUSH l b").await, "1 1");
+        assert_eq!(blocked.await.unwrap(), "[l, a]");
+    });
+}
+
+#[test]
 fn a_commit_serves_no_client_before_an_earlier_one_of_another_node() {
     at_each_position(|cluster, node| async move {
         let first = begin(&cluster, (node + 1) % 3, "BLPOP l 1");

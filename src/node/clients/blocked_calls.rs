@@ -42,8 +42,8 @@ pub(crate) struct BlockedClient {
     pub(crate) kind: Kind,
     /// The consumer group of an XREADGROUP.
     pub(crate) group: Option<Text>,
-    /// When the command began, on the monotonic clock. `None`: the client had left during a stall of this node.
-    pub(crate) present_ms: Option<u64>,
+    /// The client had left before the command began, during a stall of this node.
+    pub(crate) has_left: bool,
 }
 
 impl BlockedClient {
@@ -87,8 +87,8 @@ struct State {
     stage: Stage,
     /// The command. `None`: it has a `$` that no transaction has resolved.
     words: Option<OwnedArgv>,
-    /// Other clients' transactions may serve it.
-    is_offered: bool,
+    /// Other clients' transactions may serve it. `None`: it is still joining the wait queues.
+    is_offered: Option<bool>,
 }
 
 /// Whether another client's transaction can serve a call.
@@ -98,6 +98,8 @@ pub(crate) enum Offer {
     Open(OwnedArgv),
     /// Only its connection can run it, and later clients must not overtake it.
     Closed,
+    /// It does not count as blocked yet, so it must not hold up the clients that do.
+    Joining,
     /// It has its reply.
     Served,
 }
@@ -118,8 +120,9 @@ impl BlockedCall {
         let state = self.state.lock();
         match (&state.stage, &state.words) {
             (Stage::Served(_), _) => Offer::Served,
+            _ if state.is_offered.is_none() => Offer::Joining,
             // A claimed call stays on offer, because its claim may end without a reply.
-            (Stage::Waiting | Stage::Claimed, Some(words)) if state.is_offered => {
+            (Stage::Waiting | Stage::Claimed, Some(words)) if state.is_offered == Some(true) => {
                 Offer::Open(words.clone())
             }
             _ => Offer::Closed,
@@ -250,6 +253,15 @@ pub(crate) struct BlockedCalls {
     queues: Mutex<BTreeMap<Text, Queue>>,
     /// Counts the calls that have arrived or have been offered.
     arrivals: AtomicU64,
+    /// Each [`Cutoff`] holds a reference.
+    cutoffs: Arc<()>,
+}
+
+/// Held by a transaction that will not repeat its run for further calls, until it has claimed those that it has served.
+/// Meanwhile each new call [makes an attempt](BlockedCalls::needs_attempt), which comes after that transaction.
+#[derive(Debug)]
+pub(crate) struct Cutoff {
+    _counted: Arc<()>,
 }
 
 impl BlockedCalls {
@@ -261,7 +273,7 @@ impl BlockedCalls {
             state: Mutex::new(State {
                 stage: Stage::Waiting,
                 words,
-                is_offered: false,
+                is_offered: None,
             }),
             unclaimed: Notify::new(),
         });
@@ -275,7 +287,7 @@ impl BlockedCalls {
 
     /// Sets whether other clients' transactions may serve a call.
     pub(crate) fn set_offered(&self, call: &BlockedCall, is_offered: bool) {
-        let was_offered = std::mem::replace(&mut call.state.lock().is_offered, is_offered);
+        let was_offered = call.state.lock().is_offered.replace(is_offered) == Some(true);
         if is_offered && !was_offered {
             self.arrivals.fetch_add(1, SeqCst);
         }
@@ -305,6 +317,12 @@ impl BlockedCalls {
         self.arrivals.load(SeqCst)
     }
 
+    pub(crate) fn begin_cutoff(&self) -> Cutoff {
+        Cutoff {
+            _counted: Arc::clone(&self.cutoffs),
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.lock().is_empty()
     }
@@ -330,8 +348,11 @@ impl BlockedCalls {
                 .get(key)
                 .is_some_and(|it| it.range(earlier).any(|(_, other)| is_blocked(other)))
         };
+        // The run after a cutoff locks `queues` too. So either it sees this call, or this call sees the cutoff.
+        let may_be_missed = Arc::strong_count(&self.cutoffs) > 1;
         // A call that is not offered must not overtake the client of another node that is ahead of it.
-        !client.keys.iter().all(is_behind) && call.state.lock().is_offered
+        (may_be_missed || !client.keys.iter().all(is_behind))
+            && call.state.lock().is_offered == Some(true)
     }
 
     /// The first call that waits for a key and has arrived after the call with this number.
@@ -346,5 +367,48 @@ impl BlockedCalls {
             .get(name)?
             .range((database, after + 1)..=(database, u64::MAX));
         later.next().map(|(_, call)| Arc::clone(call))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::net::UNIX_ADDRESS;
+
+    fn add(calls: &BlockedCalls) -> Arc<BlockedCall> {
+        let client = BlockedClient {
+            handle: Arc::new(ClientHandle::new(1, UNIX_ADDRESS, UNIX_ADDRESS, -1, 0)),
+            database: Database(0),
+            protocol: Protocol::Resp2,
+            keys: vec![Text::from(b"l".as_slice())],
+            kind: Kind::List,
+            group: None,
+            has_left: false,
+        };
+        let words = ["BLPOP", "l", "0"].map(str::as_bytes);
+        calls.add(client, Some(OwnedArgv::from_words(words)))
+    }
+
+    #[test]
+    fn a_call_holds_up_no_other_before_it_has_joined_its_queues() {
+        let calls = BlockedCalls::default();
+        let call = add(&calls);
+        assert!(matches!(call.offer(), Offer::Joining));
+        calls.set_offered(&call, false);
+        assert!(matches!(call.offer(), Offer::Closed));
+        calls.set_offered(&call, true);
+        assert!(matches!(call.offer(), Offer::Open(_)));
+    }
+
+    #[test]
+    fn a_call_that_a_run_may_miss_makes_an_attempt() {
+        let calls = BlockedCalls::default();
+        let (first, second) = (add(&calls), add(&calls));
+        first.client.handle.blocked.store(true, SeqCst);
+        calls.set_offered(&second, true);
+        let cutoff = calls.begin_cutoff();
+        assert!(calls.needs_attempt(&second));
+        drop(cutoff);
+        assert!(!calls.needs_attempt(&second));
     }
 }

@@ -127,14 +127,6 @@ pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault>
     isolation.closes_silently(client).then_some(fault)
 }
 
-/// Whether this node has stalled or been cut off at or after this time of its monotonic clock.
-pub(crate) fn has_failed_since(node: &Node, since_ms: u64) -> bool {
-    let isolation = &node.steering.isolation;
-    isolation.own_fault_ms.load(Relaxed) >= since_ms
-        || isolation.has_stalled(node.mono_ms())
-        || is_cut_off(&node.routing())
-}
-
 /// Closes the connections of clients that look for another node only when they reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {

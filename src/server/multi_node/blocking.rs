@@ -235,6 +235,9 @@ async fn time_out(
 
 /// The reply to a wait that has ended without a result.
 fn give_up(sub: &mut Subrequests<'_>, ended: &Woken) -> Vec<u8> {
+    // Without the lease, transactions pass the client over, so a timeout would not mean that the keys were empty.
+    let is_covered = ClientLease(&sub.worker.node).covers(&sub.session.handle);
+    let ended = if is_covered { ended } else { &Woken::Gone };
     sub.socket.is_gone |= matches!(ended, Woken::Gone);
     sub.reply(|reply| match ended {
         Woken::Gone => {}

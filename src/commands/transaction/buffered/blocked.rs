@@ -13,7 +13,6 @@ use crate::commands::blocking::{is_null, last_entry_request, last_id_in, last_id
 use crate::commands::{acl, resolve};
 use crate::node::Node;
 use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient, Offer, Served, Service};
-use crate::node::clients::isolation::{Fault, closing_fault, has_failed_since};
 use crate::node::clients::lease::ClientLease;
 use crate::node::transaction::{Copies, Key, ReadyKeys, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply, Value};
@@ -75,7 +74,7 @@ impl Servings {
                 continue;
             }
             let executed = match self.offer_of(&call) {
-                Offer::Served => continue,
+                Offer::Served | Offer::Joining => continue,
                 Offer::Closed => None,
                 Offer::Open(words) => execute(run, client, words.argv()),
             };
@@ -158,14 +157,10 @@ impl Servings {
 }
 
 /// Whether an element for this client could be lost, because it was killed or a load balancer may have given it up.
+/// This must hold only for a connection that will close. Any other would show that it was passed over.
 fn may_have_left(node: &Node, client: &BlockedClient) -> bool {
     let handle = &client.handle;
-    handle.killed.load(Acquire)
-        || !ClientLease(node).covers(handle)
-        || closing_fault(node, handle) == Some(Fault::Own)
-            && client
-                .present_ms
-                .is_none_or(|it| has_failed_since(node, it))
+    client.has_left || handle.killed.load(Acquire) || !ClientLease(node).covers(handle)
 }
 
 /// Runs a client's blocked command, if its user may still do so. `None`: the run has lacked data.

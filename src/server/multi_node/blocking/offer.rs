@@ -81,7 +81,7 @@ impl Offer {
                 keys: awaited.keys.clone(),
                 kind: awaited.kind,
                 group: consumer_group(argv).filter(|_| is_stream).map(Box::from),
-                present_ms: (!publish::has_moved(sub)).then(|| node.mono_ms()),
+                has_left: publish::has_moved(sub),
             };
             let is_unresolved =
                 client.only_reads() && last_id_positions(argv, &client.keys).next().is_some();
@@ -94,12 +94,9 @@ impl Offer {
 
     /// Records the seat's answer. A transaction must not serve this client before an earlier one of another node.
     pub(super) fn note_position(&self, sub: &Subrequests<'_>, is_behind_other_node: bool) {
-        if let Some(call) = self
-            .call
-            .as_ref()
-            .filter(|_| self.sharing != Sharing::Never)
-        {
-            let is_offered = !is_behind_other_node || call.client.only_reads();
+        if let Some(call) = &self.call {
+            let is_offered = self.sharing != Sharing::Never
+                && (!is_behind_other_node || call.client.only_reads());
             sub.worker
                 .node
                 .observers

@@ -8,6 +8,7 @@ use super::Drafted;
 use super::draft::forget_listings;
 use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
+use crate::node::clients::blocked_calls::Cutoff;
 use crate::node::clients::channel_pins::{ChannelPin, yield_to_subscribers};
 use crate::node::clients::message_order::{Place, has_total_order};
 use crate::node::replication::routing_table::NodeIndex;
@@ -37,7 +38,7 @@ pub(super) struct Observers {
     /// How many places have had such a run.
     renewals: u32,
     /// A run has been repeated for a client that blocked meanwhile. Later ones count as arriving after the commit.
-    has_admitted_arrivals: bool,
+    cutoff: Option<Cutoff>,
 }
 
 /// The channels on which a job publishes, if it has this result.
@@ -153,8 +154,9 @@ impl Observers {
         let mut written = complete.effects.iter().map(|it| &it.key);
         if complete.arrivals != node.observers.blocked.arrivals()
             && written.any(|key| node.observers.blocked.is_awaited(key.database, &key.name))
-            && !std::mem::replace(&mut self.has_admitted_arrivals, true)
+            && self.cutoff.is_none()
         {
+            self.cutoff = Some(node.observers.blocked.begin_cutoff());
             return false;
         }
         for Serving { call, job, service } in std::mem::take(&mut complete.servings) {
@@ -168,6 +170,7 @@ impl Observers {
                 .claims
                 .push(claim);
         }
+        self.cutoff = None;
         true
     }
 }
