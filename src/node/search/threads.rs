@@ -47,12 +47,18 @@ impl Thread {
         if node.clock.is_simulated() {
             task::local(name, run);
         } else {
+            // The thread comes first. If it could not start, this task would drop its runtime, which panics.
+            let (sender, receiver) = oneshot::channel::<tokio::runtime::Runtime>();
+            task::thread(name, move || {
+                if let Ok(runtime) = receiver.blocking_recv() {
+                    tokio::task::LocalSet::new().block_on(&runtime, run);
+                }
+            })?;
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
                 .build()?;
-            task::thread(name, move || {
-                tokio::task::LocalSet::new().block_on(&runtime, run);
-            })?;
+            // The thread waits for it, so this cannot fail.
+            let _ = sender.send(runtime);
         }
         let load = Arc::default();
         Ok(Self { jobs, load })
@@ -98,7 +104,8 @@ pub(super) fn start_indexer(node: &Arc<Node>) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a part of a query on the least busy search thread. The receiver fails if no thread takes it.
+/// Runs a part of a query on the least busy search thread, or on the indexer's if none can start. The receiver fails
+/// if no thread takes it.
 pub(crate) fn spawn<T, F>(
     node: &Node,
     work: impl FnOnce() -> F + Send + 'static,
@@ -114,7 +121,10 @@ where
             Err(error) => tracing::error!(%error, "failed to start a search thread"),
         }
     }
-    match threads.iter().min_by_key(|it| it.load()) {
+    // Under `ulimit`, the allocator may keep all address space for good, so that no further stack fits.
+    let indexer = node.search.threads.indexer.lock();
+    let least_busy = threads.iter().min_by_key(|it| it.load());
+    match least_busy.or(indexer.as_ref()) {
         Some(thread) => thread.run(work),
         // Without its sender, this receiver fails at once.
         None => oneshot::channel().1,

@@ -243,6 +243,11 @@ impl Server {
         self.memory("VmHWM:")
     }
 
+    /// The bytes that count against `ulimit -d`.
+    pub(crate) fn mapped(&self) -> u64 {
+        self.memory("VmData:")
+    }
+
     fn memory(&self, field: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find(|line| line.starts_with(field)).unwrap();

@@ -3,6 +3,8 @@
 //! A private mount namespace shows the node a cgroup limit. A test fails wherever the kernel would kill the node: when
 //! the peak of its resident set exceeds that limit. The kernel itself enforces `ulimit -d`.
 
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
 use super::pressure::info;
 use crate::common::needs::require;
 use crate::common::server::{Launch, Server};
@@ -271,4 +273,27 @@ fn small_writes_stop_at_the_limit_and_resume_after_a_delete() {
     assert_within_limit(&server);
     assert_eq!(server.connect().ask("FLUSHALL").unwrap(), Reply::ok());
     until("writes resume", || set(0) == Reply::ok());
+}
+
+/// Regression: the node aborted at its first query, if earlier requests had used up the address space.
+#[test]
+fn a_query_is_answered_without_room_for_another_thread() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path()).start();
+    let mut wire = server.connect();
+    wire.ask("HSET k t word").unwrap();
+    assert_eq!(wire.ask("FT.CREATE i SCHEMA t TEXT").unwrap(), Reply::ok());
+    until("the index is built", || {
+        let text = wire.ask("INFO everything").unwrap().bytes().unwrap();
+        let text = String::from_utf8(text).unwrap();
+        text.contains("search_documents:1") && text.contains("search_indexes_building:0")
+    });
+    // A thread's stack takes 16 MiB.
+    let (current, maximum) = (Some(server.mapped() + (14 << 20)), None);
+    let pid = Pid::from_raw(server.pid() as i32).unwrap();
+    prlimit(Some(pid), Resource::Data, Rlimit { current, maximum }).unwrap();
+    assert_eq!(
+        wire.ask("FT.SEARCH i word NOCONTENT").unwrap(),
+        Reply::Array(vec![Reply::Integer(1), Reply::Bulk(Some(b"k".to_vec()))])
+    );
 }
