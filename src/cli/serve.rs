@@ -140,6 +140,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
         // Handle signals from here on, including while the node waits for seeds or loads its data.
         let mut signals = Signals::new()?;
         let entered = tokio::select! {
+            biased;
             entered = enter_or_rejoin(&config, &Clock::System, found, peers.as_ref()) => entered?,
             () = signals.stop() => return Ok(()),
         };

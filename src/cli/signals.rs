@@ -41,6 +41,7 @@ impl Signals {
     /// Waits for a signal and returns its name. A signal received since the last call counts.
     pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! {
+            biased;
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
         }

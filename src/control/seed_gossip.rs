@@ -36,6 +36,7 @@ pub(super) fn gossip_with_seed(
             if stream.write_all(&frame).await.is_ok() {
                 let (_none, mut frames) = mpsc::channel(1);
                 tokio::select! {
+                    biased;
                     () = exchange(&node, peer, stream, &mut frames, &events) => {}
                     () = sleep(SEED_ROUND_TIMEOUT) => {}
                 }

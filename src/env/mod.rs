@@ -13,6 +13,7 @@ pub mod files;
 pub(crate) mod huge_pages;
 pub mod log;
 pub mod net;
+pub(crate) mod progress;
 pub mod rng;
 pub(crate) mod service;
 pub mod task;

@@ -52,6 +52,7 @@ impl Bounded {
         self.visits.push_back(stays);
         Box::pin(async move {
             tokio::select! {
+                biased;
                 _ = goes => {}
                 () = sleep(LIFETIME) => {}
             }

@@ -367,6 +367,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
             let worker = Rc::clone(worker);
             task::local("settle", async move {
                 tokio::select! {
+                    biased;
                     () = worker.end_writes() => {
                         // The node may be stopping.
                         let _ = done.send(());

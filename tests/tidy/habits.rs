@@ -1,4 +1,5 @@
-//! Keeps two habits out of `src`: tuples that a signature takes apart, and slices that hide a wrong offset.
+//! Keeps three habits out of `src`: tuples that a signature takes apart, slices that hide a wrong offset, and a
+//! `select!` that polls in a random order.
 
 use super::{code, is_test_file, sources};
 
@@ -59,6 +60,15 @@ fn hidden_offsets(code: &str) -> Vec<&str> {
     found
 }
 
+/// The start of each `select!` that lacks `biased`.
+fn unbiased_selects(code: &str) -> Vec<&str> {
+    let selects = code.split("select!{").skip(1);
+    selects
+        .filter(|it| !it.starts_with("biased;"))
+        .filter_map(|it| it.split("=>").next())
+        .collect()
+}
+
 fn assert_absent(find: fn(&str) -> Vec<&str>, advice: &str) {
     let mut wrong = Vec::new();
     for (path, text) in sources().iter().filter(|it| !is_test_file(&it.0)) {
@@ -104,4 +114,13 @@ fn both_habits_are_found() {
         let found = tuple_parameters(&code).len() + hidden_offsets(&code).len();
         assert_eq!(found, expected, "{text}");
     }
+}
+
+#[test]
+fn every_select_is_biased() {
+    assert_eq!(unbiased_selects("select!{a=b=>{}}"), ["a=b"]);
+    assert_absent(
+        unbiased_selects,
+        "add `biased;`, or a seed of the simulator does not repeat its run",
+    );
 }

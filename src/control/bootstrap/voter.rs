@@ -89,6 +89,7 @@ pub(super) async fn serve(voter: Rc<Voter>, listener: Listener, local: &Local) -
     let mut requests = JoinSet::new();
     loop {
         tokio::select! {
+            biased;
             never = &mut door => return never,
             Some(_) = requests.join_next() => {}
             Some((stream, established)) = proven.recv() => {

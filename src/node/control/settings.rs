@@ -23,12 +23,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::activation::{Activation, strong_facts};
 use super::last_backup::LastBackup;
 use crate::config::Config;
 use crate::config::settings::{SETTINGS, Setting};
+use crate::env::progress::Progress;
 use crate::membership::{self, Capability, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
@@ -64,7 +65,7 @@ pub struct Facts {
     /// The changes that the control task has not taken yet.
     queue: Mutex<Queue>,
     /// The last ticket that the control task has handled.
-    kept: watch::Sender<u64>,
+    kept: Progress,
     wake: Notify,
     /// A control task consumes the queue.
     has_consumer: AtomicBool,
@@ -93,7 +94,7 @@ impl Default for Facts {
     fn default() -> Self {
         Self {
             queue: Mutex::default(),
-            kept: watch::Sender::new(0),
+            kept: Progress::new(0),
             wake: Notify::new(),
             has_consumer: AtomicBool::new(false),
             is_unsaved: AtomicBool::new(false),
@@ -154,13 +155,12 @@ impl Facts {
 
     /// Records that the control task has applied all changes up to this ticket, and has tried to save them.
     pub fn kept(&self, ticket: u64) {
-        self.kept.send_replace(ticket);
+        self.kept.raise(ticket);
     }
 
     /// Waits until the control task has tried to save the ticket's changes. `is_unsaved` reports a failure.
     pub async fn until_kept(&self, ticket: u64) {
-        // The sender lives as long as `self`, so this cannot fail.
-        let _ = self.kept.subscribe().wait_for(|kept| *kept >= ticket).await;
+        self.kept.reached(ticket).await;
     }
 
     pub(crate) fn set_unsaved(&self, is_unsaved: bool) {

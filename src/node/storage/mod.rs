@@ -57,7 +57,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 pub use cache::CacheHold;
 pub(super) use cells::surviving_flushdb;
@@ -75,6 +75,7 @@ use self::metadata::counts::Counts;
 use super::keyspace::Keyspace;
 use crate::config::Durability;
 use crate::env::Clock;
+use crate::env::progress::Progress;
 use crate::protocol::disk_limit::Admission;
 use crate::store::disk::NodeDisk;
 use crate::store::high_water::HighWater;
@@ -174,7 +175,7 @@ pub struct DiskEngine {
     /// Sequence of the last appended group.
     appended: AtomicU64,
     /// The sequence number up to which the log is fsynced, or `FAILED`. It never falls.
-    synced: watch::Sender<u64>,
+    synced: Progress,
     /// Held during a segment rotation, and while a large group is appended in pieces.
     rotating: Mutex<()>,
     /// Held by the one thread that fsyncs the log. This lock is taken before `writer`.
@@ -239,16 +240,13 @@ impl DiskEngine {
 
     /// Waits until the log is fsynced up to the group `sequence`. Returns false if the log has failed.
     async fn wait_synced(&self, sequence: u64) -> bool {
-        let mut synced = self.synced.subscribe();
-        // The sender lives as long as `self`, so this cannot fail.
-        let reached = synced.wait_for(|at| *at >= sequence || *at == FAILED).await;
-        reached.is_ok_and(|at| *at != FAILED)
+        self.synced.reached(sequence).await != FAILED
     }
 
     /// Whether everything appended so far is fsynced.
     pub(crate) fn is_fsynced(&self) -> bool {
         let target = self.appended.load(Ordering::Acquire);
-        let synced = *self.synced.borrow();
+        let synced = self.synced.get();
         synced != FAILED && synced >= target
     }
 
@@ -278,7 +276,7 @@ impl DiskEngine {
             );
         }
         self.failed.store(true, Ordering::Release);
-        self.synced.send_replace(FAILED);
+        self.synced.raise(FAILED);
         // If the LSM tree is the cause, leave the marker file that makes the next start verify it.
         self.watch_tree();
     }
@@ -412,7 +410,7 @@ impl DiskEngine {
     /// Statistics for INFO and /metrics. Does not block on the disk.
     pub fn report(&self) -> DurableReport {
         let sizes = self.tree.sizes().unwrap_or_default();
-        let synced = *self.synced.borrow();
+        let synced = self.synced.get();
         let free = self.seen_free.load(Ordering::Relaxed);
         let is_free_current = free != FREE_UNKNOWN && self.failure.get().is_none();
         DurableReport {

@@ -46,6 +46,7 @@ pub(super) fn start(
     task::thread("tls", move || {
         tokio::task::LocalSet::new().block_on(&runtime, async {
             tokio::select! {
+                biased;
                 _ = stopped => {}
                 () = accept_on(listeners, &node, &spread) => {}
             }

@@ -156,7 +156,7 @@ impl DiskEngine {
 
     /// Whether the group is fsynced. If not, requests an fsync.
     pub fn is_synced(&self, sequence: u64) -> bool {
-        let synced = *self.synced.borrow();
+        let synced = self.synced.get();
         let is_synced = synced != FAILED && synced >= sequence;
         if !is_synced {
             self.want_sync();

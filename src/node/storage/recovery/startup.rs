@@ -22,11 +22,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::watch;
 
 use self::source::Source;
 use super::replay::{Constants, Replay};
 use crate::config::Durability;
+use crate::env::progress::Progress;
 use crate::env::{Clock, rng, task};
 use crate::node::ClockAtStart;
 use crate::node::keyspace::partition::Space;
@@ -273,7 +273,7 @@ pub(in crate::node) fn open_with(
         cache_signal: Condvar::new(),
         warmed: AtomicBool::new(!threads),
         appended: AtomicU64::new(sequence),
-        synced: watch::Sender::new(sequence),
+        synced: Progress::new(sequence),
         rotating: Mutex::new(()),
         syncing: Mutex::new(()),
         sync_wanted: Mutex::new(false),

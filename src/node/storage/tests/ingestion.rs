@@ -100,11 +100,11 @@ fn a_failure_to_create_a_segment_does_not_fail_the_node() {
     store.set("a", "v");
     let full = Fault::Fail(std::io::ErrorKind::Other);
     disk.script(Some(Operation::Create), 1, full);
-    let mut synced = store.durable.synced.subscribe();
-    synced.mark_unchanged();
+    let mut raised = Box::pin(store.durable.synced.next_raise());
     assert!(store.runtime.block_on(store.durable.drain()).is_err());
     assert!(store.durable.undrained() > 0);
-    let waits = synced.has_changed().expect("it lives");
+    let waits = raised.as_mut().enable();
+    drop(raised);
     assert!(waits, "who waits for an fsync looks again");
     store.set("b", "v");
     store.drain();

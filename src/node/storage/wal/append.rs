@@ -53,7 +53,7 @@ impl DiskEngine {
         }
         if self.sync_through(sequence).await {
             debug_assert!(
-                *self.synced.borrow() >= sequence,
+                self.synced.get() >= sequence,
                 "invariant 2: the fsync precedes the acknowledgement"
             );
             Committed::Yes

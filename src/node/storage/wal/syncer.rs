@@ -10,7 +10,7 @@
 //! - The *lease* is a logged ceiling for the hybrid clock. The clock stays below it, so a restart reuses no time.
 //! - The *high-water mark* is a file that says how far the log was fsynced. It reveals a truncated log.
 //! - The *backlog* holds the groups that a full disk has not taken yet.
-//! - `synced` is a watch channel with the sequence number of the last durable group, or `FAILED`.
+//! - `synced` holds the sequence number of the last durable group, or `FAILED`.
 //!
 //! Locks are taken in the order `rotating`, `syncing` (held during an fsync), `writer` (the log's lock).
 
@@ -133,10 +133,10 @@ impl DiskEngine {
     /// Makes a group durable, by fsyncing or by waiting for another thread's fsync. Returns false if the log has
     /// failed.
     pub(super) async fn sync_through(&self, sequence: u64) -> bool {
-        // Subscribe before trying the lock, so that its holder's notification is not missed.
-        let mut synced = self.synced.subscribe();
         loop {
-            let at = *synced.borrow_and_update();
+            // Subscribe before trying the lock, so that its holder's notification is not missed.
+            let raised = self.synced.next_raise();
+            let at = self.synced.get();
             if at == FAILED {
                 return false;
             }
@@ -155,9 +155,7 @@ impl DiskEngine {
                 continue;
             }
             // Another thread fsyncs. It may have begun before this group was appended, so check again afterwards.
-            if synced.changed().await.is_err() {
-                return false;
-            }
+            raised.await;
         }
     }
 
@@ -176,7 +174,7 @@ impl DiskEngine {
     /// it releases the lock, so that waiters retry.
     fn sync_holding(&self, _guard: &MutexGuard<'_, ()>) -> Result<Synced, String> {
         let handle = self.writer.lock().log.sync_handle();
-        let durable = *self.synced.borrow();
+        let durable = self.synced.get();
         if durable != FAILED && durable >= handle.synced().sequence {
             return Ok(handle.synced());
         }
@@ -198,7 +196,7 @@ impl DiskEngine {
     pub(in crate::node::storage) fn publish_synced(&self, sequence: u64) {
         // Invariant 3: no later fsync replaces the mark of a failure.
         const { assert!(FAILED == u64::MAX) };
-        self.synced.send_modify(|at| *at = (*at).max(sequence));
+        self.synced.raise(sequence);
     }
 
     /// Persists a clock lease up to `ceiling`, and waits for the fsync.
