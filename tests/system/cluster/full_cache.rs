@@ -83,6 +83,17 @@ fn sessions_outlive_a_flood_a_kill_and_a_restore_into_a_smaller_cache() {
         .set("storage.eviction=allkeys-lru")
         .set("storage.max_disk=1mb")
         .start();
-    says(small.port, &["restore", backup], 0);
+    // The entries do not fit. Their eviction must be the only reason for the exit code.
+    let report = says(small.port, &["restore", backup], 2);
+    for part in [
+        "Eviction has removed",
+        "Changed policy session:",
+        r#""forgotten":0"#,
+        r#""incomplete":0"#,
+        r#""too_long":[]"#,
+        r#""unmerged":[]"#,
+    ] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
     assert_eq!(existing(small.connect(), "session", count), count);
 }
