@@ -23,7 +23,7 @@ pub(crate) fn share() {
 }
 
 /// Moves the calling thread to the shared arena, if there is one.
-pub(super) fn join() {
+pub(crate) fn join() {
     #[cfg(feature = "jemalloc")]
     if let Some(arena) = SHARED.get()
         && let Err(error) = "thread.arena\0".name().write(*arena)

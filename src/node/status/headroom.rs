@@ -26,6 +26,7 @@ use crate::config::{machine_memory, uncommitted_bytes};
 use crate::env::{Clock, arena, task};
 use crate::node::{AHEAD_BYTES, Node};
 use crate::resp::ReplyMemory;
+use crate::store::tree::call_in_merges;
 
 /// Smaller values are not checked, because the check takes several system calls.
 const CHECKED_BYTES: usize = 4 << 20;
@@ -340,6 +341,8 @@ pub(crate) fn guard_process() -> std::io::Result<()> {
     if ulimit().is_some() {
         // With an allocator arena for each thread, the address space that one has freed would be lost to the others.
         arena::share();
+        // fjall starts its own thread, whose arena cannot grow once the shared one has all the address space.
+        call_in_merges(arena::join);
     }
     let limit = memory_limit();
     ReplyMemory {

@@ -8,6 +8,7 @@
 //! check that the worker lives, limits on the lengths of keys and values, and no write after a failed one.
 
 mod keyspaces;
+pub(super) mod merge_hook;
 mod pieces;
 
 use std::io;

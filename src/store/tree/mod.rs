@@ -15,6 +15,7 @@ mod value;
 use std::ops::ControlFlow;
 
 pub(crate) use self::fjall::LargeValues;
+pub(crate) use self::fjall::merge_hook::call_in_merges;
 pub use self::fjall::{FjallConfig, FjallTree};
 pub use memory::{MemoryTree, When};
 pub use salvage::Readable;

@@ -13,7 +13,7 @@ use ::fjall::config::{
 use ::fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use parking_lot::Mutex;
 
-use super::{FjallConfig, TABLE_BYTES};
+use super::{FjallConfig, TABLE_BYTES, merge_hook};
 
 /// The number of ticks that rotate fjall's memtable after the table files change. One rotation truncates the journal,
 /// the next deletes the files that it pinned, and the third is a margin.
@@ -88,6 +88,7 @@ impl Keyspaces {
         let database = Database::builder(directory)
             .cache_size(config.cache_bytes)
             .worker_threads(THREADS)
+            .with_compaction_filter_factories(Arc::new(merge_hook::factory))
             .max_cached_files(Some(TABLES_OPEN))
             .max_journaling_size(128 << 20)
             .manual_journal_persist(true)
