@@ -15,7 +15,7 @@ use crate::commands::{
     Command, CommandError, Group, KeySpec, Plan, Semantics, Trait, check_stream_capability,
     is_script, queued,
 };
-use crate::node::replication::routing_table::NodeIndex;
+use crate::node::replication::routing_table::{NodeIndex, UNKNOWN_MEMBERS};
 use crate::protocol::transaction::message::CONTENDED;
 use crate::replication::{DataPlane, PendingReplies};
 use crate::resp::Argv;
@@ -206,6 +206,8 @@ impl Chooser<'_> {
             let has_script = self.request.any(self.session, |it, _| is_script(it));
             return if has_script && !self.pending.is_empty() {
                 Path::AwaitEarlier
+            } else if has_script && self.is_too_early_for_script() {
+                Path::Reject(CommandError::text(UNKNOWN_MEMBERS))
             } else {
                 Path::ThisNode
             };
@@ -238,6 +240,20 @@ impl Chooser<'_> {
         } else {
             Path::Forward(to)
         }
+    }
+
+    /// Whether a script without declared keys needs a transaction, which this node cannot run before it knows all
+    /// members. In place, it could use no strong key, and without a layout no key at all.
+    #[cold]
+    fn is_too_early_for_script(&self) -> bool {
+        let (plane, view) = (self.plane, &self.plane.view);
+        !self.hop.is_from_peer()
+            && !view.alone
+            && !view.has_transactions()
+            && (plane.needs_majorities() || !view.has_layout())
+            && self.request.any(self.session, |command, argv| {
+                is_script(command) && needs_transaction(&plane.node, command, argv)
+            })
     }
 
     /// Whether a forwarded request may take a second hop. The repeat of a lost write may not, because this node may

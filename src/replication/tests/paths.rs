@@ -36,6 +36,7 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
         "consumer" => peer.session.consumer_writes = 1,
         "woken" => peer.session.again = true,
         "old peer" => routing.capabilities = Capabilities::default(),
+        "joining" => routing.take_no_part(),
         "isolated" => routing.nodes[1..]
             .iter_mut()
             .for_each(|it| it.reachable = false),
@@ -132,6 +133,19 @@ fn a_request_on_two_seats_is_not_rerouted_to_one_node() {
             "Split(Transaction)",
             "[rerouted] MULTI; GET there; GET third; EXEC",
         ),
+    ]);
+}
+
+/// Regression: the script ran in place, and failed with `non local key`.
+#[test]
+fn a_joining_node_refuses_a_script_with_only_undeclared_keys() {
+    check(&[
+        ("Reject", "[joining] EVAL redis.call('GET','strong:a') 0"),
+        (
+            "Reject",
+            "[joining] MULTI; EVAL redis.call('GET','strong:a') 0; EXEC",
+        ),
+        ("ThisNode", "[joining] EVAL return(1) 0"),
     ]);
 }
 
