@@ -28,7 +28,8 @@ const UNLEASED_WAIT: Duration = Duration::from_millis(300);
 
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {
-    session.handle.killed.load(Ordering::Acquire) || waited > HALF_CLOSED_GRACE && has_ended(stream)
+    session.handle.stops_scan.load(Ordering::Acquire)
+        || waited > HALF_CLOSED_GRACE && has_ended(stream)
 }
 
 /// Waits, then writes the command's reply. For WAIT and WAITAOF, `copies` is the number of other nodes that have the

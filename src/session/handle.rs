@@ -102,6 +102,8 @@ pub struct ClientHandle {
     pub(crate) lease_generation: AtomicU64,
     /// To be closed at once.
     pub killed: AtomicBool,
+    /// Its running scan stops too.
+    pub(crate) stops_scan: AtomicBool,
     /// A pending CLIENT UNBLOCK: 1 ends the wait like a timeout, and 2 ends it with an error. 0 means none.
     pub unblock: AtomicU8,
     /// Whether the client is blocked on a key, and whether it has been woken.
@@ -146,6 +148,7 @@ impl ClientHandle {
             tracker: Mutex::default(),
             lease_generation: AtomicU64::new(0),
             killed: AtomicBool::new(false),
+            stops_scan: AtomicBool::new(false),
             unblock: AtomicU8::new(0),
             invitation: Mutex::default(),
             mailbox: Mailbox::default(),
@@ -259,6 +262,12 @@ impl ClientHandle {
 
     /// Ends the connection, from any thread.
     pub fn kill(&self) {
+        self.stops_scan.store(true, Ordering::Release);
+        self.dismiss();
+    }
+
+    /// Ends the connection so that its client moves to another node. A running scan still gets its reply.
+    pub(crate) fn dismiss(&self) {
         self.killed.store(true, Ordering::Release);
         self.mailbox.nudge();
     }

@@ -300,7 +300,7 @@ pub(crate) fn watch_isolation(node: &Node) {
         let can_move = client.is_cluster_client || isolation.disconnects(&client);
         let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
         if can_move && (waits || Bus(node).is_publisher(client.id)) {
-            client.kill();
+            client.dismiss();
         }
     }
 }

@@ -107,7 +107,7 @@ impl ClientLease<'_> {
         if state.swept.swap(generation, Relaxed) != generation {
             let clients = node.clients.all();
             let lapsed = clients.iter().filter(|client| !self.covers(client));
-            lapsed.for_each(|client| client.kill());
+            lapsed.for_each(|client| client.dismiss());
         }
     }
 

@@ -153,7 +153,7 @@ pub(crate) fn follow_seat(node: &Node) {
             );
         }
         for client in clients {
-            client.kill();
+            client.dismiss();
         }
     }
 }

@@ -243,6 +243,19 @@ fn a_scan_stops_when_its_client_is_killed() {
 }
 
 #[test]
+fn a_scan_goes_on_when_its_client_is_sent_to_another_node() {
+    run(async {
+        let (connection, _client) = connected().await;
+        let (session, stream) = (&connection.session, &connection.socket.stream);
+        session.handle.dismiss();
+        assert!(session.handle.killed.load(Ordering::Acquire));
+        assert!(!is_client_gone(session, stream, Duration::ZERO));
+        session.handle.kill();
+        assert!(is_client_gone(session, stream, Duration::ZERO));
+    });
+}
+
+#[test]
 fn a_half_closed_client_gets_a_grace_period() {
     run(async {
         let (connection, client) = connected().await;

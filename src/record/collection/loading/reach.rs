@@ -137,8 +137,12 @@ impl Collection {
             Reach::Ranks(kind, ranks) => self.lacking_ranks(kind, ranks),
             Reach::RankOf(member) => self.lacking_rank_of(member),
             Reach::Count(span) => self.lacking_count(span),
-            // A scan step can proceed with fewer cells than it asked for.
-            Reach::From(kind, place, _) if self.is_known_at(kind, place) => None,
+            // A scan step can proceed with fewer cells than it asked for, unless it asked for all.
+            Reach::From(kind, place, cells)
+                if cells < self.count(kind) && self.is_known_at(kind, place) =>
+            {
+                None
+            }
             Reach::From(kind, place, cells) => self.lacking_from(kind, place, false, cells.max(1)),
             Reach::Scores(spans) => spans.into_iter().find_map(|span| self.lacking_scores(span)),
             Reach::Draws(kind, draws) => self.lacking_draws(kind, draws),

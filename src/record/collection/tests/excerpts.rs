@@ -78,6 +78,17 @@ proptest! {
 }
 
 #[test]
+fn a_scan_step_that_asks_for_all_elements_loads_them_after_a_sample() {
+    let kind = Kind::SortedSet;
+    let whole = large(kind, 2_000, 1);
+    let head = of_excerpt(&whole.excerpt(kind, &[]));
+    let sample = head.lacking(Reach::First(kind, 1));
+    let part = of_excerpt(&whole.excerpt(kind, sample.as_slice()));
+    assert_eq!(part.lacking(Reach::From(kind, 0, 1_999)), None);
+    assert_eq!(part.lacking(Reach::From(kind, 0, 2_000)), Some(Lack::All));
+}
+
+#[test]
 fn version_1_of_excerpts_is_still_read_and_written() {
     let frozen = include_str!("../../../../tests/fixtures/excerpt_v1.hex");
     let frozen: Vec<Vec<u8>> = frozen.lines().map(fixture).collect();
