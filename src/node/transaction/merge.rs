@@ -103,10 +103,11 @@ pub(crate) fn merge_deltas(
 }
 
 /// Rewrites the deltas with this node's actor indexes. A merge expects a translation table, so this returns one that
-/// maps each of those indexes to itself.
+/// maps each index to itself. It has all of this node's actors, because `patches::resolve` may replace a patch with
+/// this node's own record, which can name actors that the intent does not. The partition must be locked.
 fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerged> {
     // `table` maps the intent's indexes to this node's. `is_local`: they are all equal, so no write needs rewriting.
-    let (mut table, mut is_local, mut highest) = (Vec::new(), true, 0);
+    let (mut table, mut is_local) = (Vec::new(), true);
     for (index, actor) in &mut deltas.actors {
         // The indexes must ascend.
         if !(table.len() as u64..=ACTOR_INDEX_MAX).contains(index) {
@@ -116,7 +117,7 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
         // This sets `table[index]`. It also fills the indexes that the intent leaves out, which no write uses.
         table.resize(*index as usize + 1, local);
         is_local &= *index == u64::from(local.0);
-        (*index, highest) = (u64::from(local.0), local.0.max(highest));
+        *index = u64::from(local.0);
     }
     // The list now has the local indexes. They must ascend too, because a retry passes the same deltas.
     deltas.actors.sort_unstable();
@@ -131,7 +132,8 @@ fn localize(node: &Node, deltas: &mut Deltas) -> Result<Vec<ActorIndex>, Unmerge
             translated_record(&write.bytes, &table)?.into()
         };
     }
-    Ok((0..=highest).map(ActorIndex).collect())
+    let known = node.keyspace.actors.read().len();
+    Ok((0..).map(ActorIndex).take(known).collect())
 }
 
 /// Merges one write. It may replace a patch with a whole record, or with no bytes if nothing is left to send.

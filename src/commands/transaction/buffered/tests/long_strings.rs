@@ -155,6 +155,20 @@ fn a_late_patch_yields_to_a_later_value_but_not_to_a_ttl() {
 }
 
 #[test]
+fn a_patch_merges_again_after_a_write_by_an_actor_that_its_intent_lacks() {
+    let [mut seat, mut other] = Bench::apart();
+    seat.run(FILL);
+    let intents = prepare_patch(&mut seat);
+    intents.merge(&mut seat);
+    other.pass(50);
+    other.run("SET a later");
+    seat.merge_log(&other.write_batch.log, &other);
+    assert!(seat.node.keyspace.actors_met() > intents.all[0].1.actors.len());
+    intents.merge(&mut seat);
+    seat.check(&[("GET a", "later")]);
+}
+
+#[test]
 fn a_seat_that_has_lost_the_base_keeps_the_intent() {
     let [mut seat, mut successor] = replicas(&[FILL]);
     let intents = prepare_patch(&mut seat);
