@@ -2,6 +2,7 @@
 //!
 //! `protocol/pubsub/registration.rs` says why. The pushes normally do that, so this file rarely sends anything.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::retry::RETRY;
@@ -18,10 +19,26 @@ const CHANNEL: &[u8] = b"__dynamo__:register";
 /// Registers this node before a client's transaction that may have messages. If the node then fails between the commit
 /// and those messages, its peers close their subscribers.
 pub(super) async fn before_transaction(worker: &Worker, client: u64, deadline: Instant) {
-    if !Bus(&worker.node).begin_transaction(client) {
-        // Without a quorum the transaction fails, or `confirm` withholds its reply.
-        Box::pin(register(worker, deadline)).await;
+    // A transaction outlasts a link that is still connecting, so the registration must too.
+    while !Bus(&worker.node).begin_transaction(client)
+        && !Box::pin(register(worker, deadline)).await
+    {
+        if worker.node.clock.now() >= deadline || !may_register_soon(worker) {
+            // Without a quorum the transaction fails, or `confirm` withholds its reply.
+            return;
+        }
+        sleep(RETRY).await;
     }
+}
+
+/// Whether this node is not stopping, and a quorum of its peers is not marked down.
+fn may_register_soon(worker: &Worker) -> bool {
+    let routing = worker.node.routing();
+    let quorum = usize::from(Bus(&worker.node).registration_quorum(&routing));
+    // The first node of a routing table is this one.
+    let peers = routing.nodes.iter().skip(1);
+    let up = peers.filter(|it| it.member && it.reachable).count();
+    up >= quorum && !worker.node.draining.load(Relaxed)
 }
 
 /// Whether the messages of a settled batch may be acknowledged. If too few peers have answered, it keeps trying.

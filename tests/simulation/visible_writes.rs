@@ -119,3 +119,33 @@ fn a_crash_of_the_clients_node_hides_no_message() {
 fn a_client_that_leaves_a_stalled_node_hides_no_message() {
     assert_all_heard(&REQUESTS[..2], Fault::Stall);
 }
+
+/// The write arrives before the node has the links that it needs to register.
+#[test]
+#[ignore = "second tier: a long fault test"]
+fn a_crash_just_after_a_start_hides_no_message() {
+    for after_ms in (10..50).step_by(3) {
+        script(3, move |cluster: Cluster| async move {
+            let setup = [
+                "POLICY SET s: STRONG",
+                "CONFIG SET client.when_cut_off close notify-keyspace-events Es",
+            ];
+            assert_eq!(cluster.ask_all(1, &setup).await, ["OK"; 2]);
+            cluster.wait_ms(2_000).await;
+            let owners = cluster.owners("s:k");
+            let (seat, node) = (owners[0], owners[2]);
+            cluster.kill(node);
+            let subscription = Subscription::to(seat, EVENT).await.unwrap();
+            cluster.wait_ms(3_000).await;
+            cluster.start(node);
+            cluster.wait_ms(2).await;
+            let write = cluster.ask(node, "SADD s:k 1");
+            let _ = timeout(Duration::from_millis(after_ms), write).await;
+            cluster.kill(node);
+            cluster.wait_ms(7_000).await;
+            let is_told = subscription.is_closed() || !subscription.messages().is_empty();
+            let found = cluster.ask(seat, "EXISTS s:k").await;
+            assert!(is_told || found == "0", "{after_ms} ms: {found}");
+        });
+    }
+}
