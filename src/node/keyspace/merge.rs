@@ -225,6 +225,9 @@ impl Locked<'_> {
         // A key's first version does not count as a new sibling.
         let siblings_before = ours.live_siblings(self.now).count().max(1);
         let old_dots = super::write::dots(&ours);
+        // An emptied collection has no version, so only the time of its history shows a write.
+        let adds_only_history =
+            arrived.iter().all(|dot| old_dots.contains(dot)) && theirs.last() <= ours.last();
         // Our tombstone takes no part in the merge if the sender may have collected it, so that both get the same
         // result. That is so once it has met all concurrent writes (`is_stable`), unless it has a counter's notes or
         // tags.
@@ -242,8 +245,8 @@ impl Locked<'_> {
         // Increments add up, so no sibling can shadow one.
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
         let put = |keys: &mut Locked<'_>| keys.put(place, key, &ours, ours.last(), author);
-        if arrived.is_empty() && !old_dots.is_empty() {
-            // A merge that only removes a tombstone must not fail a WATCH of the missing key.
+        if adds_only_history || (arrived.is_empty() && !old_dots.is_empty()) {
+            // A merge that only adds older history or removes a tombstone must not fail a WATCH of the missing key.
             keep_ticket(self, key, put);
         } else {
             put(self);

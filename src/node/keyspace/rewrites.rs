@@ -76,8 +76,8 @@ impl Locked<'_> {
     }
 }
 
-/// Runs a `merge` that brings no version. It may remove a tombstone that another owner has collected, which is no
-/// write to the clients that watch the missing key.
+/// Runs a `merge` that brings no new version. It may add another owner's floor, or remove a tombstone that the owner
+/// has collected. Neither is a write to the clients that watch the missing key.
 #[cold]
 pub(super) fn keep_ticket(
     locked: &mut Locked<'_>,
@@ -175,7 +175,36 @@ fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
 mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::merge::{Absorbed, Incoming};
+    use crate::record::{self, Record};
+    use crate::types::{Actor, Hlc};
     use crate::version::Floor;
+
+    #[test]
+    fn a_repair_that_adds_older_history_fails_no_watch() {
+        let mut fixture = Fixture::new(1, false);
+        let writer = fixture.keyspace.actors.intern(Actor(8));
+        let other = fixture.keyspace.actors.intern(Actor(9));
+        let actors = [fixture.keyspace.actor(), writer, other];
+        let mut merge_and_watch = |actor, until| {
+            let mut floor = Floor::default();
+            floor.raise(actor, Hlc(until));
+            let (mut emptied, mut encoded) = (Record::default(), Vec::new());
+            emptied.know(&floor);
+            record::encode(&emptied, &mut encoded);
+            let incoming = Incoming {
+                place: fixture.keyspace.place(b"k"),
+                key: b"k",
+                record: &encoded,
+                actors: &actors,
+            };
+            let merged = fixture.run(|keys| keys.absorb(&incoming));
+            assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
+            fixture.run(|keys| keys.watch(b"k"))
+        };
+        let ticket = merge_and_watch(writer, 20);
+        assert_eq!(merge_and_watch(other, 10), ticket);
+        assert_ne!(merge_and_watch(writer, 30), ticket);
+    }
 
     #[test]
     fn a_repair_that_removes_a_collected_tombstone_fails_no_watch() {
