@@ -55,6 +55,7 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let silent = now.saturating_sub(handle.active_ms.load(Ordering::Relaxed));
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
+        || handle.is_delayed.load(Ordering::Relaxed)
         || handle.blocked.load(Ordering::Relaxed);
     let needs_login =
         !(config.sentinel_without_password && handle.is_anonymous.load(Ordering::Relaxed));

@@ -344,7 +344,9 @@ impl Socket {
         deadline: Option<Instant>,
         due: Option<Duration>,
     ) -> Woken {
-        session.handle.blocked.store(true, Ordering::Release);
+        if !session.handle.is_delayed.load(Ordering::Relaxed) {
+            session.handle.blocked.store(true, Ordering::Release);
+        }
         let clock = self.worker.node.clock.clone();
         let left = deadline.map(|at| at.saturating_duration_since(clock.now()));
         let most = left.into_iter().chain(due).min();

@@ -90,6 +90,8 @@ pub struct ClientHandle {
     pub commands: AtomicU64,
     /// Waits inside a command (WAIT, WAITAOF, CLIENT PAUSE).
     pub blocked: AtomicBool,
+    /// Its command waits where Redis would have run it. It is not idle, but clients must not see it as blocked.
+    pub(crate) is_delayed: AtomicBool,
     /// CLIENT NO-EVICT.
     pub no_evict: AtomicBool,
     /// CLIENT NO-TOUCH.
@@ -142,6 +144,7 @@ impl ClientHandle {
             output_bytes: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             blocked: AtomicBool::new(false),
+            is_delayed: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             monitor: AtomicBool::new(false),

@@ -197,6 +197,24 @@ async fn holding_the_cache(directory: &Path) -> (Connection, End) {
 }
 
 #[test]
+fn a_held_client_is_not_shown_as_blocked() {
+    run(async {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (mut connection, _client) = holding_the_cache(directory.path()).await;
+        let node = Arc::clone(&connection.worker.node);
+        let handle = Arc::clone(&connection.session.handle);
+        let flags = || [&handle.blocked, &handle.is_delayed].map(|it| it.load(Ordering::Relaxed));
+        let mut held = pin!(connection.wait(Ended::Hold));
+        let mut context = std::task::Context::from_waker(Waker::noop());
+        assert!(held.as_mut().poll(&mut context).is_pending());
+        assert_eq!(flags(), [false, true]);
+        held.await;
+        assert_eq!(flags(), [false, false]);
+        node.durable.as_ref().expect("it has a log").stop();
+    });
+}
+
+#[test]
 fn a_paused_client_unpins_the_cache() {
     run(async {
         let directory = tempfile::tempdir().expect("a directory");

@@ -89,6 +89,7 @@ pub(super) async fn run(
     wait_for_scripts(sub, &awaited).await;
     leave(sub, &awaited);
     handle.blocked.store(false, Ordering::Release);
+    handle.is_delayed.store(false, Ordering::Relaxed);
     reply
 }
 
@@ -181,6 +182,10 @@ async fn wait_in_queues(
                 Found::Promised => Some(RECHECK_INTERVAL),
                 _ => (!is_alone(sub)).then_some(RENEW_INTERVAL),
             };
+            // The other node's client may never take its element, so the keys do not count as empty yet.
+            let is_delayed = is_first && found == Found::Promised && offer.is_behind_other_node();
+            let handle = &sub.session.handle;
+            handle.is_delayed.store(is_delayed, Ordering::Relaxed);
             match sub.socket.block(sub.session, deadline, renewed).await {
                 Woken::Due if !refused => continue,
                 Woken::Turn(turn) => sub.parent.held.turn = Some(turn),

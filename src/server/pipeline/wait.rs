@@ -28,6 +28,7 @@ impl Pipeline {
     pub(crate) async fn wait(&mut self, session: &mut Session, socket: &mut Socket, ended: Ended) {
         let handle = Arc::clone(&session.handle);
         let blocked = handle.blocked.load(Ordering::Relaxed);
+        let was_delayed = handle.is_delayed.load(Ordering::Relaxed);
         let audited = session.audit.waiting.take();
         match ended {
             Ended::Load(database, key) => self.load(session, database, &key).await,
@@ -39,7 +40,11 @@ impl Pipeline {
                 session.script_search = ScriptSearch::Done;
             }
             Ended::Hold => {
-                handle.blocked.store(true, Ordering::Relaxed);
+                // Outside CLIENT PAUSE, a blocked BLPOP would tell other clients that its keys are empty.
+                if self.worker.node.is_paused() {
+                    handle.blocked.store(true, Ordering::Relaxed);
+                }
+                handle.is_delayed.store(true, Ordering::Relaxed);
                 self.hold(session, socket).await;
             }
             Ended::Wait(Wait::Keys(_)) | Ended::Split => {
@@ -85,6 +90,7 @@ impl Pipeline {
             Ended::Replied | Ended::Close | Ended::Sent => {}
         }
         handle.blocked.store(blocked, Ordering::Relaxed);
+        handle.is_delayed.store(was_delayed, Ordering::Relaxed);
     }
 
     /// Reports the reply that begins at `start`, and applies CLIENT REPLY to it.

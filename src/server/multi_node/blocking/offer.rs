@@ -7,7 +7,7 @@ use super::is_null;
 use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
 use crate::commands::{Command, Job, report_calls};
 use crate::membership::Capability;
-use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient};
+use crate::node::clients::blocked_calls::{self, BlockedCall, BlockedClient};
 use crate::resp::Argv;
 use crate::server::multi_node::{Subrequests, is_local, publish, transaction};
 use crate::session::Quorum;
@@ -113,6 +113,12 @@ impl Offer {
             .as_ref()
             .filter(|_| self.sharing == Sharing::Always);
         call.is_some_and(|it| sub.worker.node.observers.blocked.needs_attempt(it))
+    }
+
+    /// Whether only an earlier client of another node keeps transactions from serving this pop.
+    pub(super) fn is_behind_other_node(&self) -> bool {
+        let is_closed = |it: &BlockedCall| matches!(it.offer(), blocked_calls::Offer::Closed);
+        self.sharing == Sharing::Always && self.call.as_deref().is_some_and(is_closed)
     }
 
     /// Whether [`Self::end`] has the reply.
