@@ -84,7 +84,7 @@ pub(super) async fn run(
     } else {
         let offer = Offer::begin(sub, &awaited, sharing, argv);
         let reply = wait_in_queues(sub, &awaited, &offer, deadline, argv).await;
-        offer.end(sub, reply).await
+        offer.end(sub, &awaited, reply).await
     };
     wait_for_scripts(sub, &awaited).await;
     leave(sub, &awaited);
@@ -260,6 +260,9 @@ async fn enter(
 ) -> Found {
     wait_for_scripts(sub, awaited).await;
     let calls = seat_requests(sub, rpc::Enter::call, awaited, group);
+    for (seat, _) in &calls {
+        offer.note_seat(*seat);
+    }
     let replies = sub.rpcs(&calls).await;
     let answers = || replies.iter().map(|reply| *reply.as_ref().unwrap_or(&0));
     let is_marked = |answer: i64| answer > rpc::BEHIND_OTHER_NODE / 2;
@@ -307,6 +310,25 @@ fn waiter_of(sub: &Subrequests<'_>) -> Waiter {
         node: sub.worker.node.id,
         client: sub.session.handle.id,
     }
+}
+
+/// Leaves the queues of a node that has lost its seats during the wait. If it regained them, the entries would hold up
+/// later clients.
+fn leave_former_seat(sub: &Subrequests<'_>, awaited: &Awaited, seat: NodeIndex) {
+    let mut plane = sub.worker.plane.borrow_mut();
+    let (keyspace, asked) = (&sub.worker.node.keyspace, sub.session.writes());
+    let mut keys = awaited.keys.iter();
+    if keys.any(|key| plane.view.route_of_key(keyspace, key, asked).seat == Some(seat)) {
+        return;
+    }
+    let call = rpc::Leave::call(&rpc::WaitRequest {
+        waiter: waiter_of(sub),
+        kind: awaited.kind,
+        group: None,
+        keys: awaited.keys.iter().map(|key| Box::from(&**key)).collect(),
+    });
+    plane.tell(sub.session, &call.to(seat));
+    sub.worker.want_fan_out();
 }
 
 /// Leaves the wait queues. An unused wake-up passes to the next client.

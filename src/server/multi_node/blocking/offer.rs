@@ -1,13 +1,17 @@
 //! A connection's side of a blocked command that this node's transactions may serve (`node/clients/blocked_calls.rs`).
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::is_null;
+use smallvec::SmallVec;
+
+use super::{is_null, leave_former_seat};
 use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
 use crate::commands::{Command, Job, report_calls};
 use crate::membership::Capability;
 use crate::node::clients::blocked_calls::{self, BlockedCall, BlockedClient};
+use crate::node::replication::routing_table::NodeIndex;
 use crate::resp::Argv;
 use crate::server::multi_node::{Subrequests, is_local, publish, transaction};
 use crate::session::Quorum;
@@ -62,6 +66,8 @@ pub(super) struct Offer {
     /// `None` on a single node, which has no transactions.
     call: Option<Arc<BlockedCall>>,
     sharing: Sharing,
+    /// The other nodes whose queues the client has joined.
+    seats: RefCell<SmallVec<[NodeIndex; 4]>>,
 }
 
 impl Offer {
@@ -89,7 +95,18 @@ impl Offer {
                 .blocked
                 .add(client, (!is_unresolved).then(|| argv.into()))
         });
-        Self { call, sharing }
+        Self {
+            call,
+            sharing,
+            seats: RefCell::default(),
+        }
+    }
+
+    pub(super) fn note_seat(&self, seat: NodeIndex) {
+        let mut seats = self.seats.borrow_mut();
+        if seat != NodeIndex::ME && !seats.contains(&seat) {
+            seats.push(seat);
+        }
     }
 
     /// Records the seat's answer. A transaction must not serve this client before an earlier one of another node.
@@ -155,11 +172,20 @@ impl Offer {
     }
 
     /// Returns the client's reply: that of a transaction which has served it, or else `own`.
-    pub(super) async fn end(self, sub: &mut Subrequests<'_>, own: Vec<u8>) -> Vec<u8> {
+    pub(super) async fn end(
+        self,
+        sub: &mut Subrequests<'_>,
+        awaited: &Awaited,
+        own: Vec<u8>,
+    ) -> Vec<u8> {
         let (worker, Some(call)) = (Rc::clone(&sub.worker), self.call) else {
             return own;
         };
-        match worker.node.observers.blocked.remove(&call).await {
+        let result = worker.node.observers.blocked.remove(&call).await;
+        for seat in self.seats.into_inner() {
+            leave_former_seat(sub, awaited, seat);
+        }
+        match result {
             Some(Ok(served)) => {
                 report_calls(&worker.node, &worker.stats, sub.session, &served.calls);
                 served.reply

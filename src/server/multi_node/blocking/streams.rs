@@ -40,7 +40,7 @@ pub(super) async fn run(
     let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
     let offer = Offer::begin(sub, awaited, sharing, words.argv());
     let reply = wait(sub, awaited, &offer, deadline, words.argv()).await;
-    offer.end(sub, reply).await
+    offer.end(sub, awaited, reply).await
 }
 
 async fn wait(
