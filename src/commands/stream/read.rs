@@ -328,6 +328,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
                 request: &request,
                 reader,
                 now_ms,
+                is_passive: context.session.is_passive,
             };
             let is_served = match position {
                 Position::Behind(id) => read.again(id, &mut reply).map(|()| true)?,
@@ -387,6 +388,8 @@ struct GroupRead<'r, 'c, 'a> {
     request: &'r Request<'r>,
     reader: (&'r [u8], &'r [u8]),
     now_ms: u64,
+    /// The consumer has not asked, so it is seen only if it gets an entry. A write would fail a WATCH of the stream.
+    is_passive: bool,
 }
 
 impl GroupRead<'_, '_, '_> {
@@ -419,7 +422,7 @@ impl GroupRead<'_, '_, '_> {
             && fitting == 0
             && stream
                 .consumer(name, consumer)
-                .is_some_and(|it| is_fresh(it.seen_ms));
+                .is_some_and(|it| self.is_passive || is_fresh(it.seen_ms));
         let is_active = self.request.is_acknowledged && !entries.is_empty();
         if !is_quiet {
             let active = is_active || !claimed.is_empty();

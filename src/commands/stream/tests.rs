@@ -62,6 +62,22 @@ fn generated_ids_follow_the_clock_and_never_go_back() {
 }
 
 #[test]
+fn a_blocked_consumer_that_is_offered_nothing_fails_no_watch() {
+    let mut bench = Bench::new();
+    bench.run("XGROUP CREATE x g $ MKSTREAM");
+    bench.run("XGROUP CREATECONSUMER x g c");
+    bench.pass(2_000);
+    for (is_passive, exec) in [(true, "[]"), (false, "nil")] {
+        bench.run("WATCH x");
+        (bench.session.again, bench.session.is_passive) = (true, is_passive);
+        bench.run("XREADGROUP GROUP g c STREAMS x >");
+        (bench.session.again, bench.session.is_passive) = (false, false);
+        bench.run("MULTI");
+        assert_eq!(bench.run("EXEC"), exec);
+    }
+}
+
+#[test]
 fn consumers_are_seen_when_they_ask_and_active_when_they_get_entries() {
     let mut bench = Bench::new();
     let shows = |pending, idle, inactive| {

@@ -18,6 +18,7 @@ use super::locked::Locked;
 use super::missing_watches::Note;
 use crate::node::transaction::Copies;
 use crate::types::Token;
+use crate::version::Dot;
 
 /// The most aliases per partition and database.
 const WATCHED_MAX: usize = 32;
@@ -91,6 +92,35 @@ pub(super) fn keep_ticket(
         let after = locked.exact_fingerprint(key);
         note_ticket(locked, key, ticket, after);
     }
+}
+
+/// Runs a `merge` that adds only history below this node's floor. It brings no unseen write, so a watched collection
+/// keeps its fingerprint unless it loses a version.
+#[cold]
+pub(super) fn keep_alias<T>(
+    locked: &mut Locked<'_>,
+    key: &[u8],
+    merge: impl FnOnce(&mut Locked<'_>) -> T,
+) -> T {
+    // Places are cached by the key's address, and received keys may share a buffer.
+    locked.forget_places();
+    let before = watched_dots(locked, key).map(|dots| (dots, locked.fingerprint(key)));
+    let merged = merge(locked);
+    if let Some((dots, shown)) = before
+        && watched_dots(locked, key) == Some(dots)
+    {
+        set_alias(locked, key, shown);
+    }
+    locked.forget_places();
+    merged
+}
+
+/// The dots of a collection that has an alias and is fully loaded.
+fn watched_dots(locked: &mut Locked<'_>, key: &[u8]) -> Option<Vec<Dot>> {
+    alias(locked, key)?;
+    let place = locked.place(key);
+    let collection = locked.collection_at(place, key)?;
+    (!collection.is_partial()).then(|| collection.dots().collect())
 }
 
 /// Stores the ticket of a missing key whose actual fingerprint is `exact`.
@@ -175,9 +205,41 @@ fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
 mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::merge::{Absorbed, Incoming};
-    use crate::record::{self, Record};
-    use crate::types::{Actor, Hlc};
+    use crate::record::{self, Kind, Record};
+    use crate::types::{Actor, Hlc, PartitionId};
     use crate::version::Floor;
+
+    #[test]
+    fn history_below_the_floor_fails_no_watch_of_a_collection() {
+        let mut fixture = Fixture::new(1, false);
+        let other = fixture.keyspace.actors.lock().intern(Actor(8)).0;
+        let actors = [fixture.keyspace.actor(), other];
+        let floor = |until: u64| -> Floor { [(other, Hlc(until))].into_iter().collect() };
+        let watched = fixture.run(|keys| {
+            keys.change(b"k", Kind::Set).expect("a set").add(b"a");
+            keys.watch(b"k")
+        });
+        let keyspace = &fixture.keyspace;
+        keyspace.raise_floors(
+            &[(PartitionId(0), floor(20))].into(),
+            keyspace.floors.lost(),
+        );
+        for (until, is_kept) in [(20, true), (30, false)] {
+            let (mut theirs, mut encoded) = (Record::default(), Vec::new());
+            theirs.know(&floor(until));
+            record::encode(&theirs, &mut encoded);
+            let incoming = Incoming {
+                place: fixture.keyspace.place(b"k"),
+                key: b"k",
+                record: &encoded,
+                actors: &actors,
+            };
+            let merged = fixture.run(|keys| keys.absorb(&incoming));
+            assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
+            let now = fixture.run(|keys| keys.fingerprint(b"k"));
+            assert_eq!(now == watched, is_kept);
+        }
+    }
 
     #[test]
     fn a_repair_that_adds_older_history_fails_no_watch() {

@@ -32,6 +32,7 @@ use crate::node::keyspace::collection::finish::CollectionWrite;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::{Locked, Readiness};
 use crate::node::keyspace::partition::Residency;
+use crate::node::keyspace::rewrites::keep_alias;
 use crate::node::keyspace::write::{Author, KnownDigests};
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
@@ -299,7 +300,16 @@ impl Locked<'_> {
         theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
-        self.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))
+        let adds_only_floor = !ours.history().includes(theirs.history())
+            && ours.history().includes_above(theirs.history(), floor);
+        let merge = |keys: &mut Locked<'_>| {
+            keys.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))
+        };
+        if adds_only_floor {
+            keep_alias(self, key, merge)
+        } else {
+            merge(self)
+        }
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
