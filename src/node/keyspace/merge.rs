@@ -225,9 +225,11 @@ impl Locked<'_> {
         // A key's first version does not count as a new sibling.
         let siblings_before = ours.live_siblings(self.now).count().max(1);
         let old_dots = super::write::dots(&ours);
-        // An emptied collection has no version, so only the time of its history shows a write.
-        let adds_only_history =
-            arrived.iter().all(|dot| old_dots.contains(dot)) && theirs.last() <= ours.last();
+        // An emptied collection has no version, so only the time of its history shows a write. That needs a strong
+        // key, whose writes are in order.
+        let adds_only_history = arrived.iter().all(|dot| old_dots.contains(dot))
+            && theirs.last() <= ours.last()
+            && self.keyspace.policies.load().is_strong(key);
         // Our tombstone takes no part in the merge if the sender may have collected it, so that both get the same
         // result. That is so once it has met all concurrent writes (`is_stable`), unless it has a counter's notes or
         // tags.

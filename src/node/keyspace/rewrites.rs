@@ -205,6 +205,7 @@ fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
 mod tests {
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::merge::{Absorbed, Incoming};
+    use crate::node::keyspace::policy::{Conflict, Policies};
     use crate::record::{self, Kind, Record};
     use crate::types::{Actor, Hlc, PartitionId};
     use crate::version::Floor;
@@ -242,8 +243,16 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_that_adds_older_history_fails_no_watch() {
+    fn a_repair_that_adds_older_history_fails_no_watch_of_a_strong_key() {
+        assert!(keeps_watch_through_older_history("strong"));
+        assert!(!keeps_watch_through_older_history("lww"));
+    }
+
+    fn keeps_watch_through_older_history(policy: &str) -> bool {
         let mut fixture = Fixture::new(1, false);
+        let mut policies = Policies::default();
+        policies.set_text(b"k", policy, Conflict::Lww);
+        fixture.keyspace.policies.store(policies.into());
         let writer = fixture.keyspace.actors.intern(Actor(8));
         let other = fixture.keyspace.actors.intern(Actor(9));
         let actors = [fixture.keyspace.actor(), writer, other];
@@ -264,8 +273,9 @@ mod tests {
             fixture.run(|keys| keys.watch(b"k"))
         };
         let ticket = merge_and_watch(writer, 20);
-        assert_eq!(merge_and_watch(other, 10), ticket);
-        assert_ne!(merge_and_watch(writer, 30), ticket);
+        let after_older = merge_and_watch(other, 10);
+        assert_ne!(merge_and_watch(writer, 30), after_older);
+        after_older == ticket
     }
 
     #[test]
