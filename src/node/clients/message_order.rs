@@ -30,8 +30,8 @@ pub(crate) fn has_total_order(node: &Node) -> bool {
         && !is_planted(Wrong::MessagesOvertakeCommit)
 }
 
-/// How far expiry must lag behind the clock. `expired` takes no place in the queue, and would overtake a waiting message
-/// that shows an earlier time.
+/// How far expiry must lag behind the clock. `expired` takes no place in the queue, and would overtake a waiting
+/// message that shows an earlier time.
 pub(crate) fn expiry_lag_ms(node: &Node) -> u64 {
     let observers = &node.observers;
     if !node.keyspace.events.is_on() || !has_total_order(node) || observers.message_order.is_empty()
