@@ -408,7 +408,7 @@ fn no_message_comes_between_those_of_an_exec_without_keys() {
     });
 }
 
-/// The seat used to judge each listing and each lock by its running clock.
+/// The seat must judge each listing and each lock by the clock of the transaction.
 #[test]
 fn a_script_that_lists_keys_sees_one_moment_while_they_expire() {
     at_each_position(|cluster, node| async move {
