@@ -7,6 +7,7 @@ use super::error::CommandError;
 use super::registry::Command;
 use super::spec::{Group, KeySpec};
 use super::stream::read::Request;
+pub(crate) use super::stream::read::passive_read;
 use crate::node::{WaitQueue, Waiter};
 use crate::record::Kind;
 use crate::resp::number::{parse_f64, parse_i64};

@@ -192,8 +192,6 @@ pub struct Session {
     /// A blocked command is being retried, or a transaction runs on copies. The command does not block, and is not
     /// counted in the statistics.
     pub again: bool,
-    /// Another client's request is running this client's blocked command.
-    pub(crate) is_passive: bool,
     /// The client's connection has checked the command against its user's rules, counted it and shown it to MONITOR,
     /// on this node or another.
     pub(crate) is_reported: bool,
@@ -240,7 +238,6 @@ impl Session {
             script_search: ScriptSearch::Idle,
             confirmation: Confirmation::Missing,
             again: false,
-            is_passive: false,
             is_reported: false,
             timing: None,
             unanswered: Unanswered::default(),

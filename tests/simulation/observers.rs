@@ -74,6 +74,31 @@ fn watch_sees_writes_that_cancel_each_other() {
     });
 }
 
+/// Regression: each retry wrote the consumer's seen time.
+#[test]
+fn the_retries_of_a_blocked_consumer_fail_no_watch() {
+    async fn check(cluster: Cluster, node: u8) {
+        for streams in ["s >", "s t > >"] {
+            let setup = "DEL s; XGROUP CREATE s g $ MKSTREAM; DEL t; XGROUP CREATE t g $ MKSTREAM";
+            replies(&cluster, node, setup).await;
+            // With this CLAIM, the consumer retries every 100 ms.
+            let read = format!("XREADGROUP GROUP g c BLOCK 0 CLAIM 1000 STREAMS {streams}");
+            let consumer = begin(&cluster, node, &read);
+            cluster.wait_ms(300).await;
+            let mut watcher = cluster.connect(node);
+            watcher.ask_all(&["WATCH s"]).await;
+            cluster.wait_ms(1_200).await;
+            let after = watcher.ask_all(&["MULTI", "XADD s 5 f a", "EXEC"]).await;
+            assert_eq!(after[2], "[5-0]", "{streams}");
+            assert_eq!(consumer.await.unwrap(), "[[s, [[5-0, [f, a], 0, 0]]]]");
+        }
+    }
+    wherever_commits_are_shared(check);
+    for node in 0..3 {
+        script(3, move |cluster| check(cluster, node));
+    }
+}
+
 #[test]
 fn blocked_clients_are_served_after_each_request() {
     wherever_commits_are_shared(|cluster, node| async move {

@@ -15,13 +15,17 @@ use crate::node::{Change, Locked};
 use crate::record::Kind;
 use crate::record::stream::{Entry, Group, Pending, Read, Stream, name};
 use crate::resp::number::parse_i64;
-use crate::resp::{Argv, Protocol, Reply, gathered_bytes_max};
+use crate::resp::{Argv, OwnedArgv, Protocol, Reply, gathered_bytes_max};
 use crate::types::WallMs;
 use crate::types::planted::{Wrong, is_planted};
 
-/// A blocked consumer that wakes and finds no entry updates its seen time at most this often, because each update is a
-/// replicated write.
+/// A call that may have run before and finds no entry updates the seen time at most this often, because each update is
+/// a replicated write.
 const SEEN_INTERVAL_MS: u64 = 1_000;
+
+/// Replaces `>` in a *passive* read, which the server makes for a consumer that is already blocked. As an argument, it
+/// reaches any seat or transaction. It is the largest ID, which every release takes for `>`, with a leading zero.
+const PASSIVE_ID: &[u8] = b"018446744073709551615-18446744073709551615";
 
 /// XREADGROUP delivers no further entry once its reply has this size. A reply that is too long would lose its entries.
 fn delivery_bytes() -> usize {
@@ -43,6 +47,18 @@ pub(in crate::commands) fn key_positions(argv: Argv<'_>) -> Range<usize> {
         };
     }
     0..0
+}
+
+/// The words with which the server repeats a blocked read. They leave an XREADGROUP without entries nothing to write.
+pub(crate) fn passive_read(argv: Argv<'_>) -> OwnedArgv {
+    let is_group = Request::parse(argv, true, WallMs(0)).is_ok();
+    let mut words: Vec<&[u8]> = argv.iter().collect();
+    for id in words.iter_mut().skip(key_positions(argv).end) {
+        if is_group && *id == b">" {
+            *id = PASSIVE_ID;
+        }
+    }
+    OwnedArgv::from_words(words)
 }
 
 /// The arguments of a call.
@@ -309,7 +325,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
     if request.reader.is_some() {
         check_capability(context.node)?;
     }
-    // A seat cannot tell the first forwarded attempt of a blocked client from the later ones.
+    // A node of 0.6.0 forwards the later attempts of a blocked client with the same words as the first.
     let is_retry =
         context.session.again || context.session.is_reported && request.block_ms.is_some();
     let (protocol, mut body, mut served) = (context.reply.protocol(), Vec::with_capacity(256), 0);
@@ -328,7 +344,7 @@ pub(super) fn read<const IS_GROUP: bool>(context: &mut Context<'_>, argv: Argv<'
                 request: &request,
                 reader,
                 now_ms,
-                is_passive: context.session.is_passive,
+                is_passive: id == PASSIVE_ID,
             };
             let is_served = match position {
                 Position::Behind(id) => read.again(id, &mut reply).map(|()| true)?,
@@ -393,8 +409,8 @@ struct GroupRead<'r, 'c, 'a> {
 }
 
 impl GroupRead<'_, '_, '_> {
-    /// Delivers idle and new entries, and returns whether there were any. `is_retry` means that a blocked client is
-    /// running the command again.
+    /// Delivers idle and new entries, and returns whether there were any. `is_retry` means that the call may have
+    /// run before.
     fn next(&mut self, is_retry: bool, reply: &mut Reply<'_>) -> Read<bool> {
         let ((name, consumer), mut count) = (self.reader, self.request.count);
         if reply.len() >= delivery_bytes() {
@@ -413,6 +429,9 @@ impl GroupRead<'_, '_, '_> {
             count = fitting - claimed.len();
             entries.truncate(count);
         }
+        if self.is_passive && fitting == 0 && stream.consumer(name, consumer).is_some() {
+            return Ok(false);
+        }
         // A read with a count of 0 has not shown that the gaps in the group's delivered ranges are empty.
         if count > 0 {
             group.deliver(stream, &entries, count, is_gapless)?;
@@ -422,7 +441,7 @@ impl GroupRead<'_, '_, '_> {
             && fitting == 0
             && stream
                 .consumer(name, consumer)
-                .is_some_and(|it| self.is_passive || is_fresh(it.seen_ms));
+                .is_some_and(|it| is_fresh(it.seen_ms));
         let is_active = self.request.is_acknowledged && !entries.is_empty();
         if !is_quiet {
             let active = is_active || !claimed.is_empty();

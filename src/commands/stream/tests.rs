@@ -67,11 +67,11 @@ fn a_blocked_consumer_that_is_offered_nothing_fails_no_watch() {
     bench.run("XGROUP CREATE x g $ MKSTREAM");
     bench.run("XGROUP CREATECONSUMER x g c");
     bench.pass(2_000);
-    for (is_passive, exec) in [(true, "[]"), (false, "nil")] {
+    let passive = "018446744073709551615-18446744073709551615";
+    for (id, exec) in [(passive, "[]"), (">", "nil")] {
         bench.run("WATCH x");
-        (bench.session.again, bench.session.is_passive) = (true, is_passive);
-        bench.run("XREADGROUP GROUP g c STREAMS x >");
-        (bench.session.again, bench.session.is_passive) = (false, false);
+        let read = format!("XREADGROUP GROUP g c STREAMS x {id}");
+        assert_eq!(bench.run(&read), "nil");
         bench.run("MULTI");
         assert_eq!(bench.run("EXEC"), exec);
     }

@@ -76,7 +76,7 @@ impl Servings {
             let executed = match self.offer_of(&call) {
                 Offer::Served | Offer::Joining => continue,
                 Offer::Closed => None,
-                Offer::Open(words) => execute(run, client, words.argv(), true),
+                Offer::Open(words) => execute(run, client, words.argv()),
             };
             if let Some(mut executed) = executed {
                 published.append(&mut executed.published);
@@ -115,10 +115,12 @@ impl Servings {
         let mut published = self.serve_ready(run, job);
         let mut executed = Executed::default();
         if !matches!(self.offer_of(call), Offer::Served) {
-            let known = call.words();
+            // A consumer's call holds its passive read, which must not replace the first attempt.
+            let own = client.group.is_some().then(|| OwnedArgv::from(argv));
+            let known = own.or_else(|| call.words());
             let is_resolved = known.is_some();
             let words = known.or_else(|| with_last_ids(run, client, argv))?;
-            executed = execute(run, client, words.argv(), false)?;
+            executed = execute(run, client, words.argv())?;
             if is_null(&executed.reply) {
                 if !is_resolved {
                     self.insert(call, job, Service::Resolved(words));
@@ -164,14 +166,8 @@ fn may_have_left(node: &Node, client: &BlockedClient) -> bool {
 }
 
 /// Runs a client's blocked command, if its user may still do so. `None`: the run has lacked data.
-fn execute(
-    run: &mut Run<'_>,
-    client: &BlockedClient,
-    argv: Argv<'_>,
-    is_passive: bool,
-) -> Option<Executed> {
+fn execute(run: &mut Run<'_>, client: &BlockedClient, argv: Argv<'_>) -> Option<Executed> {
     let mut session = session_of(&client.handle, client.database, client.protocol);
-    session.is_passive = is_passive;
     if let Err(denied) = acl::recheck(run.node, &mut session, argv) {
         let mut executed = Executed::default();
         denied.write(&mut Reply::new(&mut executed.reply, client.protocol));

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::commands::blocking::{
     Awaited, claim_interval, consumer_group, last_entry_request, last_id_in, last_id_positions,
+    passive_read,
 };
 use crate::resp::{Argv, ErrorCode, OwnedArgv};
 
@@ -38,8 +39,9 @@ pub(super) async fn run(
         }
     }
     let words = OwnedArgv::from_words(words.iter().map(Vec::as_slice));
-    let offer = Offer::begin(sub, awaited, sharing, words.argv());
-    let reply = wait(sub, awaited, &offer, deadline, words.argv()).await;
+    let passive = passive_read(words.argv());
+    let offer = Offer::begin(sub, awaited, sharing, passive.argv());
+    let reply = wait(sub, awaited, &offer, deadline, words.argv(), passive.argv()).await;
     offer.end(sub, awaited, reply).await
 }
 
@@ -49,6 +51,7 @@ async fn wait(
     offer: &Offer,
     deadline: Option<Instant>,
     argv: Argv<'_>,
+    passive: Argv<'_>,
 ) -> Vec<u8> {
     let group = consumer_group(argv);
     let interval = claim_interval(argv).unwrap_or(RENEW_INTERVAL);
@@ -56,7 +59,8 @@ async fn wait(
     let (mut is_first, mut was_wrong_type, mut was_empty) = (true, false, false);
     while !offer.is_served() {
         let found = enter(sub, awaited, offer, group).await;
-        let reply = offer.attempt(sub, argv).await;
+        let words = if was_empty { passive } else { argv };
+        let reply = offer.attempt(sub, words).await;
         let code = ErrorCode::of_reply(&reply);
         was_empty |= is_null(&reply);
         // The stream that the client found may have been replaced just before the attempt, so it looks once more.
