@@ -206,7 +206,7 @@ impl Chooser<'_> {
             let has_script = self.request.any(self.session, |it, _| is_script(it));
             return if has_script && !self.pending.is_empty() {
                 Path::AwaitEarlier
-            } else if has_script && self.is_too_early_for_script() {
+            } else if has_script && self.is_too_early_for_script(places) {
                 Path::Reject(CommandError::text(UNKNOWN_MEMBERS))
             } else {
                 Path::ThisNode
@@ -224,6 +224,8 @@ impl Chooser<'_> {
             Path::AwaitEarlier
         } else if places.is_unreachable {
             Path::AwaitOwner
+        } else if !self.plane.view.has_transactions() && self.is_too_early_for_script(places) {
+            Path::Reject(CommandError::text(UNKNOWN_MEMBERS))
         } else if places.must_split || places.write && self.is_safe_write(is_remote_write) {
             self.split_on_entry_node()
         } else if is_from_peer && places.write && order.has_refused(partitions) {
@@ -242,12 +244,13 @@ impl Chooser<'_> {
         }
     }
 
-    /// Whether a script without declared keys needs a transaction, which this node cannot run before it knows all
-    /// members. In place, it could use no strong key, and without a layout no key at all.
+    /// Whether a script may need a transaction, which this node cannot run before it knows all members. In place, it
+    /// could use no strong key, and without a layout no key at all. A script on local keys is never a transaction.
     #[cold]
-    fn is_too_early_for_script(&self) -> bool {
+    fn is_too_early_for_script(&self, places: &Places) -> bool {
         let (plane, view) = (self.plane, &self.plane.view);
         !self.hop.is_from_peer()
+            && !matches!(places.consistency, Consistency::Zone)
             && !view.alone
             && !view.has_transactions()
             && (plane.needs_majorities() || !view.has_layout())

@@ -149,6 +149,33 @@ fn a_joining_node_refuses_a_script_with_only_undeclared_keys() {
     ]);
 }
 
+/// Regression: a listing or a declared key let the script run without a transaction.
+#[test]
+fn a_script_that_may_use_strong_keys_is_refused_without_transactions() {
+    check(&[
+        (
+            "Reject",
+            "[joining] MULTI; KEYS *; EVAL redis.call('GET','strong:a') 0; EXEC",
+        ),
+        (
+            "Reject",
+            "[old peer] EVAL redis.call('GET','strong:a') 1 here",
+        ),
+        (
+            "Reject",
+            "[old peer] MULTI; INCR there; EVAL redis.call('GET','strong:a') 0; EXEC",
+        ),
+        (
+            "AwaitOwner",
+            "[joining] EVAL redis.call('GET','strong:a') 1 here",
+        ),
+        (
+            "InPlace",
+            "[old peer] EVAL redis.call('GET',KEYS[1]) 1 here",
+        ),
+    ]);
+}
+
 #[test]
 fn only_the_entry_node_runs_transactions() {
     check(&[
