@@ -28,8 +28,17 @@ const UNLEASED_WAIT: Duration = Duration::from_millis(300);
 
 /// Whether to abandon a command that has run for `waited`, because its client is gone.
 pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {
-    session.handle.stops_scan.load(Ordering::Acquire)
-        || waited > HALF_CLOSED_GRACE && has_ended(stream)
+    must_stop_scan(session) || waited > HALF_CLOSED_GRACE && has_ended(stream)
+}
+
+/// Whether CLIENT KILL or a shutdown stops the client's scan. An EXEC that runs key by key must not end halfway.
+fn must_stop_scan(session: &Session) -> bool {
+    session.handle.stops_scan.load(Ordering::Acquire) && !session.in_exec
+}
+
+/// Whether this is the error of a scan that was stopped. The connection must close without it.
+pub(super) fn is_stopped_scan(session: &Session, reply: &[u8]) -> bool {
+    reply.starts_with(b"-") && must_stop_scan(session)
 }
 
 /// Waits, then writes the command's reply. For WAIT and WAITAOF, `copies` is the number of other nodes that have the

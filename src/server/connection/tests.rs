@@ -254,6 +254,7 @@ fn a_scan_stops_when_its_client_is_killed() {
             let walk = Ended::Wait(Wait::Walk { walk, database });
             connection.wait(walk).await;
             assert!(connection.pipeline.output.starts_with(reply.as_bytes()));
+            assert_eq!(connection.socket.is_gone, killed, "no error is sent");
             connection.pipeline.output.clear();
         }
         node.durable.as_ref().expect("it has a log").stop();

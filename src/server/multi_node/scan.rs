@@ -27,7 +27,7 @@ use crate::node::{Place, cursor_at, partition_of};
 use crate::replication::rpc;
 use crate::resp::{Argv, Value, gathered_bytes_max};
 use crate::server::retry::RETRY;
-use crate::server::suspend::{CLIENT_GONE, is_client_gone};
+use crate::server::suspend::{CLIENT_GONE, is_client_gone, is_stopped_scan};
 use crate::types::{PartitionId, Token, Writes};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
@@ -105,6 +105,17 @@ fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
 
 /// SCAN, KEYS, RANDOMKEY or DBSIZE.
 pub(super) async fn run(
+    sub: &mut Subrequests<'_>,
+    scan: Scan,
+    listing: Listing,
+    argv: Argv<'_>,
+) -> Vec<u8> {
+    let reply = answer(sub, scan, listing, argv).await;
+    sub.socket.is_gone |= is_stopped_scan(sub.session, &reply);
+    reply
+}
+
+async fn answer(
     sub: &mut Subrequests<'_>,
     scan: Scan,
     listing: Listing,
@@ -216,7 +227,7 @@ async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options:
             if has_read_error {
                 return Step::Refused(error(UNREADABLE_KEYS));
             }
-            if is_at_seat || sub.now() > deadline {
+            if is_at_seat || sub.socket.is_gone || sub.now() > deadline {
                 return Step::Refused(no_quorum(r, pages.len()));
             }
             // A node has failed or the layout is changing. The routing table will soon name other owners.

@@ -25,6 +25,7 @@ use crate::node::clients::message_order::PublishTurn;
 use crate::protocol::transaction::message::NO_MAJORITY;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
+use crate::server::suspend::CLIENT_GONE;
 use crate::server::transaction::execute;
 use crate::types::Database;
 use crate::worker::transactions::Finish;
@@ -223,7 +224,9 @@ pub(super) async fn run_job(
                 let turn = job.turn;
                 return Ok(executed.map(|executed| Committed { executed, turn }));
             }
-            Finish::Failed(error) if !ClientLease(&worker.node).covers(&job.handle) => {
+            Finish::Failed(error)
+                if sub.socket.is_gone || !ClientLease(&worker.node).covers(&job.handle) =>
+            {
                 return Err(error);
             }
             Finish::Failed(error)
@@ -259,6 +262,10 @@ pub(super) async fn run_job(
             continue;
         }
         let reply = answers.keep(run_query(sub, database, &words).await);
+        // The query may have stopped halfway, so the job must not commit with its reply.
+        if sub.socket.is_gone {
+            return Err(CLIENT_GONE.to_owned());
+        }
         Arc::make_mut(&mut job.answers).insert((database, words), reply);
     }
 }

@@ -81,8 +81,11 @@ impl Pipeline {
                 let start = self.output.len();
                 let mut reply = Reply::new(&mut self.output, session.protocol);
                 let node = &self.worker.node;
+                let is_scan = matches!(wait, Wait::Walk { .. });
                 suspend::wait(node, session, &socket.stream, wait, copies, &mut reply).await;
                 drop(reply);
+                let (_, reply) = self.output.split_at(start);
+                socket.is_gone |= is_scan && suspend::is_stopped_scan(session, reply);
                 self.end_wait(session, audited, start);
             }
             // `settle` has already waited for the replicas.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -263,6 +264,10 @@ impl Attempt {
                 Ok(Ok(answer)) => {
                     Arc::make_mut(&mut queued.job.answers).insert(query, answer);
                     return Ok(());
+                }
+                // The scan of another attempt would stop too.
+                Ok(Err(_)) if queued.job.handle.stops_scan.load(Acquire) => {
+                    return Err(Outcome::Refused(UNANSWERED.to_owned()));
                 }
                 Ok(Err(_)) => {
                     self.setback = Setback::Fault;
