@@ -338,6 +338,7 @@ fn run(
         }
     };
     calls.context.keys.stage.command.has_stopped_script = calls.context.is_on_copies();
+    calls.context.keys.stage.command.has_killed_script = matches!(verdict, Some((Stop::Killed, _)));
     Err(error)
 }
 

@@ -219,6 +219,9 @@ pub(crate) enum RunResult {
 pub(crate) enum Trial {
     /// The job with this index needs the reply to a query, and leaves the batch.
     Asks(usize, Query),
+    /// SCRIPT KILL has stopped a script. That counts whatever the run has read, unlike a stop at a limit, which a wrong
+    /// guess can cause.
+    Killed(StoppedScript),
     Ran {
         /// Keys to lock and read.
         wanted: Vec<Want>,
@@ -354,6 +357,7 @@ impl Workspace {
             match run.run_job(index, job, &mut servings) {
                 Ok(executed) => results.push(Some(executed)),
                 Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
+                Err(EarlyEnd::Killed(script)) => return Ok(Trial::Killed(*script)),
                 Err(EarlyEnd::Stopped(script)) => {
                     stopped = Some(*script);
                     break;

@@ -32,4 +32,6 @@ pub(crate) struct CommandState {
     pub(crate) is_in_script: bool,
     /// The server has stopped a script that ran on copies, so the copies must be discarded.
     pub(crate) has_stopped_script: bool,
+    /// The reason for the last stop was SCRIPT KILL.
+    pub(crate) has_killed_script: bool,
 }

@@ -48,7 +48,7 @@ impl Versions {
 }
 
 /// Returns the job's results, or `None` if it needs a transaction.
-pub(super) async fn try_run(sub: &Subrequests<'_>, job: &Job) -> Option<Vec<Executed>> {
+pub(super) async fn try_run(sub: &Subrequests<'_>, job: &mut Job) -> Option<Vec<Executed>> {
     let (worker, node) = (&*sub.worker, &*sub.worker.node);
     let is_suitable = !sub.session.is_tracking
         && (job.channels.is_empty() || !has_total_order(node))
@@ -57,16 +57,23 @@ pub(super) async fn try_run(sub: &Subrequests<'_>, job: &Job) -> Option<Vec<Exec
     if !is_suitable {
         return None;
     }
-    let OptimisticRun { executed, read_set } = match job.run_optimistically(node, &worker.stats) {
-        Ok(run) => run,
-        Err(Abandoned::NeedsTransaction) => return None,
+    let ran = match job.run_optimistically(node, &worker.stats) {
         Err(Abandoned::Cold(key)) => {
             let keys = job.keys(node).into_iter().chain([key]);
             let owned = keys.filter(|key| is_owned(node, &key.name));
             let owned: BTreeSet<_> = owned.map(|key| (key.database, key.name)).collect();
             node.load_each(&owned).await;
-            job.run_optimistically(node, &worker.stats).ok()?
+            job.run_optimistically(node, &worker.stats)
         }
+        ran => ran,
+    };
+    let OptimisticRun { executed, read_set } = match ran {
+        Ok(run) => run,
+        Err(Abandoned::Killed(script)) => {
+            script.record_in(job);
+            return None;
+        }
+        Err(Abandoned::Cold(_) | Abandoned::NeedsTransaction) => return None,
     };
     confirm(worker, &read_set).await?;
     let (stats, requests) = (&node.transactions.stats, job.requests_in(&executed) as u64);

@@ -185,7 +185,7 @@ pub(super) async fn run_job(
     }
     let worker = Rc::clone(&sub.worker);
     sub.session.consumer_writes = sub.session.consumer_writes.saturating_sub(1);
-    if let Some(executed) = optimistic_read::try_run(sub, &job).await {
+    if let Some(executed) = optimistic_read::try_run(sub, &mut job).await {
         return Ok(Some(Committed {
             executed,
             turn: None,

@@ -4,7 +4,7 @@
 //! have confirmed its [`ReadSet`] (`server/multi_node/optimistic_read.rs`).
 
 use super::call::{Interrupt, call, no_key};
-use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, queries};
+use super::{Executed, Job, REPLY_BUDGET_BYTES, RUN_BUDGET, StoppedScript, queries};
 use crate::commands::dispatch::{Ended, lock, next_cold};
 use crate::commands::scripting::{reads_many, set_reads_many};
 use crate::commands::{Command, Context, Group, Registry, Trait, is_script, sort};
@@ -28,6 +28,8 @@ pub(crate) enum Abandoned {
     /// The job can run again once this key is loaded.
     Cold(Key),
     NeedsTransaction,
+    /// SCRIPT KILL has stopped a script. The rest of the job needs a transaction.
+    Killed(Box<StoppedScript>),
 }
 
 /// Whether a command has no effect, and uses only the keys that it names.
@@ -97,10 +99,11 @@ impl Job {
             let ran = call(&mut context, command, argv, false);
             drop(context);
             debug_assert_eq!(write_batch.writes, 0, "nothing logs this batch");
+            let is_killed = write_batch.command.has_killed_script;
             let draft = write_batch.draft();
             let is_alive = draft.read_set.as_ref().is_some_and(|it| !it.is_abandoned);
             match ran {
-                Ok((Ended::Replied, _)) if is_alive => {}
+                Ok((Ended::Replied, _)) if is_alive || is_killed => {}
                 Ok((Ended::Load(database, key), _)) | Err(Interrupt { database, key })
                     if is_alive =>
                 {
@@ -119,6 +122,13 @@ impl Job {
                 published: std::mem::take(&mut write_batch.published),
                 ..Executed::default()
             };
+            if is_killed {
+                return Err(Abandoned::Killed(Box::new(StoppedScript {
+                    job: 0,
+                    command: position,
+                    executed: one,
+                })));
+            }
             if std::mem::take(&mut write_batch.command.has_stopped_script) {
                 one.forget_script();
             }

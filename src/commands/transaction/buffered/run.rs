@@ -22,6 +22,7 @@ use crate::types::WallMs;
 pub(super) enum EarlyEnd {
     Asks(Query),
     Stopped(Box<StoppedScript>),
+    Killed(Box<StoppedScript>),
 }
 
 pub(super) struct Run<'a> {
@@ -92,14 +93,20 @@ impl<'a> Run<'a> {
             } else {
                 self.execute(&mut session, &mut growth, command, argv)
             };
-            if let Some(query) = self.draft().unanswered.take() {
+            let is_killed = self.write_batch.command.has_killed_script;
+            if !is_killed && let Some(query) = self.draft().unanswered.take() {
                 return Err(EarlyEnd::Asks(query));
             }
             // After an interrupted command, the later ones run all the same, to show what they lack.
             if let Some(mut executed) = executed {
                 executed.reply = replies.keep(executed.reply);
                 if self.write_batch.command.has_stopped_script {
-                    return Err(EarlyEnd::Stopped(Box::new(StoppedScript {
+                    let end = if is_killed {
+                        EarlyEnd::Killed
+                    } else {
+                        EarlyEnd::Stopped
+                    };
+                    return Err(end(Box::new(StoppedScript {
                         job: index,
                         command: position,
                         executed,
@@ -111,8 +118,9 @@ impl<'a> Run<'a> {
                 all.push(executed);
             }
             let is_full = is_spent || replies.bytes() > REPLY_BUDGET_BYTES;
-            if job.may_stop_after(position) && (is_full || self.node.clock.now() > self.budget_end)
-            {
+            // A stopped script would run again if it were left to the next job.
+            let is_late = || job.stopped.is_empty() && self.node.clock.now() > self.budget_end;
+            if job.may_stop_after(position) && (is_full || is_late()) {
                 break;
             }
         }

@@ -121,6 +121,13 @@ impl Attempt {
                 }
                 return Ok(None);
             }
+            Ok(Trial::Killed(script)) => {
+                let queued = jobs
+                    .get_mut(script.job)
+                    .expect("the run has had these jobs");
+                script.record_in(&mut queued.job);
+                return Ok(None);
+            }
             Err(error) if is_locked => return Err(Outcome::Refused(error)),
             _ => return Ok(None),
         };

@@ -1,5 +1,7 @@
 //! A script that the server stops writes nothing. One that fails by itself keeps its earlier writes.
 
+use std::sync::atomic::AtomicBool;
+
 use super::*;
 
 /// Commits a batch, and returns the results of all its commands.
@@ -68,4 +70,49 @@ fn a_stop_that_a_wrong_guess_has_caused_does_not_count() {
     let script = "return string.rep('x', redis.call('get', 'length') or 2^27)";
     let mut jobs = [job(bench, &[vec!["EVAL", script, "0"]])];
     assert_eq!(render(&commit(bench, &mut jobs)[0].reply).0, "xx");
+}
+
+/// Kills the scripts that `run` starts.
+fn killing<T>(node: &Node, run: impl FnOnce() -> T) -> T {
+    let (scripts, is_over) = (&node.keyspace.long_scripts, AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in (0..30_000).take_while(|_| !is_over.load(Relaxed)) {
+                scripts.kill();
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let ran = run();
+        is_over.store(true, Relaxed);
+        ran
+    })
+}
+
+/// Regression: the kill was discarded with its run, and the script started again.
+#[test]
+fn a_kill_counts_without_a_confirmation_of_its_run() {
+    for is_optimistic in [false, true] {
+        let bench = &mut Bench::new();
+        bench.run("SET a 1");
+        let script = "pcall(redis.call, 'get', 'a') while true do end";
+        let mut only = job(bench, &[vec!["EVAL", script, "0"], vec!["GET", "a"]]);
+        let (node, stats) = (&*bench.node, &*bench.stats);
+        let killed = if is_optimistic {
+            match killing(node, || only.run_optimistically(node, stats)).err() {
+                Some(Abandoned::Killed(script)) => *script,
+                other => panic!("{other:?}"),
+            }
+        } else {
+            let mut workspace = Workspace::new(node, None, BTreeMap::new());
+            match killing(node, || workspace.run(node, stats, std::iter::once(&only))) {
+                Ok(Trial::Killed(script)) => script,
+                other => panic!("{other:?}"),
+            }
+        };
+        killed.record_in(&mut only);
+        let executed = commit(bench, &mut [only]);
+        let reply = render(&executed[0].reply).0;
+        assert!(reply.contains("Script killed by user"), "{reply}");
+        assert_eq!(render(&executed[1].reply).0, "1");
+    }
 }
