@@ -177,7 +177,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::Coverage,
         divergence: Some(
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
-             too few are reachable. With one partition and strong keys, it reads at the seat instead.",
+             too few are reachable. Unless R is 1, it also asks the partition's seat, if that is a reachable owner. \
+             With one partition and strong keys, it reads at the seat instead.",
         ),
         plan: Plan::Scan(Scan::Keys),
         run: walks::keys,
@@ -200,8 +201,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         semantics: Semantics::Coverage,
         divergence: Some(
             "In a cluster, it reads each partition from R owners and merges the results. It fails with NOQUORUM if \
-             too few are reachable. COUNT defaults to 50 there. With one partition and strong keys, it reads at the \
-             seat instead.",
+             too few are reachable. Unless R is 1, it also asks the partition's seat, if that is a reachable owner. \
+             COUNT defaults to 50 in a cluster. With one partition and strong keys, it reads at the seat instead.",
         ),
         plan: Plan::Scan(Scan::Page),
         run: walks::scan,
