@@ -202,6 +202,10 @@ impl Control {
         {
             keyspace.seat_losses.fetch_add(1, Relaxed);
         }
+        // This precedes the table, so that no EXEC of a new epoch relies on a WATCH's note that ended with the old one.
+        let epochs = keyspace.partition_ids().filter(|_| !alone);
+        let epochs = epochs.map(|id| next.seats.strong_epoch(id).map(|epoch| epoch.hlc));
+        keyspace.strong_epochs.store(Arc::new(epochs.collect()));
         self.node.replication.write_quorums.note(&self.node);
         self.node.view.store(Arc::clone(&next));
         if next.layout != before.layout {

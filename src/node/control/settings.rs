@@ -347,7 +347,7 @@ impl Node {
         if policies != *current {
             // Remember the lowest W of the old policies, under which writes may still be in flight.
             self.replication.write_quorums.note(self);
-            self.keyspace.policies.store(Arc::new(policies));
+            self.keyspace.policies.store(Arc::new(policies.clone()));
             if let Err(error) = self.keep_policies() {
                 tracing::error!(
                     error,
@@ -360,6 +360,9 @@ impl Node {
         }
         // This comes last, because a node may report a strong policy only once it is in effect.
         self.facts.activation.learn(facts);
+        let active = (!self.facts.activation.is_pending()).then_some(policies);
+        let active = Arc::new(active.unwrap_or_default());
+        self.keyspace.active_policies.store(active);
         drop(one_at_a_time);
         self.facts.set_summary(summary);
     }

@@ -35,7 +35,7 @@ pub(super) fn is_live(fingerprint: u64) -> bool {
     fingerprint & LIVE != 0
 }
 
-/// A random stand-in for the fingerprint of a watched key that is missing (`missing_watches.rs`). It has `LIVE`, so
+/// A random stand-in for the fingerprint of a watched key that is missing (`watch_notes.rs`). It has `LIVE`, so
 /// that `is_as_it_was` matches it only with itself.
 pub(super) fn new_ticket(random: u64) -> u64 {
     random | LIVE

@@ -33,7 +33,7 @@ use super::Place;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Residency;
-use super::rewrites::keep_ticket;
+use super::rewrites::BeforeMerge;
 use crate::node::keyspace::write::{Author, Trimmer};
 use crate::record::{self, CodecError, Collection, Peek, Record};
 use crate::store::table::entry;
@@ -221,15 +221,11 @@ impl Locked<'_> {
         let me = self.keyspace.actor();
         // If the peer has a later write of this node's actor than we do, this node may have lost data.
         self.detect_rollback(place, ours.history().top(me), theirs.history().top(me));
+        let watched = BeforeMerge::of(self, place, key, theirs.history());
         let floor = &self.partition(place.partition).floor;
         // A key's first version does not count as a new sibling.
         let siblings_before = ours.live_siblings(self.now).count().max(1);
         let old_dots = super::write::dots(&ours);
-        // An emptied collection has no version, so only the time of its history shows a write. That needs a strong
-        // key, whose writes are in order.
-        let adds_only_history = arrived.iter().all(|dot| old_dots.contains(dot))
-            && theirs.last() <= ours.last()
-            && self.keyspace.policies.load().is_strong(key);
         // Our tombstone takes no part in the merge if the sender may have collected it, so that both get the same
         // result. That is so once it has met all concurrent writes (`is_stable`), unless it has a counter's notes or
         // tags.
@@ -246,12 +242,12 @@ impl Locked<'_> {
         Trimmer::at(self, place).trim(&mut ours, &old_dots);
         // Increments add up, so no sibling can shadow one.
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
-        let put = |keys: &mut Locked<'_>| keys.put(place, key, &ours, ours.last(), author);
-        if adds_only_history || (arrived.is_empty() && !old_dots.is_empty()) {
-            // A merge that only adds older history or removes a tombstone must not fail a WATCH of the missing key.
-            keep_ticket(self, key, put);
-        } else {
-            put(self);
+        self.put(place, key, &ours, ours.last(), author);
+        if let Some(mut watched) = watched {
+            if arrived.is_empty() && !old_dots.is_empty() {
+                watched.presume_collected(self.keyspace, key);
+            }
+            watched.merged(self, key);
         }
         Ok(Absorbed::Changed { hidden })
     }

@@ -7,7 +7,7 @@
 //! - `partition`, `cold_filter`, `locked`, `long_scripts`: data in memory, and access to it.
 //! - `write`, `collection`, `merge`, `digest`: local writes, replicated writes, and the comparison of replicas.
 //! - `expiry`, `eviction`, `flushdb`, `lazy_free`: removal of keys.
-//! - `scan`, `inspect`, `rewrites`, `blocked`: iteration, metadata, WATCH and wait queues.
+//! - `scan`, `inspect`, `rewrites`, `watch_notes`, `blocked`: iteration, metadata, WATCH and wait queues.
 //! - `command_state`, `events`: the running command's modes and side effects, and keyspace notifications.
 //! - `actors`, `hlc`, `policy`, `merge_policy`: actors, the clock, conflict policies and their merge functions.
 //! - `rollback`: this node's actor, and when it must be replaced.
@@ -33,7 +33,6 @@ pub(super) mod locked;
 pub(crate) mod long_scripts;
 pub(crate) mod merge;
 pub(crate) mod merge_policy;
-mod missing_watches;
 pub(super) mod partition;
 pub(super) mod policy;
 pub(super) mod prefetch;
@@ -42,6 +41,7 @@ pub(super) mod rewrites;
 mod rollback;
 pub(super) mod scan;
 mod sums;
+mod watch_notes;
 pub(super) mod write;
 
 use std::collections::BTreeMap;
@@ -149,6 +149,10 @@ pub struct Keyspace {
     /// Counts the routing tables that have taken a seat from this node.
     /// A WATCH of a missing key compares it, because another seat may have written that key meanwhile.
     pub(crate) seat_losses: AtomicU64,
+    /// For each partition, the time of the epoch under which this node serves strong keys in a cluster.
+    pub(crate) strong_epochs: ArcSwap<Vec<Option<Hlc>>>,
+    /// The cluster's policies, or none while a strong one is pending. No ordinary write reaches their strong keys.
+    pub(crate) active_policies: ArcSwap<Policies>,
     /// Conflict policies by prefix.
     pub policies: ArcSwap<Policies>,
     /// Runs their merge functions. Set when the node starts.
@@ -206,6 +210,8 @@ impl Keyspace {
             resets: AtomicU64::new(0),
             fixed_at: AtomicU64::new(0),
             seat_losses: AtomicU64::new(0),
+            strong_epochs: ArcSwap::default(),
+            active_policies: ArcSwap::default(),
             policies: ArcSwap::from_pointee(Policies::default()),
             merge_runner: OnceLock::new(),
             eviction: Eviction::default(),

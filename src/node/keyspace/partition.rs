@@ -19,9 +19,8 @@ use super::eviction::pins::Pins;
 use super::expiry::fields::FieldChecks;
 use super::expiry::index::Deadlines;
 use super::lazy_free::free;
-use super::missing_watches::MissingWatches;
-use super::rewrites::Watches;
 use super::scan::recount::Recount;
+use super::watch_notes::Notes;
 use crate::node::backup::Snapshots;
 use crate::node::repair::anti_entropy::Hashes;
 use crate::node::repair::gc::tombstones::Dead;
@@ -56,7 +55,7 @@ pub struct Space {
 
     // The observers that a write must notify.
     /// The missing keys that clients have watched.
-    pub(super) missing_watches: Option<Box<MissingWatches>>,
+    pub(super) missing_watches: Option<Box<Notes>>,
     /// The backups that need the old content of a key before it changes.
     pub(in crate::node) snapshots: Snapshots,
     /// The changed keys that search indexes cover.
@@ -84,7 +83,7 @@ pub struct Space {
     /// The clients blocked on these keys.
     pub waiting: Waiting,
     /// The fingerprints of the most recently watched collections. See `rewrites`.
-    pub(in crate::node) watches: Watches,
+    pub(in crate::node) aliases: Option<Box<Notes>>,
 }
 
 impl Space {

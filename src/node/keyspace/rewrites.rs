@@ -1,41 +1,32 @@
-//! Hides writes that change nothing from WATCH and from tracking clients.
+//! Hides writes that change nothing from WATCH and from tracking clients, and repairs from WATCH.
 //!
 //! SADD and ZADD write an existing member again, so that the add wins over a concurrent removal. That changes the
 //! collection's clock, and with it the fingerprint. For the collections that were watched last, the seat therefore
 //! keeps the fingerprint from before such writes. Losing an entry can abort a transaction, but never lets one pass.
 //!
 //! A *fingerprint* is a hash of a key's versions. WATCH takes it, and EXEC compares it. A missing key has a *ticket*
-//! instead (`missing_watches.rs`).
+//! instead (`watch_notes.rs`).
 //!
 //! For example, WATCH sees the fingerprint 5, and SADD of an existing member makes it 9. The *alias* `exact: 9, shown:
 //! 5` lets EXEC see 5. After a real write the fingerprint is no longer 9, so the alias does not apply, and EXEC fails.
+//!
+//! A repair can add a peer's floor to a key's history. That looks like writes that have cancelled each other, so
+//! [`BeforeMerge`] hides it only if it cannot stand for any:
+//!
+//! - This node has seen all of that history.
+//! - Or the key is strong, and this node is seated. Every write then passes its `merge_deltas`, which ends the note. It
+//!   may have been replaced without knowing, so the note also ends with its epoch, which an EXEC confirms.
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::inspect::{is_live, new_ticket};
+use super::inspect::{MISSING, is_live, new_ticket};
 use super::locked::Locked;
-use super::missing_watches::Note;
+use super::watch_notes::Note;
+use super::{Keyspace, Place};
+use crate::node::repair::collection_sync::SyncView;
 use crate::node::transaction::Copies;
-use crate::types::Token;
-use crate::version::Dot;
-
-/// The most aliases per partition and database.
-const WATCHED_MAX: usize = 32;
-
-/// Maps a collection's actual fingerprint to the one that WATCH compares.
-#[derive(Clone, Copy, Debug)]
-struct Alias {
-    token: Token,
-    /// The actual fingerprint. The alias applies only while the collection still has it.
-    exact: u64,
-    /// The fingerprint from before the writes that changed nothing.
-    shown: u64,
-}
-
-/// The aliases of the most recently watched collections of one space, oldest first.
-#[derive(Debug, Default)]
-pub(in crate::node) struct Watches(VecDeque<Alias>);
+use crate::types::Hlc;
+use crate::version::History;
 
 /// The state of a key before a write that may change nothing.
 #[derive(Clone, Copy, Debug)]
@@ -50,108 +41,121 @@ impl Locked<'_> {
     /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
-        if !is_live(exact) {
-            return ticket(self, key, exact).unwrap_or(exact);
-        }
-        let alias = alias(self, key).filter(|alias| alias.exact == exact);
-        alias.map_or(exact, |alias| alias.shown)
+        let place = self.place(key);
+        valid_note(self, place, exact).map_or(exact, |note| note.shown)
     }
 
-    /// WATCH: returns the key's fingerprint, and keeps it stable across writes that change nothing.
+    /// WATCH: returns the key's fingerprint, and keeps it stable across repairs and writes that change nothing.
     pub(crate) fn watch(&mut self, key: &[u8]) -> u64 {
         let (exact, place) = (self.exact_fingerprint(key), self.place(key));
-        if is_live(exact) {
-            // Only a collection needs an alias.
-            if self.collection_at(place, key).is_none() {
-                return exact;
-            }
-            let shown = self.fingerprint(key);
-            set_alias(self, key, shown);
-            return shown;
+        // A string needs no note.
+        if is_live(exact) && self.collection_at(place, key).is_none() {
+            return exact;
         }
-        // The key is missing. Clients that already watch it hold its ticket, so a valid one is kept.
-        let ticket =
-            ticket(self, key, exact).unwrap_or_else(|| new_ticket(self.stage.sampler.bits()));
-        note_ticket(self, key, ticket, exact);
-        ticket
+        // Other clients may watch the key already, so a valid note is kept.
+        let note = match valid_note(self, place, exact) {
+            Some(note) => Note { exact, ..note },
+            None if is_live(exact) => new_note(self.keyspace, exact, exact),
+            None => new_note(self.keyspace, new_ticket(self.stage.sampler.bits()), exact),
+        };
+        store_note(self, place, note);
+        note.shown
     }
 }
 
-/// Runs a `merge` that brings no new version. It may add another owner's floor, or remove a tombstone that the owner
-/// has collected. Neither is a write to the clients that watch the missing key.
-#[cold]
-pub(super) fn keep_ticket(
-    locked: &mut Locked<'_>,
-    key: &[u8],
-    merge: impl FnOnce(&mut Locked<'_>),
-) {
-    let before = locked.exact_fingerprint(key);
-    let ticket = ticket(locked, key, before);
-    merge(locked);
-    if let Some(ticket) = ticket {
-        let after = locked.exact_fingerprint(key);
-        note_ticket(locked, key, ticket, after);
+/// The state of a watched key before a merge that may bring no write.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BeforeMerge {
+    place: Place,
+    note: Note,
+    digest: u64,
+    /// The received history stands for no write that this node has missed.
+    is_known: bool,
+}
+
+impl BeforeMerge {
+    /// Call this before merging `theirs` into a resident key. `None`: the key has no valid note.
+    #[inline]
+    pub(super) fn of(
+        locked: &mut Locked<'_>,
+        place: Place,
+        key: &[u8],
+        theirs: &History,
+    ) -> Option<Self> {
+        alias(locked, place).or_else(|| ticket(locked, place))?;
+        let (exact, digest) = fingerprint_and_digest(locked, place, key)?;
+        Some(Self {
+            place,
+            note: valid_note(locked, place, exact)?,
+            digest,
+            is_known: SyncView(locked).heard(place, key).includes(theirs),
+        })
+    }
+
+    /// Takes the received history for the floor of an owner that has collected the key's tombstone. A strong key needs
+    /// no such guess.
+    pub(super) fn presume_collected(&mut self, keyspace: &Keyspace, key: &[u8]) {
+        self.is_known |= !keyspace.policies.load().is_strong(key);
+    }
+
+    /// Call this after the merge. It hides the merge from WATCH, unless that may have brought a write.
+    #[cold]
+    pub(super) fn merged(self, locked: &mut Locked<'_>, key: &[u8]) {
+        if let Some(note) = self.kept_note(locked, key) {
+            store_note(locked, self.place, note);
+        }
+    }
+
+    fn kept_note(self, locked: &mut Locked<'_>, key: &[u8]) -> Option<Note> {
+        let (exact, digest) = fingerprint_and_digest(locked, self.place, key)?;
+        // The key must have the same versions, except that a missing key may lose its dead ones.
+        if is_live(exact) != is_live(self.note.exact) || ![self.digest, 0].contains(&digest) {
+            return None;
+        }
+        let mut note = Note { exact, ..self.note };
+        if !self.is_known {
+            let keyspace = locked.keyspace;
+            let is_strong = keyspace.policies.load().is_strong(key)
+                && keyspace.active_policies.load().is_strong(key);
+            let epoch = strong_epoch(keyspace, self.place).filter(|_| is_strong)?;
+            note.epoch = note.epoch.or(Some(epoch));
+        }
+        Some(note)
     }
 }
 
-/// Runs a `merge` that adds only history below this node's floor. It brings no unseen write, so a watched collection
-/// keeps its fingerprint unless it loses a version.
+/// Fails the WATCH of a collection that a commit has written, even if [`BeforeMerge`] took that write for a repair.
+#[inline]
+pub(in crate::node) fn reveal_commit(locked: &mut Locked<'_>, place: Place) {
+    if alias(locked, place).is_some_and(|alias| alias.epoch.is_some())
+        && let Some(aliases) = &mut locked.space_mut(place.partition).aliases
+    {
+        aliases.written(place.token);
+    }
+}
+
+/// The actual fingerprint of a received key, and the hash of its versions. Neither needs the elements to be loaded.
 #[cold]
-pub(super) fn keep_alias<T>(
-    locked: &mut Locked<'_>,
-    key: &[u8],
-    merge: impl FnOnce(&mut Locked<'_>) -> T,
-) -> T {
+fn fingerprint_and_digest(locked: &mut Locked<'_>, place: Place, key: &[u8]) -> Option<(u64, u64)> {
     // Places are cached by the key's address, and received keys may share a buffer.
     locked.forget_places();
-    let before = watched_dots(locked, key).map(|dots| (dots, locked.fingerprint(key)));
-    let merged = merge(locked);
-    if let Some((dots, shown)) = before
-        && watched_dots(locked, key) == Some(dots)
-    {
-        set_alias(locked, key, shown);
-    }
+    let exact = locked.exact_fingerprint(key);
     locked.forget_places();
-    merged
+    let actors = locked.keyspace.actors.read();
+    Some((exact, locked.digest_at(place, key, actors.entries())?))
 }
 
-/// The dots of a collection that has an alias and is fully loaded.
-fn watched_dots(locked: &mut Locked<'_>, key: &[u8]) -> Option<Vec<Dot>> {
-    alias(locked, key)?;
-    let place = locked.place(key);
-    let collection = locked.collection_at(place, key)?;
-    (!collection.is_partial()).then(|| collection.dots().collect())
-}
-
-/// Stores the ticket of a missing key whose actual fingerprint is `exact`.
-fn note_ticket(locked: &mut Locked<'_>, key: &[u8], ticket: u64, exact: u64) {
-    let place = locked.place(key);
-    let (keyspace, now) = (locked.keyspace, locked.now);
-    let seat_losses = keyspace.seat_losses.load(Relaxed);
-    let note = Note {
-        ticket,
-        exact,
-        seat_losses,
-    };
-    let space = locked.space_mut(place.partition);
-    let watches = space.missing_watches.get_or_insert_default();
-    watches.note(place.token, note, now, keyspace.partition_count());
-}
-
-/// The ticket of a missing key, if it has one that is still valid.
-fn ticket(locked: &mut Locked<'_>, key: &[u8], exact: u64) -> Option<u64> {
-    let place = locked.place(key);
-    let space = locked.partition(place.partition).space(locked.database)?;
-    let watches = space.missing_watches.as_ref()?;
-    let seat_losses = locked.keyspace.seat_losses.load(Relaxed);
-    watches.ticket(place.token, exact, seat_losses)
+fn strong_epoch(keyspace: &Keyspace, place: Place) -> Option<Hlc> {
+    let epochs = keyspace.strong_epochs.load();
+    *epochs.get(usize::from(place.partition.0))?
 }
 
 impl BeforeWrite {
     /// Call this before a write that may change nothing.
     #[inline]
     pub(crate) fn of(locked: &mut Locked<'_>, key: &[u8]) -> Self {
-        let is_observed = locked.runs_on_copies() || alias(locked, key).is_some();
+        let place = locked.place(key);
+        let is_observed = locked.runs_on_copies() || alias(locked, place).is_some();
         Self {
             fingerprint: is_observed.then(|| locked.fingerprint(key)),
             notices: locked.stage.notices.mark(),
@@ -177,32 +181,68 @@ impl BeforeWrite {
 }
 
 #[inline]
-fn alias(locked: &mut Locked<'_>, key: &[u8]) -> Option<Alias> {
-    let place = locked.place(key);
+fn alias<'l>(locked: &'l Locked<'_>, place: Place) -> Option<&'l Note> {
     let space = locked.partition(place.partition).space(locked.database)?;
-    let mut aliases = space.watches.0.iter();
-    aliases.find(|alias| alias.token == place.token).copied()
+    space.aliases.as_ref()?.get(place.token)
 }
 
-/// Makes the key show this fingerprint until its next write.
-fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
-    let exact = locked.exact_fingerprint(key);
-    let place = locked.place(key);
-    let space = locked.space_mut(place.partition);
-    let (aliases, token) = (&mut space.watches.0, place.token);
-    aliases.retain(|alias| alias.token != token);
-    if aliases.len() == WATCHED_MAX {
-        aliases.pop_front();
-    }
-    aliases.push_back(Alias {
-        token,
-        exact,
+#[inline]
+fn ticket<'l>(locked: &'l Locked<'_>, place: Place) -> Option<&'l Note> {
+    let space = locked.partition(place.partition).space(locked.database)?;
+    space.missing_watches.as_ref()?.get(place.token)
+}
+
+/// The note that applies to a key whose actual fingerprint is `exact`.
+#[inline]
+fn valid_note(locked: &Locked<'_>, place: Place, exact: u64) -> Option<Note> {
+    let keyspace = locked.keyspace;
+    let note = if is_live(exact) {
+        alias(locked, place).filter(|it| it.exact == exact)
+    } else {
+        // The tombstone must be the same one, or have been collected since.
+        ticket(locked, place)
+            .filter(|it| [it.exact, MISSING].contains(&exact))
+            .filter(|it| it.seat_losses == keyspace.seat_losses.load(Relaxed))
+    };
+    note.filter(|it| it.epoch.is_none() || it.epoch == strong_epoch(keyspace, place))
+        .copied()
+}
+
+fn new_note(keyspace: &Keyspace, shown: u64, exact: u64) -> Note {
+    Note {
         shown,
-    });
+        exact,
+        seat_losses: keyspace.seat_losses.load(Relaxed),
+        epoch: None,
+    }
+}
+
+fn store_note(locked: &mut Locked<'_>, place: Place, note: Note) {
+    let (partitions, now) = (locked.keyspace.partition_count(), locked.now);
+    let space = locked.space_mut(place.partition);
+    let notes = if is_live(note.exact) {
+        space.aliases.get_or_insert_default()
+    } else {
+        space.missing_watches.get_or_insert_default()
+    };
+    notes.insert(place.token, note, now, partitions);
+}
+
+/// Makes a collection show this fingerprint until its next write.
+fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
+    let (exact, place) = (locked.exact_fingerprint(key), locked.place(key));
+    if is_live(exact) {
+        let mut note = new_note(locked.keyspace, shown, exact);
+        // A fingerprint that was kept through a repair still ends with that epoch.
+        let continued = alias(locked, place).filter(|it| it.shown == shown);
+        note.epoch = continued.and_then(|it| it.epoch);
+        store_note(locked, place, note);
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::{BeforeWrite, reveal_commit};
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::merge::{Absorbed, Incoming};
     use crate::node::keyspace::policy::{Conflict, Policies};
@@ -242,40 +282,87 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_repair_that_adds_older_history_fails_no_watch_of_a_strong_key() {
-        assert!(keeps_watch_through_older_history("strong"));
-        assert!(!keeps_watch_through_older_history("lww"));
-    }
-
-    fn keeps_watch_through_older_history(policy: &str) -> bool {
+    /// A seat with the set `k` and without `k:missing`, both under an active policy.
+    fn seat(policy: &str) -> Fixture {
         let mut fixture = Fixture::new(1, false);
+        add(&mut fixture, b"k");
         let mut policies = Policies::default();
         policies.set_text(b"k", policy, Conflict::Lww);
-        fixture.keyspace.policies.store(policies.into());
-        let writer = fixture.keyspace.actors.intern(Actor(8));
-        let other = fixture.keyspace.actors.intern(Actor(9));
-        let actors = [fixture.keyspace.actor(), writer, other];
-        let mut merge_and_watch = |actor, until| {
-            let mut floor = Floor::default();
-            floor.raise(actor, Hlc(until));
-            let (mut emptied, mut encoded) = (Record::default(), Vec::new());
-            emptied.know(&floor);
-            record::encode(&emptied, &mut encoded);
-            let incoming = Incoming {
-                place: fixture.keyspace.place(b"k"),
-                key: b"k",
-                record: &encoded,
-                actors: &actors,
-            };
-            let merged = fixture.run(|keys| keys.absorb(&incoming));
-            assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
-            fixture.run(|keys| keys.watch(b"k"))
+        fixture.keyspace.policies.store(policies.clone().into());
+        fixture.keyspace.active_policies.store(policies.into());
+        set_epoch(&fixture, Some(Hlc(1)));
+        fixture
+    }
+
+    fn add(fixture: &mut Fixture, key: &[u8]) {
+        fixture.run(|keys| {
+            keys.change(key, Kind::Set).expect("a set").add(b"a");
+        });
+    }
+
+    fn set_epoch(fixture: &Fixture, epoch: Option<Hlc>) {
+        fixture.keyspace.strong_epochs.store(vec![epoch].into());
+    }
+
+    /// Merges history that is above this node's floor, and returns the key's fingerprint.
+    fn repair(fixture: &mut Fixture, key: &[u8]) -> u64 {
+        let other = fixture.keyspace.actors.intern(Actor(8));
+        let floor: Floor = [(other, Hlc(20))].into_iter().collect();
+        let (mut theirs, mut encoded) = (Record::default(), Vec::new());
+        theirs.know(&floor);
+        record::encode(&theirs, &mut encoded);
+        let incoming = Incoming {
+            place: fixture.keyspace.place(key),
+            key,
+            record: &encoded,
+            actors: &[fixture.keyspace.actor(), other],
         };
-        let ticket = merge_and_watch(writer, 20);
-        let after_older = merge_and_watch(other, 10);
-        assert_ne!(merge_and_watch(writer, 30), after_older);
-        after_older == ticket
+        let merged = fixture.run(|keys| keys.absorb(&incoming));
+        assert!(matches!(merged, Ok(Absorbed::Changed { .. })));
+        fixture.run(|keys| keys.fingerprint(key))
+    }
+
+    const KEYS: [&[u8]; 2] = [b"k", b"k:missing"];
+
+    #[test]
+    fn a_repair_fails_no_watch_of_a_strong_key_while_the_epoch_lasts() {
+        for key in KEYS {
+            let mut fixture = seat("strong");
+            let watched = fixture.run(|keys| keys.watch(key));
+            for other in 0..100 {
+                add(&mut fixture, &[other]);
+                fixture.run(|keys| keys.watch(&[other]));
+            }
+            assert_eq!(repair(&mut fixture, key), watched);
+            fixture.run(|keys| BeforeWrite::of(keys, key).changed_nothing(keys, key));
+            assert_eq!(fixture.run(|keys| keys.watch(key)), watched);
+            set_epoch(&fixture, Some(Hlc(2)));
+            assert_ne!(fixture.run(|keys| keys.fingerprint(key)), watched);
+        }
+    }
+
+    #[test]
+    fn new_history_fails_a_watch_if_another_node_may_have_written() {
+        for key in KEYS {
+            let (unseated, pending) = (seat("strong"), seat("strong"));
+            set_epoch(&unseated, None);
+            let none = Policies::default();
+            pending.keyspace.active_policies.store(none.into());
+            for mut fixture in [seat("lww"), unseated, pending] {
+                let watched = fixture.run(|keys| keys.watch(key));
+                assert_ne!(repair(&mut fixture, key), watched);
+            }
+        }
+    }
+
+    #[test]
+    fn a_commit_that_adds_only_history_fails_a_watch() {
+        let mut fixture = seat("strong");
+        let watched = fixture.run(|keys| keys.watch(b"k"));
+        repair(&mut fixture, b"k");
+        let place = fixture.keyspace.place(b"k");
+        fixture.run(|keys| reveal_commit(keys, place));
+        assert_ne!(fixture.run(|keys| keys.fingerprint(b"k")), watched);
     }
 
     #[test]

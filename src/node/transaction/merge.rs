@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 use super::{patches, select};
 use crate::node::keyspace::merge::{ActorMap, translated_delta, translated_record};
+use crate::node::keyspace::rewrites::reveal_commit;
 use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, BeforeWrite, Incoming, Locked, Node, NotAbsorbed};
@@ -171,8 +172,10 @@ fn merge_write(
     } else {
         keys.absorb_at_once(&incoming)?
     };
-    if let Some(before) = before.filter(|_| absorbed != Absorbed::Cold) {
-        before.changed_nothing(keys, key);
+    match before {
+        _ if absorbed == Absorbed::Cold => {}
+        Some(before) => before.changed_nothing(keys, key),
+        None => reveal_commit(keys, incoming.place),
     }
     Ok(absorbed)
 }

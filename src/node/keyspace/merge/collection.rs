@@ -32,7 +32,7 @@ use crate::node::keyspace::collection::finish::CollectionWrite;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::{Locked, Readiness};
 use crate::node::keyspace::partition::Residency;
-use crate::node::keyspace::rewrites::keep_alias;
+use crate::node::keyspace::rewrites::BeforeMerge;
 use crate::node::keyspace::write::{Author, KnownDigests};
 use crate::node::sim_hooks::observer;
 use crate::node::storage::wal::batch::Shape;
@@ -300,16 +300,7 @@ impl Locked<'_> {
         theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
-        let adds_only_floor = !ours.history().includes(theirs.history())
-            && ours.history().includes_above(theirs.history(), floor);
-        let merge = |keys: &mut Locked<'_>| {
-            keys.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))
-        };
-        if adds_only_floor {
-            keep_alias(self, key, merge)
-        } else {
-            merge(self)
-        }
+        self.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))
     }
 
     /// The general merge of a record or delta into a collection. `shape` is its encoded form, for the write batch.
@@ -332,6 +323,7 @@ impl Locked<'_> {
             }
             arrival.strip(marker);
         }
+        let watched = BeforeMerge::of(self, place, key, &arrival.history);
         // 2. Take out our collection, or make one from the key's record. A prepared patch may still need the old
         //    string.
         self.keep_base(place, key, |dot| arrival.history.covers(dot));
@@ -408,6 +400,9 @@ impl Locked<'_> {
         self.trim_clock(place.partition, &mut collection);
         let write = CollectionWrite::new(self, place, key, last, author);
         self.store_collection(write, number, collection, shape);
+        if let Some(watched) = watched {
+            watched.merged(self, key);
+        }
         self.detect_rollback(place, our_latest, their_latest);
         Ok(Absorbed::Changed { hidden: false })
     }
