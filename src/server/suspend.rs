@@ -13,6 +13,7 @@ use crate::env::net::{Stream, has_ended};
 use crate::node::Node;
 use crate::node::control::settings::UNSAVED;
 use crate::node::transaction::UndecidedExpiry;
+use crate::protocol::transaction::message::HELD;
 use crate::resp::Reply;
 use crate::session::Session;
 use crate::types::{Database, WallMs};
@@ -134,9 +135,17 @@ pub(super) async fn walk_off_thread(
     let (protocol, now) = (reply.protocol(), node.clock.wall());
     let now = node.stopped_clock().unwrap_or(now);
     let writers = earlier_writers(node, &walk, database);
+    // The refusal must reach a peer before that gives up the step.
+    let until_ms = node.mono_ms() + node.routing().request_timeout_ms / 4 * 3;
     await_undecided_expiries(node, database, now).await;
-    while writers.iter().any(|it| it.is_awaited(node)) {
+    while writers.iter().any(|it| it.enforce_lease(node)) {
+        if node.mono_ms() >= until_ms {
+            return reply.error(HELD);
+        }
         sleep(Duration::from_millis(1)).await;
+    }
+    if writers.iter().any(|it| it.may_have_unmerged_writes(node)) {
+        return reply.error(HELD);
     }
     let Some(durable) = &node.durable else {
         while !step_blocking(node, &mut walk, database, now, reply) {}

@@ -578,6 +578,96 @@ fn a_scan_omits_a_key_whose_new_deadline_passes_during_the_commit() {
     });
 }
 
+/// Regression: a scan stopped waiting after 3/4 of the request timeout, and showed the key.
+#[test]
+fn a_scan_outwaits_a_long_transaction() {
+    under_recipe(|cluster, seat| async move {
+        let far = (seat + 1) % 3;
+        assert_eq!(cluster.ask(seat, "SET k v").await, "OK");
+        cluster.set_round_trip(seat, far, 100);
+        // Each run finds one more channel, whose count takes a round trip. Its new key renews the lease.
+        let mut subscriptions = Vec::new();
+        for channel in 1..13 {
+            subscriptions.push(Subscription::to(seat, &channel.to_string()).await.unwrap());
+        }
+        cluster.ask(far, "PUBLISH other m").await;
+        let slow = "redis.call('PEXPIRE',KEYS[1],10) \
+            for i=1,99 do redis.call('GET',i) if redis.call('PUBLISH',i,1)==0 then return i end end";
+        let write = begin(&cluster, far, &eval(slow, "1 k"));
+        cluster.wait_ms(400).await;
+        assert_eq!(cluster.ask(seat, "SCAN 0").await, "[0, []]");
+        assert_eq!(write.await.unwrap(), "13");
+    });
+}
+
+/// Regression: it showed the seat's clock.
+#[test]
+fn time_in_a_listing_shows_the_clock_of_the_clients_node() {
+    under_recipe(|cluster, seat| async move {
+        let time = "local t=redis.call('TIME') return t[1]*1000+math.floor(t[2]/1000)";
+        let plain = eval(time, "0");
+        let listing = eval(&format!("redis.call('DBSIZE') {time}"), "0");
+        for (offset, ahead_ms) in [(1, 100), (2, -100)] {
+            let (node, mut times) = ((seat + offset) % 3, Vec::<u64>::new());
+            cluster.set_clock(node, ahead_ms);
+            cluster.wait_ms(500).await;
+            for command in [&plain, &listing, &plain] {
+                times.push(cluster.ask(node, command).await.parse().unwrap());
+            }
+            assert!(times.is_sorted(), "{ahead_ms}: {times:?}");
+        }
+    });
+}
+
+/// Regression: the seat delayed expiry only for the messages of its own clients.
+#[test]
+fn expired_follows_an_earlier_time_in_the_message_of_another_node() {
+    under_recipe(|cluster, seat| async move {
+        let (far, channel) = ((seat + 1) % 3, "__keyevent@0__:expired");
+        let enable = "CONFIG SET notify-keyspace-events Ex";
+        assert_eq!(cluster.ask(seat, enable).await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        let subscription = Subscription::to(far, channel).await.unwrap();
+        for offset in [1, 2] {
+            cluster.set_round_trip(seat, (seat + offset) % 3, 80);
+        }
+        let report = "redis.call('INCR',KEYS[1]) local t=redis.call('TIME') \
+            redis.call('PUBLISH',ARGV[1],t[1]*1000+t[2]/1000<ARGV[2]+0 and 'early' or 'late')";
+        for ttl_ms in (200..700).step_by(30) {
+            cluster.ask(seat, &format!("SET k v PX {ttl_ms}")).await;
+            let deadline = cluster.ask(seat, "PEXPIRETIME k").await;
+            let arguments = format!("1 other {channel} {deadline}");
+            cluster.ask(far, &eval(report, &arguments)).await;
+            cluster.wait_ms(1_000).await;
+        }
+        let heard: Vec<_> = subscription
+            .messages()
+            .chunks(2)
+            .map(|it| it.join(" "))
+            .collect();
+        assert!(heard.iter().any(|it| it == "early k"), "{heard:?}");
+        assert!(heard.iter().all(|it| it != "k early"), "{heard:?}");
+    });
+}
+
+/// Regression: it counted such a hash until the seat had deleted it.
+#[test]
+fn dbsize_omits_a_hash_whose_last_field_has_expired() {
+    at_each_position(|cluster, node| async move {
+        replies(
+            &cluster,
+            node,
+            "HSET kept f v g v; HPEXPIRE kept 5 FIELDS 1 f",
+        )
+        .await;
+        for wait_ms in (5..200).step_by(13) {
+            assert_eq!(cluster.ask(node, "HSETEX h PX 5 FIELDS 1 f v").await, "1");
+            cluster.wait_ms(wait_ms).await;
+            assert_eq!(cluster.ask(node, "DBSIZE").await, "1", "{wait_ms} ms");
+        }
+    });
+}
+
 #[test]
 fn a_script_does_not_revive_a_field_that_has_expired_before_its_lock() {
     under_recipe(|cluster, seat| async move {

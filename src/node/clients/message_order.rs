@@ -20,6 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::channel_pins::ChannelPin;
 use crate::node::Node;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::{MonoMs, PartitionId};
 
 /// Whether messages wait for the commits that have run before them. That needs one partition and a strong policy. With
 /// more partitions, an unreachable one would delay all messages. Without this order, a job gets its place only when it
@@ -34,11 +35,15 @@ pub(crate) fn has_total_order(node: &Node) -> bool {
 /// message that shows an earlier time.
 pub(crate) fn expiry_lag_ms(node: &Node) -> u64 {
     let observers = &node.observers;
-    if !node.keyspace.events.is_on() || !has_total_order(node) || observers.message_order.is_empty()
-    {
+    if !node.keyspace.events.is_on() || !has_total_order(node) {
         return 0;
     }
-    let age_ms = observers.channel_pins.oldest_age_ms(node.mono_ms());
+    // Only locks show another node's queue. A run takes them before its place, and retains them until it has published.
+    let (locks, now_ms) = (&node.transactions.locks, node.mono_ms());
+    let mut age_ms = locks.oldest_age_ms(PartitionId(0), MonoMs(now_ms));
+    if !observers.message_order.is_empty() {
+        age_ms = age_ms.max(observers.channel_pins.oldest_age_ms(now_ms));
+    }
     // The wall clock and the monotonic clock do not tick together.
     age_ms.map_or(0, |it| it + 1)
 }

@@ -162,6 +162,9 @@ impl ExpiryPass<'_> {
                         key,
                         since,
                     });
+                } else if space.number_of(token, &key).is_some() {
+                    // The entry is outdated, but the key may be a hash whose fields have all expired.
+                    space.hide_if_expired(self.keyspace, token, &key, self.now);
                 } else {
                     // A string, or a key that is not due, which `reap` leaves alone.
                     let at = KeyLocation::new(id, database, token).with_key(&key);
@@ -188,7 +191,8 @@ impl ExpiryPass<'_> {
         prepared: &Scope,
     ) {
         let is_held = |token| prepared.contains(&LockId { database, token });
-        for key in space.check_fields(self.now, self.budget_left(), is_held) {
+        for (token, key) in space.check_fields(self.now, self.budget_left(), is_held) {
+            space.hide_if_expired(self.keyspace, token, &key, self.now);
             // This replica hides the fields from now on, even if the seat removes them later.
             self.write_batch.notices.removed(database, &key);
             self.overdue.push(Overdue {

@@ -174,18 +174,30 @@ impl Locks {
         self.with(partition, |state| state.table.is_active(id, now))
     }
 
-    /// The active transactions whose locks `select` accepts, each with the time at which it took its last lock.
+    /// Like [`Self::is_active`], but a transaction whose lease has ended loses its locks.
+    pub(super) fn enforce_lease(&self, Branch { partition, id }: Branch, now: MonoMs) -> bool {
+        self.with(partition, |state| {
+            state.table.enforce_lease(id, now);
+            state.table.is_active(id, now)
+        })
+    }
+
+    /// The uncommitted transactions whose locks `select` accepts.
     pub(super) fn holders(
         &self,
         partition: PartitionId,
-        now: MonoMs,
         select: impl Fn(TransactionId, &BTreeSet<LockId>) -> bool,
-    ) -> Vec<(TransactionId, MonoMs)> {
+    ) -> Vec<TransactionId> {
         self.with(partition, |state| {
-            let active = state.table.active(now);
-            let selected = active.filter(|(id, keys, _)| select(*id, keys));
-            selected.map(|(id, _, at)| (id, at)).collect()
+            let all = state.table.uncommitted();
+            let selected = all.filter(|(id, keys)| select(*id, keys));
+            selected.map(|(id, _)| id).collect()
         })
+    }
+
+    /// See [`LockTable::oldest_age_ms`].
+    pub(crate) fn oldest_age_ms(&self, partition: PartitionId, now: MonoMs) -> Option<u64> {
+        self.with(partition, |state| state.table.oldest_age_ms(now))
     }
 
     /// Whether any transaction has locks in the partition.

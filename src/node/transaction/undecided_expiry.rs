@@ -61,8 +61,6 @@ impl UndecidedExpiry {
 #[derive(Debug)]
 pub(crate) struct EarlierWriter {
     branch: Branch,
-    /// The wait ends before a peer gives up the scan. It counts from the lock, so a long script delays only one step.
-    until: MonoMs,
 }
 
 impl EarlierWriter {
@@ -73,14 +71,13 @@ impl EarlierWriter {
         if routing.alone {
             return found;
         }
-        let (now, wait_ms) = (MonoMs(node.mono_ms()), routing.request_timeout_ms / 4 * 3);
         let later = (first.0..keyspace.partition_count()).map(PartitionId);
         let owned = later.take_while(|it| routing.route(*it).mine);
         for partition in owned.filter(|it| locks.has_holders(*it)) {
             let Ok(held) = keyspace.lock_unless_busy(partition) else {
                 continue;
             };
-            let holders = locks.holders(partition, now, |id, keys| {
+            let holders = locks.holders(partition, |id, keys| {
                 if keys.contains(&LockId::PARTITION) {
                     // Until it has prepared, the scan may be its own.
                     LedgerView::of(keyspace, partition, &held).holds_deltas_of(id)
@@ -88,18 +85,27 @@ impl EarlierWriter {
                     keys.iter().any(|it| it.database == database)
                 }
             });
-            found.extend(holders.into_iter().map(|(id, locked_at)| Self {
+            found.extend(holders.into_iter().map(|id| Self {
                 branch: id.at(partition),
-                until: MonoMs(locked_at.0 + wait_ms),
             }));
         }
-        found.retain(|it| now < it.until);
         found
     }
 
-    /// Whether the scan must still wait for it.
-    pub(crate) fn is_awaited(&self, node: &Node) -> bool {
+    /// Returns whether it is still running. If its lease has ended, it loses its locks, and cannot prepare later.
+    pub(crate) fn enforce_lease(&self, node: &Node) -> bool {
         let now = MonoMs(node.mono_ms());
-        now < self.until && node.transactions.locks.is_active(self.branch, now)
+        node.transactions.locks.enforce_lease(self.branch, now)
+    }
+
+    /// Whether it may have prepared writes that this node has not merged. The caller holds no partition.
+    pub(crate) fn may_have_unmerged_writes(&self, node: &Node) -> bool {
+        let (keyspace, Branch { partition, id }) = (&node.keyspace, self.branch);
+        let Ok(held) = keyspace.lock_unless_busy(partition) else {
+            return true;
+        };
+        let ledger = LedgerView::of(keyspace, partition, &held);
+        let mut entries = ledger.entries();
+        entries.any(|(field, value)| ledger.unapplied(field, value) == Some(id))
     }
 }

@@ -277,15 +277,24 @@ impl<W: Clone> LockTable<W> {
         holders.any(|it| it.owner.id == id && it.is_active(now))
     }
 
-    /// Each transaction that [is active](Self::is_active), with its locks and the time at which it took the last.
-    pub(crate) fn active(
-        &self,
-        now: MonoMs,
-    ) -> impl Iterator<Item = (TransactionId, &BTreeSet<LockId>, MonoMs)> {
+    /// Each transaction that may still commit, with its locks. One whose lease has ended may, if it meets no rival.
+    pub(crate) fn uncommitted(&self) -> impl Iterator<Item = (TransactionId, &BTreeSet<LockId>)> {
         let holders = self.holders.iter();
         holders
-            .filter(move |it| it.is_active(now))
-            .map(|it| (it.owner.id, &it.keys, it.locked_at))
+            .filter(|it| it.retention != Retention::Publishing)
+            .map(|it| (it.owner.id, &it.keys))
+    }
+
+    /// Drops a transaction's locks if their lease has ended, as a request for one of them would.
+    pub(crate) fn enforce_lease(&mut self, id: TransactionId, now: MonoMs) {
+        self.evict(|it| it.owner.id == id && it.until <= now);
+    }
+
+    /// The longest time for which a transaction has had all of its locks, retained or not, under a running lease.
+    pub(crate) fn oldest_age_ms(&self, now: MonoMs) -> Option<u64> {
+        let holders = self.holders.iter();
+        let leased = holders.filter(|it| now < it.until && !it.keys.is_empty());
+        leased.map(|it| now.0.saturating_sub(it.locked_at.0)).max()
     }
 
     /// Drops a transaction's locks, unless they are retained. Returns the waiters that should ask again.

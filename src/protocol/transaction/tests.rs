@@ -809,6 +809,16 @@ fn the_lock_of_a_partition_conflicts_with_every_key() {
 }
 
 #[test]
+fn a_transaction_cannot_prepare_after_a_scan_has_outwaited_its_lease() {
+    let (mut table, id, until) = (LockTable::default(), owner(1).id, MonoMs(400));
+    assert!(table.acquire(owner(1), &locks(&[1]), &1, MonoMs(0), until));
+    table.enforce_lease(id, MonoMs(399));
+    assert_eq!(table.uncommitted().count(), 1);
+    table.enforce_lease(id, until);
+    assert!(!table.pin(id, std::iter::empty(), until));
+}
+
+#[test]
 fn a_stopped_clock_only_advances_and_ends_with_its_lock() {
     let (mut table, all) = (LockTable::default(), [LockId::PARTITION].into());
     let (id, now, until) = (owner(2).id, MonoMs(0), MonoMs(400));

@@ -11,6 +11,7 @@
 //! seat of each partition that it covers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::in_sync::InSync;
 use super::listing::Listing;
@@ -24,6 +25,7 @@ use crate::env::rng;
 use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Place, cursor_at, partition_of};
+use crate::protocol::transaction::message::HELD;
 use crate::replication::rpc;
 use crate::resp::{Argv, Value, gathered_bytes_max};
 use crate::server::retry::RETRY;
@@ -38,6 +40,9 @@ const SCAN_COUNT: &[u8] = b"50";
 
 /// Keys that KEYS asks for at a time.
 const KEYS_STEP: &[u8] = b"1000";
+
+/// A step waits for running transactions as long as a command waits for their locks.
+const HELD_MAX: Duration = Duration::from_secs(30);
 
 /// Too few owners of some partition can be reached.
 fn no_quorum(r: usize, answered: usize) -> Value {
@@ -172,9 +177,28 @@ fn start_of(partition: PartitionId) -> u64 {
     cursor_at(Place { partition, token })
 }
 
+/// Runs one step, and repeats it while a seat refuses it because of a running transaction.
+async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
+    let until = sub.now() + HELD_MAX;
+    loop {
+        let step = try_step(sub, listing, cursor, options).await;
+        let is_held = matches!(&step, Step::Refused(Value::Error(text)) if text == HELD);
+        // The executor repeats a listing at the seat, because it must survey that seat again.
+        if !is_held || matches!(listing, Listing::KeysAt(_)) || sub.now() > until {
+            return step;
+        }
+        sleep(RETRY).await;
+    }
+}
+
 /// Runs one step at R owners of the cursor's partition. A former or rebuilding owner makes no progress, and another
 /// is asked instead. The scan also replaces an owner that cannot read its disk.
-async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
+async fn try_step(
+    sub: &mut Subrequests<'_>,
+    listing: Listing,
+    cursor: u64,
+    options: &[&[u8]],
+) -> Step {
     let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
     let partition = later.find(|it| listing == Listing::Conflicts || shows(sub, *it));
     let partition = partition.unwrap_or(PartitionId(partition_count(sub)));

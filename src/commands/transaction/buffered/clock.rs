@@ -25,6 +25,8 @@ pub(crate) struct ClockReading {
     pub(crate) is_strong: bool,
     /// The time at which the seat has stopped the clock of the only partition. No key is late under that lock.
     pub(crate) stopped_at: Option<WallMs>,
+    /// The reading is that of a seat on another node.
+    pub(crate) is_from_peer: bool,
     /// The readings since the declared keys were locked.
     readings: u32,
     /// A run has used a key that was not locked at the reading.
@@ -44,6 +46,7 @@ impl ClockReading {
         self.expiring.retain(is_locked);
         self.expiring_locked = self.expiring.len();
         self.has_late_keys = false;
+        self.is_from_peer = false;
         self.readings += 1;
     }
 
@@ -64,6 +67,11 @@ impl ClockReading {
         let could_show = self.expiring.len() > self.expiring_locked
             || (self.is_shown || is_old || is_due) && self.readings < READINGS_MAX;
         !(self.has_late_keys && could_show)
+    }
+
+    /// Whether the last run has called TIME, and has got another node's clock.
+    pub(crate) fn shows_peer_time(&self) -> bool {
+        self.is_shown && self.is_from_peer
     }
 
     /// Whether the last run could have another result with the reading `now`.

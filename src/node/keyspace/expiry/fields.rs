@@ -64,6 +64,12 @@ impl FieldChecks {
         }
     }
 
+    /// The hashes whose check is due, or was postponed to the next pass.
+    pub(in crate::node::keyspace) fn due(&self, now: WallMs) -> impl Iterator<Item = Token> {
+        let due = self.0.iter().take_while(move |(at, _)| at.0 <= now.0 + 1);
+        due.map(|(_, token)| *token)
+    }
+
     fn pop_due(&mut self, now: WallMs) -> Option<(WallMs, Token)> {
         self.0.first().filter(|(at, _)| *at <= now)?;
         self.0.pop_first()
@@ -78,7 +84,7 @@ impl Space {
         now: WallMs,
         budget: usize,
         is_held: impl Fn(Token) -> bool,
-    ) -> Vec<Box<[u8]>> {
+    ) -> Vec<(Token, Box<[u8]>)> {
         let mut due = Vec::new();
         for _ in 0..budget {
             let Some((at, token)) = self.field_checks.pop_due(now) else {
@@ -104,7 +110,7 @@ impl Space {
                 } else {
                     let again = WallMs(now.0 + RECHECK_MS);
                     self.field_checks.schedule(token, hash, again);
-                    due.push(key);
+                    due.push((token, key));
                 }
             }
         }

@@ -1,7 +1,8 @@
 //! Leaves the keys that have expired, but are not reaped yet, out of DBSIZE.
 //!
-//! The expiry index finds those that active expiry has not reached. An expired collection then waits for its seat's
-//! delete, which can take minutes in a network partition. So those are remembered as *hidden*.
+//! The expiry index and the schedule of field checks find those that active expiry has not reached. An expired
+//! collection then waits for its seat's delete, which can take minutes in a network partition. So those are remembered
+//! as *hidden*.
 //!
 //! To *reap* a key is to drop its expired value, which takes it out of the count `Space::keys`. A *token* is a key's
 //! hash.
@@ -22,7 +23,8 @@ impl Space {
 
     /// Like [`Self::shown_keys`], without any expired key that is in memory.
     pub(crate) fn live_keys(&self, keyspace: &Keyspace, now: WallMs) -> u64 {
-        let due: BTreeSet<Token> = self.expiring.due(now).collect();
+        let mut due: BTreeSet<Token> = self.expiring.due(now).collect();
+        due.extend(self.field_checks.due(now));
         let mut keys = self.shown_keys();
         // The hidden ones are already subtracted.
         for &token in due.difference(&self.hidden) {

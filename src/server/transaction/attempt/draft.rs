@@ -15,7 +15,7 @@ use crate::commands::{Complete, RunResult, Trial, Workspace, is_listing};
 use crate::node::transaction::{Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Outcome, failure};
-use crate::protocol::transaction::message::{Answer, CONTENDED, Snapshot, Step, UNANSWERED};
+use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Snapshot, Step, UNANSWERED};
 use crate::types::planted::{Wrong, inject};
 use crate::types::{NodeId, PartitionId};
 use crate::worker::transactions::{Finish, Question, Queued};
@@ -170,6 +170,14 @@ impl Attempt {
                 }
             }
         };
+        if workspace.clock.shows_peer_time() {
+            // The client's other commands show this node's clock, so TIME could go back.
+            for queued in jobs.iter_mut() {
+                forget_listings(queued);
+            }
+            workspace.read_clock(node);
+            return Ok(None);
+        }
         let is_held = self
             .observers
             .hold(node, jobs, workspace, &mut drafted)
@@ -214,21 +222,23 @@ impl Attempt {
             self.locked.insert(PartitionId(0));
             workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
         }
-        let clock_us = None;
-        self.send_survey(workspace, Step::Survey { locks, clock_us })
-            .await
+        if let Some(at_us) = self.send_survey(locks, None).await? {
+            workspace.stop_clock(at_us);
+            workspace.clock.is_from_peer = self.surveyed != Some(self.worker.node.id);
+        }
+        Ok(())
     }
 
-    /// Moves the seat's stopped clock to the reading that came with a place among the messages. Some locked keys may
-    /// have expired by then, so it reads them again.
+    /// Moves the seat's stopped clock to a new reading of this node. Some locked keys may have expired by then, so it
+    /// reads them again.
     async fn advance_clock(
         &mut self,
         workspace: &mut Workspace,
         clock_us: u64,
     ) -> Result<(), Outcome> {
-        let (locks, clock_us) = (true, Some(clock_us));
-        self.send_survey(workspace, Step::Survey { locks, clock_us })
-            .await?;
+        // A seat whose clock is ahead keeps its time, but TIME must not show that.
+        self.send_survey(true, Some(clock_us)).await?;
+        workspace.stop_clock(clock_us);
         self.has_pinned_partition = true;
         let keys = workspace
             .snapshots
@@ -240,15 +250,19 @@ impl Attempt {
         Ok(())
     }
 
-    async fn send_survey(&mut self, workspace: &mut Workspace, step: Step) -> Result<(), Outcome> {
+    /// Returns the time at which the seat has stopped its clock, if it has.
+    async fn send_survey(
+        &mut self,
+        locks: bool,
+        clock_us: Option<u64>,
+    ) -> Result<Option<u64>, Outcome> {
+        let step = Step::Survey { locks, clock_us };
         let answers = self.send(vec![(PartitionId(0), step)]).await;
         if let [(_, Answer::Surveyed { seat, clock_us })] = *answers {
             self.surveyed = Some(seat);
-            if let Some(at_us) = clock_us {
-                workspace.stop_clock(at_us);
-            }
+            return Ok(clock_us);
         }
-        failure(&answers).map_or(Ok(()), Err)
+        failure(&answers).map_or(Ok(None), Err)
     }
 
     /// Has the job's connection run a listing at that seat.
@@ -268,6 +282,10 @@ impl Attempt {
         });
         loop {
             match tokio::time::timeout(LISTING_RENEWAL, &mut replied).await {
+                Ok(Ok(answer)) if is_held_reply(&answer) => {
+                    self.setback = Setback::Held;
+                    return Err(Outcome::Restart(CONTENDED.to_owned()));
+                }
                 Ok(Ok(answer)) => {
                     Arc::make_mut(&mut queued.job.answers).insert(query, answer);
                     return Ok(());
@@ -300,6 +318,11 @@ pub(super) fn forget_listings(queued: &mut Queued) -> bool {
         Arc::make_mut(answers).retain(|query, _| !is_listing_query(query));
     }
     has_listed
+}
+
+/// Whether the seat has refused a listing because another transaction has yet to end.
+fn is_held_reply(reply: &[u8]) -> bool {
+    matches!(reply, [b'-', text @ ..] if text.starts_with(HELD.as_bytes()))
 }
 
 fn is_listing_query(query: &Query) -> bool {
