@@ -152,6 +152,9 @@ fn serve(
             request.invite(node);
             Invite::reply(&0, out);
         }
+        Request::HasConsumers(()) => {
+            HasConsumers::reply(&i64::from(node.observers.blocked.has_consumers(node)), out);
+        }
         _ => out.error("ERR this request must run in a task of its own"),
     }
     None

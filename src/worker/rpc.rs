@@ -7,7 +7,7 @@ use super::Worker;
 use crate::node::keyspace::eviction::quorum::Evidence;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::PendingReplies;
-use crate::replication::rpc::{Call, Ping, Response, RpcError, decode_reply};
+use crate::replication::rpc::{Call, HasConsumers, Ping, Response, RpcError, decode_reply};
 use crate::types::NodeId;
 
 /// An internal request fails after this time. It is long because a peer may have to read a page from disk. A broken
@@ -87,6 +87,19 @@ impl Worker {
             .filter(|(_, reply)| is_fresh && matches!(reply, Ok(()) | Err(RpcError::Refused(_))))
             .map(|(peer, _)| peer)
             .collect()
+    }
+
+    /// Whether a peer has a blocked client that may take an element. If none has, their entries in the wait queues are
+    /// stale. The clients of a peer that does not answer lose their turn, as they do when it is marked down.
+    pub(crate) async fn have_peers_consumers(&self) -> bool {
+        let peers = self.refreshed().members().up;
+        let (call, mut calls) = (HasConsumers::call(&()), Calls::new());
+        for to in peers.into_iter().filter(|to| *to != NodeIndex::ME) {
+            calls.send(self, to, &call);
+        }
+        let timeout = Duration::from_millis(PING_TIMEOUT_MS + self.node.routing().round_trip_ms());
+        let replies = calls.replies(self, self.node.clock.now() + timeout).await;
+        replies.into_iter().flatten().any(|it| it > 0)
     }
 
     /// Pings the peers for the quorum of eviction and expiry, unless that has just been done.

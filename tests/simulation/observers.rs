@@ -191,6 +191,58 @@ fn a_commit_serves_no_client_before_an_earlier_one_of_another_node() {
 }
 
 #[test]
+fn a_stale_entry_of_another_node_holds_up_no_client() {
+    under_recipe(|cluster, seat| async move {
+        let other = (seat + 1) % 3;
+        let _lost = begin(&cluster, other, "BLPOP early late 0");
+        cluster.wait_ms(100).await;
+        let early = begin(&cluster, seat, "BLPOP early 3");
+        cluster.wait_ms(100).await;
+        cluster.kill(other);
+        cluster.start(other);
+        let late = begin(&cluster, seat, "BLPOP late 3");
+        cluster.wait_ms(800).await;
+        for (key, client) in [("late", late), ("early", early)] {
+            let writes = format!("LPUSH {key} a; DEL {key}");
+            assert_eq!(replies(&cluster, seat, &writes).await, "1 0", "{key}");
+            assert_eq!(client.await.unwrap(), format!("[{key}, a]"));
+        }
+    });
+}
+
+#[test]
+fn a_client_whose_attempts_fail_does_not_count_as_blocked() {
+    for (write, read, expected) in [
+        ("RPUSH k a", "BLPOP k 4", "[k, a]"),
+        (
+            "XADD k 1 f a",
+            "XREAD BLOCK 4000 STREAMS k 0",
+            "[[k, [[1-0, [f, a]]]]]",
+        ),
+    ] {
+        under_recipe(move |cluster, seat| async move {
+            let other = (seat + 1) % 3;
+            cluster.ask(seat, write).await;
+            let (mut client, mut holder) = (cluster.connect(seat), cluster.connect(other));
+            assert_eq!(client.ask_all(&["QUORUM TIMEOUT 50"]).await, ["OK"]);
+            // With a timeout of its own, a write locks its key first. It holds that lock while the answer travels.
+            assert_eq!(holder.ask_all(&["QUORUM TIMEOUT 5000"]).await, ["OK"]);
+            cluster.slow(seat, other, 300);
+            let _held = spawn_local(async move { holder.ask_all(&["EXPIRE k 100"]).await });
+            cluster.wait_ms(20).await;
+            let reply = spawn_local(async move { client.ask_all(&[read]).await.remove(0) });
+            for _ in 0..10 {
+                cluster.wait_ms(20).await;
+                let clients = cluster.ask(seat, "CLIENT LIST").await;
+                assert!(!clients.contains("flags=b"), "{clients}");
+            }
+            cluster.heal();
+            assert_eq!(reply.await.unwrap(), expected);
+        });
+    }
+}
+
+#[test]
 fn a_script_counts_exactly_the_subscribers_that_get_its_message() {
     wherever_commits_are_shared(|cluster, node| async move {
         (0..3).for_each(|it| cluster.set_fsync(it, 10));

@@ -187,6 +187,8 @@ pub(crate) struct Complete {
     /// What it has done for blocked clients, and their count of arrivals when it began.
     pub(crate) servings: Vec<Serving>,
     pub(crate) arrivals: u64,
+    /// It has left a blocked client unserved for the sake of another node's client.
+    pub(crate) has_deferred: bool,
 }
 
 /// A script that the server has stopped at a limit, or for SCRIPT KILL.
@@ -381,6 +383,7 @@ impl Workspace {
                 effects,
                 denyoom: draft.denyoom,
                 subscribers: std::mem::take(&mut draft.subscribers),
+                has_deferred: servings.has_deferred,
                 servings: servings.into_vec(),
                 arrivals,
             }),

@@ -11,8 +11,8 @@
 //! each later run would skip what has arrived in between.
 //!
 //! A *call* is one blocked command, and a *run* is one execution of a transaction's commands before its commit. A call
-//! is *offered* if other clients' transactions may serve it. One that takes elements is not offered while a client of
-//! another node is ahead of it. Its `Stage` changes as follows:
+//! is *offered* if other clients' transactions may serve it. One that takes elements is *deferred* while a client of
+//! another node may be ahead of it. Its `Stage` changes as follows:
 //!
 //! ```text
 //!   Withdrawn ◄── withdraw ── Waiting ── claim ──► Claimed ── commit, doubt ──► Served
@@ -26,6 +26,9 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::guessed_writes::GuessedWrites;
+use super::lease::ClientLease;
+use crate::node::Node;
 use crate::node::transaction::{Call, Text};
 use crate::record::Kind;
 use crate::resp::{OwnedArgv, Protocol};
@@ -50,6 +53,12 @@ impl BlockedClient {
     /// Whether its command is XREAD, which takes nothing from other clients.
     pub(crate) fn only_reads(&self) -> bool {
         self.kind == Kind::Stream && self.group.is_none()
+    }
+
+    /// Whether an element for this client could be lost, because it was killed or a load balancer may have given it up.
+    /// This must hold only for a connection that will close. Any other would show that it was passed over.
+    pub(crate) fn may_have_left(&self, node: &Node) -> bool {
+        self.has_left || self.handle.killed.load(SeqCst) || !ClientLease(node).covers(&self.handle)
     }
 }
 
@@ -82,13 +91,25 @@ enum Stage {
     Served(Result<Served, String>),
 }
 
+/// Whether other clients' transactions may serve a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Not yet: it is still joining the wait queues.
+    Joining,
+    /// Never: only its connection can run it.
+    Private,
+    /// Not yet: the seat has reported an earlier client of another node.
+    Deferred,
+    /// They may. This is final, because no client that has come earlier can appear later.
+    Offered,
+}
+
 #[derive(Debug)]
 struct State {
     stage: Stage,
     /// The command. `None`: it has a `$` that no transaction has resolved.
     words: Option<OwnedArgv>,
-    /// Other clients' transactions may serve it. `None`: it is still joining the wait queues.
-    is_offered: Option<bool>,
+    access: Access,
 }
 
 /// Whether another client's transaction can serve a call.
@@ -98,6 +119,8 @@ pub(crate) enum Offer {
     Open(OwnedArgv),
     /// Only its connection can run it, and later clients must not overtake it.
     Closed,
+    /// The same, but only if another node still has a blocked client.
+    Deferred,
     /// It does not count as blocked yet, so it must not hold up the clients that do.
     Joining,
     /// It has its reply.
@@ -118,15 +141,20 @@ pub(crate) struct BlockedCall {
 impl BlockedCall {
     pub(crate) fn offer(&self) -> Offer {
         let state = self.state.lock();
-        match (&state.stage, &state.words) {
-            (Stage::Served(_), _) => Offer::Served,
-            _ if state.is_offered.is_none() => Offer::Joining,
+        match (&state.stage, state.access, &state.words) {
+            (Stage::Served(_), _, _) => Offer::Served,
+            (_, Access::Joining, _) => Offer::Joining,
+            (_, Access::Deferred, _) => Offer::Deferred,
             // A claimed call stays on offer, because its claim may end without a reply.
-            (Stage::Waiting | Stage::Claimed, Some(words)) if state.is_offered == Some(true) => {
+            (Stage::Waiting | Stage::Claimed, Access::Offered, Some(words)) => {
                 Offer::Open(words.clone())
             }
             _ => Offer::Closed,
         }
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        self.state.lock().access
     }
 
     /// The command, unless it has an unresolved `$`.
@@ -255,6 +283,7 @@ pub(crate) struct BlockedCalls {
     arrivals: AtomicU64,
     /// Each [`Cutoff`] holds a reference.
     cutoffs: Arc<()>,
+    pub(crate) guessed_writes: Arc<GuessedWrites>,
 }
 
 /// Held by a transaction that will not repeat its run for further calls, until it has claimed those that it has served.
@@ -273,7 +302,7 @@ impl BlockedCalls {
             state: Mutex::new(State {
                 stage: Stage::Waiting,
                 words,
-                is_offered: None,
+                access: Access::Joining,
             }),
             unclaimed: Notify::new(),
         });
@@ -285,12 +314,32 @@ impl BlockedCalls {
         call
     }
 
-    /// Sets whether other clients' transactions may serve a call.
-    pub(crate) fn set_offered(&self, call: &BlockedCall, is_offered: bool) {
-        let was_offered = call.state.lock().is_offered.replace(is_offered) == Some(true);
-        if is_offered && !was_offered {
-            self.arrivals.fetch_add(1, SeqCst);
+    /// Sets whether other clients' transactions may serve a call, unless they already may.
+    pub(crate) fn set_access(&self, call: &BlockedCall, access: Access) {
+        let mut state = call.state.lock();
+        if state.access != Access::Offered {
+            state.access = access;
+            if access == Access::Offered {
+                self.arrivals.fetch_add(1, SeqCst);
+            }
         }
+    }
+
+    /// Offers the deferred calls that had arrived when [`Self::arrivals`] had this value.
+    pub(crate) fn offer_deferred(&self, arrivals: u64) {
+        let queues = self.queues.lock();
+        for call in queues.values().flat_map(Queue::values) {
+            if call.number <= arrivals && call.access() == Access::Deferred {
+                self.set_access(call, Access::Offered);
+            }
+        }
+    }
+
+    /// Whether any call may still take an element.
+    pub(crate) fn has_consumers(&self, node: &Node) -> bool {
+        let queues = self.queues.lock();
+        let mut calls = queues.values().flat_map(Queue::values);
+        calls.any(|it| !(it.client.only_reads() || it.is_served() || it.client.may_have_left(node)))
     }
 
     /// Ends a call, and returns its result if a transaction has served it.
@@ -351,8 +400,7 @@ impl BlockedCalls {
         // The run after a cutoff locks `queues` too. So either it sees this call, or this call sees the cutoff.
         let may_be_missed = Arc::strong_count(&self.cutoffs) > 1;
         // A call that is not offered must not overtake the client of another node that is ahead of it.
-        (may_be_missed || !client.keys.iter().all(is_behind))
-            && call.state.lock().is_offered == Some(true)
+        (may_be_missed || !client.keys.iter().all(is_behind)) && call.access() == Access::Offered
     }
 
     /// The first call that waits for a key and has arrived after the call with this number.
@@ -394,10 +442,26 @@ mod tests {
         let calls = BlockedCalls::default();
         let call = add(&calls);
         assert!(matches!(call.offer(), Offer::Joining));
-        calls.set_offered(&call, false);
-        assert!(matches!(call.offer(), Offer::Closed));
-        calls.set_offered(&call, true);
+        calls.set_access(&call, Access::Deferred);
+        assert!(matches!(call.offer(), Offer::Deferred));
+        calls.set_access(&call, Access::Offered);
         assert!(matches!(call.offer(), Offer::Open(_)));
+    }
+
+    #[test]
+    fn an_answer_of_the_peers_frees_only_the_calls_that_preceded_the_question() {
+        let calls = BlockedCalls::default();
+        let (private, earlier) = (add(&calls), add(&calls));
+        let (arrivals, later) = (calls.arrivals(), add(&calls));
+        calls.set_access(&private, Access::Private);
+        calls.set_access(&earlier, Access::Deferred);
+        calls.set_access(&later, Access::Deferred);
+        calls.offer_deferred(arrivals);
+        // A renewal meets the stale entry again.
+        calls.set_access(&earlier, Access::Deferred);
+        assert!(matches!(private.offer(), Offer::Closed));
+        assert!(matches!(earlier.offer(), Offer::Open(_)));
+        assert!(matches!(later.offer(), Offer::Deferred));
     }
 
     #[test]
@@ -405,7 +469,7 @@ mod tests {
         let calls = BlockedCalls::default();
         let (first, second) = (add(&calls), add(&calls));
         first.client.handle.blocked.store(true, SeqCst);
-        calls.set_offered(&second, true);
+        calls.set_access(&second, Access::Offered);
         let cutoff = calls.begin_cutoff();
         assert!(calls.needs_attempt(&second));
         drop(cutoff);

@@ -5,6 +5,7 @@
 //! - `monitor`: MONITOR.
 //! - `message_bus`, `message_order`: pub/sub between nodes, and the order of this node's messages.
 //! - `channel_pins`, `blocked_calls`: the subscribers and blocked clients that a commit depends on.
+//! - `guessed_writes`: the commits that a new blocked client must wait for.
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
@@ -21,6 +22,7 @@ pub(crate) mod channel_pins;
 pub(crate) mod denial_log;
 pub(crate) mod departures;
 pub(crate) mod functions;
+pub(crate) mod guessed_writes;
 pub(crate) mod isolation;
 pub(crate) mod lease;
 pub(crate) mod message_bus;

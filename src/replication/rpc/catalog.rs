@@ -109,6 +109,8 @@ rpcs! {
     Leave "leave": WaitRequest => i64, Batch;
     /// Wakes a blocked client of the receiver.
     Invite "invite": WaitRequest => i64, Batch;
+    /// Replies with 1 if the receiver has a blocked client that may take an element, and otherwise with 0.
+    HasConsumers "consumers": () => i64, Batch, ExactCommits;
 
     /// Counts the keys of the partitions in a bitmap.
     Count "count": Raw => i64, BatchOrTask;

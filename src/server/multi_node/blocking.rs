@@ -35,7 +35,8 @@ use crate::session::Turn;
 /// In a cluster, a client renews its places this often. That bounds the delay after a lost wake-up.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A client that leaves the elements to earlier ones checks this often that they do take them.
+/// A client that leaves the elements to earlier ones checks this often that they do take them. One whose first attempt
+/// got `TRYAGAIN` repeats it this often.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The fewest elements that count as a backlog in `has_backlog`. The margin covers a local copy that lags, and nodes
@@ -164,7 +165,8 @@ async fn wait_in_queues(
     // In a cluster the command has not run yet. It joins the queues first, because attempts differ in duration and
     // would change the order. Its first attempt reports a wrong type or an unreachable key.
     let (mut is_first, mut refused) = (!is_alone(sub), false);
-    let mut was_empty = false;
+    // After a first attempt that got `TRYAGAIN`, the client is *unsure* until an attempt has found the keys empty.
+    let (mut was_empty, mut is_unsure) = (false, false);
     loop {
         // A push after this call wakes the client. An earlier push shows in `found`.
         let found = match enter(sub, awaited, offer, None).await {
@@ -178,16 +180,19 @@ async fn wait_in_queues(
         if found == Found::Promised || !is_first && (!has_element || refused) {
             // The wait may be long, so unpin the cache.
             sub.parent.held.release_cache();
-            let renewed = match found {
-                Found::Promised => Some(RECHECK_INTERVAL),
-                _ => (!is_alone(sub)).then_some(RENEW_INTERVAL),
+            let renewed = if found == Found::Promised || is_unsure {
+                Some(RECHECK_INTERVAL)
+            } else {
+                (!is_alone(sub)).then_some(RENEW_INTERVAL)
             };
             // The other node's client may never take its element, so the keys do not count as empty yet.
             let is_delayed = is_first && found == Found::Promised && offer.is_behind_other_node();
             let handle = &sub.session.handle;
-            handle.is_delayed.store(is_delayed, Ordering::Relaxed);
+            handle
+                .is_delayed
+                .store(is_delayed || is_unsure, Ordering::Relaxed);
             match sub.socket.block(sub.session, deadline, renewed).await {
-                Woken::Due if !refused => continue,
+                Woken::Due if !refused && (!is_unsure || found == Found::Promised) => continue,
                 Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
                 Woken::Due => {}
                 Woken::TimedOut if !was_empty => {
@@ -202,6 +207,7 @@ async fn wait_in_queues(
         }
         let code = ErrorCode::of_reply(&reply);
         was_empty |= is_null(&reply);
+        is_unsure = (is_first || is_unsure) && !was_empty;
         if std::mem::take(&mut is_first) {
             if !is_null(&reply) && code != Some(ErrorCode::TryAgain) {
                 return reply;
@@ -210,7 +216,7 @@ async fn wait_in_queues(
         }
         refused = code.is_some_and(ErrorCode::is_unavailable);
         // A key of another type has replaced the element. The client waits on, unless another key has an element.
-        let was_replaced = code == Some(ErrorCode::WrongType) && !has_element;
+        let was_replaced = code == Some(ErrorCode::WrongType) && !has_element && !is_unsure;
         if !refused && !is_null(&reply) && !was_replaced {
             return reply;
         }
@@ -231,7 +237,10 @@ async fn time_out(
     // CLIENT UNBLOCK ends a wait before its deadline, and must take no element.
     if is_strong && !is_alone(sub) && deadline.is_some_and(|at| at <= sub.now()) {
         let reply = offer.attempt(sub, argv).await;
-        if !is_null(&reply) && ErrorCode::of_reply(&reply) != Some(ErrorCode::WrongType) {
+        // Only a client that has been blocked outlasts a key of another type.
+        let was_replaced = ErrorCode::of_reply(&reply) == Some(ErrorCode::WrongType)
+            && sub.session.handle.blocked.load(Ordering::Relaxed);
+        if !is_null(&reply) && !was_replaced {
             return reply;
         }
     }
@@ -266,13 +275,15 @@ async fn enter(
     let replies = sub.rpcs(&calls).await;
     let answers = || replies.iter().map(|reply| *reply.as_ref().unwrap_or(&0));
     let is_marked = |answer: i64| answer > rpc::BEHIND_OTHER_NODE / 2;
-    offer.note_position(sub, answers().any(is_marked));
+    let is_behind_other_node = answers().any(is_marked);
+    let is_stale = is_behind_other_node && offer.has_met_stale_entries(sub).await;
+    offer.note_position(sub, is_behind_other_node && !is_stale);
     let numbers = || answers().map(|it| it - i64::from(is_marked(it)) * rpc::BEHIND_OTHER_NODE);
     if numbers().any(|number| number > 0) {
         Found::Something
-    } else if numbers().any(|number| number == rpc::PROMISED) {
+    } else if !is_stale && numbers().any(|number| number == rpc::PROMISED) {
         Found::Promised
-    } else if !replies.is_empty() && numbers().all(|number| number == rpc::QUEUED) {
+    } else if !is_stale && !replies.is_empty() && numbers().all(|number| number == rpc::QUEUED) {
         Found::Queued
     } else {
         Found::Nothing

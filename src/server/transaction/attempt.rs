@@ -151,6 +151,7 @@ impl Attempt {
         (self.approach, self.allows_one_round) = (*approach, self.needs_one_round(jobs));
         let began = self.worker.node.clock.now();
         let outcome = self.draft_and_commit(jobs).await;
+        self.observers.end_commit();
         self.observers.unpin(jobs);
         if outcome != Outcome::InDoubt {
             jobs.iter_mut().for_each(|it| it.claims.clear());

@@ -5,15 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
 
 use super::run::Run;
 use super::{Executed, session_of};
 use crate::commands::blocking::{is_null, last_entry_request, last_id_in, last_id_positions};
 use crate::commands::{acl, resolve};
-use crate::node::Node;
 use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient, Offer, Served, Service};
-use crate::node::clients::lease::ClientLease;
 use crate::node::transaction::{Copies, Key, ReadyKeys, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply, Value};
 
@@ -26,13 +23,17 @@ pub(crate) struct Serving {
     pub(crate) service: Service,
 }
 
-/// What a run has done for all calls, by their numbers.
+/// What a run has done for all calls.
 #[derive(Debug, Default)]
-pub(super) struct Servings(BTreeMap<u64, Serving>);
+pub(super) struct Servings {
+    by_number: BTreeMap<u64, Serving>,
+    /// It has left a call unserved for the sake of another node's client.
+    pub(super) has_deferred: bool,
+}
 
 impl Servings {
     pub(super) fn into_vec(self) -> Vec<Serving> {
-        self.0.into_values().collect()
+        self.by_number.into_values().collect()
     }
 
     /// Serves the clients of the keys that the last request has written. Returns the messages of their commands.
@@ -70,12 +71,16 @@ impl Servings {
             let client = &call.client;
             // XREADGROUP fails when its stream has gone. Other commands wait for a key of their type.
             let is_due = kind == Ok(Some(client.kind)) || client.group.is_some();
-            if !is_due || exhausted.contains(&client.group) || may_have_left(run.node, client) {
+            if !is_due || exhausted.contains(&client.group) || client.may_have_left(run.node) {
                 continue;
             }
             let executed = match self.offer_of(&call) {
                 Offer::Served | Offer::Joining => continue,
                 Offer::Closed => None,
+                Offer::Deferred => {
+                    self.has_deferred = true;
+                    None
+                }
                 Offer::Open(words) => execute(run, client, words.argv()),
             };
             if let Some(mut executed) = executed {
@@ -137,7 +142,7 @@ impl Servings {
     }
 
     fn offer_of(&self, call: &BlockedCall) -> Offer {
-        match self.0.get(&call.number).map(|it| &it.service) {
+        match self.by_number.get(&call.number).map(|it| &it.service) {
             Some(Service::Reply(_)) => Offer::Served,
             Some(Service::Resolved(words)) => Offer::Open(words.clone()),
             None => call.offer(),
@@ -154,15 +159,9 @@ impl Servings {
 
     fn insert(&mut self, call: &Arc<BlockedCall>, job: usize, service: Service) {
         let call = Arc::clone(call);
-        self.0.insert(call.number, Serving { call, job, service });
+        self.by_number
+            .insert(call.number, Serving { call, job, service });
     }
-}
-
-/// Whether an element for this client could be lost, because it was killed or a load balancer may have given it up.
-/// This must hold only for a connection that will close. Any other would show that it was passed over.
-fn may_have_left(node: &Node, client: &BlockedClient) -> bool {
-    let handle = &client.handle;
-    client.has_left || handle.killed.load(Acquire) || !ClientLease(node).covers(handle)
 }
 
 /// Runs a client's blocked command, if its user may still do so. `None`: the run has lacked data.

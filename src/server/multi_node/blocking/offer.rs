@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
@@ -10,8 +11,10 @@ use super::{is_null, leave_former_seat};
 use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
 use crate::commands::{Command, Job, report_calls};
 use crate::membership::Capability;
-use crate::node::clients::blocked_calls::{self, BlockedCall, BlockedClient};
+use crate::node::clients::blocked_calls::{Access, BlockedCall, BlockedClient};
+use crate::node::clients::message_order::has_total_order;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::lock_id;
 use crate::resp::Argv;
 use crate::server::multi_node::{Subrequests, is_local, publish, transaction};
 use crate::session::Quorum;
@@ -109,16 +112,27 @@ impl Offer {
         }
     }
 
+    /// Whether the entries of other nodes that a new client has met are all stale. That is checked only with one
+    /// partition, where clients are meant to use one node.
+    pub(super) async fn has_met_stale_entries(&self, sub: &Subrequests<'_>) -> bool {
+        let is_new = |it: &BlockedCall| it.access() == Access::Joining && !it.client.only_reads();
+        self.sharing == Sharing::Always
+            && self.call.as_deref().is_some_and(is_new)
+            && has_total_order(&sub.worker.node)
+            && !Box::pin(sub.worker.have_peers_consumers()).await
+    }
+
     /// Records the seat's answer. A transaction must not serve this client before an earlier one of another node.
     pub(super) fn note_position(&self, sub: &Subrequests<'_>, is_behind_other_node: bool) {
         if let Some(call) = &self.call {
-            let is_offered = self.sharing != Sharing::Never
-                && (!is_behind_other_node || call.client.only_reads());
-            sub.worker
-                .node
-                .observers
-                .blocked
-                .set_offered(call, is_offered);
+            let access = if self.sharing == Sharing::Never {
+                Access::Private
+            } else if is_behind_other_node && !call.client.only_reads() {
+                Access::Deferred
+            } else {
+                Access::Offered
+            };
+            sub.worker.node.observers.blocked.set_access(call, access);
         }
     }
 
@@ -134,8 +148,8 @@ impl Offer {
 
     /// Whether only an earlier client of another node keeps transactions from serving this pop.
     pub(super) fn is_behind_other_node(&self) -> bool {
-        let is_closed = |it: &BlockedCall| matches!(it.offer(), blocked_calls::Offer::Closed);
-        self.sharing == Sharing::Always && self.call.as_deref().is_some_and(is_closed)
+        let is_deferred = |it: &BlockedCall| it.access() == Access::Deferred;
+        self.sharing == Sharing::Always && self.call.as_deref().is_some_and(is_deferred)
     }
 
     /// Whether [`Self::end`] has the reply.
@@ -148,6 +162,13 @@ impl Offer {
         let Some(call) = &self.call else {
             return super::attempt(sub, argv).await;
         };
+        let (node, client) = (&sub.worker.node, &call.client);
+        if self.sharing != Sharing::Never && !client.handle.blocked.load(Relaxed) {
+            let keys = client.keys.iter();
+            let locks = keys.map(|key| lock_id(&node.keyspace, client.database, key));
+            let guessed_writes = &node.observers.blocked.guessed_writes;
+            guessed_writes.await_current(locks).await;
+        }
         if self.sharing != Sharing::Always {
             call.withdraw().await;
         }

@@ -3,11 +3,12 @@
 //! Only the command can tell whether a stream has something for this client. So the connection joins the wait queues,
 //! runs the command, and then waits. The consumers of a group are woken in the order of their arrival.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::{
-    Found, Offer, RENEW_INTERVAL, Sharing, Subrequests, With, Woken, enter, give_up, is_null,
-    time_out,
+    Found, Offer, RECHECK_INTERVAL, RENEW_INTERVAL, Sharing, Subrequests, With, Woken, enter,
+    give_up, is_null, time_out,
 };
 use crate::commands::blocking::{
     Awaited, claim_interval, consumer_group, last_entry_request, last_id_in, last_id_positions,
@@ -74,13 +75,23 @@ async fn wait(
         // A client that is already blocked waits for the cluster to recover. XREAD also keeps waiting if the key has
         // changed to another type.
         let outlasts = code.is_some_and(ErrorCode::is_unavailable)
-            || is_plain && code == Some(ErrorCode::WrongType) && found != Found::Something;
+            || is_plain
+                && was_empty
+                && code == Some(ErrorCode::WrongType)
+                && found != Found::Something;
         let waits = is_null(&reply) || code == Some(ErrorCode::TryAgain) || outlasts && !is_first;
         if !waits {
             return reply;
         }
         (is_first, sub.parent.held.turn) = (false, None);
         sub.parent.held.release_cache();
+        // After `TRYAGAIN`, the streams may have entries, so the client does not count as blocked yet.
+        sub.session.handle.is_delayed.store(!was_empty, Relaxed);
+        let interval = if was_empty {
+            interval
+        } else {
+            interval.min(RECHECK_INTERVAL)
+        };
         // A repair, or the expiry of a cold key, may wake no client, so a single node checks again too.
         match sub
             .socket

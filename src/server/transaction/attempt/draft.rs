@@ -137,12 +137,21 @@ impl Attempt {
             // A place among the messages needs the locks. Even at this node, a commit may wait before it takes them.
             Some(RunResult::Complete(complete)) if needs_place(node, jobs, complete) => None,
             Some(RunResult::Complete(complete))
-                if guessed.is_empty() && self.is_current(workspace) =>
+                if guessed.is_empty()
+                    && !self.observers.has_cutoff()
+                    && self.is_current(workspace) =>
             {
                 self.commit_with_guesses(jobs, workspace, complete, &wanted)
             }
             _ => None,
         };
+        if self.observers.has_cutoff()
+            && wanted
+                .iter()
+                .any(|it| !workspace.snapshots.contains_key(&it.key))
+        {
+            self.observers.end_cutoff();
+        }
         let mut drafted = match (result, commit) {
             (Some(RunResult::Complete(complete)), Some(commit)) => Drafted {
                 complete,
@@ -180,7 +189,7 @@ impl Attempt {
         }
         let is_held = self
             .observers
-            .hold(node, jobs, workspace, &mut drafted)
+            .hold(&worker, jobs, workspace, &mut drafted)
             .await;
         Ok(is_held.then_some(drafted))
     }

@@ -10,9 +10,10 @@ use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
 use crate::node::clients::blocked_calls::Cutoff;
 use crate::node::clients::channel_pins::{ChannelPin, yield_to_subscribers};
+use crate::node::clients::guessed_writes::GuessedWrite;
 use crate::node::clients::message_order::{Place, has_total_order};
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::Text;
+use crate::node::transaction::{Text, lock_id};
 use crate::replication::rpc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::worker::Worker;
@@ -39,6 +40,10 @@ pub(super) struct Observers {
     renewals: u32,
     /// A run has been repeated for a client that blocked meanwhile. Later ones count as arriving after the commit.
     cutoff: Option<Cutoff>,
+    /// New clients of the written keys wait for this commit, because it does not hold its locks yet.
+    guessed_write: Option<GuessedWrite>,
+    /// Another node has confirmed that it has blocked clients.
+    has_remote_consumers: bool,
 }
 
 /// The channels on which a job publishes, if it has this result.
@@ -74,15 +79,38 @@ impl Observers {
         self.place.is_some()
     }
 
+    pub(super) fn has_cutoff(&self) -> bool {
+        self.cutoff.is_some()
+    }
+
+    /// Ends the cutoff, because the run has used a key without its lock. A client's attempt can precede that lock.
+    pub(super) fn end_cutoff(&mut self) {
+        self.cutoff = None;
+    }
+
+    /// Lets the clients go on that have arrived during the commit.
+    pub(super) fn end_commit(&mut self) {
+        self.guessed_write = None;
+    }
+
     /// Pins the channels of a run, and claims the calls that it has served. False: the run must be repeated.
     pub(super) async fn hold(
         &mut self,
-        node: &Node,
+        worker: &Worker,
         jobs: &mut [Queued],
         workspace: &mut Workspace,
         drafted: &mut Drafted,
     ) -> bool {
-        let complete = &mut drafted.complete;
+        let (node, complete) = (&*worker.node, &mut drafted.complete);
+        if complete.has_deferred && !self.has_remote_consumers && has_total_order(node) {
+            // The clients that were ahead may have gone since the seat reported them.
+            let arrivals = node.observers.blocked.arrivals();
+            self.has_remote_consumers = Box::pin(worker.have_peers_consumers()).await;
+            if !self.has_remote_consumers {
+                node.observers.blocked.offer_deferred(arrivals);
+            }
+            return false;
+        }
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
         if self.has_place() && !drafted.unlocked.is_empty() {
             // A first subscriber has arrived since the run. The next run takes its locks before its place.
@@ -102,9 +130,16 @@ impl Observers {
                 return false;
             }
         }
+        let is_guessed = !drafted.unlocked.is_empty() && !complete.effects.is_empty();
+        let guessed_write = is_guessed.then(|| {
+            let written = complete.effects.iter().map(|it| &it.key);
+            let locks = written.map(|key| lock_id(&node.keyspace, key.database, &key.name));
+            node.observers.blocked.guessed_writes.add(locks)
+        });
         if !(are_unchanged && self.hold_blocked(node, jobs, complete).await) {
             return false;
         }
+        self.guessed_write = guessed_write;
         for (queued, result) in jobs.iter_mut().zip(&complete.results) {
             if channels_of(&queued.job, result.as_deref()).next().is_some() {
                 queued.pin.clone_from(&self.pin);
