@@ -57,6 +57,8 @@ pub(crate) enum Finish {
     Committed(Option<Vec<Executed>>),
     /// Nothing was written. The connection runs this query, and queues the job again with the reply.
     Asks(Query),
+    /// Nothing was written. The job must run again with `is_isolated`.
+    NeedsIsolation,
     /// The client's error.
     Failed(String),
 }
@@ -118,7 +120,7 @@ impl Queued {
     pub(crate) fn finish(self, finish: Finish) {
         let doubt = match &finish {
             Finish::Failed(error) => Some(error.clone()),
-            Finish::Committed(_) | Finish::Asks(_) => None,
+            Finish::Committed(_) | Finish::Asks(_) | Finish::NeedsIsolation => None,
         };
         // The connection is gone only if the node is stopping.
         let _ = self.done.send((self.job, finish));

@@ -266,6 +266,30 @@ fn a_context_from_a_transaction_covers_what_it_has_shown() {
     });
 }
 
+/// Regression: such a context omitted a write of its transaction, so PUTCTX left that write as a sibling.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_context_that_a_script_stores_is_exact_or_refused() {
+    const STORE: &str = "redis.call('SET','c',redis.call('GETVERSIONS','k')[1])";
+    const PUT: &str = "EVAL return(redis.call('PUTCTX','k',redis.call('GET','c'),'b')[2]) 2 k c";
+    recipe(async |cluster| {
+        let node = seat(cluster).await;
+        let own = format!("EVAL redis.call('SET','k','a');{STORE} 2 k c; {PUT}; GET c");
+        let replies = ask(cluster, node, &own).await;
+        assert!(replies[1].contains("BADCTX"), "{replies:?}");
+        let after = ask(cluster, node, &format!("PUTCTX k {} b; GET k", replies[2])).await;
+        assert!(after[0].contains("is provisional"), "{after:?}");
+        assert_eq!(after[1], "a");
+        for pipeline in [
+            format!("SET k a; EVAL {STORE} 2 k c; {PUT}; GET k"),
+            format!("SET k a; EVAL redis.call('DEL','k');{STORE} 2 k c; {PUT}; GET k"),
+        ] {
+            let replies = ask(cluster, node, &pipeline).await;
+            assert_eq!(replies[2..], ["1", "b"], "{pipeline}");
+        }
+    });
+}
+
 /// Regression: an EXEC counted such a key twice if it wrote it again.
 #[test]
 #[ignore = "CI: a few seconds"]

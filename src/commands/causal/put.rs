@@ -19,6 +19,7 @@ use super::token::{decode_token, encode_token};
 use super::versions::{read_versions, reply_with_versions};
 use crate::commands::args::Args;
 use crate::commands::string::{Until, until};
+use crate::commands::transaction::contexts;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::Locked;
 use crate::record::collection::Reach;
@@ -184,6 +185,7 @@ pub(super) fn first_cold<'a>(
     first_option: usize,
 ) -> Option<&'a [u8]> {
     let (key, token) = (argv.get(1)?, argv.get(2)?);
+    let token = contexts::usable(keys, token).unwrap_or(token);
     let (keyspace, database) = (keys.keyspace(), keys.database);
     let has = |option: &[u8]| {
         let mut options = argv.from(first_option).iter();

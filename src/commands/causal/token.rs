@@ -4,15 +4,22 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::commands::transaction::contexts;
 use crate::commands::{CommandError, Context};
 use crate::version::{ContextKey, History, decode_context, encode_context};
 
+const PROVISIONAL: &str = "the context is provisional, because a script read it before its \
+    transaction's write to the key had committed; read the key again";
+
 /// Encodes a history of this key as a context token.
-pub(super) fn encode_token(context: &Context<'_>, key: &[u8], history: &History) -> String {
+pub(super) fn encode_token(context: &mut Context<'_>, key: &[u8], history: &History) -> String {
     let keyspace = context.keys.keyspace();
     let actors = keyspace.actors.read();
     let secret = ContextKey(keyspace.context_key);
-    encode_context(history, context.keys.database, key, &actors, &secret)
+    let mut token = encode_context(history, context.keys.database, key, &actors, &secret);
+    drop(actors);
+    contexts::add_prefix(&mut context.keys, key, &mut token);
+    token
 }
 
 /// Decodes a client's context token. A foreign or forged token has no side effects.
@@ -29,9 +36,12 @@ pub(super) fn decode_token(
         kept.flatten()
             .unwrap_or_else(|| keyspace.actors.intern(actor))
     };
-    decode_context(token, context.keys.database, key, &secret, intern).map_err(|error| {
+    let reject = |error: &str| {
         let rejected = &context.node.keyspace.sums.contexts_rejected;
         rejected.fetch_add(1, Relaxed);
         CommandError::from(format!("BADCTX {error}"))
-    })
+    };
+    let token = contexts::usable(&context.keys, token).ok_or_else(|| reject(PROVISIONAL))?;
+    decode_context(token, context.keys.database, key, &secret, intern)
+        .map_err(|error| reject(&error.to_string()))
 }

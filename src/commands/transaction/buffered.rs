@@ -70,6 +70,8 @@ pub(crate) struct Job {
     pub(crate) is_compound: bool,
     /// It is an EXEC outside a batch. `commands` lacks what its connection runs, so it can look like a lone command.
     pub(crate) is_exec: bool,
+    /// It shares no batch, and its run stops after the first request. See [`Trial::NeedsIsolation`].
+    pub(crate) is_isolated: bool,
     pub(crate) watched: Vec<Watched>,
     pub(crate) database: Database,
     pub(crate) protocol: Protocol,
@@ -136,9 +138,11 @@ impl Job {
     /// Whether the job has a command that may show versions. It cannot share a batch, because the copies lack the real
     /// versions of what other jobs write.
     pub(crate) fn must_run_alone(&self) -> bool {
-        self.planned()
-            .iter()
-            .any(|(command, _)| command.spec.group == Group::Dynamo)
+        self.is_isolated
+            || self
+                .planned()
+                .iter()
+                .any(|(command, _)| command.spec.group == Group::Dynamo)
     }
 }
 
@@ -221,6 +225,9 @@ pub(crate) enum RunResult {
 pub(crate) enum Trial {
     /// The job with this index needs the reply to a query, and leaves the batch.
     Asks(usize, Query),
+    /// A script of the job with this index has read a provisional context, perhaps only because an earlier request of
+    /// the run has written the key. The job leaves the batch.
+    NeedsIsolation(usize),
     /// SCRIPT KILL has stopped a script. That counts whatever the run has read, unlike a stop at a limit, which a wrong
     /// guess can cause.
     Killed(StoppedScript),
@@ -359,6 +366,7 @@ impl Workspace {
             match run.run_job(index, job, &mut servings) {
                 Ok(executed) => results.push(Some(executed)),
                 Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
+                Err(EarlyEnd::NeedsIsolation) => return Ok(Trial::NeedsIsolation(index)),
                 Err(EarlyEnd::Killed(script)) => return Ok(Trial::Killed(*script)),
                 Err(EarlyEnd::Stopped(script)) => {
                     stopped = Some(*script);

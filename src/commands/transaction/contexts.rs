@@ -4,6 +4,9 @@
 //! The seat reads the key at the same point of the transaction. Its context then replaces the provisional one in the
 //! reply, and in a later PUTCTX or DELCTX of the same script. Such a command gets a *reference* in place of its context:
 //! `#`, the number of the seat's reply, `#`, and the provisional context.
+//!
+//! Nothing can replace a context that a script stores or encodes. So a script gets a provisional context with a prefix,
+//! and PUTCTX and DELCTX refuse that anywhere but in the same script.
 
 use super::buffered::Executed;
 use crate::commands::{Command, Context, Group, Plan, Trait};
@@ -14,6 +17,36 @@ use crate::resp::{Argv, Protocol, Reply, Value, line_number, split_line};
 
 /// The position of the context among the words of PUTCTX and DELCTX.
 const CONTEXT_WORD: usize = 2;
+
+/// No real context begins like this, and earlier releases refuse it too.
+const PREFIX: &str = "provisional-";
+
+/// Adds the prefix to the context of a key, if a script would otherwise get one that omits live data.
+pub(in crate::commands) fn add_prefix(keys: &mut Locked<'_>, name: &[u8], token: &mut String) {
+    let state = &keys.stage.command;
+    if state.is_in_script && state.draft.as_ref().is_some_and(|it| it.read_set.is_none()) {
+        let key = Key::new(keys.database, name);
+        if is_provisional(keys, &key) && Copies(keys).exists(&key) {
+            token.insert_str(0, PREFIX);
+        }
+        keys.forget_places();
+    }
+}
+
+/// The token to decode. `None`: it is provisional, and the running script has not read it.
+pub(in crate::commands) fn usable<'t>(keys: &Locked<'_>, token: &'t [u8]) -> Option<&'t [u8]> {
+    let Some(bare) = token.strip_prefix(PREFIX.as_bytes()) else {
+        return Some(token);
+    };
+    reply_number(keys, token).map(|_| bare)
+}
+
+/// The number of the seat's reply that replaces a provisional context of the running script.
+fn reply_number(keys: &Locked<'_>, token: &[u8]) -> Option<u64> {
+    let calls = keys.stage.command.draft.as_ref()?.calls.iter();
+    let mut contexts = calls.flat_map(|it| &it.contexts);
+    contexts.rfind(|it| *it.0 == *token).map(|it| it.1)
+}
 
 /// Whether the copy of a key lacks some of its real versions.
 pub(super) fn is_provisional(keys: &mut Locked<'_>, key: &Key) -> bool {
@@ -66,16 +99,17 @@ pub(super) fn provisional(
 }
 
 /// The words with which the seat replays a command.
-pub(super) fn with_reference(context: &mut Context<'_>, argv: Argv<'_>) -> Vec<Text> {
+pub(super) fn with_reference(context: &Context<'_>, argv: Argv<'_>) -> Vec<Text> {
     let mut words: Vec<Text> = argv.iter().map(Text::from).collect();
-    let calls = context.keys.stage.draft().calls.iter();
     if let Some(word) = words.get_mut(CONTEXT_WORD)
-        && let Some((_, number)) = calls.flat_map(|it| &it.contexts).rfind(|it| it.0 == *word)
-        && context.node.routing().supports(Capability::ExactReplies)
+        && let Some(number) = reply_number(&context.keys, word)
     {
-        *word = [format!("#{number}#").as_bytes(), &word[..]]
-            .concat()
-            .into();
+        let bare = word.strip_prefix(PREFIX.as_bytes()).unwrap_or(&word[..]);
+        *word = if context.node.routing().supports(Capability::ExactReplies) {
+            [format!("#{number}#").as_bytes(), bare].concat().into()
+        } else {
+            bare.into()
+        };
     }
     words
 }

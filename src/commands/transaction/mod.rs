@@ -2,7 +2,7 @@
 
 pub(super) mod buffered;
 pub(super) mod compound;
-mod contexts;
+pub(super) mod contexts;
 pub(super) mod effects;
 mod exec;
 

@@ -204,6 +204,8 @@ pub(crate) struct Draft {
     /// The first query without a reply. The connection runs it, and the run is then repeated.
     pub(crate) unanswered: Option<Query>,
     pub(crate) calls: Vec<Call>,
+    /// A read in the running script has returned a provisional context.
+    pub(crate) has_read_provisional: bool,
     /// A command has run that Redis refuses when memory is full.
     pub(crate) denyoom: bool,
     /// All seats run a release that understands [`Operation::Touch`].
@@ -425,6 +427,12 @@ impl Copies<'_, '_> {
 
     fn draft(&mut self) -> &mut Draft {
         self.0.stage.draft()
+    }
+
+    /// Does the copy of this key hold live data?
+    pub(crate) fn exists(&mut self, key: &Key) -> bool {
+        let name = select(self.0, key);
+        State::of(self.0, name).exists
     }
 
     /// Has the run written this key?

@@ -373,7 +373,7 @@ async fn run_apart(
             Some(Finish::Failed(error)) if is_in_doubt(&error) => Err(error),
             None => Err(STOPPING.to_owned()),
             // Nothing was written. `run_together` knows which refusals to wait out.
-            Some(Finish::Failed(_) | Finish::Asks(_)) => Ok(Vec::new()),
+            Some(Finish::Failed(_) | Finish::Asks(_) | Finish::NeedsIsolation) => Ok(Vec::new()),
         };
         has_failed |= !result.as_ref().is_ok_and(|it| !it.is_empty());
         let all = requests.iter_mut().enumerate();

@@ -161,6 +161,7 @@ pub(super) fn new_job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
         wants_intents: safe_writes.covers(sub.session.consumer_writes > 0),
         is_compound: false,
         is_exec: false,
+        is_isolated: false,
         watched: Vec::new(),
         database: sub.session.database,
         protocol: sub.session.protocol,
@@ -252,6 +253,10 @@ pub(super) async fn run_job(
                 continue;
             }
             Finish::Failed(error) => return Err(error),
+            Finish::NeedsIsolation => {
+                job.is_isolated = true;
+                continue;
+            }
             Finish::Asks(_) if worker.node.clock.now() > deadline => {
                 return Err(crate::replication::TOO_LATE.to_owned());
             }

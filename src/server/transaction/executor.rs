@@ -128,7 +128,7 @@ async fn count_result(
             stats.committed.fetch_add(requests as u64, Relaxed);
         }
         Finish::Failed(_) => drop(stats.failed.fetch_add(1, Relaxed)),
-        Finish::Asks(_) => {}
+        Finish::Asks(_) | Finish::NeedsIsolation => {}
     }
     Some((job, finish))
 }

@@ -109,6 +109,9 @@ pub(in crate::commands) fn call(
     });
     let contexts =
         (!is_optimistic).then(|| contexts::provisional(context, command, argv, from, replay));
+    if is_from_script && !command.write && contexts.as_ref().is_some_and(|it| !it.is_empty()) {
+        context.keys.stage.draft().has_read_provisional = true;
+    }
     if let Some(call) = context.keys.stage.draft().calls.get_mut(index) {
         // The connection times its own commands.
         if is_from_script {

@@ -21,6 +21,7 @@ use crate::types::WallMs;
 /// Why a run ends before its last job.
 pub(super) enum EarlyEnd {
     Asks(Query),
+    NeedsIsolation,
     Stopped(Box<StoppedScript>),
     Killed(Box<StoppedScript>),
 }
@@ -97,6 +98,13 @@ impl<'a> Run<'a> {
             if !is_killed && let Some(query) = self.draft().unanswered.take() {
                 return Err(EarlyEnd::Asks(query));
             }
+            if std::mem::take(&mut self.draft().has_read_provisional)
+                && (index > 0 || job.request_ends.first().is_some_and(|end| position >= *end))
+                && !job.is_isolated
+                && !is_killed
+            {
+                return Err(EarlyEnd::NeedsIsolation);
+            }
             // After an interrupted command, the later ones run all the same, to show what they lack.
             if let Some(mut executed) = executed {
                 executed.reply = replies.keep(executed.reply);
@@ -119,8 +127,11 @@ impl<'a> Run<'a> {
             }
             let is_full = is_spent || replies.bytes() > REPLY_BUDGET_BYTES;
             // A stopped script would run again if it were left to the next job.
-            let is_late = || job.stopped.is_empty() && self.node.clock.now() > self.budget_end;
-            if job.may_stop_after(position) && (is_full || is_late()) {
+            let is_due = || {
+                job.stopped.is_empty()
+                    && (job.is_isolated || self.node.clock.now() > self.budget_end)
+            };
+            if job.may_stop_after(position) && (is_full || is_due()) {
                 break;
             }
         }

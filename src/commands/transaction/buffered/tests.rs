@@ -26,6 +26,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
         wants_intents: false,
         is_compound: false,
         is_exec: false,
+        is_isolated: false,
         watched: Vec::new(),
         database: Database(0),
         protocol: Protocol::Resp2,
@@ -164,6 +165,19 @@ fn dump(bench: &mut Bench, key: &str) -> String {
         _ => format!("GET {key}"),
     });
     format!("{kind} {value} {}", bench.run(&format!("PTTL {key}")))
+}
+
+/// Regression: the script got a context that omitted another client's write.
+#[test]
+fn a_script_that_reads_the_context_of_an_earlier_write_leaves_the_batch() {
+    let mut bench = Bench::new();
+    let lines = ["SET k a", "EVAL redis.call('GETVERSIONS','k') 1 k"];
+    let jobs = lines.map(|line| job(&bench, &split(&[line])));
+    let want = Workspace::first_want(None, Key::new(Database(0), b"k"));
+    let snapshots = read(&mut bench, vec![want]);
+    let mut workspace = Workspace::new(&bench.node, None, snapshots);
+    let trial = workspace.run(&bench.node, &bench.stats, jobs.iter());
+    assert!(matches!(trial, Ok(Trial::NeedsIsolation(1))), "{trial:?}");
 }
 
 /// K and L stand for keys, N and M for small numbers.

@@ -121,6 +121,10 @@ impl Attempt {
                 }
                 return Ok(None);
             }
+            Ok(Trial::NeedsIsolation(index)) if is_locked => {
+                jobs.remove(index).finish(Finish::NeedsIsolation);
+                return Ok(None);
+            }
             Ok(Trial::Killed(script)) => {
                 let queued = jobs
                     .get_mut(script.job)
