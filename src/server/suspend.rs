@@ -21,18 +21,22 @@ use crate::types::{Database, WallMs};
 /// A half-closed client looks disconnected but may still read, so its scan continues for this long.
 const HALF_CLOSED_GRACE: Duration = Duration::from_secs(10);
 
-/// The error for such a client, in case it still reads.
+/// The error of a stopped scan. The connection closes without sending it.
 pub(super) const CLIENT_GONE: &str = "ERR the client has disconnected or closed its sending side";
 
 /// How long a scan waits for a commit that has no lease on this node. Its decision may be out of reach.
 const UNLEASED_WAIT: Duration = Duration::from_millis(300);
 
-/// Whether to abandon a command that has run for `waited`, because its client is gone.
+/// Whether to abandon a command that has run for `waited`, because its client is gone. The end of the grace period
+/// stops scans as CLIENT KILL does.
 pub(super) fn is_client_gone(session: &Session, stream: &Stream, waited: Duration) -> bool {
-    must_stop_scan(session) || waited > HALF_CLOSED_GRACE && has_ended(stream)
+    if !session.in_exec && waited > HALF_CLOSED_GRACE && has_ended(stream) {
+        session.handle.stops_scan.store(true, Ordering::Release);
+    }
+    must_stop_scan(session)
 }
 
-/// Whether CLIENT KILL or a shutdown stops the client's scan. An EXEC that runs key by key must not end halfway.
+/// Whether the client's scan must stop. An EXEC that runs key by key must not end halfway.
 fn must_stop_scan(session: &Session) -> bool {
     session.handle.stops_scan.load(Ordering::Acquire) && !session.in_exec
 }

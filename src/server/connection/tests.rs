@@ -24,7 +24,7 @@ use crate::resp::{OwnedArgv, request};
 use crate::server::multi_node::{run_next, wait_command};
 use crate::server::socket::Woken;
 use crate::server::subrequests::Subrequests;
-use crate::server::suspend::is_client_gone;
+use crate::server::suspend::{is_client_gone, is_stopped_scan};
 use crate::session::{ClientHandle, Queue, ReplyMode};
 use crate::types::Database;
 
@@ -286,6 +286,10 @@ fn a_half_closed_client_gets_a_grace_period() {
         drop(client);
         deliver();
         assert_eq!([1, 30].map(after), [false, true]);
+        assert!(
+            is_stopped_scan(&connection.session, b"-ERR"),
+            "no job commits with the error"
+        );
     });
 }
 

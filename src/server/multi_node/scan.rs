@@ -179,13 +179,16 @@ fn start_of(partition: PartitionId) -> u64 {
 
 /// Runs one step, and repeats it while a seat refuses it because of a running transaction.
 async fn step(sub: &mut Subrequests<'_>, listing: Listing, cursor: u64, options: &[&[u8]]) -> Step {
-    let until = sub.now() + HELD_MAX;
+    let since = sub.now();
     loop {
         let step = try_step(sub, listing, cursor, options).await;
         let is_held = matches!(&step, Step::Refused(Value::Error(text)) if text == HELD);
         // The executor repeats a listing at the seat, because it must survey that seat again.
-        if !is_held || matches!(listing, Listing::KeysAt(_)) || sub.now() > until {
+        if !is_held || matches!(listing, Listing::KeysAt(_)) || sub.now() > since + HELD_MAX {
             return step;
+        }
+        if is_client_gone(sub.session, &sub.socket.stream, sub.now() - since) {
+            return Step::Refused(error(CLIENT_GONE));
         }
         sleep(RETRY).await;
     }
