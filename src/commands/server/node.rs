@@ -11,10 +11,10 @@ use crate::resp::Argv;
 use crate::types::Database;
 
 pub(super) fn dbsize(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let (database, mut keys) = (context.keys.database, 0);
+    let (database, now, mut keys) = (context.keys.database, context.keys.now, 0);
     context.keys.for_each_partition(|_, partition| {
         if let Some(space) = partition.space(database) {
-            keys += space.shown_keys();
+            keys += space.shown_keys(now);
         }
     });
     context.reply.integer(keys as i64);

@@ -141,8 +141,14 @@ impl ExpiryPass<'_> {
                 continue;
             }
             // `hidden` keeps expired collections out of DBSIZE. The check below adds this one again if it is still
-            // expired.
-            space.hidden.remove(&token);
+            // expired. It cannot judge a cold key.
+            if space
+                .table
+                .slots_of(token)
+                .any(|it| it.entry.is(entry::COUNTED))
+            {
+                space.hidden.remove(&token);
+            }
             // Notices invalidate the keys that clients cache. Those after this mark are withdrawn if the seat sends
             // them.
             let mark = self.write_batch.notices.mark();

@@ -7,7 +7,7 @@
 //! the memtable has it, and *cold* if only the LSM tree does. A small collection is packed into its entry. A large one
 //! has the *tree form*: it is stored in a slab (`Space::collections`), and its entry holds the index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -30,7 +30,7 @@ use crate::protocol::transaction::one_round::TermState;
 use crate::record::collection::Lack;
 use crate::record::{self, Collection, Kind, Peek};
 use crate::store::table::{Directory, Entry, entry};
-use crate::types::{Database, Hlc, KeyRef, Token};
+use crate::types::{Database, Hlc, KeyRef, Token, WallMs};
 use crate::version::Floor;
 
 /// One database's keys in one partition. The fields that every write needs come first, to share cache lines.
@@ -50,8 +50,9 @@ pub struct Space {
     pub keys: u64,
     /// Set while `keys` may be wrong.
     pub(super) recount: Option<Box<Recount>>,
-    /// The expired collections among `keys` that wait for their seat's delete. DBSIZE leaves them out.
-    pub(super) hidden: BTreeSet<Token>,
+    /// The expired keys among `keys` that are cold or wait for their seat's delete. DBSIZE leaves each out from its
+    /// time on.
+    pub(super) hidden: BTreeMap<Token, WallMs>,
 
     // The observers that a write must notify.
     /// The missing keys that clients have watched.

@@ -24,9 +24,11 @@ pub(crate) use select::Select;
 pub(in crate::node) use stored::{TokenRange, read_stored};
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Place;
 use super::locked::Locked;
+use super::partition::Partition;
 use crate::env::rng::Sampler;
 use crate::node::storage::DiskEngine;
 use crate::record::{Collection, Kind, UNREADABLE};
@@ -107,6 +109,8 @@ struct Stretch {
     end: Option<Token>,
     /// Entries looked at.
     looked: usize,
+    /// The cold keys that have expired, and still count.
+    expired: Vec<Token>,
 }
 
 impl Locked<'_> {
@@ -266,11 +270,20 @@ impl<'l, 'a> Scanner<'l, 'a> {
             // Every memtable entry, selected or not, hides its older record on disk.
             let resident = page.keys.iter().map(|(_, key, _)| key).chain(&unselected);
             let hot: BTreeSet<&[u8]> = resident.map(Vec::as_slice).collect();
+            let evictions = self.locked.with_partition(query.id, |it| it.evictions);
+            let flushed = self.locked.keyspace().flushed.load_full();
             let locked = &*self.locked;
             let scan = cold::ColdScan::new(locked.keyspace(), locked.database, locked.now, query);
             // The scan itself logs and counts a read error.
             let (cold, is_readable) = scan.run(durable, page.end, &hot);
             self.has_failed |= !is_readable;
+            if !cold.expired.is_empty() {
+                let keyspace = self.locked.keyspace();
+                let is_current = |it: &Partition| {
+                    it.evictions == evictions && Arc::ptr_eq(&flushed, &keyspace.flushed.load())
+                };
+                self.hide_expired(query, durable, cold.expired, is_current);
+            }
             // If it has stopped early, the range ends there for the memtable's keys too.
             if let Some(stopped) = cold.end {
                 page.end = Some(stopped);
@@ -281,6 +294,37 @@ impl<'l, 'a> Scanner<'l, 'a> {
         }
         page.keys.sort_unstable();
         page
+    }
+
+    /// Takes the `expired` cold keys out of DBSIZE. Reads each again unless the first read `is_current`.
+    fn hide_expired(
+        &mut self,
+        query: &RangeQuery<'_>,
+        durable: &DiskEngine,
+        expired: Vec<Token>,
+        is_current: impl Fn(&Partition) -> bool,
+    ) {
+        let (database, now) = (self.locked.database, self.locked.now);
+        let keyspace = self.locked.keyspace();
+        let is_still_expired = |from: Token| {
+            let query = RangeQuery { from, ..*query };
+            let scan = cold::ColdScan::new(keyspace, database, now, &query);
+            let (read, _) = scan.run(durable, from.0.checked_add(1).map(Token), &BTreeSet::new());
+            !read.expired.is_empty()
+        };
+        for token in expired {
+            self.locked.with_partition(query.id, |partition| {
+                if !partition.complete
+                    && partition.given_up.is_none()
+                    && partition
+                        .space(database)
+                        .is_some_and(|it| it.is_cold_and_shown(token))
+                    && (is_current(partition) || is_still_expired(token))
+                {
+                    partition.space_mut(database).hidden.insert(token, now);
+                }
+            });
+        }
     }
 
     /// Fills `page` from the memtable, under the lock. Returns true if the page has no cold keys. Otherwise,

@@ -228,7 +228,7 @@ impl DiskEngine {
         self.keyspace.may_be_cold.store(true, Ordering::Release);
         let (keys, budget) = (partition.keys(), self.filter_budget());
         let is_observed = self.keyspace.events.is_on() || self.keyspace.tracking.is_on();
-        let mut gone = 0;
+        let (mut gone, now) = (0, self.now());
         for victim in victims {
             let (database, token) = (victim.database, victim.token);
             let is_stored = victim.is_stored;
@@ -241,8 +241,9 @@ impl DiskEngine {
             // Keyspace notifications and client tracking must learn of the expiry even while the key is cold.
             if is_observed && let Some(deadline) = next_deadline(space, token, &victim.key) {
                 let key = Key::new(database, &victim.key);
-                self.keyspace.cold_deadlines.add(key, deadline, self.now());
+                self.keyspace.cold_deadlines.add(key, deadline, now);
             }
+            space.hide_before_eviction(&self.keyspace, token, &victim.key, now);
             gone += usize::from(self.evict_key(space, token, &victim.key));
             debug_assert!(
                 !is_stored || !(partition.complete || partition.cold.excludes(database, token)),

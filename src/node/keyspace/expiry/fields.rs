@@ -64,9 +64,12 @@ impl FieldChecks {
         }
     }
 
-    /// The hashes whose check is due, or was postponed to the next pass.
+    /// The hashes whose check is due, or may have been put off although further fields expire meanwhile.
     pub(in crate::node::keyspace) fn due(&self, now: WallMs) -> impl Iterator<Item = Token> {
-        let due = self.0.iter().take_while(move |(at, _)| at.0 <= now.0 + 1);
+        let due = self
+            .0
+            .iter()
+            .take_while(move |(at, _)| at.0 <= now.0 + RECHECK_MS);
         due.map(|(_, token)| *token)
     }
 

@@ -62,6 +62,7 @@ impl<'a> ColdScan<'a> {
         let last = end.map_or(Token(u64::MAX), |end| Token(end.0.saturating_sub(1)));
         let (low, high) = token_range(query.id, self.database, query.from, last);
         let (mut stopped, mut last_seen, mut looked) = (None, None, 0);
+        let mut expired = Vec::new();
         let visited = durable.tree().visit(&low, Some(&high), &mut |name, value| {
             let Some(parsed) = parse_record_key(name) else {
                 return ControlFlow::Continue(());
@@ -82,9 +83,16 @@ impl<'a> ColdScan<'a> {
                 self.undecided = None;
                 if let Some((key, bytes)) = parse_record_value(parsed.name, value)
                     && !hot.contains(key)
-                    && let Some(kind) = self.kind_of(key, bytes)
                 {
-                    self.keys.push((parsed.token, key.to_vec(), kind));
+                    if let Some(kind) = self.kind_of(key, bytes) {
+                        self.keys.push((parsed.token, key.to_vec(), kind));
+                    } else if self.has_expired(key, bytes) {
+                        expired.push(parsed.token);
+                        // A second read of one key needs none of its cells.
+                        if query.from == last {
+                            return ControlFlow::Break(());
+                        }
+                    }
                 }
             } else if let Some(kind) = self.kind_by_cell(parsed.rest, value)
                 && let Some((key, _)) = self.undecided.take()
@@ -101,6 +109,7 @@ impl<'a> ColdScan<'a> {
             keys: self.keys,
             end: stopped,
             looked,
+            expired,
         };
         (stretch, visited.is_ok())
     }
@@ -123,6 +132,28 @@ impl<'a> ColdScan<'a> {
             };
         }
         select.in_tree(keyspace, key, &bytes, self.now)
+    }
+
+    /// Whether a listing omits this key only because of the time.
+    fn has_expired(&self, key: &[u8], bytes: &[u8]) -> bool {
+        let keyspace = self.keyspace;
+        if matches!(self.query.select, Select::Counted | Select::Conflicts(_)) {
+            return false;
+        }
+        let Some(bytes) = surviving_flushdb(keyspace, self.database, bytes) else {
+            return false;
+        };
+        let exists = |at: WallMs| {
+            if !Head::is(&bytes) {
+                return Some(Select::Live.in_tree(keyspace, key, &bytes, at).is_some());
+            }
+            let head = Head::decode(&bytes).ok()?;
+            match head.presence(&self.marker, at, || keyspace.actors.read().clone()) {
+                Presence::Known(kind) => Some(kind.is_some()),
+                Presence::ByCells(_) => None,
+            }
+        };
+        exists(WallMs(0)) == Some(true) && exists(self.now) == Some(false)
     }
 
     /// The type of the undecided key, if this cell shows that it exists.

@@ -2,7 +2,7 @@
 //!
 //! The expiry index and the schedule of field checks find those that active expiry has not reached. An expired
 //! collection then waits for its seat's delete, which can take minutes in a network partition. So those are remembered
-//! as *hidden*.
+//! as *hidden*. So is an expired key that leaves the cache, or that a scan meets on disk.
 //!
 //! To *reap* a key is to drop its expired value, which takes it out of the count `Space::keys`. A *token* is a key's
 //! hash.
@@ -11,23 +11,26 @@ use std::collections::BTreeSet;
 
 use super::Select;
 use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::expiry::cold::next_deadline;
 use crate::node::keyspace::partition::Space;
 use crate::store::table::entry;
 use crate::types::{Token, WallMs};
 
 impl Space {
-    /// The number of keys without the hidden collections. As in Redis, it includes keys that have only just expired.
-    pub(crate) fn shown_keys(&self) -> u64 {
-        self.keys.saturating_sub(self.hidden.len() as u64)
+    /// The number of keys without the hidden ones. As in Redis, it includes keys that have only just expired.
+    pub(crate) fn shown_keys(&self, now: WallMs) -> u64 {
+        let hidden = self.hidden.values().filter(|since| **since <= now);
+        self.keys.saturating_sub(hidden.count() as u64)
     }
 
     /// Like [`Self::shown_keys`], without any expired key that is in memory.
     pub(crate) fn live_keys(&self, keyspace: &Keyspace, now: WallMs) -> u64 {
         let mut due: BTreeSet<Token> = self.expiring.due(now).collect();
         due.extend(self.field_checks.due(now));
-        let mut keys = self.shown_keys();
+        let mut keys = self.shown_keys(now);
         // The hidden ones are already subtracted.
-        for &token in due.difference(&self.hidden) {
+        due.retain(|token| self.hidden.get(token).is_none_or(|since| *since > now));
+        for token in due {
             for key in self.table.keys_of(token) {
                 keys = keys.saturating_sub(self.is_unreaped(keyspace, token, &key, now).into());
             }
@@ -44,8 +47,40 @@ impl Space {
         now: WallMs,
     ) {
         if self.is_unreaped(keyspace, token, key, now) {
-            self.hidden.insert(token);
+            self.hidden.insert(token, WallMs(0));
         }
+    }
+
+    /// Hides a key that is about to leave the cache, if it has expired.
+    pub(in crate::node) fn hide_before_eviction(
+        &mut self,
+        keyspace: &Keyspace,
+        token: Token,
+        key: &[u8],
+        now: WallMs,
+    ) {
+        let has_expired = |at| self.is_unreaped(keyspace, token, key, at);
+        let first = next_deadline(self, token, key);
+        let Some(mut low) = first.filter(|at| *at <= now && has_expired(now)) else {
+            return;
+        };
+        // A transaction may count at an earlier time, so find the exact one. A hash can outlive its first deadline.
+        let mut high = if has_expired(low) { low } else { now };
+        while low < high {
+            let middle = WallMs(low.0.midpoint(high.0));
+            if has_expired(middle) {
+                high = middle;
+            } else {
+                low = WallMs(middle.0 + 1);
+            }
+        }
+        self.hidden.entry(token).or_insert(high);
+    }
+
+    /// Whether the LSM tree has the current state of this token's keys, and they are not hidden.
+    pub(super) fn is_cold_and_shown(&self, token: Token) -> bool {
+        let mut slots = self.table.slots_of(token);
+        !self.hidden.contains_key(&token) && slots.all(|it| it.entry.is(entry::LOADING))
     }
 
     /// Whether a key with this token has expired, but still has its value. `None`: no such key is in memory.

@@ -67,8 +67,7 @@ impl Idle {
         self.store.durable.ingest_dirty().expect("flushes");
     }
 
-    /// Empties the cache, and runs one scan at this hour. Returns the numbers of entries read and keys loaded.
-    fn scan(&self, hour: u64) -> (usize, u64) {
+    fn evict(&self) {
         let Store {
             keyspace, durable, ..
         } = &self.store;
@@ -77,10 +76,43 @@ impl Idle {
             // A sample can have only empty pages.
             while (0..32).any(|_| durable.evict_from(&mut partition, &mut sampler) > 0) {}
         }
+    }
+
+    /// Empties the cache, and runs one scan at this hour. Returns the numbers of entries read and keys loaded.
+    fn scan(&self, hour: u64) -> (usize, u64) {
+        let (keyspace, durable) = (&self.store.keyspace, &self.store.durable);
+        self.evict();
         self.time.store(START_MS + hour * HOUR_MS + 1, Relaxed);
         durable.flusher.walk.lock().restart();
         keyspace.sums.cold_reads.store(0, Relaxed);
         (durable.sweep_step(), keyspace.sums.cold_reads.load(Relaxed))
+    }
+}
+
+#[test]
+fn a_cold_key_stops_counting_once_it_was_found_expired() {
+    for is_listed in [true, false] {
+        let idle = Idle::with_strings(1, 3);
+        let count = |hour: u64| {
+            let keyspace = &idle.store.keyspace;
+            let partition = keyspace.lock(keyspace.partition_of(b"k0"));
+            let space = partition.space(Database(0)).expect("it has keys");
+            space.live_keys(keyspace, WallMs(START_MS + hour * HOUR_MS))
+        };
+        if is_listed {
+            idle.time.store(START_MS + 100 * HOUR_MS, Relaxed);
+            let step = idle
+                .store
+                .on("k0", |l| l.scan(0, 10, Some(&idle.store.durable)));
+            assert!(step.keys.is_empty());
+        } else {
+            assert_eq!(idle.scan(101).1, 3);
+            idle.evict();
+        }
+        assert_eq!([99, 100].map(count), [3, 0]);
+        idle.scan(101);
+        idle.store.set("k0", "v");
+        assert_eq!(count(101), 1);
     }
 }
 
