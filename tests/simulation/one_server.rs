@@ -4,6 +4,7 @@
 //! connection's order must give the same replies, messages and final data on our own single node. That holds for
 //! strong keys through all faults, and for ordinary keys while nothing fails, apart from the rules in `exceptions`.
 
+mod agenda;
 mod balancer;
 mod bounds;
 mod client;

@@ -125,7 +125,7 @@ pub(super) struct State {
 }
 
 impl State {
-    fn get(&self, slot: Slot) -> u32 {
+    pub(super) fn get(&self, slot: Slot) -> u32 {
         self.contents[slot.key][slot.database]
     }
 

@@ -216,6 +216,15 @@ impl<'a> Observers<'a> {
         Subset::of(&self.deliveries, |_| true)
     }
 
+    /// Whether a move has explained a message that was heard after `ms`, in a run where no other check limits that.
+    pub(super) fn explains_after(&self, before: &Subset, after: &Subset, ms: u64) -> bool {
+        let is_late = |it: &Delivery| it.due_ms == u64::MAX && it.at_ms > ms;
+        before
+            .without(after)
+            .iter()
+            .any(|it| is_late(&self.deliveries[it]))
+    }
+
     /// Whether the place of a step in the order matters, even if it writes nothing.
     pub(super) fn observe(&self, index: usize, step: &Step) -> bool {
         !step.counts.is_empty()

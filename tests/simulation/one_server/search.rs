@@ -1,10 +1,18 @@
 //! A depth-first search for a serial order of steps that respects real time, and in which the model shows every client
 //! what the cluster has shown it.
+//!
+//! A wrong choice can show hundreds of steps later, and backtracking tries all orders of those steps first. So if it
+//! takes long, a second pass makes short dives from the places where the mistake is likely.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
+use dynamo::env::rng::Sampler;
+
+use super::agenda::{Agenda, Level, mostly_small};
+use super::features::Dice;
 use super::message::Message;
 use super::model::{Effect, Model, Slot, State};
 use super::observers::Observers;
@@ -12,9 +20,28 @@ use super::reply::Value;
 use super::step::{Role, Step, Subset};
 
 /// The problem is NP-complete. Most histories need a few runs of the model for each step.
-const RUNS_MAX: usize = 15_000;
+const RUNS_MAX: usize = 60_000;
 
-const POSITIONS_MAX: usize = 60_000;
+/// A move is one try of a step or of an eviction. Most need no run of the model.
+const MOVES_MAX: usize = 1_000_000;
+
+/// The first pass gets one part in so many of both limits.
+const FIRST_PASS_SHARE: usize = 10;
+
+/// A position is compared with so many earlier ones that differ only in their optional steps.
+const COMPARISONS_MAX: usize = 256;
+
+/// A dive ends after so many moves that get no further.
+const DIVE_MOVES: usize = 24;
+
+/// A message that is heard this long after a step is more likely that of a later step.
+const PROMPT_MS: u64 = 150;
+
+/// The second pass assumes a late message after so many moves that get no further without one.
+const DOUBT_MOVES: usize = 1_000;
+
+/// It then waits for so many moves before it assumes another.
+const NEXT_DOUBT_MOVES: usize = 100;
 
 /// The model picks among at most five elements, so this many tries miss one less than once in a billion times.
 const RANDOM_TRIES: usize = 100;
@@ -90,6 +117,23 @@ struct Progress {
 struct Position {
     progress: Progress,
     optional: Subset,
+    /// How many optional steps and evictions have led to it.
+    guesses: usize,
+}
+
+/// A position, and the moves that are left to try there.
+struct Branch {
+    position: Position,
+    moves: Vec<Move>,
+    level: Level,
+    depth: usize,
+}
+
+/// The order in which the search tries its moves. Both passes have the same moves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Backtracks,
+    Dives,
 }
 
 /// What to try at a position. The search runs the model only when it gets to a move.
@@ -97,6 +141,98 @@ struct Position {
 enum Move {
     Run { step: usize, time_ms: u64 },
     Evict(Slot),
+}
+
+/// Orders the results that need a late message.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Likelihood {
+    level: Level,
+    guesses: Reverse<usize>,
+    move_number: usize,
+    result_number: usize,
+}
+
+/// The state of one pass.
+struct Exploration {
+    pass: Pass,
+    /// How many moves it has tried. Dives and doubts end at such a count.
+    count: usize,
+    /// The optional steps that were left at each visit, the most recently useful last.
+    visited: BTreeMap<Progress, Vec<Subset>>,
+    /// The level and the depth of the longest orders.
+    furthest: (Level, usize),
+    objections: BTreeMap<usize, Objection>,
+    /// The results of the last move, each with its depth.
+    reached: Vec<(Position, usize)>,
+    /// The results that need a late message, the likeliest last.
+    doubtful: BTreeMap<Likelihood, (Position, usize)>,
+    doubt_ends: usize,
+    stack: Vec<Branch>,
+    agenda: Agenda<Branch>,
+    dive_level: Level,
+    dive_ends: usize,
+}
+
+impl Exploration {
+    fn new(pass: Pass, start: Position) -> Self {
+        Self {
+            pass,
+            count: 0,
+            visited: BTreeMap::new(),
+            furthest: ((0, 0), 0),
+            objections: BTreeMap::new(),
+            reached: vec![(start, 0)],
+            doubtful: BTreeMap::new(),
+            doubt_ends: 0,
+            stack: Vec::new(),
+            agenda: Agenda::new(),
+            dive_level: (0, 0),
+            dive_ends: 0,
+        }
+    }
+
+    /// Records a position, and returns whether it is new. One with fewer optional steps left offers nothing new.
+    fn visit(&mut self, position: &Position, level: Level, depth: usize) -> bool {
+        let earlier = self.visited.entry(position.progress.clone()).or_default();
+        let mut latest = earlier.iter().rev().take(COMPARISONS_MAX);
+        if let Some(age) = latest.position(|left| position.optional.is_within(left)) {
+            let place = earlier.len() - 1 - age;
+            earlier[place..].rotate_left(1);
+            return false;
+        }
+        earlier.push(position.optional.clone());
+        if level > self.dive_level {
+            self.dive_from(level);
+        }
+        if level > self.furthest.0 {
+            self.doubt_ends = self.count + DOUBT_MOVES;
+        }
+        if (level, depth) > self.furthest {
+            self.furthest = (level, depth);
+            self.objections.clear();
+        }
+        true
+    }
+
+    fn dive_from(&mut self, level: Level) {
+        (self.dive_level, self.dive_ends) = (level, self.count + DIVE_MOVES);
+    }
+
+    /// Drops the finished branches, and sets the others aside if the dive is over.
+    fn retreat(&mut self) {
+        while self.stack.pop_if(|it| it.moves.is_empty()).is_some() {}
+        if self.pass == Pass::Dives && self.count > self.dive_ends {
+            for branch in self.stack.drain(..).filter(|it| !it.moves.is_empty()) {
+                self.agenda
+                    .add(branch.level, branch.position.guesses, branch);
+            }
+        }
+    }
+
+    fn into_frontier(self) -> Frontier {
+        let (((_, step), _), objections) = (self.furthest, self.objections);
+        Frontier { step, objections }
+    }
 }
 
 pub(super) struct Search<'a> {
@@ -112,6 +248,9 @@ pub(super) struct Search<'a> {
     model: Model,
     /// What a step can do, by the state of its keys.
     effects: BTreeMap<(usize, State), Vec<Rc<Effect>>>,
+    /// The steps that have changed each key in some order.
+    writers: BTreeMap<Slot, BTreeSet<usize>>,
+    dice: Dice,
 }
 
 impl<'a> Search<'a> {
@@ -141,10 +280,19 @@ impl<'a> Search<'a> {
             times_ms: edges_ms.chain(shown_ms).chain([0]).collect(),
             model: Model::new(keys),
             effects: BTreeMap::new(),
+            writers: BTreeMap::new(),
+            dice: Dice(Sampler::seeded(2)),
         }
     }
 
     pub(super) fn run(mut self) -> Verdict {
+        match self.explore(Pass::Backtracks) {
+            Verdict::Undecided(_) => self.explore(Pass::Dives),
+            verdict => verdict,
+        }
+    }
+
+    fn explore(&mut self, pass: Pass) -> Verdict {
         let start = Position {
             progress: Progress {
                 required: Subset::of(self.steps, |it| !it.is_optional()),
@@ -153,58 +301,146 @@ impl<'a> Search<'a> {
                 unexplained: self.observers.all_deliveries(),
             },
             optional: Subset::of(self.steps, Step::is_optional),
+            guesses: 0,
         };
-        let mut visited: BTreeMap<Progress, Vec<Subset>> = BTreeMap::new();
-        let (mut furthest, mut objections) = ((0, 0, 0), BTreeMap::new());
-        let (mut stack, mut reached) = (Vec::new(), vec![start]);
+        let mut tried = Exploration::new(pass, start);
+        let share = match pass {
+            Pass::Backtracks => FIRST_PASS_SHARE,
+            Pass::Dives => 1,
+        };
         loop {
-            for position in reached.drain(..) {
+            for (position, depth) in std::mem::take(&mut tried.reached) {
                 let Some(due) = self.next_due(&position) else {
                     return Verdict::Explained;
                 };
-                // A position with fewer optional steps left offers nothing new.
-                let earlier = visited.entry(position.progress.clone()).or_default();
-                if !earlier
-                    .iter()
-                    .rev()
-                    .any(|left| position.optional.is_within(left))
-                {
-                    earlier.push(position.optional.clone());
-                    let distance = (self.steps[due].to_ms, due, stack.len());
-                    if distance > furthest {
-                        furthest = distance;
-                        objections.clear();
-                    }
-                    let moves = self.moves(&position, self.steps[due].to_ms);
-                    stack.push((position, moves, distance));
+                let level = (self.steps[due].to_ms, due);
+                if tried.visit(&position, level, depth) {
+                    let moves = self.moves(&position, level.0);
+                    tried.stack.push(Branch {
+                        position,
+                        moves,
+                        level,
+                        depth,
+                    });
                 }
             }
-            let step = furthest.1;
-            if self.model.runs > RUNS_MAX || visited.len() > POSITIONS_MAX {
-                return Verdict::Undecided(Frontier { step, objections });
+            if self.model.runs > RUNS_MAX / share || tried.count >= MOVES_MAX / share {
+                return Verdict::Undecided(tried.into_frontier());
             }
-            let Some((position, moves, distance)) = stack.last_mut() else {
-                return Verdict::Stuck(Frontier { step, objections });
-            };
-            match moves.pop() {
-                Some(Move::Run { step, time_ms }) => match self.take(position, step, time_ms) {
-                    Ok(positions) => reached = positions,
-                    Err(objection) if *distance == furthest => {
-                        // A wrong reply says least, because most orders give one.
-                        if matches!(objections.get(&step), None | Some(Objection::Reply(_))) {
-                            objections.insert(step, objection);
+            tried.retreat();
+            if tried.stack.is_empty() && !self.resume(&mut tried) {
+                return Verdict::Stuck(tried.into_frontier());
+            }
+            self.try_move(&mut tried);
+            tried.count += 1;
+        }
+    }
+
+    /// Begins a dive from something that was set aside. Returns false if nothing is left.
+    fn resume(&mut self, tried: &mut Exploration) -> bool {
+        let ((_, stuck), _) = tried.furthest;
+        if (tried.count < tried.doubt_ends || tried.doubtful.is_empty())
+            && let Some(mut branch) = tried.agenda.take_near(self.suspect_ms(stuck))
+        {
+            let first = self.dice.below(branch.moves.len() as u64) as usize;
+            branch.moves[first..].rotate_left(1);
+            tried.dive_from(branch.level);
+            tried.stack.push(branch);
+        } else if let Some((_, late)) = tried.doubtful.pop_last() {
+            tried.dive_from((0, 0));
+            tried.doubt_ends = tried.count + NEXT_DOUBT_MOVES;
+            tried.reached.push(late);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Tries the next move of the latest branch.
+    fn try_move(&mut self, tried: &mut Exploration) {
+        let Exploration {
+            stack,
+            reached,
+            objections,
+            ..
+        } = tried;
+        let Some(Branch {
+            position,
+            moves,
+            level,
+            depth,
+        }) = stack.last_mut()
+        else {
+            return;
+        };
+        match moves.pop().unwrap() {
+            Move::Run { step, time_ms } => match self.take(position, step, time_ms) {
+                Ok(positions) => {
+                    for (number, after) in positions.into_iter().enumerate() {
+                        if tried.pass == Pass::Dives
+                            && self.needs_late_message(position, &after, step, level.0)
+                        {
+                            let rank = Likelihood {
+                                level: *level,
+                                guesses: Reverse(after.guesses),
+                                move_number: tried.count,
+                                result_number: number,
+                            };
+                            tried.doubtful.insert(rank, (after, *depth + 1));
+                        } else {
+                            reached.push((after, *depth + 1));
                         }
                     }
-                    Err(_) => {}
-                },
-                Some(Move::Evict(slot)) => {
-                    let mut after = position.clone();
-                    after.progress.state.remove(slot);
-                    reached.push(after);
                 }
-                None => drop(stack.pop()),
+                Err(objection) if (*level, *depth) == tried.furthest => {
+                    // A wrong reply says least, because most orders give one.
+                    if matches!(objections.get(&step), None | Some(Objection::Reply(_))) {
+                        objections.insert(step, objection);
+                    }
+                }
+                Err(_) => {}
+            },
+            Move::Evict(slot) => {
+                let mut after = position.clone();
+                after.progress.state.remove(slot);
+                after.guesses += 1;
+                reached.push((after, *depth + 1));
             }
         }
+    }
+
+    fn needs_late_message(
+        &self,
+        before: &Position,
+        after: &Position,
+        index: usize,
+        due_ms: u64,
+    ) -> bool {
+        let to_ms = self.steps[index].to_ms;
+        let end_ms = if to_ms == u64::MAX { due_ms } else { to_ms };
+        let [before, after] = [before, after].map(|it| &it.progress.unexplained);
+        self.observers
+            .explains_after(before, after, end_ms.saturating_add(PROMPT_MS))
+    }
+
+    /// Draws a time at which the orders that fail at this step may have gone wrong: its own, or that of a write to one
+    /// of its keys.
+    fn suspect_ms(&mut self, index: usize) -> u64 {
+        let stuck = &self.steps[index];
+        let slots = stuck.keys.iter().map(|key| Slot {
+            database: stuck.database,
+            key,
+        });
+        let by_key: Vec<_> = slots.filter_map(|it| self.writers.get(&it)).collect();
+        if by_key.is_empty() || self.dice.one_in(4) {
+            return stuck.to_ms;
+        }
+        let writers = self.dice.pick(&by_key);
+        let age = mostly_small(&mut self.dice, writers.len());
+        let writer = *writers.iter().nth_back(age).unwrap();
+        // A lost request has no end. It has most likely run beside the next one.
+        let mut ends_ms = self.steps[writer..].iter().map(|it| it.to_ms);
+        ends_ms.find(|it| *it != u64::MAX).unwrap_or(u64::MAX)
     }
 
     /// The required step that ended first.
@@ -358,6 +594,7 @@ impl<'a> Search<'a> {
         let effects = self.matching_effects(index, state)?;
         let mut after = position.clone();
         after.progress.state = state;
+        after.guesses += usize::from(step.is_optional());
         for expiry in expiries {
             let Progress {
                 required,
@@ -496,6 +733,9 @@ impl<'a> Search<'a> {
                 1
             } {
                 let effect = Rc::new(self.model.apply(state, step.database, &step.request));
+                for slot in Slot::all().filter(|it| effect.state.get(*it) != state.get(*it)) {
+                    self.writers.entry(slot).or_default().insert(index);
+                }
                 if step.reply.as_ref() == Some(&effect.reply) {
                     return vec![effect];
                 }

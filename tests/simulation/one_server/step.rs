@@ -75,6 +75,11 @@ impl Subset {
         self.0[index / 64] &= !(1 << (index % 64));
     }
 
+    pub(super) fn without(&self, other: &Self) -> Self {
+        let words = self.0.iter().zip(&other.0);
+        Self(words.map(|(own, other)| own & !other).collect())
+    }
+
     pub(super) fn is_within(&self, other: &Self) -> bool {
         self.0
             .iter()
