@@ -8,7 +8,7 @@ use dynamo::sim::{Variant, Workload, Wrong};
 use dynamo::types::planted::plant;
 use parking_lot::Mutex;
 
-use crate::one_server::SAME_REPLIES;
+use crate::one_server::{SAME_REPLIES, candidates};
 use crate::random_runs::Kind;
 use crate::recorded_seeds::{Control, assert_all_caught};
 use crate::strong::player::play;
@@ -219,9 +219,12 @@ fn the_comparison_with_one_server_catches_its_bugs() {
         (Wrong::ClockPrecedesLocks, SAME_REPLIES),
         (Wrong::OverwriteHidesExpiry, SAME_REPLIES),
     ];
-    assert_all_caught(
-        bugs.map(|(bug, invariant)| control(Kind::OneServer, Variant::With(bug), invariant)),
-    );
+    assert_all_caught(bugs.map(|(bug, invariant)| {
+        let Control { name, catches, .. } = control(Kind::OneServer, Variant::With(bug), invariant);
+        Control::new(name, 1..=candidates::last_seed(bug), move |seed| {
+            candidates::suits(bug, seed) && catches(seed)
+        })
+    }));
 }
 
 #[test]

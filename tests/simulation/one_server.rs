@@ -7,6 +7,7 @@
 mod agenda;
 mod balancer;
 mod bounds;
+pub(crate) mod candidates;
 mod client;
 mod division;
 mod exceptions;
@@ -672,6 +673,17 @@ fn draw_features(seed: u64) -> (Features, Dice) {
     (features.with_observers(&mut dice), dice)
 }
 
+/// Also seeds this thread's randomness.
+fn draw_workload(seed: u64, features: Features, dice: &mut Dice) -> Workload {
+    seed_thread(Some(seed));
+    let has_documents = seed % DOCUMENTS_EVERY == 4;
+    Workload::draw(
+        features,
+        Dice(Sampler::seeded(dice.0.bits())),
+        has_documents,
+    )
+}
+
 /// Whether a seed has all the features in `SIM_FEATURES`, which are written as a run prints them.
 pub(crate) fn is_selected(seed: u64) -> bool {
     let features = format!("{:?}", draw_features(seed).0);
@@ -683,13 +695,7 @@ pub(crate) fn is_selected(seed: u64) -> bool {
 
 fn run_cluster(seed: u64, variant: Variant) -> Outcome {
     let (features, mut dice) = draw_features(seed);
-    seed_thread(Some(seed));
-    let has_documents = seed % DOCUMENTS_EVERY == 4;
-    let workload = Workload::draw(
-        features,
-        Dice(Sampler::seeded(dice.0.bits())),
-        has_documents,
-    );
+    let workload = draw_workload(seed, features, &mut dice);
     let log = vec![format!("{features:?}"), workload.describe()];
     prepare(features, variant);
     let body = async move |cluster| {

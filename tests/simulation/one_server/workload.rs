@@ -172,6 +172,14 @@ impl Workload {
         format!("{:?}: {}", self.forms, lines.join("; "))
     }
 
+    pub(super) fn has_form(&self, form: Form) -> bool {
+        self.forms.contains(&form)
+    }
+
+    pub(super) fn sends(&self, command: &str) -> bool {
+        !matching(&self.templates, 0..0, &[command]).is_empty()
+    }
+
     /// The requests that a client sends together. A reader sends long pipelines without writes.
     pub(super) fn pipeline(&mut self, only_reads: bool) -> Vec<Request> {
         if !only_reads && self.dice.below(8) < self.sequence_share {
