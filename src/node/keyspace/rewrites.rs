@@ -52,11 +52,20 @@ impl Locked<'_> {
         if is_live(exact) && self.collection_at(place, key).is_none() {
             return exact;
         }
+        // A claim compares only versions, so a later seat may have no trace of writes that have cancelled each other.
+        // A strong key therefore shows a random fingerprint for one epoch. No epoch has the time 0.
+        let keyspace = self.keyspace;
+        let is_bound =
+            keyspace.policies.load().is_strong(key) && !keyspace.strong_epochs.load().is_empty();
+        let epoch = is_bound.then(|| strong_epoch(keyspace, place).unwrap_or(Hlc(0)));
         // Other clients may watch the key already, so a valid note is kept.
         let note = match valid_note(self, place, exact) {
-            Some(note) => Note { exact, ..note },
-            None if is_live(exact) => new_note(self.keyspace, exact, exact),
-            None => new_note(self.keyspace, new_ticket(self.stage.sampler.bits()), exact),
+            Some(note) if !is_bound || note.epoch.is_some() => Note { exact, ..note },
+            None if !is_bound && is_live(exact) => new_note(keyspace, exact, exact),
+            _ => Note {
+                epoch,
+                ..new_note(keyspace, new_ticket(self.stage.sampler.bits()), exact)
+            },
         };
         store_note(self, place, note);
         note.shown
@@ -112,15 +121,11 @@ impl BeforeMerge {
         if is_live(exact) != is_live(self.note.exact) || ![self.digest, 0].contains(&digest) {
             return None;
         }
-        let mut note = Note { exact, ..self.note };
-        if !self.is_known {
-            let keyspace = locked.keyspace;
-            let is_strong = keyspace.policies.load().is_strong(key)
-                && keyspace.active_policies.load().is_strong(key);
-            let epoch = strong_epoch(keyspace, self.place).filter(|_| is_strong)?;
-            note.epoch = note.epoch.or(Some(epoch));
-        }
-        Some(note)
+        let keyspace = locked.keyspace;
+        let is_only_writer = self.note.epoch.is_some()
+            && keyspace.policies.load().is_strong(key)
+            && keyspace.active_policies.load().is_strong(key);
+        (self.is_known || is_only_writer).then_some(Note { exact, ..self.note })
     }
 }
 
@@ -233,7 +238,7 @@ fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
     let (exact, place) = (locked.exact_fingerprint(key), locked.place(key));
     if is_live(exact) {
         let mut note = new_note(locked.keyspace, shown, exact);
-        // A fingerprint that was kept through a repair still ends with that epoch.
+        // The fingerprint of a strong key still ends with its epoch.
         let continued = alias(locked, place).filter(|it| it.shown == shown);
         note.epoch = continued.and_then(|it| it.epoch);
         store_note(locked, place, note);
@@ -338,6 +343,20 @@ mod tests {
             assert_eq!(fixture.run(|keys| keys.watch(key)), watched);
             set_epoch(&fixture, Some(Hlc(2)));
             assert_ne!(fixture.run(|keys| keys.fingerprint(key)), watched);
+        }
+    }
+
+    #[test]
+    fn the_watch_of_a_strong_key_fails_in_another_epoch_even_without_a_trace_of_a_write() {
+        for key in KEYS {
+            for epoch in [None, Some(Hlc(1))] {
+                let mut fixture = seat("strong");
+                set_epoch(&fixture, epoch);
+                let watched = fixture.run(|keys| keys.watch(key));
+                set_epoch(&fixture, Some(Hlc(2)));
+                assert_ne!(fixture.run(|keys| keys.fingerprint(key)), watched);
+                assert_ne!(fixture.run(|keys| keys.watch(key)), watched);
+            }
         }
     }
 

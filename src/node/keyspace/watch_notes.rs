@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use super::inspect::is_live;
 use crate::node::status::memory_watch;
 use crate::types::{Hlc, Token, WallMs};
 
@@ -23,7 +22,7 @@ const NOTES_KEPT: usize = 1 << 16;
 /// The smallest share of a partition.
 const SHARE_MIN: usize = 32;
 
-/// It also keeps each ticket for this long, unless memory is short. One transaction can then watch any number of keys.
+/// It also keeps each note for this long, unless memory is short. One transaction can then watch any number of keys.
 const KEPT_MS: u64 = 10_000;
 
 /// What the seat knows about a key that a client has watched.
@@ -35,7 +34,7 @@ pub(super) struct Note {
     pub(super) exact: u64,
     /// How often this node had lost a seat by then. After another loss it may have missed a write, so a ticket is void.
     pub(super) seat_losses: u64,
-    /// Set if the note hides a merge that was no write only if this node was still the seat. It ends with that epoch.
+    /// For a strong key in a cluster, the time of the only epoch in which the note is valid.
     pub(super) epoch: Option<Hlc>,
 }
 
@@ -52,7 +51,7 @@ pub(in crate::node) struct Notes {
 impl Notes {
     pub(super) fn insert(&mut self, token: Token, note: Note, now: WallMs, partitions: u16) {
         let is_full = self.recent.len() >= SHARE_MIN.max(NOTES_KEPT / usize::from(partitions));
-        let has_older_expired = is_live(note.exact) || now.0.abs_diff(self.rotated_ms) >= KEPT_MS;
+        let has_older_expired = now.0.abs_diff(self.rotated_ms) >= KEPT_MS;
         if is_full && (has_older_expired || memory_watch::is_short()) {
             (self.older, self.rotated_ms) = (std::mem::take(&mut self.recent), now.0);
         }
