@@ -29,6 +29,8 @@ pub(super) struct ColdScan<'a> {
     keys: Vec<(Token, Vec<u8>, Kind)>,
     /// The key whose cells come next, if it exists only when one of them passes the test.
     undecided: Option<(Vec<u8>, CellTest)>,
+    /// The test of the next cells at time 0. A key that passes only this one has expired.
+    counted: Option<CellTest>,
 }
 
 impl<'a> ColdScan<'a> {
@@ -46,6 +48,7 @@ impl<'a> ColdScan<'a> {
             marker: keyspace.flushed_by(database, Floor::clone),
             keys: Vec::new(),
             undecided: None,
+            counted: None,
         }
     }
 
@@ -80,7 +83,7 @@ impl<'a> ColdScan<'a> {
             last_seen = Some(parsed.token);
             // `rest` is the name of a cell. It is empty for a record or a header, which begins the next key.
             if parsed.rest.is_empty() {
-                self.undecided = None;
+                (self.undecided, self.counted) = (None, None);
                 if let Some((key, bytes)) = parse_record_value(parsed.name, value)
                     && !hot.contains(key)
                 {
@@ -94,16 +97,26 @@ impl<'a> ColdScan<'a> {
                         }
                     }
                 }
-            } else if let Some(kind) = self.kind_by_cell(parsed.rest, value)
+            } else if let Some(kind) =
+                self.kind_by_cell(self.undecided.as_ref().map(|it| &it.1), parsed.rest, value)
                 && let Some((key, _)) = self.undecided.take()
             {
                 self.keys.push((parsed.token, key, kind));
+                self.counted = None;
+                expired.pop_if(|it: &mut Token| *it == parsed.token);
+            } else if self
+                .kind_by_cell(self.counted.as_ref(), parsed.rest, value)
+                .is_some()
+            {
+                self.counted = None;
+                expired.push(parsed.token);
             }
             ControlFlow::Continue(())
         });
         if let Err(error) = &visited {
             tracing::error!(%error, "a scan failed to read the LSM tree");
             self.keyspace.sums.unreadable.fetch_add(1, Relaxed);
+            expired.clear();
         }
         let stretch = Stretch {
             keys: self.keys,
@@ -134,8 +147,8 @@ impl<'a> ColdScan<'a> {
         select.in_tree(keyspace, key, &bytes, self.now)
     }
 
-    /// Whether a listing omits this key only because of the time.
-    fn has_expired(&self, key: &[u8], bytes: &[u8]) -> bool {
+    /// Whether a listing omits this key only because of the time. If only its cells can tell, sets `counted`.
+    fn has_expired(&mut self, key: &[u8], bytes: &[u8]) -> bool {
         let keyspace = self.keyspace;
         if matches!(self.query.select, Select::Counted | Select::Conflicts(_)) {
             return false;
@@ -143,6 +156,15 @@ impl<'a> ColdScan<'a> {
         let Some(bytes) = surviving_flushdb(keyspace, self.database, bytes) else {
             return false;
         };
+        if matches!(self.query.select, Select::Live)
+            && Head::is(&bytes)
+            && let Ok(head) = Head::decode(&bytes)
+            && let Presence::ByCells(test) =
+                head.presence(&self.marker, WallMs(0), || keyspace.actors.read().clone())
+        {
+            self.counted = Some(test);
+            return false;
+        }
         let exists = |at: WallMs| {
             if !Head::is(&bytes) {
                 return Some(Select::Live.in_tree(keyspace, key, &bytes, at).is_some());
@@ -156,9 +178,9 @@ impl<'a> ColdScan<'a> {
         exists(WallMs(0)) == Some(true) && exists(self.now) == Some(false)
     }
 
-    /// The type of the undecided key, if this cell shows that it exists.
-    fn kind_by_cell(&self, rest: &[u8], value: &[u8]) -> Option<Kind> {
-        let (_, test) = self.undecided.as_ref()?;
+    /// The type of the current key, if this cell passes the test.
+    fn kind_by_cell(&self, test: Option<&CellTest>, rest: &[u8], value: &[u8]) -> Option<Kind> {
+        let test = test?;
         // Cells of another generation belong to a deleted collection with the same key.
         let cell = parse_cell_name(rest).filter(|it| it.generation == test.generation)?;
         let (_, versions) = parse_record_value(cell.name, value)?;

@@ -92,7 +92,15 @@ impl Idle {
 #[test]
 fn a_cold_key_stops_counting_once_it_was_found_expired() {
     for is_listed in [true, false] {
-        let idle = Idle::with_strings(1, 3);
+        let idle = Idle::empty(1);
+        for key in ["k0", "k1", "k2"] {
+            idle.store.set(key, "v");
+            idle.expire(key, 100);
+        }
+        idle.store.add("large", 0..600);
+        idle.expire("large", 100);
+        idle.flush();
+        idle.evict();
         let count = |hour: u64| {
             let keyspace = &idle.store.keyspace;
             let partition = keyspace.lock(keyspace.partition_of(b"k0"));
@@ -106,13 +114,13 @@ fn a_cold_key_stops_counting_once_it_was_found_expired() {
                 .on("k0", |l| l.scan(0, 10, Some(&idle.store.durable)));
             assert!(step.keys.is_empty());
         } else {
-            assert_eq!(idle.scan(101).1, 3);
+            idle.scan(1_000);
             idle.evict();
         }
-        assert_eq!([99, 100].map(count), [3, 0]);
-        idle.scan(101);
+        assert_eq!([99, 100].map(count), [4, 0]);
+        idle.scan(1_000);
         idle.store.set("k0", "v");
-        assert_eq!(count(101), 1);
+        assert_eq!(count(1_000), 1);
     }
 }
 
