@@ -30,6 +30,7 @@ use super::Place;
 use super::locked::Locked;
 use super::partition::Partition;
 use crate::env::rng::Sampler;
+use crate::node::status::memory_watch;
 use crate::node::storage::DiskEngine;
 use crate::record::{Collection, Kind, UNREADABLE};
 use crate::store::table::{Slot, entry};
@@ -277,7 +278,8 @@ impl<'l, 'a> Scanner<'l, 'a> {
             // The scan itself logs and counts a read error.
             let (cold, is_readable) = scan.run(durable, page.end, &hot);
             self.has_failed |= !is_readable;
-            if !cold.expired.is_empty() {
+            // Each hidden key takes memory, and the disk can hold any number of them.
+            if !cold.expired.is_empty() && !memory_watch::is_short() {
                 let keyspace = self.locked.keyspace();
                 let is_current = |it: &Partition| {
                     it.evictions == evictions && Arc::ptr_eq(&flushed, &keyspace.flushed.load())
