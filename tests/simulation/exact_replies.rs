@@ -280,6 +280,9 @@ fn a_context_that_a_script_stores_is_exact_or_refused() {
         let after = ask(cluster, node, &format!("PUTCTX k {} b; GET k", replies[2])).await;
         assert!(after[0].contains("is provisional"), "{after:?}");
         assert_eq!(after[1], "a");
+        let ordinary = own.replace("'k'", "'cache:k'").replace(" k ", " cache:k ");
+        ask(cluster, node, &ordinary).await;
+        assert_eq!(cluster.ask(node, "GET cache:k").await, "b");
         for pipeline in [
             format!("SET k a; EVAL {STORE} 2 k c; {PUT}; GET k"),
             format!("SET k a; EVAL redis.call('DEL','k');{STORE} 2 k c; {PUT}; GET k"),

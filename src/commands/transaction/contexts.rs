@@ -5,8 +5,8 @@
 //! reply, and in a later PUTCTX or DELCTX of the same script. Such a command gets a *reference* in place of its context:
 //! `#`, the number of the seat's reply, `#`, and the provisional context.
 //!
-//! Nothing can replace a context that a script stores or encodes. So a script gets a provisional context with a prefix,
-//! and PUTCTX and DELCTX refuse that anywhere but in the same script.
+//! Nothing can replace a context that a script stores or encodes. So the provisional context of a strong key has a
+//! prefix, and PUTCTX and DELCTX refuse it anywhere but in the same script. That of another key leaves a sibling.
 
 use super::buffered::Executed;
 use crate::commands::{Command, Context, Group, Plan, Trait};
@@ -21,10 +21,13 @@ const CONTEXT_WORD: usize = 2;
 /// No real context begins like this, and earlier releases refuse it too.
 const PREFIX: &str = "provisional-";
 
-/// Adds the prefix to the context of a key, if a script would otherwise get one that omits live data.
+/// Adds the prefix to the context of a strong key, if a script would otherwise get one that omits live data.
 pub(in crate::commands) fn add_prefix(keys: &mut Locked<'_>, name: &[u8], token: &mut String) {
     let state = &keys.stage.command;
-    if state.is_in_script && state.draft.as_ref().is_some_and(|it| it.read_set.is_none()) {
+    if state.is_in_script
+        && state.draft.as_ref().is_some_and(|it| it.read_set.is_none())
+        && keys.keyspace().policies.load().is_strong(name)
+    {
         let key = Key::new(keys.database, name);
         if is_provisional(keys, &key) && Copies(keys).exists(&key) {
             token.insert_str(0, PREFIX);
