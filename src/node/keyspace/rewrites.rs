@@ -19,7 +19,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::inspect::{MISSING, is_live, new_ticket};
+use super::inspect::{MISSING, is_as_it_was, is_live, new_ticket};
 use super::locked::Locked;
 use super::watch_notes::Note;
 use super::{Keyspace, Place};
@@ -38,11 +38,17 @@ pub(crate) struct BeforeWrite {
 }
 
 impl Locked<'_> {
-    /// The fingerprint that WATCH compares with [`is_as_it_was`](super::inspect::is_as_it_was).
+    /// The fingerprint that WATCH compares with [`is_as_it_was`].
     pub fn fingerprint(&mut self, key: &[u8]) -> u64 {
         let exact = self.exact_fingerprint(key);
         let place = self.place(key);
         valid_note(self, place, exact).map_or(exact, |note| note.shown)
+    }
+
+    /// Whether a key is unchanged since a transaction has read this fingerprint under its lock. A WATCH takes no lock,
+    /// and may have given the key a random fingerprint meanwhile.
+    pub(crate) fn is_as_read(&mut self, key: &[u8], then: u64) -> bool {
+        is_as_it_was(then, self.exact_fingerprint(key)) || then == self.fingerprint(key)
     }
 
     /// WATCH: returns the key's fingerprint, and keeps it stable across repairs and writes that change nothing.
@@ -356,6 +362,22 @@ mod tests {
                 set_epoch(&fixture, Some(Hlc(2)));
                 assert_ne!(fixture.run(|keys| keys.fingerprint(key)), watched);
                 assert_ne!(fixture.run(|keys| keys.watch(key)), watched);
+            }
+        }
+    }
+
+    #[test]
+    fn a_watch_restarts_no_transaction_that_has_read_its_key() {
+        for key in KEYS {
+            let mut fixture = seat("strong");
+            let before = fixture.run(|keys| keys.fingerprint(key));
+            let reads = [before, fixture.run(|keys| keys.watch(key))];
+            for then in reads {
+                assert!(fixture.run(|keys| keys.is_as_read(key, then)));
+            }
+            add(&mut fixture, key);
+            for then in reads {
+                assert!(!fixture.run(|keys| keys.is_as_read(key, then)));
             }
         }
     }

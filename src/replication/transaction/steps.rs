@@ -34,7 +34,7 @@ use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
     CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot, versions_of,
 };
-use crate::node::{Locked, Node, Refusal, has_only_expired, is_as_it_was};
+use crate::node::{Locked, Node, Refusal, has_only_expired};
 use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
@@ -327,9 +327,10 @@ impl<'a> Seat<'a> {
         keys.now = self.node.stopped_clock().unwrap_or(wall);
         let is_unchanged = reads.iter().all(|(key, then)| {
             let name = select(keys, key);
-            let now = keys.fingerprint(name);
-            is_as_it_was(*then, now)
-                || has_only_expired(*then, now) && !self.terms.is_strong && deleted.contains(key)
+            keys.is_as_read(name, *then)
+                || has_only_expired(*then, keys.fingerprint(name))
+                    && !self.terms.is_strong
+                    && deleted.contains(key)
         });
         keys.now = wall;
         let is_valid =
