@@ -10,6 +10,7 @@ use crate::commands::generic::walks::{earlier_writers, step_blocking};
 use crate::commands::ring::{write_page, write_plan};
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
+use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::control::settings::UNSAVED;
 use crate::node::transaction::UndecidedExpiry;
@@ -142,13 +143,13 @@ pub(super) async fn walk_off_thread(
     // The refusal must reach a peer before that gives up the step.
     let until_ms = node.mono_ms() + node.routing().request_timeout_ms / 4 * 3;
     await_undecided_expiries(node, database, now).await;
-    while writers.iter().any(|it| it.enforce_lease(node)) {
-        if node.mono_ms() >= until_ms {
-            return reply.error(HELD);
-        }
+    let is_running = || writers.iter().any(|it| it.enforce_lease(node));
+    while is_running() && node.mono_ms() < until_ms {
         sleep(Duration::from_millis(1)).await;
     }
-    if writers.iter().any(|it| it.may_have_unmerged_writes(node)) {
+    let is_held = is_running() || writers.iter().any(|it| it.may_have_unmerged_writes(node));
+    // An older node would pass the refusal to its client instead of repeating the step.
+    if is_held && !node.routing().has_older(Capability::ExactCommits) {
         return reply.error(HELD);
     }
     let Some(durable) = &node.durable else {
