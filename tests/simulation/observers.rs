@@ -643,11 +643,21 @@ fn a_scan_outwaits_a_long_transaction() {
             subscriptions.push(Subscription::to(seat, &channel.to_string()).await.unwrap());
         }
         cluster.ask(far, "PUBLISH other m").await;
-        let slow = "redis.call('PEXPIRE',KEYS[1],10) \
+        // The new keys also renew the script's clock reading, so a relative deadline would lie after the scan's start.
+        let slow = "redis.call('PEXPIREAT',KEYS[1],ARGV[1]) \
             for i=1,99 do redis.call('GET',i) if redis.call('PUBLISH',i,1)==0 then return i end end";
-        let write = begin(&cluster, far, &eval(slow, "1 k"));
+        let soon = "local t=redis.call('TIME') return t[1]*1000+math.floor(t[2]/1000)+300";
+        let deadline = cluster.ask(seat, &eval(soon, "0")).await;
+        let write = begin(&cluster, far, &eval(slow, &format!("1 k {deadline}")));
         cluster.wait_ms(400).await;
-        assert_eq!(cluster.ask(seat, "SCAN 0").await, "[0, []]");
+        let asked_ms = simulated_ms();
+        // The executor repeats the first scan, and the connection the second.
+        let scan = begin(&cluster, seat, "SCAN 0");
+        let direct = replies(&cluster, seat, "QUORUM R 1; SCAN 0").await;
+        assert_eq!(direct, "OK [0,[]]");
+        assert_eq!(scan.await.unwrap(), "[0, []]");
+        // The seat refuses a step after 750 ms, so a later one has replied.
+        assert!(simulated_ms() > asked_ms + 850);
         assert_eq!(write.await.unwrap(), "13");
     });
 }
