@@ -81,6 +81,12 @@ impl Exchange {
         }
     }
 
+    /// Whether its reply acknowledges a flush.
+    pub(super) fn has_flushed(&self) -> bool {
+        let mut calls = self.calls().into_iter();
+        calls.any(|(call, reply)| call.is_flush() && reply.is_some_and(|it| !it.is_error("")))
+    }
+
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.from_ms <= other.to_ms && other.from_ms <= self.to_ms
     }
@@ -114,4 +120,32 @@ impl fmt::Display for Exchange {
             Ending::Lost(cause) => write!(f, "lost: {cause}"),
         }
     }
+}
+
+#[test]
+fn only_an_acknowledged_flush_counts() {
+    let has_flushed = |form: Form, reply: Value| {
+        let mut request = Request::from(Call::exact("FLUSHALL"));
+        request.form = form;
+        let exchange = Exchange {
+            client: 0,
+            node: 0,
+            database: 0,
+            request,
+            from_ms: 0,
+            to_ms: 1,
+            ending: Ending::Reply(reply),
+            watch_ms: None,
+            blocked_ms: None,
+            invalidations: None,
+        };
+        exchange.has_flushed()
+    };
+    let ok = || Value::Status("OK".to_owned());
+    let error = Value::Error("ERR".to_owned());
+    assert!(has_flushed(Form::Alone, ok()));
+    assert!(has_flushed(Form::Exec, Value::Array(vec![ok()])));
+    assert!(!has_flushed(Form::Exec, Value::Array(vec![error])));
+    assert!(!has_flushed(Form::Exec, Value::Nil));
+    assert!(!has_flushed(Form::Discarded, ok()));
 }

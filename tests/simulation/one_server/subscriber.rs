@@ -153,12 +153,8 @@ pub(super) async fn follow(run: Rc<Run>, topic: Topic) {
 pub(super) async fn await_expiries(run: &Run) {
     const ENDS: [&str; 4] = ["expired", "del", "rename_from", "move_from"];
 
-    if run
-        .history
-        .borrow()
-        .iter()
-        .any(|it| it.request.calls.iter().any(Call::is_flush))
-    {
+    // A flush removes keys without events, so `expired` is not checked. After a refused flush it still is.
+    if run.history.borrow().iter().any(Exchange::has_flushed) {
         return;
     }
     for _ in 0..15 {
