@@ -63,6 +63,7 @@ struct State {
     /// The pinned channels, by [`ChannelPin::number`].
     pins: BTreeMap<u64, LeasedNames>,
     last_pin: u64,
+    changes: u64,
     /// The subscriptions that clients wait to change, by client ID.
     waiters: BTreeMap<u64, LeasedNames>,
 }
@@ -122,6 +123,11 @@ impl ChannelPins {
         waiters.any(|it| now_ms < it.until_ms && matches_any(&it.names, channels))
     }
 
+    /// How often a client has been allowed to change its subscriptions.
+    pub(crate) fn changes(&self) -> u64 {
+        self.0.lock().changes
+    }
+
     /// The age of the oldest pin that has not ended.
     pub(crate) fn oldest_age_ms(&self, now_ms: u64) -> Option<u64> {
         let state = self.0.lock();
@@ -160,6 +166,7 @@ impl ChannelPins {
             return None;
         }
         state.waiters.remove(&client);
+        state.changes += 1;
         Some(SubscriptionChange { _state: state })
     }
 }
@@ -184,6 +191,17 @@ mod tests {
         drop(pin);
         assert!(pins.begin_change(2, only("user:*"), 1).is_some());
         assert!(!pins.has_waiter(&only("user:3"), 1));
+    }
+
+    #[test]
+    fn a_change_counts_when_its_wait_ends() {
+        let pins = ChannelPins::default();
+        let pin = pins.pin(only("c"), 0);
+        assert!(pins.begin_change(1, only("c"), 0).is_none());
+        assert_eq!(pins.changes(), 0);
+        drop(pin);
+        assert!(pins.begin_change(1, only("c"), 1).is_some());
+        assert_eq!(pins.changes(), 1);
     }
 
     #[test]

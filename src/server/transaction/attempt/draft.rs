@@ -46,6 +46,7 @@ impl Attempt {
         let (node, mut began) = (&worker.node, worker.node.clock.now());
         let writers = worker.transactions.writers.borrow().clone();
         let replica = Replica::of(node).map(|it| it.with_writers(writers));
+        self.observers.note_subscriptions(node);
         let mut workspace = Workspace::new(node, replica, BTreeMap::new());
         workspace.clock.is_strong = self.terms.is_strong;
         workspace.serves_blocked =

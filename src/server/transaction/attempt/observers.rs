@@ -34,9 +34,11 @@ pub(super) struct Observers {
     pin: Option<Arc<ChannelPin>>,
     /// The pin's place among the node's messages, if it [needs one](needs_place).
     place: Option<Place>,
-    /// A run has been repeated with a clock reading from the moment of this place.
+    /// The node's count of subscription changes before the first clock reading, if its messages have a total order.
+    changes_before: Option<u64>,
+    /// A run has been repeated with a clock reading from the moment of this pin.
     has_renewed_clock: bool,
-    /// How many places have had such a run.
+    /// How many pins have had such a run.
     renewals: u32,
     /// A run has been repeated for a client that blocked meanwhile. Later ones count as arriving after the commit.
     cutoff: Option<Cutoff>,
@@ -75,6 +77,18 @@ pub(super) fn needs_place(node: &Node, jobs: &[Queued], complete: &Complete) -> 
 }
 
 impl Observers {
+    /// Call it before the attempt reads the clock.
+    pub(super) fn note_subscriptions(&mut self, node: &Node) {
+        self.changes_before = has_total_order(node).then(|| node.observers.channel_pins.changes());
+    }
+
+    /// Whether a client could tell that the run takes effect no earlier than its pin. Even without a place, the count
+    /// of a PUBLISH shows that the last subscriber has left.
+    fn is_pin_visible(&self, node: &Node) -> bool {
+        let has_changed = |before: u64| before != node.observers.channel_pins.changes();
+        self.has_place() || self.pin.is_some() && self.changes_before.is_some_and(has_changed)
+    }
+
     pub(super) fn has_place(&self) -> bool {
         self.place.is_some()
     }
@@ -117,8 +131,8 @@ impl Observers {
             self.unpin(jobs);
             return false;
         }
-        if self.place.is_some() && !self.has_renewed_clock && self.renewals < RENEWALS_MAX {
-            // The run takes effect at its place, so it must not show a key or a time from before then.
+        if self.is_pin_visible(node) && !self.has_renewed_clock && self.renewals < RENEWALS_MAX {
+            // The run takes effect at its pin, so it must not show a key or a time from before then.
             let mut shows_time = workspace.clock.differs_from(node.clock.wall());
             for queued in jobs.iter_mut() {
                 shows_time |= forget_listings(queued);
