@@ -69,8 +69,11 @@ impl DiskEngine {
             if is_asked || is_due || self.wants_flush() {
                 let result = self.flush_with_pauses().await;
                 self.flusher.answer(&result);
+                if self.wants_flush() {
+                    self.sweep_between_flushes();
+                }
             }
-            // Sweep even right after a flush, because the real thread always has idle steps between two flushes. The
+            // Sweep even right after a flush, because the real thread has idle steps until the next one is due. The
             // condition does the work: it takes one step, and more only while the sweep is urgent.
             while self.is_log_current()
                 && !self.wants_flush()

@@ -244,6 +244,7 @@ impl DiskEngine {
             if is_asked || (can_flush() && (is_full || schedule.take_turn(seen))) {
                 schedule.flushed(now);
                 self.flush_and_compact(is_asked, &mut frees_space);
+                self.sweep_between_flushes();
             } else {
                 self.tend_tree();
                 let has_swept = self.may_sweep() && self.sweep_step() > 0;
@@ -282,6 +283,14 @@ impl DiskEngine {
         self.flusher.answer(&result);
         if result.is_err() {
             self.flusher.pause();
+        }
+    }
+
+    /// Gives an urgent scan one step, even if the next flush is due. Writes that the disk limit admits can keep a flush
+    /// due until the scan has made room.
+    pub(in crate::node::storage) fn sweep_between_flushes(&self) {
+        if self.flusher.is_sweep_urgent() && self.is_log_current() && self.may_sweep() {
+            self.sweep_step();
         }
     }
 

@@ -90,6 +90,19 @@ impl Idle {
 }
 
 #[test]
+fn an_urgent_scan_advances_while_a_flush_is_due() {
+    let idle = Idle::with_strings(1, 10);
+    let durable = &idle.store.durable;
+    idle.store.set("k0", "w");
+    // At this limit, any log makes a flush due.
+    durable.set_max_disk(1);
+    assert!(durable.wants_flush());
+    durable.flusher.sweep_urgently();
+    durable.sweep_between_flushes();
+    assert!(!durable.flusher.is_sweep_urgent());
+}
+
+#[test]
 fn a_cold_key_stops_counting_once_it_was_found_expired() {
     for is_listed in [true, false] {
         let idle = Idle::empty(1);
