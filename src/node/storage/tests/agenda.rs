@@ -91,7 +91,7 @@ impl Idle {
 
 #[test]
 fn an_urgent_scan_advances_while_a_flush_is_due() {
-    let idle = Idle::with_strings(1, 10);
+    let idle = Idle::empty(1);
     let durable = &idle.store.durable;
     idle.store.set("k0", "w");
     // At this limit, any log makes a flush due.
