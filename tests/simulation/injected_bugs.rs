@@ -68,7 +68,7 @@ const BUGS: &[(Wrong, &str)] = &[
     (Wrong::LeavesHaveHistory, "repairs come to an end"),
     (Wrong::MergeMiscounts, "a collection has as many"),
     (Wrong::ClockComesAlone, LOST),
-    (Wrong::TimesStayAtHome, "a cluster forms"),
+    (Wrong::TimesStayAtHome, "nodes do not talk without end"),
     (Wrong::EvictsDuringFlush, COVERED),
     (Wrong::FilterMissesEvictions, LOST),
     (Wrong::SegmentGoesEarly, COVERED),
