@@ -47,3 +47,23 @@ pub(crate) fn reusable_bytes() -> u64 {
 pub(crate) fn reusable_bytes() -> u64 {
     0
 }
+
+/// The length of the longest address range that the shared arena has kept, by the statistics of [`reusable_bytes`].
+#[cfg(feature = "jemalloc")]
+pub(crate) fn longest_reusable_range() -> u64 {
+    let read = |class: usize, figure: &str| {
+        let name = format!("stats.arenas.{}.extents.{class}.{figure}\0", SHARED.get()?);
+        Access::<usize>::read(name.as_str().name()).ok()
+    };
+    // jemalloc counts the ranges of each size class. A read beyond the last class fails.
+    let means = (0..).map_while(|class| match read(class, "nretained")? {
+        0 => Some(0),
+        count => Some(read(class, "retained_bytes")? / count),
+    });
+    means.max().unwrap_or(0) as u64
+}
+
+#[cfg(not(feature = "jemalloc"))]
+pub(crate) fn longest_reusable_range() -> u64 {
+    0
+}

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
 use super::doctor::words::size;
-use super::memory::{mapped, occupied_bytes, purge};
+use super::memory::{has_free_range, mapped, occupied_bytes, purge};
 use super::memory_watch;
 use crate::config::{machine_memory, uncommitted_bytes};
 use crate::env::{Clock, arena, task};
@@ -146,6 +146,10 @@ fn admit(buffer: &mut Vec<u8>, bytes: usize, missing: usize, copies: u64) -> Res
         let why = format!("and this process uses {used} of its limit of {limit}");
         return Err(refusal(short.needed, &why));
     }
+    // A buffer that holds a copy can double.
+    if !fits_one_buffer(2 * bytes as u64) {
+        return Err(refusal(needed, "and the free memory is too fragmented"));
+    }
     // Size the buffer once, because each doubling copies it. But a sender that only announces a length gets no room.
     let is_arriving = buffer.len() >= AHEAD_BYTES;
     if is_arriving && buffer.capacity() - buffer.len() < missing {
@@ -197,7 +201,10 @@ impl Meter {
     #[inline]
     pub(crate) fn has_room(&mut self, copies: u64) -> bool {
         if self.bytes - self.checked >= CHECKED_BYTES {
-            if !fits_working_copies(self.bytes as u64 * copies) {
+            let needed = self.bytes as u64 * copies;
+            // A buffer that holds the total can double just before the next check.
+            let doubled = 2 * (needed + CHECKED_BYTES as u64);
+            if !fits_working_copies(needed) || copies > 0 && !fits_one_buffer(doubled) {
                 return false;
             }
             self.checked = self.bytes;
@@ -275,10 +282,22 @@ pub(super) fn free_bytes() -> u64 {
     free.min(ulimit().map_or(u64::MAX, unmapped))
 }
 
-/// Whether so many more bytes leave the margin free.
+/// Whether `ulimit` leaves room for so many bytes in one piece. The free address space can consist of short ranges.
+#[cold]
+fn fits_one_buffer(bytes: u64) -> bool {
+    ulimit().is_none_or(|limit| {
+        has_free_range(bytes, limit) || {
+            purge();
+            has_free_range(bytes, limit)
+        }
+    })
+}
+
+/// Whether so many more bytes fit in one buffer, and leave the margin free.
 #[cold]
 fn fits(bytes: u64) -> bool {
     shortage(bytes + memory_limit() / MARGIN_FRACTION, &Vec::new()).is_none()
+        && fits_one_buffer(bytes)
 }
 
 /// Like [`fits`], for the working copies of one request. They are many and small, and fragment the address space that

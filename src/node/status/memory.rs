@@ -23,6 +23,9 @@ pub struct MemoryFigures {
     pub table: u64,
 }
 
+/// The field of `/proc/self/statm` for data and stacks.
+const DATA: usize = 5;
+
 static PEAK: AtomicU64 = AtomicU64::new(0);
 
 /// Reads the current figures.
@@ -98,11 +101,18 @@ pub(super) fn spare_bytes() -> u64 {
 
 /// The bytes that count against `ulimit`, without those that the allocator can use again. They include the stacks.
 pub(super) fn mapped() -> u64 {
-    /// The field of `/proc/self/statm` for data and stacks.
-    const DATA: usize = 5;
     // This comes first, because it refreshes the allocator's statistics that `reusable_bytes` reads.
     let allocated = allocated();
     allocated.max(statm(DATA).saturating_sub(arena::reusable_bytes()))
+}
+
+/// Whether one allocation of `bytes` would find a free address range under a `ulimit` of `limit`.
+pub(super) fn has_free_range(bytes: u64, limit: u64) -> bool {
+    // The allocator rounds a size up by as much as a quarter.
+    let bytes = bytes + bytes / 4;
+    // `allocator` refreshes the statistics.
+    statm(DATA) + bytes <= limit
+        || allocator().is_some() && bytes <= arena::longest_reusable_range()
 }
 
 /// The bytes of the process in memory and in swap. Under a limit, the kernel swaps pages out before the resident set

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use super::nodes::Cluster;
+use super::nodes::{Cluster, figure};
 use super::sweep::{
     Case, FORMS, Form, REPEATS, TAG, Target, assert_complete, errors_of, insist, words,
 };
@@ -119,6 +119,34 @@ fn no_document_ends_a_node_that_indexes_it_also_at_a_restart() {
         &mut cluster.wire(0),
         &format!("HSET large t {text}")
     ));
+}
+
+#[test]
+#[ignore = "second tier: fills the memory"]
+fn a_node_refuses_what_fits_no_free_address_range() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
+    insist(&cluster, &words("SETRANGE s 1048575 v"));
+    // Open transactions fill the address space. Every eighth one stays, so the free ranges are short.
+    let (value, mut clients) = (vec![b'v'; 1 << 20], Vec::new());
+    while cluster.mapped(0) < LIMIT_BYTES - (16 << 20) {
+        let mut wire = cluster.wire(0);
+        assert_eq!(wire.ask("MULTI").unwrap(), Reply::ok());
+        assert!(!wire.call(&[b"ECHO", &value]).unwrap().is_error());
+        clients.push(wire);
+    }
+    let kept: Vec<_> = clients.into_iter().step_by(8).collect();
+    cluster.until("the other clients are gone", |wire| {
+        figure(wire, "connected_clients") <= kept.len() + 1
+    });
+
+    let mut requests = vec![words("MULTI")];
+    requests.extend(vec![words("COPY s t REPLACE"); 50]);
+    requests.push(words("EXEC"));
+    let errors = errors_of(cluster.wire(0), &requests).expect("the node survives");
+    assert!(!errors.is_empty());
+    assert!(errors.iter().all(|it| it.starts_with("OOM")), "{errors:?}");
+    insist(&cluster, &words("COPY s u"));
 }
 
 #[test]

@@ -309,6 +309,10 @@ impl Cluster {
         self.nodes[n].server.as_ref().unwrap().peak_resident()
     }
 
+    pub(crate) fn mapped(&self, n: usize) -> u64 {
+        self.nodes[n].server.as_ref().unwrap().mapped()
+    }
+
     // Faults.
 
     /// Applies `ulimit -d` to a running node.
