@@ -383,8 +383,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "client.safe_pops",
         default: "true",
         allowed: YES_NO,
-        doc: "A blocking pop loses no element if the key's seat fails. On other nodes this costs a round trip, during \
-              which the key is locked.",
+        doc: "If the key's seat fails, a blocking pop waits up to 3 s for the next seat, so as not to lose its \
+              element. On other nodes this costs a round trip, during which the key is locked.",
         mutable: true,
         shared: true,
         get: |c| yes_no(c.client.safe_pops),
