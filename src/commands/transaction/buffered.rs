@@ -333,6 +333,14 @@ impl Workspace {
                 .get(key)
                 .is_some_and(|it| it.has_same_versions(guess))
         });
+        let has_changed = snapshots.iter().any(|(key, new)| {
+            self.snapshots
+                .get(key)
+                .is_some_and(|old| old.fingerprint != new.fingerprint)
+        });
+        if has_changed {
+            self.clock.note_changed_key();
+        }
         Arc::make_mut(&mut self.snapshots).extend(snapshots);
         is_confirmed
     }

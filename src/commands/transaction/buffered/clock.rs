@@ -56,6 +56,14 @@ impl ClockReading {
         self.expiring.extend(expiring);
     }
 
+    /// A key has changed between two reads, as when an older transaction takes its lock. The second read locks it
+    /// again and the commit validates only that one, so the key is late.
+    pub(super) fn note_changed_key(&mut self) {
+        self.has_late_keys = true;
+        // It may be one of those hashes.
+        self.expiring_locked = 0;
+    }
+
     /// Whether the last run counts with this reading. `is_old`: the attempt has waited long since the reading.
     /// It will have all of its locks by `locked_by`.
     pub(crate) fn stands(&self, is_old: bool, locked_by: WallMs) -> bool {

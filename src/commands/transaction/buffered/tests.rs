@@ -180,6 +180,30 @@ fn a_script_that_reads_the_context_of_an_earlier_write_leaves_the_batch() {
     assert!(matches!(trial, Ok(Trial::NeedsIsolation(1))), "{trial:?}");
 }
 
+/// Regression: a script lost its lock, read the key again, and showed its rival's write with a time from before it.
+#[test]
+fn a_key_that_changes_between_two_reads_needs_a_new_clock_reading() {
+    let mut bench = Bench::new();
+    bench.run("SET k a");
+    let lines = ["GET k", "EVAL return(redis.call('TIME')) 1 k"];
+    let jobs = [job(&bench, &split(&lines))];
+    let wanted = || vec![Workspace::first_want(None, Key::new(Database(0), b"k"))];
+    let mut workspace = Workspace::new(&bench.node, None, BTreeMap::new());
+    for (rival, stands) in [
+        ("GET k", true),
+        ("SET k b", false),
+        ("GET k", true),
+        ("DEL k", false),
+    ] {
+        workspace.read_clock(&bench.node);
+        bench.run(rival);
+        workspace.learn(read(&mut bench, wanted()));
+        let trial = workspace.run(&bench.node, &bench.stats, jobs.iter());
+        assert!(matches!(trial, Ok(Trial::Ran { .. })), "{trial:?}");
+        assert_eq!(workspace.clock.stands(false, WallMs(0)), stands, "{rival}");
+    }
+}
+
 /// K and L stand for keys, N and M for small numbers.
 const TEMPLATES: &[&str] = &[
     "SET K N",
