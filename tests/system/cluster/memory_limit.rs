@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use super::nodes::{Cluster, figure};
+use super::nodes::Cluster;
 use super::sweep::{
     Case, FORMS, Form, REPEATS, TAG, Target, assert_complete, errors_of, insist, words,
 };
@@ -137,7 +137,8 @@ fn a_node_refuses_what_fits_no_free_address_range() {
     }
     let kept: Vec<_> = clients.into_iter().step_by(8).collect();
     cluster.until("the other clients are gone", |wire| {
-        figure(wire, "connected_clients") <= kept.len() + 1
+        let list = wire.ask("CLIENT LIST").unwrap().bytes().unwrap();
+        String::from_utf8(list).unwrap().lines().count() <= kept.len() + 1
     });
 
     let mut requests = vec![words("MULTI")];
