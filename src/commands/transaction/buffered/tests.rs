@@ -188,13 +188,10 @@ fn a_key_that_changes_between_two_reads_needs_a_new_clock_reading() {
     let lines = ["GET k", "EVAL return(redis.call('TIME')) 1 k"];
     let jobs = [job(&bench, &split(&lines))];
     let wanted = || vec![Workspace::first_want(None, Key::new(Database(0), b"k"))];
-    let mut workspace = Workspace::new(&bench.node, None, BTreeMap::new());
-    for (rival, stands) in [
-        ("GET k", true),
-        ("SET k b", false),
-        ("GET k", true),
-        ("DEL k", false),
-    ] {
+    let snapshots = read(&mut bench, wanted());
+    let mut workspace = Workspace::new(&bench.node, None, snapshots);
+    // A fourth reading would stand in any case.
+    for (rival, stands) in [("SET k b", false), ("GET k", true), ("DEL k", false)] {
         workspace.read_clock(&bench.node);
         bench.run(rival);
         workspace.learn(read(&mut bench, wanted()));
