@@ -246,7 +246,7 @@ impl Participant {
             self.prepare_keys(&mut keys, &mut router, terms, intent.as_ref())?;
             // Some key's value is unknown: this node may lack it, and no owner has answered.
             if !router.unread().is_empty()
-                && matches!(self.step, Step::Lock { .. })
+                && matches!(self.step, Step::Lock { .. } | Step::Reread { .. })
                 && terms.r != R_NONE
             {
                 return Ok(Answer::refused(NO_OWNER));
@@ -290,6 +290,7 @@ impl Participant {
         let takes_key_locks = matches!(
             self.step,
             Step::Lock { .. }
+                | Step::Reread { .. }
                 | Step::LockAndPrepare { .. }
                 | Step::LockPartition
                 | Step::Survey { .. }
@@ -363,6 +364,7 @@ impl Participant {
         // finish a transaction only need a node that takes writes.
         let refusal = match &self.step {
             Step::Lock { .. }
+            | Step::Reread { .. }
             | Step::LockPartition
             | Step::Survey { .. }
             | Step::Validate { .. }
@@ -446,7 +448,9 @@ impl Participant {
             cold.insert((Database::INTERNAL, ledger.into()));
         }
         let named: Vec<&Key> = match &self.step {
-            Step::Lock { keys } => keys.iter().map(|want| &want.key).collect(),
+            Step::Lock { keys } | Step::Reread { keys, .. } => {
+                keys.iter().map(|want| &want.key).collect()
+            }
             Step::Validate { reads, .. } => reads.iter().map(|(key, _)| key).collect(),
             Step::Record { proposal } if !self.written.may_commit() => proposal.keys().collect(),
             Step::LockAndPrepare {
@@ -547,7 +551,11 @@ impl Participant {
         inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
         let writes = !matches!(
             self.step,
-            Step::Lock { .. } | Step::LockPartition | Step::Survey { .. } | Step::Validate { .. }
+            Step::Lock { .. }
+                | Step::Reread { .. }
+                | Step::LockPartition
+                | Step::Survey { .. }
+                | Step::Validate { .. }
         );
         let has_written = writes && self.answer.as_ref().is_some_and(Answer::is_success);
         if !has_kept_tenure || has_written && !is_logged {

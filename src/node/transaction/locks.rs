@@ -160,6 +160,14 @@ impl Locks {
         self.with(partition, |state| state.table.pin(id, keys, until))
     }
 
+    /// Does the transaction still have all of these locks? They outlast their lease if no rival needs them.
+    pub(crate) fn holds(&self, branch: Branch, mut keys: impl Iterator<Item = LockId>) -> bool {
+        self.with(branch.partition, |state| {
+            let holder = state.table.uncommitted().find(|(id, _)| *id == branch.id);
+            holder.is_some_and(|(_, held)| keys.all(|key| held.contains(&key)))
+        })
+    }
+
     /// See [`LockTable::stop_clock`]. It calls `read_us` under the table's mutex, for [`Node::expiry_limit`].
     pub(crate) fn stop_clock(
         &self,

@@ -316,6 +316,9 @@ pub(crate) enum Step {
     /// Keeps the transaction's locks until its `Release`, even if a later step commits it. Needs the capability
     /// `exact-commits`.
     Retain,
+    /// A `Lock` that reads the keys in `held` again. It fails if the transaction has lost their locks, because taking
+    /// them anew would hide that from the validation. Needs the capability `exact-commits`.
+    Reread { keys: Vec<Want>, held: Vec<Key> },
 }
 
 wire_enum!(Step {
@@ -338,6 +341,7 @@ wire_enum!(Step {
     41 => PrepareFlush { flush, participants },
     50 => Survey { locks, clock_us },
     51 => Retain {},
+    52 => Reread { keys, held },
 });
 
 /// The replies of replayed commands, by their numbers.

@@ -5,7 +5,7 @@ use super::*;
 use crate::node::{Conflict, Policies};
 use crate::protocol::transaction::ledger::{Decision, Participants};
 use crate::protocol::transaction::message::{
-    Answer, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want,
+    Answer, HELD, NO_MAJORITY, Parts, STRONG_KEY, Step, Terms, Want,
 };
 use crate::protocol::transaction::{Key, Verdict};
 use crate::replication::pipeline::Settled::{Final, Stale};
@@ -172,6 +172,26 @@ fn every_owner_reads_without_a_transaction_while_a_majority_is_up() {
     cluster.world.detect(c, false);
     assert_eq!([a, b].map(|at| cluster.get(at)), [VALUE; 2]);
     assert_eq!(cluster.get(c), format!("-{NO_MAJORITY}\r\n"));
+}
+
+/// Regression: the read locked the key anew, so the transaction kept a TIME from before its rival.
+#[test]
+fn a_second_read_fails_if_an_older_transaction_has_had_the_lock() {
+    let (mut it, [a, _, _]) = Cluster::new();
+    let (older, younger) = (executor(1), executor(2));
+    let (key, parts) = (it.key(), Parts::All);
+    let reread = Step::Reread {
+        keys: vec![Want { key, parts }],
+        held: vec![it.key()],
+    };
+    it.must(a, younger, it.lock());
+    it.must(a, younger, reread.clone());
+    it.must(a, older, it.lock());
+    it.must(a, older, Step::Release);
+    assert_eq!(it.step(a, younger, reread.clone()), Answer::retry(HELD));
+    // A renewal of the lease brings no lock back.
+    it.must(a, younger, Step::Lock { keys: Vec::new() });
+    assert_eq!(it.step(a, younger, reread), Answer::retry(HELD));
 }
 
 #[test]

@@ -39,7 +39,8 @@ use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Content, Guesses, Parts, Reads, Replies, Step, Terms, UNSEATED, Want, Writes,
+    Answer, CONTENDED, Content, Guesses, HELD, Parts, Reads, Replies, Step, Terms, UNSEATED, Want,
+    Writes,
 };
 use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
@@ -90,7 +91,10 @@ impl<'a> Seat<'a> {
         // Most steps return from their arm. The others only write the ledger, and share the replication at the end.
         let written = match &mut state.step {
             Step::Lock { keys: wanted } => {
-                return self.lock(&mut keys, partition, &mut state.ticket, wanted);
+                return self.lock(&mut keys, partition, &mut state.ticket, wanted, &[]);
+            }
+            Step::Reread { keys: wanted, held } => {
+                return self.lock(&mut keys, partition, &mut state.ticket, wanted, held);
             }
             Step::Validate { reads, confirms } => {
                 state.releases = true;
@@ -169,13 +173,7 @@ impl<'a> Seat<'a> {
             Step::Resolve {
                 verdict: Verdict::Abort,
             } => return Ok(self.abort(state, &mut keys, router)),
-            Step::Forget => {
-                let ledger = Ledger::new(&mut keys, partition).view();
-                let fields = ledger.decisions_of(&[self.id()]);
-                Ledger::new(&mut keys, partition)
-                    .remove(&fields)
-                    .map(|()| Answer::DONE)
-            }
+            Step::Forget => self.forget(&mut keys, partition),
             Step::Retain | Step::Release => unreachable!("`admit` has answered the step"),
             Step::Conclude { decision } => self.conclude(&mut keys, partition, decision),
             Step::Seal => self.seal(&mut keys, partition),
@@ -258,14 +256,20 @@ impl<'a> Seat<'a> {
         is_granted.then_some(()).ok_or(Wait::Lock)
     }
 
-    /// Locks the wanted keys, and returns copies of them for the transaction to run on.
+    /// Locks the wanted keys, and returns copies of them for the transaction to run on. It must still have `held`.
     fn lock(
         &self,
         keys: &mut Locked<'_>,
         partition: PartitionId,
         ticket: &mut Option<Ticket>,
         wanted: &[Want],
+        held: &[Key],
     ) -> Tried {
+        let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
+        if !held.is_empty() && !locks.holds(branch, held.iter().map(|key| self.lock_id(key))) {
+            // With this answer the transaction keeps its age, so it cannot starve.
+            return Ok(Answer::retry(HELD));
+        }
         // Give up the ticket while waiting for the takeover from earlier seats. Only `acquire` resets its wake-up
         // signal, so the driver would otherwise spin.
         self.await_fence(keys, partition)
@@ -497,6 +501,14 @@ impl<'a> Seat<'a> {
         } else {
             Answer::Presumed { verdict }
         })
+    }
+
+    fn forget(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<Answer, Refusal> {
+        let ledger = Ledger::new(keys, partition).view();
+        let fields = ledger.decisions_of(&[self.id()]);
+        Ledger::new(keys, partition)
+            .remove(&fields)
+            .map(|()| Answer::DONE)
     }
 
     fn decision_field(&self, partition: PartitionId) -> Field {

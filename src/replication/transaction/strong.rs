@@ -140,7 +140,9 @@ impl Seat<'_> {
         let is_strong = |key: &Key| policies.is_strong(&key.name);
         policies.has_strong()
             && match step {
-                Step::Lock { keys } => keys.iter().any(|want| is_strong(&want.key)),
+                Step::Lock { keys } | Step::Reread { keys, .. } => {
+                    keys.iter().any(|want| is_strong(&want.key))
+                }
                 Step::Commit { writes }
                 | Step::Pop { writes, .. }
                 | Step::Prepare { writes, .. }

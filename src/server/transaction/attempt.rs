@@ -261,7 +261,12 @@ impl Attempt {
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
-    async fn lock(&mut self, wanted: Vec<Want>) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
+    /// `read` has the keys that the attempt has locked before.
+    async fn lock(
+        &mut self,
+        wanted: Vec<Want>,
+        read: &BTreeMap<Key, Snapshot>,
+    ) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
         let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
         if !wanted.is_empty() && !self.has_pinned_partition {
             // Their holder may wait for this attempt's place among the messages.
@@ -280,10 +285,11 @@ impl Attempt {
             by_partition.entry(partition).or_default().push(want);
         }
         self.locked.extend(by_partition.keys());
-        let steps = by_partition
+        let steps: Steps = by_partition
             .iter()
-            .map(|(at, keys)| (*at, Step::Lock { keys: keys.clone() }));
-        let answers = self.send(steps.collect()).await;
+            .map(|(at, keys)| (*at, self.lock_step(keys.clone(), read)))
+            .collect();
+        let answers = self.send(steps).await;
         if let Some(outcome) = failure(&answers) {
             return Err(outcome);
         }
@@ -306,6 +312,16 @@ impl Attempt {
             }
         }
         Ok(all.into_iter().collect())
+    }
+
+    fn lock_step(&self, keys: Vec<Want>, read: &BTreeMap<Key, Snapshot>) -> Step {
+        let node = &self.worker.node;
+        let again = keys.iter().filter(|it| read.contains_key(&it.key));
+        let held: Vec<Key> = again.map(|it| it.key.clone()).collect();
+        if held.is_empty() || !node.routing().supports(Capability::ExactCommits) {
+            return Step::Lock { keys };
+        }
+        Step::Reread { keys, held }
     }
 
     /// Completes the plan with the reads and effects of each partition, and commits it.
@@ -348,7 +364,7 @@ impl Attempt {
             key: key.clone(),
             parts: Parts::Digest,
         });
-        if let Err(outcome) = self.lock(wanted.collect()).await {
+        if let Err(outcome) = self.lock(wanted.collect(), &BTreeMap::new()).await {
             self.release();
             return outcome;
         }
@@ -453,7 +469,10 @@ impl Attempt {
         }
         let locks = matches!(
             steps.first(),
-            Some((_, Step::Lock { .. } | Step::Survey { .. }))
+            Some((
+                _,
+                Step::Lock { .. } | Step::Reread { .. } | Step::Survey { .. }
+            ))
         );
         let mut answers = send(&self.worker, self.terms, steps).await;
         let failed = answers

@@ -193,7 +193,8 @@ async fn recover(worker: &Worker, lost: LostWrite, wait_ms: u64) -> Option<Box<[
 
 /// Does the step copy a large collection whole?
 fn reads_all(step: &Step) -> bool {
-    matches!(step, Step::Lock { keys } if keys.iter().any(|want| want.parts == Parts::All))
+    matches!(step, Step::Lock { keys } | Step::Reread { keys, .. }
+        if keys.iter().any(|want| want.parts == Parts::All))
 }
 
 /// Answers another node's request.

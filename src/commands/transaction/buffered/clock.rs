@@ -56,8 +56,8 @@ impl ClockReading {
         self.expiring.extend(expiring);
     }
 
-    /// A key has changed between two reads, as when an older transaction takes its lock. The second read locks it
-    /// again and the commit validates only that one, so the key is late.
+    /// A key has changed between two reads, as when it expires. The commit validates only the second one, so the key is
+    /// late.
     pub(super) fn note_changed_key(&mut self) {
         self.has_late_keys = true;
         // It may be one of those hashes.

@@ -67,7 +67,7 @@ impl Attempt {
         let declared = declared
             .into_iter()
             .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
-        let snapshots = self.lock(declared.collect()).await?;
+        let snapshots = self.lock(declared.collect(), &workspace.snapshots).await?;
         workspace.learn(snapshots);
         if workspace.clock.stopped_at.is_none() {
             workspace.read_clock(node);
@@ -80,7 +80,7 @@ impl Attempt {
                 Box::pin(self.advance_clock(&mut workspace, clock_us)).await?;
             }
             // The copies may have shown that the run needs a longer lease.
-            self.lock(Vec::new()).await?;
+            self.lock(Vec::new(), &workspace.snapshots).await?;
             let stopped_before = stopped(jobs);
             if let Some(drafted) = self.try_run(jobs, &mut workspace, Locks::Held).await? {
                 return Ok((workspace, drafted));
@@ -165,7 +165,7 @@ impl Attempt {
             },
             (result, _) => {
                 let (snapshots, counted) = tokio::join!(
-                    self.lock(wanted),
+                    self.lock(wanted, &workspace.snapshots),
                     count_remote_subscribers(&worker, guessed)
                 );
                 let guessed_right =
@@ -259,7 +259,7 @@ impl Attempt {
             .keys()
             .filter(|it| !it.is_whole_partition());
         let wanted = keys.map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
-        let snapshots = self.lock(wanted.collect()).await?;
+        let snapshots = self.lock(wanted.collect(), &workspace.snapshots).await?;
         workspace.learn(snapshots);
         Ok(())
     }
