@@ -89,7 +89,14 @@ impl Forwarded {
             return ran;
         }
         let default_timeout_ms = context.plane.view.request_timeout_ms;
-        if self.is_over.get() || is_too_late(request, context.began_us, default_timeout_ms) {
+        if self.is_over.get()
+            || is_too_late(
+                request,
+                context.session,
+                context.began_us,
+                default_timeout_ms,
+            )
+        {
             Reply::new(output, protocol_of(request)).error(TOO_LATE);
             *consulted = Consulted::default();
             // The client's node sends the write again, so no later write may run before it.

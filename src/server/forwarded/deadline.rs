@@ -2,29 +2,36 @@
 
 use std::time::Duration;
 
+use crate::commands::queued;
 use crate::commands::registry::Registry;
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::replication::ForwardedRequest;
+use crate::session::Session;
 
-/// Whether this is a write that may no longer begin. A late read does no harm.
+/// Whether this is a write that may no longer begin. A late read does no harm. `session` is prepared for `request`.
 pub(super) fn is_too_late(
     request: &ForwardedRequest,
+    session: &Session,
     now_us: u64,
     default_timeout_ms: u64,
 ) -> bool {
     if request.inner || now_us <= request.deadline_us(default_timeout_ms) {
         return false;
     }
+    if request.unit {
+        // This must include every EXEC that `Router::check_deadline` stops, or that one would run again forever.
+        return !session.watched.is_empty()
+            || queued(session).any(|(command, _)| command.write || command.publishes);
+    }
     let (registry, argv) = (Registry::get(), request.words.argv());
     let command = argv.get(0).and_then(|name| registry.find(name));
     let subcommand = command.zip(argv.get(1));
     let subcommand = subcommand.and_then(|(command, name)| registry.find_subcommand(command, name));
-    request.unit
-        || command
-            .into_iter()
-            .chain(subcommand)
-            .any(|command| command.write)
+    command
+        .into_iter()
+        .chain(subcommand)
+        .any(|command| command.write)
 }
 
 /// Waits until no node may begin any of these commands. An error for a write that was passed on must not come sooner.

@@ -7,6 +7,7 @@ use tokio::task::LocalSet;
 
 use super::batch::Ran;
 use super::deadline::is_too_late;
+use super::session::prepare;
 use super::*;
 use crate::env::clock::sleep;
 use crate::resp::OwnedArgv;
@@ -35,12 +36,39 @@ fn ask(words: &[&str]) -> ForwardedRequest {
     }
 }
 
+/// Whether a request is refused at the end of its time to begin, and just after it.
+fn lateness(request: &ForwardedRequest) -> [bool; 2] {
+    let address = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
+    let handle = ClientHandle::new(0, address, address, -1, 0);
+    let mut session = Session::new(Arc::new(handle), true);
+    prepare(&mut session, request);
+    [750_000, 750_001].map(|now_us| is_too_late(request, &session, now_us, 1_000))
+}
+
+/// Regression: an EXEC of reads got `TRYAGAIN` after it had waited for a transaction's lock.
+#[test]
+fn a_late_exec_runs_if_it_only_reads() {
+    for (encoded, is_refused) in [
+        ("0 2 GET k 2 XLEN s", false),
+        ("0 2 GET k 3 SET k v", true),
+        ("0 2 GET k 4 XGROUP DESTROY s g", true),
+        ("0 2 GET k 3 PUBLISH c m", true),
+        ("0 4 EVAL return 1 k", true),
+        // It watches `k`.
+        ("1 0 k 7 2 GET k", true),
+    ] {
+        let words: Vec<&str> = encoded.split(' ').collect();
+        let exec = ForwardedRequest {
+            unit: true,
+            ..ask(&words)
+        };
+        assert_eq!(lateness(&exec), [false, is_refused], "{encoded}");
+    }
+}
+
 #[test]
 fn a_write_begins_within_three_quarters_of_its_time() {
-    let is_late = |words: &[&str]| {
-        let ask = ask(words);
-        [750_000, 750_001].map(|now_us| is_too_late(&ask, now_us, 1_000))
-    };
+    let is_late = |words: &[&str]| lateness(&ask(words));
     assert_eq!(is_late(&["SET", "k", "v"]), [false, true]);
     assert_eq!(is_late(&["GET", "k"]), [false, false]);
 }
