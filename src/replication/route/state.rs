@@ -145,7 +145,7 @@ impl Router<'_> {
     }
 
     /// Sets the time by which the next write must begin, in microseconds since this node started.
-    pub(in crate::replication) fn set_deadline(&mut self, deadline_us: Option<u64>) {
+    pub(crate) fn set_deadline(&mut self, deadline_us: Option<u64>) {
         self.hop.deadline_us = deadline_us;
     }
 

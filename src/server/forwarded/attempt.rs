@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::Forwarded;
 use super::batch::Ran;
-use super::deadline::is_too_late;
+use super::deadline::{deadline_of, is_too_late};
 use super::session::{prepare, protocol_of};
 use crate::commands::acl;
 use crate::commands::dispatch::{Dispatch, Ended};
@@ -89,14 +89,8 @@ impl Forwarded {
             return ran;
         }
         let default_timeout_ms = context.plane.view.request_timeout_ms;
-        if self.is_over.get()
-            || is_too_late(
-                request,
-                context.session,
-                context.began_us,
-                default_timeout_ms,
-            )
-        {
+        let deadline_us = deadline_of(request, context.session, default_timeout_ms);
+        if self.is_over.get() || is_too_late(request, deadline_us, context.began_us) {
             Reply::new(output, protocol_of(request)).error(TOO_LATE);
             *consulted = Consulted::default();
             // The client's node sends the write again, so no later write may run before it.
@@ -119,6 +113,7 @@ impl Forwarded {
         }
         write_batch.fan_out(true);
         let mut router = Router::forwarded(context.plane, pending, request).allow_postponing();
+        router.set_deadline(deadline_us);
         router.set_consulted(std::mem::take(consulted));
         router.set_compared(attempt.compared);
         let writes = write_batch.writes;

@@ -9,20 +9,28 @@ use crate::node::Node;
 use crate::replication::ForwardedRequest;
 use crate::session::Session;
 
-/// Whether this is a write that may no longer begin. A late read does no harm. `session` is prepared for `request`.
-pub(super) fn is_too_late(
+/// The deadline for both [`is_too_late`] and the router's check under the lock. An EXEC that only reads has none,
+/// although the router admits it like a write if it watches keys. `session` is prepared for `request`.
+pub(super) fn deadline_of(
     request: &ForwardedRequest,
     session: &Session,
-    now_us: u64,
     default_timeout_ms: u64,
+) -> Option<u64> {
+    let has_effect = || queued(session).any(|(command, _)| command.write || command.publishes);
+    (!request.unit || has_effect()).then(|| request.deadline_us(default_timeout_ms))
+}
+
+/// Whether this is a write that may no longer begin. A late read does no harm.
+pub(super) fn is_too_late(
+    request: &ForwardedRequest,
+    deadline_us: Option<u64>,
+    now_us: u64,
 ) -> bool {
-    if request.inner || now_us <= request.deadline_us(default_timeout_ms) {
+    if request.inner || deadline_us.is_none_or(|at| now_us <= at) {
         return false;
     }
     if request.unit {
-        // This must include every EXEC that `Router::check_deadline` stops, or that one would run again forever.
-        return !session.watched.is_empty()
-            || queued(session).any(|(command, _)| command.write || command.publishes);
+        return true;
     }
     let (registry, argv) = (Registry::get(), request.words.argv());
     let command = argv.get(0).and_then(|name| registry.find(name));

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::task::LocalSet;
 
 use super::batch::Ran;
-use super::deadline::is_too_late;
+use super::deadline::{deadline_of, is_too_late};
 use super::session::prepare;
 use super::*;
 use crate::env::clock::sleep;
+use crate::replication::{Consulted, PendingReplies};
 use crate::resp::OwnedArgv;
 use crate::session::Quorum;
 use crate::types::Database;
@@ -42,7 +43,8 @@ fn lateness(request: &ForwardedRequest) -> [bool; 2] {
     let handle = ClientHandle::new(0, address, address, -1, 0);
     let mut session = Session::new(Arc::new(handle), true);
     prepare(&mut session, request);
-    [750_000, 750_001].map(|now_us| is_too_late(request, &session, now_us, 1_000))
+    let deadline_us = deadline_of(request, &session, 1_000);
+    [750_000, 750_001].map(|now_us| is_too_late(request, deadline_us, now_us))
 }
 
 /// Regression: an EXEC of reads got `TRYAGAIN` after it had waited for a transaction's lock.
@@ -54,8 +56,10 @@ fn a_late_exec_runs_if_it_only_reads() {
         ("0 2 GET k 4 XGROUP DESTROY s g", true),
         ("0 2 GET k 3 PUBLISH c m", true),
         ("0 4 EVAL return 1 k", true),
-        // It watches `k`.
-        ("1 0 k 7 2 GET k", true),
+        ("0 4 EVAL_RO return 1 k", false),
+        // These watch `k`.
+        ("1 0 k 7 2 GET k", false),
+        ("1 0 k 7 3 SET k v", true),
     ] {
         let words: Vec<&str> = encoded.split(' ').collect();
         let exec = ForwardedRequest {
@@ -64,6 +68,38 @@ fn a_late_exec_runs_if_it_only_reads() {
         };
         assert_eq!(lateness(&exec), [false, is_refused], "{encoded}");
     }
+}
+
+/// The router checks the deadline too. If it alone stopped an EXEC, that EXEC would be retried forever.
+#[test]
+fn a_late_exec_with_a_watch_is_answered_in_one_attempt() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    LocalSet::new().block_on(&runtime.expect("a runtime"), async {
+        let (worker, (wire, _far)) = (Worker::alone(), Wire::alone().await);
+        let forwarded = Forwarded::new(Repair::new(Rc::clone(&worker)), Rc::new(wire), NodeId(2));
+        for (encoded, start) in [("1 0 k 7 2 GET k", "*"), ("1 0 k 7 3 SET k v", "-TRYAGAIN")] {
+            let words: Vec<&str> = encoded.split(' ').collect();
+            let mut exec = ask(&words);
+            // Its time ended when the node started.
+            (exec.unit, exec.quorum.timeout_ms) = (true, Some(0));
+            let attempt = Attempt {
+                request: &exec,
+                index: 0,
+                foreseen: None,
+                compared: false,
+            };
+            let (mut pending, mut consulted) = (PendingReplies::default(), Consulted::default());
+            let mut output = Vec::new();
+            let ran = forwarded.with_context(|context| {
+                forwarded.run_request(attempt, context, &mut pending, &mut consulted, &mut output)
+            });
+            assert_eq!(ran.ended, Ended::Replied, "{encoded}");
+            let reply = String::from_utf8_lossy(&output);
+            assert!(reply.starts_with(start), "{encoded}: {reply}");
+        }
+    });
 }
 
 #[test]
