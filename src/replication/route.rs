@@ -315,11 +315,7 @@ impl Elsewhere for Router<'_> {
         {
             return Before::Run;
         }
-        // The second run of a read of one key need not wait. The key was unlocked at the first run, so its stored value
-        // was current at some time during the read. Several keys could show half a transaction.
-        if self.attempt.compared && named.len() == 1 && !self.command.places.covers_partition {
-            return Before::Run;
-        }
+        // A second run waits too. The lock's holder may have read its clock, and this run would show a later one.
         self.wait_for_locks(keys, &named)
     }
 

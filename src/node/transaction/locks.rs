@@ -292,6 +292,8 @@ pub(crate) struct Ticket {
     has_met_orphan: AtomicBool,
     /// The request also waits for opened intents.
     pub(crate) is_strong: bool,
+    /// The request is a read that has been compared with other owners, and waits for its second run.
+    pub(crate) is_compared: bool,
 }
 
 impl std::fmt::Debug for Ticket {
@@ -321,6 +323,7 @@ impl Ticket {
             has_timed_out: AtomicBool::new(false),
             has_met_orphan: AtomicBool::new(false),
             is_strong: false,
+            is_compared: false,
         }
     }
 

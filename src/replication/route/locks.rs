@@ -51,7 +51,9 @@ impl Router<'_> {
         // The queue is ordered by age, so a new ticket keeps the age of the last attempt's.
         let earlier = self.attempt.ticket.as_ref();
         let since = earlier.map_or_else(|| age(node), |ticket| ticket.owner().since);
-        let ticket = Arc::new(Ticket::new(node, new_owner(node, since), wanted));
+        let mut ticket = Ticket::new(node, new_owner(node, since), wanted);
+        ticket.is_compared = self.attempt.compared && !self.command.places.write;
+        let ticket = Arc::new(ticket);
         self.attempt.ticket = Some(Arc::clone(&ticket));
         self.push(Waits::Lock(ticket));
         Before::Again

@@ -134,9 +134,10 @@ impl Router<'_> {
     }
 
     /// Marks the command's reads as already compared with other owners. They are not compared again, or a constantly
-    /// written key could never be read.
+    /// written key could never be read. A lock ticket keeps the mark, so call [`Self::set_consulted`] first.
     pub fn set_compared(&mut self, compared: bool) {
-        self.attempt.compared = compared;
+        let ticket = self.attempt.ticket.as_ref();
+        self.attempt.compared = compared || ticket.is_some_and(|it| it.is_compared);
     }
 
     /// Records whether a peer has refused the next command, and whether it is the second run of a lost write.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::transaction::effect::{Effect, Operation};
-use crate::protocol::transaction::message::{Answer, Step, Terms, Writes};
+use crate::protocol::transaction::message::{Answer, Parts, Step, Terms, Want, Writes};
 use crate::protocol::transaction::{Key, Owner, TransactionId, Verdict};
 use crate::replication::transaction::{Participant, StepContext};
 use crate::types::Actor;
@@ -107,4 +107,30 @@ impl RunningStep {
             .end_record(&world.peers[self.at].node, &self.terms);
         self.participant.into_answer().1
     }
+}
+
+/// Regression: the second run of a read of one key passed the lock, and showed a later TIME than the lock's holder.
+#[test]
+fn a_read_that_runs_again_waits_for_a_lock_and_is_not_compared_again() {
+    let mut world = World::seated();
+    world.has_capabilities = true;
+    for me in 0..3 {
+        world.publish(me);
+    }
+    let name = world.key_of(0);
+    let [seat, _, _] = world.owners(&name);
+    let partition = world.peers[0].node.keyspace.partition_of(name.as_bytes());
+    let (key, parts) = (Key::new(Database(0), name.as_bytes()), Parts::All);
+    let keys = vec![Want { key, parts }];
+    let (mut consulted, mut output) = (Consulted::default(), Vec::new());
+    world.peers[seat].compared = true;
+    for (step, waits) in [(Step::Lock { keys }, true), (Step::Release, false)] {
+        let answer = RunningStep::new(seat, ordinary_terms(1), partition, step).finish(&mut world);
+        assert!(answer.is_success(), "{answer:?}");
+        let (peer, mut pending) = (&mut world.peers[seat], PendingReplies::default());
+        let get = ["GET", name.as_str()];
+        let ended = peer.execute_for(None, &get, Some(&mut pending), &mut consulted, &mut output);
+        assert_eq!((ended == Ended::Again, pending.is_empty()), (waits, !waits));
+    }
+    assert_eq!(output, b"$-1\r\n");
 }
