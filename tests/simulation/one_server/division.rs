@@ -325,11 +325,12 @@ impl Division<'_> {
 
     /// Whether a request on `keys` takes effect after an earlier one of its pipeline.
     fn waits_for(&self, exchange: &Exchange, keys: KeySet, earlier: KeySet) -> bool {
+        // Discarded commands reach no partition, so they do not order the requests around them.
+        let uses_keys = exchange.request.form != Form::Discarded;
         !self
             .rules
             .allows_in(Exception::PartitionsRunConcurrently, exchange)
-            || self.neighbours(keys).overlaps(earlier)
-            || self.spans_partitions(keys)
+            || uses_keys && (self.neighbours(keys).overlaps(earlier) || self.spans_partitions(keys))
     }
 
     fn stages(&self, exchange: &Exchange) -> Vec<Stage> {
@@ -570,4 +571,52 @@ impl Division<'_> {
         };
         vec![Stage(ways.into_iter().map(parts).collect())]
     }
+}
+
+/// Regression: a discarded MULTI that named two partitions put the reads before and after it in order.
+#[test]
+fn a_discarded_transaction_orders_no_partitions() {
+    use super::features::{Dice, Features};
+    use dynamo::env::rng::Sampler;
+
+    let predecessors = |form: Form, partitions: u16| -> Vec<Vec<usize>> {
+        let mut features = Features::draw(&mut Dice(Sampler::seeded(1)));
+        features.partitions = partitions;
+        features.tags = 8;
+        features.is_strong = true;
+        features.has_strict_pipelines = false;
+        let mut history =
+            ["GET k{b}1", "MGET k{a}0 k{b}1", "GET k{a}0", "GET k{b}1"].map(|text| Exchange {
+                client: 0,
+                node: 0,
+                database: 0,
+                request: Call::exact(text).into(),
+                from_ms: 0,
+                to_ms: 1,
+                ending: Ending::Reply(Value::Nil),
+                watch_ms: None,
+                blocked_ms: None,
+                invalidations: None,
+            });
+        history[1].request.form = form;
+        let rules = Rules {
+            features,
+            key_count: 2,
+            history: &history,
+            strong_ms: 0,
+            outages_ms: &[],
+            is_undisturbed: true,
+        };
+        let division = Division {
+            rules: &rules,
+            subscriptions: &[],
+        };
+        division.steps().into_iter().map(|it| it.after).collect()
+    };
+    assert_eq!(
+        predecessors(Form::Discarded, 8),
+        [vec![], vec![], vec![1_usize], vec![0, 1]]
+    );
+    assert_eq!(predecessors(Form::Exec, 8)[1], [0]);
+    assert_eq!(predecessors(Form::Discarded, 1)[2], [0, 1]);
 }
