@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::commands::Wait;
 use crate::commands::context::Walk;
-use crate::commands::generic::walks::{earlier_writers, step_blocking};
+use crate::commands::generic::walks::{earlier_writers, may_hold_lock, step_blocking};
 use crate::commands::ring::{write_page, write_plan};
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
@@ -16,7 +16,7 @@ use crate::node::control::settings::UNSAVED;
 use crate::node::transaction::UndecidedExpiry;
 use crate::protocol::transaction::message::HELD;
 use crate::resp::Reply;
-use crate::session::Session;
+use crate::session::{Quorum, Session};
 use crate::types::{Database, WallMs};
 
 /// A half-closed client looks disconnected but may still read, so its scan continues for this long.
@@ -85,7 +85,7 @@ pub(crate) async fn wait(
             let since = node.clock.now();
             let waited = || node.clock.now().saturating_duration_since(since);
             let is_client_gone = || is_client_gone(session, stream, waited());
-            walk_off_thread(node, walk, database, is_client_gone, reply).await;
+            walk_off_thread(node, walk, database, session.quorum, is_client_gone, reply).await;
         }
         Wait::Kept { ticket, count } => {
             node.facts.until_kept(ticket).await;
@@ -134,12 +134,16 @@ pub(super) async fn walk_off_thread(
     node: &Arc<Node>,
     mut walk: Walk,
     database: Database,
+    quorum: Quorum,
     is_client_gone: impl Fn() -> bool,
     reply: &mut Reply<'_>,
 ) {
     let (protocol, now) = (reply.protocol(), node.clock.wall());
-    let now = node.stopped_clock().unwrap_or(now);
-    let writers = earlier_writers(node, &walk, database);
+    let stopped = node
+        .stopped_clock()
+        .filter(|_| may_hold_lock(&walk, quorum));
+    let now = stopped.unwrap_or(now);
+    let writers = earlier_writers(node, &walk, database, quorum);
     // The refusal must reach a peer before that gives up the step.
     let until_ms = node.mono_ms() + node.routing().request_timeout_ms / 4 * 3;
     await_undecided_expiries(node, database, now).await;

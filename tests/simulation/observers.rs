@@ -3,7 +3,7 @@
 
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::plan::Fault;
-use dynamo::sim::{Cluster, Subscription, script};
+use dynamo::sim::{Cluster, Subscription, script, with_one_partition};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::batches::{replies, under_recipe};
@@ -627,6 +627,34 @@ fn a_scan_omits_a_key_whose_new_deadline_passes_during_the_commit() {
         cluster.wait_ms(25).await;
         assert_eq!(cluster.ask(seat, "PEXPIRE k 10").await, "1");
         assert_eq!(scan.await.unwrap(), "[0, []]");
+    });
+}
+
+/// Regression: it passed the partition's lock, and judged deadlines by the stopped clock.
+#[test]
+fn a_listing_of_ordinary_keys_waits_for_a_script_that_lists_keys() {
+    with_one_partition(|| {
+        script(3, |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
+            for node in 0..3 {
+                cluster.set_round_trip(node, (node + 1) % 3, 40);
+            }
+            let expire = "redis.call('PEXPIRE',KEYS[1],5) redis.call('KEYS','*') \
+                return redis.call('PEXPIRETIME',KEYS[1])";
+            let time = "local t=redis.call('TIME') return t[1]*1000+math.floor(t[2]/1000)";
+            for node in 0..3 {
+                for wait_ms in (10..300).step_by(20) {
+                    assert_eq!(cluster.ask(node, "SET k v").await, "OK");
+                    let write = begin(&cluster, node, &eval(expire, "1 k"));
+                    cluster.wait_ms(wait_ms).await;
+                    let reader = (node + 1) % 3;
+                    let now: u64 = cluster.ask(reader, &eval(time, "0")).await.parse().unwrap();
+                    let listed = cluster.ask(reader, "KEYS *").await;
+                    let deadline: u64 = write.await.unwrap().parse().unwrap();
+                    assert!(now <= deadline || listed == "[]", "{node}, {wait_ms} ms");
+                }
+            }
+        });
     });
 }
 

@@ -12,6 +12,7 @@ use crate::node::transaction::{EarlierWriter, UndecidedExpiry};
 use crate::node::{Locked, Node, Scanner, Select, WriteBatch, cursor_at, partition_of};
 use crate::record::Kind;
 use crate::resp::{Argv, Reply, gathered_bytes_max};
+use crate::session::Quorum;
 use crate::types::{Database, PartitionId, WallMs, slot_of};
 
 /// Keys per step of a scan. Other work can run between steps.
@@ -120,6 +121,7 @@ fn count_in(args: &mut Args<'_>) -> Result<usize, CommandError> {
 }
 
 pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Outcome {
+    let quorum = context.session.quorum;
     let Context {
         keys, node, reply, ..
     } = context;
@@ -127,21 +129,39 @@ pub(in crate::commands) fn walk(context: &mut Context<'_>, mut walk: Walk) -> Ou
     if keys.is_unlocked()
         && (node.may_be_cold()
             || !UndecidedExpiry::find(node, database, keys.now).is_empty()
-            || !earlier_writers(node, &walk, database).is_empty())
+            || !earlier_writers(node, &walk, database, quorum).is_empty())
     {
         return Ok(Flow::Wait(Wait::Walk { walk, database }));
     }
     let now = keys.now;
-    keys.now = node.stopped_clock().unwrap_or(now);
+    if !keys.is_unlocked() || may_hold_lock(&walk, quorum) {
+        keys.now = node.stopped_clock().unwrap_or(now);
+    }
     while !step(&mut walk, keys, node, reply) {}
     keys.now = now;
     Ok(Flow::Done)
 }
 
+/// Whether a walk may belong to the transaction that has locked the partition. It then uses the stopped clock, and does
+/// not wait for that lock. Such a transaction sends its SCANs with R = 1 (`server/multi_node/seat_listing.rs`).
+pub(crate) fn may_hold_lock(walk: &Walk, quorum: Quorum) -> bool {
+    !matches!(walk, Walk::Scan { .. }) || quorum.r == Some(1)
+}
+
 /// The transactions that a scan waits for. On a cluster, KEYS consists of SCANs too.
-pub(crate) fn earlier_writers(node: &Node, walk: &Walk, database: Database) -> Vec<EarlierWriter> {
+pub(crate) fn earlier_writers(
+    node: &Node,
+    walk: &Walk,
+    database: Database,
+    quorum: Quorum,
+) -> Vec<EarlierWriter> {
     match walk {
-        Walk::Scan { cursor, .. } => EarlierWriter::find(node, database, partition_of(*cursor)),
+        Walk::Scan { cursor, .. } => EarlierWriter::find(
+            node,
+            database,
+            partition_of(*cursor),
+            may_hold_lock(walk, quorum),
+        ),
         _ => Vec::new(),
     }
 }

@@ -65,7 +65,13 @@ pub(crate) struct EarlierWriter {
 
 impl EarlierWriter {
     /// Those in the partitions that a step from `first` on can reach. The caller holds no partition.
-    pub(crate) fn find(node: &Node, database: Database, first: PartitionId) -> Vec<Self> {
+    /// `may_hold_lock`: the scan may belong to a transaction that has locked the whole partition.
+    pub(crate) fn find(
+        node: &Node,
+        database: Database,
+        first: PartitionId,
+        may_hold_lock: bool,
+    ) -> Vec<Self> {
         let (keyspace, locks, routing) = (&node.keyspace, &node.transactions.locks, node.routing());
         let mut found = Vec::new();
         if routing.alone {
@@ -80,7 +86,7 @@ impl EarlierWriter {
             let holders = locks.holders(partition, |id, keys| {
                 if keys.contains(&LockId::PARTITION) {
                     // Until it has prepared, the scan may be its own.
-                    LedgerView::of(keyspace, partition, &held).holds_deltas_of(id)
+                    !may_hold_lock || LedgerView::of(keyspace, partition, &held).holds_deltas_of(id)
                 } else {
                     keys.iter().any(|it| it.database == database)
                 }

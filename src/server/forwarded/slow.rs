@@ -42,6 +42,7 @@ impl Forwarded {
             node,
             walk,
             request.database,
+            request.quorum,
             || self.is_over.get(),
             &mut reply,
         )

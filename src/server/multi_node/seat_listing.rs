@@ -74,7 +74,13 @@ async fn answer(sub: &mut Subrequests<'_>, question: &Question) -> Option<Vec<u8
     let (database, words) = &question.query;
     let words = OwnedArgv::from_words(words.iter().map(|it| &**it));
     let listing = Listing::KeysAt(sub.worker.node.routing().index_of(question.seat)?);
+    // With any other R, the seat would make the scan wait for its own transaction.
+    let quorum = Quorum {
+        r: Some(1),
+        ..sub.session.quorum
+    };
     let scope = &mut sub.with([
+        With::Quorum(quorum),
         With::Database(*database),
         With::Protocol(Protocol::Resp2),
         With::Reported(true),
