@@ -317,7 +317,8 @@ pub(crate) enum Step {
     /// `exact-commits`.
     Retain,
     /// A `Lock` that reads the keys in `held` again. It fails if the transaction has lost their locks, because taking
-    /// them anew would hide that from the validation. Needs the capability `exact-commits`.
+    /// them anew would hide that from the validation. `held` may also name [`Key::whole_partition`]. Needs the
+    /// capability `exact-commits`.
     Reread { keys: Vec<Want>, held: Vec<Key> },
 }
 

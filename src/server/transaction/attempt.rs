@@ -316,8 +316,7 @@ impl Attempt {
 
     fn lock_step(&self, keys: Vec<Want>, read: &BTreeMap<Key, Snapshot>) -> Step {
         let node = &self.worker.node;
-        let again = keys.iter().filter(|it| read.contains_key(&it.key));
-        let held: Vec<Key> = again.map(|it| it.key.clone()).collect();
+        let held = required_locks(&keys, read);
         if held.is_empty() || !node.routing().supports(Capability::ExactCommits) {
             return Step::Lock { keys };
         }
@@ -540,5 +539,38 @@ impl Attempt {
                 }
             });
         }
+    }
+}
+
+/// The locks that an attempt must still have when it reads `wanted`. If it took keys after losing the whole partition,
+/// it would look like a writer, and its own listing would wait for it.
+fn required_locks(wanted: &[Want], read: &BTreeMap<Key, Snapshot>) -> Vec<Key> {
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let partition = read.keys().find(|it| it.is_whole_partition());
+    let keys = wanted.iter().map(|it| &it.key);
+    let again = keys.filter(|it| read.contains_key(*it));
+    again.chain(partition).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Database;
+
+    /// Regression: a wounded transaction locked a key, and then its KEYS waited 750 ms for that lock.
+    #[test]
+    fn a_transaction_that_lists_locks_keys_only_while_it_has_the_partition() {
+        let key = |name: &[u8]| Key::new(Database(0), name);
+        let wanted = [Want {
+            key: key(b"new"),
+            parts: Parts::All,
+        }];
+        let mut read = BTreeMap::from([(key(b"old"), Snapshot::MISSING)]);
+        assert!(required_locks(&wanted, &read).is_empty());
+        read.insert(Key::whole_partition(), Snapshot::MISSING);
+        assert_eq!(required_locks(&wanted, &read), [Key::whole_partition()]);
+        assert!(required_locks(&[], &read).is_empty());
     }
 }
