@@ -190,7 +190,7 @@ impl Store {
         self.durable.stop();
         let weak = Arc::downgrade(&self.durable);
         drop(self);
-        for _ in 0..500 {
+        for _ in 0..6_000 {
             if weak.strong_count() == 0 {
                 return;
             }
