@@ -317,7 +317,7 @@ pub(crate) enum Step {
     /// `exact-commits`.
     Retain,
     /// A `Lock` that reads the keys in `held` again. It fails if the transaction has lost their locks, because taking
-    /// them anew would hide that from the validation. `held` may also name [`Key::whole_partition`]. Needs the
+    /// them again would hide that from the validation. `held` may also name [`Key::whole_partition`]. Needs the
     /// capability `exact-commits`.
     Reread { keys: Vec<Want>, held: Vec<Key> },
 }

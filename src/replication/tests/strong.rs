@@ -174,7 +174,7 @@ fn every_owner_reads_without_a_transaction_while_a_majority_is_up() {
     assert_eq!(cluster.get(c), format!("-{NO_MAJORITY}\r\n"));
 }
 
-/// Regression: the read locked the key anew, so the transaction kept a TIME from before its rival.
+/// Regression: the seat granted the lost lock again, so the transaction kept a TIME from before its rival.
 #[test]
 fn a_second_read_fails_if_an_older_transaction_has_had_the_lock() {
     let (mut it, [a, _, _]) = Cluster::new();
