@@ -21,6 +21,7 @@
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
+mod base;
 mod exact_score;
 mod fold;
 mod intent_tag;
@@ -38,6 +39,7 @@ use super::{Kind, Version};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, has_injected_bug, inject, is_planted};
 use crate::version::{ActorTable, Dot, Floor, History, Mint, lww_order};
+pub(super) use base::stranded_bases;
 pub(super) use exact_score::keep_score_exact;
 pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};

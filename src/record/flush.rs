@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use super::counter::stranded_bases;
 use super::{Peek, Record, decode, encode, peek};
 use crate::version::Floor;
 
@@ -25,9 +26,11 @@ impl Record {
         if !self.dots().any(|dot| marker.covers(dot)) {
             return Some(self);
         }
+        let before = self.siblings().to_vec();
         let mut kept = Self::default();
         // Notes on counter runs stay, because a run may continue between the two rounds of a flush.
         kept.merge_into(marker, self, Floor::NONE);
+        kept.supersede_siblings(&stranded_bases(&before, kept.siblings()));
         Some(kept)
     }
 }

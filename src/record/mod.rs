@@ -306,7 +306,7 @@ impl Record {
             is_outlived = self.last_deadline() > Some(now) && self.dots().all(is_gone);
             *self = Self::default();
         }
-        theirs.supersede_expired(self.siblings(), &self.history, floor, now);
+        theirs.supersede_remains(self.siblings(), &self.history, floor, now);
         self.merge_into(floor, theirs, Floor::NONE) || is_outlived
     }
 

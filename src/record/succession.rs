@@ -12,7 +12,7 @@
 use bytes::Bytes;
 
 use super::collection::delta::Delta;
-use super::counter::{Versions, summed_values};
+use super::counter::{Versions, stranded_bases, summed_values};
 use super::merge::{Side, merge_versions};
 use super::{Cell, Kind, Record, Version};
 use crate::types::planted::{Wrong, is_planted};
@@ -20,9 +20,10 @@ use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History};
 
 impl Record {
-    /// Makes this received record supersede the expired versions that would outlive their generation in a merge. `ours`
-    /// is the local string cell, and `history` and `floor` are those of the local copy.
-    pub(crate) fn supersede_expired(
+    /// Makes this received record supersede the versions that would outlive their generation in a merge: expired ones,
+    /// and a counter's base without its runs (`counter/base.rs`). `ours` is the local string cell, and `history` and
+    /// `floor` are those of the local copy.
+    pub(crate) fn supersede_remains(
         &mut self,
         ours: &[Version],
         history: &History,
@@ -34,7 +35,16 @@ impl Record {
         }
         let theirs = self.siblings();
         let has_expired = |it: &Version| it.expiry.is_some_and(|at| at <= now) || it.is_reaped();
-        if !ours.iter().chain(theirs).any(has_expired) {
+        let has_expired = ours.iter().chain(theirs).any(has_expired);
+        let is_retimed = |it: &Version| it.stamp != it.dot.hlc;
+        // A run stays if the other side has not seen it or still has it, as in every increment or EXPIRE without a race.
+        let is_staying_run = |it: &Version| {
+            let is_new = !Side::new(history, floor).covers(it.dot);
+            it.counts.run.is_some() && (is_new || holds(ours, it))
+        };
+        let may_strand =
+            ours.iter().chain(theirs).any(is_retimed) && !theirs.iter().any(is_staying_run);
+        if !has_expired && !may_strand {
             return;
         }
         let here = Side::new(history, floor);
@@ -48,11 +58,18 @@ impl Record {
         let mut ended = merge.remains();
         // A delete adds nothing to a later value, and may still have to outrank a concurrent one.
         ended.retain(|it| it.value.is_some() || it.expiry.is_some());
-        for version in &ended {
+        ended.extend(stranded_bases(ours, merge.merged));
+        ended.extend(stranded_bases(theirs, merge.merged));
+        self.supersede_siblings(&ended);
+    }
+
+    /// Removes these versions of the string, and keeps their dots covered.
+    pub(super) fn supersede_siblings(&mut self, ended: &[Version]) {
+        for version in ended {
             self.history.insert_dot(version.dot);
         }
         for cell in self.cells.iter_mut().filter(|it| it.kind == Kind::String) {
-            cell.versions.retain(|it| !holds(&ended, it));
+            cell.versions.retain(|it| !holds(ended, it));
         }
         self.drop_empty_cells();
     }
@@ -142,7 +159,7 @@ impl StringMerge<'_> {
 
 impl Version {
     /// Whether this version only carries the TTL of a counter ([`Record::zero_base`]).
-    fn is_zero_base(&self) -> bool {
+    pub(super) fn is_zero_base(&self) -> bool {
         self.counts.run.is_none() && self.stamp == Hlc(0)
     }
 

@@ -48,12 +48,8 @@ impl DataPlane {
         let share = (FIELDS_AT_ONCE / overdue.len().max(1)).max(FIELDS_PER_HASH);
         // During a split, collections stay longer. Expired fields may have to stay too, because they can outrank the
         // writes of the other side.
-        let (grace_for_split_ms, keeps_fields) = if self.ignores_splits() {
-            (0, false)
-        } else {
-            let horizon = node.keyspace.floors.horizon.lock();
-            (horizon.collection_grace_ms(now), horizon.keeps_fields())
-        };
+        let horizon = (!self.ignores_splits()).then_some(&node.keyspace.floors.horizon);
+        let keeps_fields = horizon.is_some_and(|it| it.lock().keeps_fields());
         let quorum = RemovalQuorum::confirmed(&node);
         for due in overdue {
             let mut locked = Locked::new(&node.keyspace, due.database, now, write_batch);
@@ -79,6 +75,10 @@ impl DataPlane {
             }
             // Replicate the following changes like a command's writes.
             locked.stage.fan_out(true);
+            let grace_for_split_ms = horizon.map_or(0, |horizon| {
+                let written = locked.deadline_written(&due.key).unwrap_or_default();
+                horizon.lock().collection_grace_ms(now, written)
+            });
             let key_grace_ms = self.grace_for(due, grace_ms).max(grace_for_split_ms);
             let mut outcome = locked.end(due, key_grace_ms);
             // The collection lives on, but some of its fields may have expired.
@@ -148,7 +148,7 @@ impl DataPlane {
         if routing.reaches_every_zone(due.partition) && node.mono_ms() >= rerouted_ms + grace_ms {
             grace_ms.max(ZONE_GRACE_MS).max(lag_ms)
         } else {
-            // The longest outage that tombstone GC allows for.
+            // The horizon alone decides after this time.
             RETENTION_MS
         }
     }

@@ -17,6 +17,7 @@ use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
 use crate::node::sim_hooks::observer::{Change, Happened, KeyCopy, Name, PreparedWrite, Stretch};
+use crate::record::Version;
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
 type Key = (Database, Box<[u8]>);
@@ -32,9 +33,26 @@ struct Book {
     seen: Option<Vec<Stretch>>,
     /// The writes of the intents that no seat has merged yet, each with its contexts.
     prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
+    /// Each base value of a counter whose TTL was changed, with the last run that was seen to add to it.
+    bases: BTreeMap<Name, Name>,
 }
 
 impl Book {
+    fn note_bases(&mut self, node: &Node, key: &Key) {
+        let Some((record, _)) = node.keyspace.observed_record(key.0, &key.1) else {
+            return;
+        };
+        let actors = node.keyspace.actors.lock();
+        let name = |it: &Version| Some((actors.actor(it.dot.actor)?, it.dot.hlc));
+        for base in record.siblings() {
+            let run = record
+                .siblings()
+                .iter()
+                .rfind(|run| base.is_retimed_base_of(run));
+            self.bases.extend(name(base).zip(run.and_then(name)));
+        }
+    }
+
     /// Keeps the earliest expiry time that each value has had in any copy. A counter's run can get one after its write.
     fn note_deadlines(&mut self, copy: &KeyCopy) {
         for (name, deadline) in &copy.live {
@@ -222,6 +240,9 @@ impl Dots {
             let copy = node.keyspace.witnessed(key.0, &key.1)?;
             if let Some(book) = self.books.get_mut(key) {
                 book.note_deadlines(&copy);
+                if copy.live.len() > 1 && copy.elements.1 == 0 {
+                    book.note_bases(&node, key);
+                }
             }
             // An expiry time that outlives the last element belongs to no key, and is collected like a tombstone.
             if let Some(book) = self.books.get_mut(key).filter(|_| !copy.has_value) {
@@ -255,7 +276,12 @@ impl Dots {
         let is_live = |name: Name| copy.live.iter().any(|(live, _)| *live == name);
         let book = self.books.get(key)?;
         let lost = book.owed.iter().find(|(name, deadline)| {
-            covers(&copy.covered, **name) && !is_live(**name) && !has_ended(**name, **deadline)
+            // A base ends with its runs, whose own end is checked like that of any value.
+            let has_lost_its_run = book.bases.get(*name).is_some_and(|run| !is_live(*run));
+            covers(&copy.covered, **name)
+                && !is_live(**name)
+                && !has_lost_its_run
+                && !has_ended(**name, **deadline)
         });
         lost.map(|(name, _)| *name)
     }

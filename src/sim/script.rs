@@ -247,6 +247,30 @@ impl Cluster {
         self.at(node, Machine::resume);
     }
 
+    /// Pauses a node until [`Self::resume`].
+    pub fn pause(&self, node: Host) {
+        self.at(node, |machine| machine.stopped = true);
+    }
+
+    /// Like [`Self::freeze`], until [`Self::resume`].
+    pub fn pause_with_clocks(&self, node: Host) {
+        self.at(node, Machine::freeze);
+    }
+
+    /// Ends a node's pause.
+    pub fn resume(&self, node: Host) {
+        self.at(node, Machine::resume);
+    }
+
+    /// Lets any time pass on all clocks at no cost, by pausing the running nodes meanwhile.
+    pub async fn skip_ms(&self, ms: u64) {
+        let is_awake = |node: &Host| self.at(*node, |machine| machine.stopped) == Some(false);
+        let awake: Vec<Host> = (0..self.count).filter(is_awake).collect();
+        awake.iter().for_each(|node| self.pause(*node));
+        self.wait_ms(ms).await;
+        awake.iter().for_each(|node| self.resume(*node));
+    }
+
     /// Cuts a node's power, which loses its unsynced data.
     pub fn lose_power(&self, node: Host) {
         self.at(node, |machine| machine.lose_power(Survival::Synced));

@@ -206,6 +206,8 @@ wrong! {
     ReadIgnoresFlushes "the answer to a read carries no flush marker"
     RebuildingZoneSeatTrustsItself "a zone's seat that has lost its data asks no other zone"
     StrongReadJoinsSentRequest "a read of a strong key shares a request for votes that has already left"
+    AbsenceMovesHorizon "a node collects what has been dead for four days, although it was absent"
+    BaseOutlivesIncrements "a removal that races with EXPIRE leaves a counter's base value"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -10,6 +10,7 @@
 )]
 
 mod abandoned_requests;
+mod absences;
 mod activation;
 mod batches;
 mod clocks;

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 
 use crate::regression_seeds::RegressionSeeds;
 use crate::{
-    clocks, each, named, number, one_server, report, rolling_restart, safe_writes, show_logs,
+    absences, clocks, each, named, number, one_server, report, rolling_restart, safe_writes,
+    show_logs,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +32,7 @@ pub(crate) enum Kind {
     Clocks,
     PubSub,
     Queries,
+    Absences,
 }
 
 impl Kind {
@@ -50,6 +52,7 @@ impl Kind {
             Self::PubSub => simulate_pubsub(seed, variant),
             Self::SafeWrites => safe_writes::simulate(seed, variant),
             Self::CompoundWrites => safe_writes::simulate_compound(seed, variant),
+            Self::Absences => absences::simulate(seed, variant),
             Self::Clocks => clocks::simulate(seed, variant),
             Self::RollingRestart => rolling_restart::simulate(seed, variant.bug()),
         }
@@ -69,6 +72,7 @@ impl Kind {
             Self::PubSub => "pubsub_on_fresh_seeds",
             Self::SafeWrites => "safe_writes_on_fresh_seeds",
             Self::CompoundWrites => "compound_writes_on_fresh_seeds",
+            Self::Absences => "absences_on_fresh_seeds",
             Self::Clocks => "clocks_on_fresh_seeds",
             Self::RollingRestart => "rolling_restarts_on_fresh_seeds",
         }
@@ -93,6 +97,7 @@ impl Kind {
             | Self::DiskLimit
             | Self::OnePartition
             | Self::CompoundWrites
+            | Self::Absences
             | Self::Clocks => all.all(|it| it.acknowledged >= 30),
             Self::Local | Self::LongOutage | Self::SafeWrites | Self::PubSub | Self::Queries => {
                 all.map(|it| it.acknowledged).sum::<u64>() >= 50 * outcomes.len() as u64
@@ -286,6 +291,12 @@ fn safe_writes_on_fresh_seeds() {
 #[ignore = "second tier: many seeds"]
 fn compound_writes_on_fresh_seeds() {
     Kind::CompoundWrites.search(12);
+}
+
+#[test]
+#[ignore = "second tier: many seeds"]
+fn absences_on_fresh_seeds() {
+    Kind::Absences.search(24);
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn remembered(
     if open.is_empty() {
         let heard = node.keyspace.floors.have_all_heard();
         let goes = record.is_forgettable(floor, heard, now);
-        let why = if goes && !node.keyspace.floors.is_stable(record, now) {
+        let why = if goes && !node.keyspace.floors.is_stable(record) {
             "another node may hold a concurrent write"
         } else if goes {
             "it is about to be collected"

@@ -15,7 +15,7 @@
 pub(in crate::node) mod cold;
 mod collections;
 pub(in crate::node) mod fields;
-mod gc_rule;
+pub(in crate::node) mod gc_rule;
 pub(super) mod index;
 
 use std::collections::BTreeSet;
@@ -345,14 +345,14 @@ pub fn forget(
     now: WallMs,
     budget: usize,
 ) -> usize {
-    let pass = GcPass::new(keyspace, write_batch.logged, now);
+    let pass = GcPass::new(keyspace, now);
     let (mut examined, mut forgotten) = (0, 0);
     for id in from_random_start(keyspace, write_batch) {
         let Ok(mut partition) = keyspace.lock_unless_busy(id) else {
             continue;
         };
         let rule = pass.rule_for(id, &partition);
-        let due_until = pass.due_until(&partition);
+        let due_until = pass.due_until(&partition, write_batch.logged);
         // A tombstone that must stay is examined again when the floor reaches the current time. That must be after
         // `due_until`, or this loop would pop it again.
         let retry_at = keyspace.clock.last().max(due_until.next());

@@ -36,7 +36,6 @@ use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::locked::Locked;
 use crate::node::storage::wal::barrier::{FloorLimits, Moment};
 use crate::protocol::gc;
-use crate::record::Record;
 use crate::types::{ActorIndex, Hlc, NodeId, PartitionId, WallMs};
 use crate::version::Floor;
 
@@ -144,12 +143,6 @@ impl Floors {
     /// Records that all nodes' writes up to `to` have reached all their owners.
     pub fn raise_everywhere(&self, to: Hlc) {
         self.everywhere.fetch_max(to.0, Ordering::AcqRel);
-    }
-
-    /// Whether a dead record has met all concurrent writes, and its expiry time has passed on every node's clock. A
-    /// record without an expiry time passes the second test, since `None` is less than any `Some`.
-    pub(in crate::node) fn has_ended_everywhere(&self, record: &Record, now: WallMs) -> bool {
-        self.is_stable(record, now) && record.last_deadline() <= Some(self.passed_everywhere())
     }
 
     /// The latest expiry time that all owners treat as past.

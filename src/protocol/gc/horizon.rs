@@ -8,12 +8,15 @@
 //! The horizon moves to the start of a replication barrier when the next barrier has succeeded too. After the first,
 //! every writer has seen the delete. After the second, its earlier writes have arrived. Barriers leave out unreachable
 //! members only if those are too few to acknowledge a write.
+//!
+//! Time alone never moves the horizon, because an absent member may have extended any TTL. A long split frees only what
+//! this side has written during it, which no absent member holds. So it cannot fill the disk, and ends no value there.
 
 use super::retirement::{Pair, Pass, Progress};
-use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, WallMs};
+use crate::types::planted::{Wrong, inject, is_planted};
+use crate::types::{Hlc, NodeId, WallMs};
 
-/// The horizon lags by at most four days: an outage of three, and one to catch up.
+/// How long a split keeps the dead records that were written during it.
 pub(crate) const RETENTION_MS: u64 = 4 * 24 * 3_600_000;
 
 /// After a longer pause, the other members may have gone on without this node.
@@ -44,6 +47,14 @@ enum Phase {
     Connected,
 }
 
+/// A period with the same unreachable members.
+#[derive(Debug)]
+struct Split {
+    absent: Vec<NodeId>,
+    /// They have no version that is later than this.
+    began: Hlc,
+}
+
 /// The horizon of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Horizon {
@@ -55,19 +66,37 @@ pub(crate) struct Horizon {
     stable: Time,
     /// The monotonic time of the last observation.
     observed_ms: u64,
+    observed_wall: WallMs,
+    /// The split in which this node has run without a break.
+    split: Option<Split>,
     /// The monotonic time since which the horizon could not move.
     held_since_ms: Option<u64>,
 }
 
 impl Horizon {
-    /// Records whether unreachable members can be accepting writes. The driver calls it several times per second.
-    pub(crate) fn observe(&mut self, now_ms: u64, is_split: bool) {
-        let before_ms = std::mem::replace(&mut self.observed_ms, now_ms);
-        if is_split || now_ms > before_ms + PAUSE_MS {
+    /// Records the `absent` members, if they can be accepting writes. The driver calls it several times per second.
+    pub(crate) fn observe(&mut self, now_ms: u64, now: Time, absent: Option<Vec<NodeId>>) {
+        let has_paused = now_ms > self.observed_ms + PAUSE_MS || self.is_outdated(now.wall);
+        (self.observed_ms, self.observed_wall) = (now_ms, now.wall);
+        let before = self.split.take().filter(|_| !has_paused);
+        self.split = absent.map(|absent| match before {
+            Some(split) if split.absent == absent => split,
+            _ => Split {
+                absent,
+                began: now.hlc.max(Hlc::from_wall(now.wall)),
+            },
+        });
+        if self.split.is_some() || has_paused {
             (self.phase, self.confirmed) = (Phase::Split, None);
             self.splits += 1;
             self.held_since_ms.get_or_insert(now_ms);
         }
+    }
+
+    /// Whether this node has paused since the last observation. If its monotonic clock has stopped too, only the step of
+    /// its wall time shows that.
+    fn is_outdated(&self, now: WallMs) -> bool {
+        now.0.saturating_sub(PAUSE_MS) > self.observed_wall.max(self.stable.wall).0
     }
 
     /// Moves the horizon. Without barriers, only a node that has no peers may do so.
@@ -75,16 +104,18 @@ impl Horizon {
         (self.phase, self.stable, self.held_since_ms) = (Phase::Connected, to, None);
     }
 
-    /// Begins a barrier, unless comparisons come first. It stops waiting for the pairs that are not `is_compared`.
+    /// Begins a barrier, unless comparisons come first. They start again if an awaited pair is no longer
+    /// `is_compared`, because an owner that has returned meanwhile may hold the only other copy of a write.
     pub(crate) fn begin(
         &mut self,
         now: Time,
         is_compared: impl Fn(Pair) -> bool,
     ) -> Option<Ticket> {
         self.held_since_ms.get_or_insert(self.observed_ms);
-        if let Phase::Comparing(pass) = &mut self.phase {
-            pass.retain(is_compared);
-            if !pass.is_over() {
+        if let Phase::Comparing(pass) = &self.phase {
+            if !pass.pending().all(is_compared) {
+                self.phase = Phase::Split;
+            } else if !pass.is_over() {
                 return None;
             }
         }
@@ -129,36 +160,52 @@ impl Horizon {
             .map_or(0, |since| self.observed_ms.saturating_sub(since))
     }
 
-    /// The time up to which tombstones and expired values may be collected.
-    pub(crate) fn time(&self, now: WallMs) -> Time {
+    /// The time up to which a dead record may be collected, if its oldest version was `written` at this time.
+    pub(crate) fn time_for(&self, written: Hlc) -> Time {
         if is_planted(Wrong::GcIgnoresAbsentWriters) {
             return Time::END;
         }
-        let bound = WallMs(now.0.saturating_sub(RETENTION_MS));
+        self.stable_or_given_up(written)
+    }
+
+    fn stable_or_given_up(&self, written: Hlc) -> Time {
+        let is_only_on_this_side = self.split.as_ref().is_some_and(|it| written > it.began);
+        inject!(Wrong::AbsenceMovesHorizon, is_only_on_this_side = true);
+        if !is_only_on_this_side {
+            return self.stable;
+        }
+        let bound = self.retained_from();
         Time {
             hlc: self.stable.hlc.max(Hlc::from_wall(bound)),
             wall: self.stable.wall.max(bound),
         }
     }
 
-    /// How long an expired collection must stay, because another member may have extended its TTL. Without a split,
-    /// its seat has every extension.
-    pub(crate) fn collection_grace_ms(&self, now: WallMs) -> u64 {
+    fn retained_from(&self) -> WallMs {
+        WallMs(self.observed_wall.0.saturating_sub(RETENTION_MS))
+    }
+
+    /// How long an expired collection must stay, because another member may have extended the TTL that was `written` at
+    /// this time. Without a split, its seat has every extension.
+    pub(crate) fn collection_grace_ms(&self, now: WallMs, written: Hlc) -> u64 {
         if is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
             return 0;
         }
-        if matches!(self.phase, Phase::Connected) {
+        if matches!(self.phase, Phase::Connected) && !self.is_outdated(now) {
             return 0;
         }
-        now.0.saturating_sub(self.stable.wall.0).min(RETENTION_MS)
+        now.0
+            .saturating_sub(self.stable_or_given_up(written).wall.0)
     }
 
-    /// Whether expired hash fields must stay, because they may outrank or end the writes of another member.
+    /// Whether expired hash fields must stay, because they may outrank or end the writes of another member. An
+    /// extended field is a new version, so their removal after a long split ends none.
     pub(crate) fn keeps_fields(&self) -> bool {
         if is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
             return false;
         }
-        self.is_split() && self.held_ms() < RETENTION_MS
+        let is_recent = |it: &Split| it.began.wall() > self.retained_from();
+        self.is_split() && self.split.as_ref().is_none_or(is_recent)
     }
 }
 
@@ -173,7 +220,7 @@ impl Time {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{NodeId, PartitionId};
+    use crate::types::PartitionId;
 
     const PAIR: Pair = (NodeId(2), PartitionId(0));
 
@@ -189,7 +236,7 @@ mod tests {
         if let Some(ticket) = horizon.begin(at(ms), |_| true) {
             horizon.confirm(ticket, || vec![PAIR]);
         }
-        horizon.time(WallMs(ms)).wall.0
+        horizon.time_for(Hlc(0)).wall.0
     }
 
     #[test]
@@ -197,45 +244,80 @@ mod tests {
         let horizon = &mut Horizon::default();
         assert!(horizon.keeps_fields());
         assert_eq!([1, 2, 3, 4].map(|ms| barrier(horizon, ms)), [0; 4]);
-        assert_eq!(horizon.collection_grace_ms(WallMs(4)), 4);
+        assert_eq!(horizon.collection_grace_ms(WallMs(4), Hlc(0)), 4);
         horizon.note(PAIR, Progress::Comparing);
         horizon.note(PAIR, Progress::Equal);
         assert_eq!([5, 6, 7].map(|ms| barrier(horizon, ms)), [0, 5, 6]);
-        assert_eq!(horizon.collection_grace_ms(WallMs(9)), 0);
+        assert_eq!(horizon.collection_grace_ms(WallMs(9), Hlc(0)), 0);
         assert!(!horizon.is_held());
     }
 
     #[test]
     fn a_split_or_a_pause_voids_the_running_barrier() {
-        for (now_ms, is_split) in [(1, true), (PAUSE_MS + 1, false)] {
+        for (now_ms, wall_ms, absent) in [
+            (1, 1, Some(vec![PAIR.0])),
+            (PAUSE_MS + 1, 1, None),
+            (1, PAUSE_MS + 2, None),
+        ] {
             let mut horizon = Horizon::default();
             horizon.advance(at(1));
             barrier(&mut horizon, 2);
             let ticket = horizon.begin(at(3), |_| true).expect("nothing is compared");
-            horizon.observe(now_ms, is_split);
+            horizon.observe(now_ms, at(wall_ms), absent);
             horizon.confirm(ticket, Vec::new);
             assert!(horizon.is_split());
-            assert_eq!(horizon.time(WallMs(9)), at(1));
+            assert_eq!(horizon.time_for(Hlc(0)), at(1));
         }
     }
 
     #[test]
-    fn an_owner_that_has_gone_down_is_not_awaited() {
+    fn comparisons_start_again_if_an_owner_goes_down() {
         let mut horizon = Horizon::default();
         barrier(&mut horizon, 1);
         assert!(horizon.begin(at(2), |_| false).is_some());
+        assert!(horizon.is_split());
+    }
+
+    const DAY_MS: u64 = 24 * 3_600_000;
+
+    /// Runs through these days without a member.
+    fn run_without(horizon: &mut Horizon, absent: NodeId, days: std::ops::Range<u64>) {
+        for ms in (days.start * DAY_MS..=days.end * DAY_MS).step_by(PAUSE_MS as usize) {
+            horizon.observe(ms, at(ms), Some(vec![absent]));
+        }
+    }
+
+    /// The horizon for a record that was written just after the start of a day.
+    fn day_for(horizon: &Horizon, written_day: u64) -> u64 {
+        horizon.time_for(at(written_day * DAY_MS + 1).hlc).wall.0 / DAY_MS
     }
 
     #[test]
-    fn a_split_holds_the_horizon_for_four_days() {
-        const DAY_MS: u64 = 24 * 3_600_000;
-        let mut horizon = Horizon::default();
+    fn a_long_split_frees_only_what_was_written_during_it() {
+        let horizon = &mut Horizon::default();
         horizon.advance(at(DAY_MS));
-        for (day, stable) in [(1, 1), (5, 1), (7, 3)] {
-            horizon.observe(day * DAY_MS, true);
-            assert_eq!(horizon.time(WallMs(day * DAY_MS)), at(stable * DAY_MS));
-        }
+        run_without(horizon, NodeId(2), 1..4);
+        assert_eq!([0, 1].map(|day| day_for(horizon, day)), [1, 1]);
+        assert!(horizon.keeps_fields());
+        run_without(horizon, NodeId(2), 4..7);
+        assert_eq!([0, 1].map(|day| day_for(horizon, day)), [1, 3]);
         assert_eq!(horizon.held_ms(), 6 * DAY_MS);
         assert!(!horizon.keeps_fields());
+        // This member has those writes, and may extend their TTLs.
+        run_without(horizon, NodeId(3), 7..7);
+        assert_eq!(day_for(horizon, 1), 1);
+    }
+
+    /// Regression: after a week, a node collected expired copies before it had heard of their new TTLs.
+    #[test]
+    fn an_absence_frees_nothing() {
+        let horizon = &mut Horizon::default();
+        horizon.advance(at(DAY_MS));
+        let grace_ms = horizon.collection_grace_ms(WallMs(9 * DAY_MS), Hlc(0));
+        assert_eq!(grace_ms, 8 * DAY_MS, "the node has not noticed its pause");
+        run_without(horizon, NodeId(2), 1..1);
+        run_without(horizon, NodeId(2), 9..9);
+        assert_eq!([0, 1].map(|day| day_for(horizon, day)), [1, 1]);
+        assert!(horizon.keeps_fields());
     }
 }

@@ -82,8 +82,8 @@ impl Pass {
         }
     }
 
-    pub(crate) fn retain(&mut self, is_needed: impl Fn(Pair) -> bool) {
-        self.pending.retain(|pair, _| is_needed(*pair));
+    pub(crate) fn pending(&self) -> impl Iterator<Item = Pair> {
+        self.pending.keys().copied()
     }
 
     pub(crate) fn is_over(&self) -> bool {

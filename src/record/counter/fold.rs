@@ -49,7 +49,7 @@ impl Annotation {
     }
 
     /// Whether this is a note on the run `version`. An actor and a start time identify a run.
-    fn is_note_on(&self, version: &Version) -> bool {
+    pub(super) fn is_note_on(&self, version: &Version) -> bool {
         let began = version.counts.run.map(|run| run.began);
         self.dot.actor == version.dot.actor && began == Some(self.began)
     }

@@ -47,6 +47,13 @@ fn interval_ms(node: &Node) -> Option<u64> {
     }
 }
 
+/// Whether the horizon waits for comparisons after a split. Where repair is off, hints and missed keys must do, but an
+/// absent member cannot send those. A cache in memory has no floor, so what it drops ends nothing elsewhere.
+fn needs_comparisons(node: &Node, routing: &RoutingTable) -> bool {
+    may_compare(node)
+        || routing.absent_members().next().is_some() && !node.keyspace.eviction.is_on()
+}
+
 impl RepairDriver {
     /// Starts a barrier if one is due.
     pub(in crate::repair) fn horizon_step(self: &Rc<Self>, routing: &RoutingTable) {
@@ -62,7 +69,10 @@ impl RepairDriver {
             return;
         }
         floors.awaits_horizon.store(false, Relaxed);
-        let (now, compares) = (HorizonInputs::of(node).now(), may_compare(node));
+        let (now, compares) = (
+            HorizonInputs::of(node).now(),
+            needs_comparisons(node, routing),
+        );
         let is_compared = |(with, id): Pair| {
             compares && routing.route(id).mine && others(routing, id).contains(&with)
         };
@@ -77,11 +87,15 @@ impl RepairDriver {
             let node = &this.worker.node;
             let routing = node.routing();
             if is_delivered && !HorizonInputs::of(node).is_split(&routing) {
-                node.keyspace
-                    .floors
-                    .horizon
-                    .lock()
-                    .confirm(ticket, || pairs(&routing));
+                let compares = needs_comparisons(node, &routing);
+                let awaited = || {
+                    if compares {
+                        pairs(&routing)
+                    } else {
+                        Vec::new()
+                    }
+                };
+                node.keyspace.floors.horizon.lock().confirm(ticket, awaited);
             }
             let since_ms = node.mono_ms();
             this.gc.barrier.set(BarrierState::Idle { since_ms });

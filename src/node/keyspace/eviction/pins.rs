@@ -90,7 +90,7 @@ impl Node {
     pub(crate) fn observe_outage(&self) -> Option<OutageId> {
         let eviction = &self.keyspace.eviction;
         let floors = &self.keyspace.floors;
-        let horizon = floors.stable_until(self.clock.wall()).hlc;
+        let horizon = floors.horizon_for(Hlc(0)).hlc;
         let mut outages = eviction.pressure.outages.lock();
         let absent = self.routing().absent_members().map(|it| it.id).collect();
         outages.observe(absent, self.keyspace.clock.last(), horizon);

@@ -12,13 +12,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::WriteBatch;
 use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::expiry::gc_rule::{GcPass, GcRule};
 use crate::node::keyspace::expiry::{Fate, forget_one};
 use crate::node::transaction::{Key, LedgerView};
 use crate::protocol::transaction::LockId;
 use crate::record::Record;
 use crate::types::planted::{Wrong, inject};
-use crate::types::{Database, Hlc, PartitionId, WallMs};
-use crate::version::Floor;
+use crate::types::{Database, Hlc, WallMs};
 
 /// What a node risks by dropping a tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,11 +48,9 @@ impl Risk {
 /// Judges the tombstones of one partition.
 pub(in crate::node) struct TombstoneRules<'a> {
     pub(in crate::node) keyspace: &'a Keyspace,
-    pub(in crate::node) id: PartitionId,
-    pub(in crate::node) floor: &'a Floor,
+    pub(in crate::node) gc: GcRule<'a>,
     /// Later deletes may not have reached the other owners.
     pub(in crate::node) until: Hlc,
-    pub(in crate::node) now: WallMs,
 }
 
 impl TombstoneRules<'_> {
@@ -63,7 +61,7 @@ impl TombstoneRules<'_> {
         if deleted > self.until || key.database == Database::INTERNAL {
             return None;
         }
-        if self.is_collectable(dead) {
+        if self.gc.may_drop(dead) {
             return Some(Risk::Nothing);
         }
         let was_evictable = self.was_evictable(&key.name, dead);
@@ -73,25 +71,13 @@ impl TombstoneRules<'_> {
         }
         // Find the actors whose writes in this record go beyond the floor, and take the floor's time for each.
         let too_low = dead.history().iter().filter_map(|(actor, interval)| {
-            let covered_until = self.floor.get(actor).unwrap_or_default();
+            let covered_until = self.gc.floor.get(actor).unwrap_or_default();
             (covered_until < interval.to).then_some(covered_until)
         });
         match too_low.min() {
             Some(floor) => Some(Risk::OldValue { floor }),
             None => Some(Risk::ConcurrentWrite { deleted }),
         }
-    }
-
-    /// Whether normal GC would drop it. The replay bound, if any, ensures that a restart cannot bring the value back.
-    fn is_collectable(&self, dead: &Record) -> bool {
-        let floors = &self.keyspace.floors;
-        let covers = |floor: &Floor| dead.is_forgettable(floor, floors.have_all_heard(), self.now);
-        let is_safe_in_replay = || {
-            let bound = floors.replay_bound();
-            bound.is_none_or(|it| it.get(&self.id).is_some_and(covers))
-        };
-        // The last test is that of the horizon.
-        covers(self.floor) && is_safe_in_replay() && floors.has_ended_everywhere(dead, self.now)
     }
 
     /// Whether the policy could have evicted the key while it lived. Only such a key is treated as cached data.
@@ -123,13 +109,11 @@ pub(crate) fn drop_tombstone(
     if prepared.contains(&LockId { database, token }) {
         return false;
     }
-    let floor = std::sync::Arc::clone(&partition.floor);
+    let pass = GcPass::new(keyspace, now);
     let rules = TombstoneRules {
         keyspace,
-        id,
-        floor: &floor,
+        gc: pass.rule_for(id, &partition),
         until,
-        now,
     };
     let may_drop = |dead: &Record| rules.risk(key, dead).is_some();
     let key_ref = place.in_database(database).with_key(&key.name);

@@ -13,9 +13,9 @@
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::keyspace::{Keyspace, Place};
-use crate::record::Collection;
 use crate::record::collection::packed_deadline;
-use crate::types::{Database, PartitionId, Token, WallMs};
+use crate::record::{Collection, Kind};
+use crate::types::{Database, Hlc, PartitionId, Token, WallMs};
 
 /// The delay before an expired collection is deleted in an unsettled cluster, where a TTL extension may not have
 /// arrived yet. The GC horizon can end it early, and extends it during a split.
@@ -95,6 +95,13 @@ impl Locked<'_> {
         }
         self.delete_expired_at(place, key);
         Ended::Yes
+    }
+
+    /// When the oldest version of a collection's TTL was written.
+    pub(crate) fn deadline_written(&self, key: &[u8]) -> Option<Hlc> {
+        let collection = self.collection_at(self.keyspace.place(key), key)?;
+        let versions = collection.versions(Kind::Deadline, b"");
+        versions.iter().map(|it| it.dot.hlc).min()
     }
 
     /// Deletes an expired collection. If it is partly loaded, the caller must have loaded the cells that are needed.

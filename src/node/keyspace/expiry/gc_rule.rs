@@ -1,4 +1,4 @@
-//! Decides which tombstones GC may drop from the memtable (invariant 12).
+//! Decides which tombstones GC may drop (invariant 12): from the memtable, in the sweep, and at the disk limit.
 //!
 //! A tombstone may go once the partition's floor covers it, and it has met every concurrent write.
 //!
@@ -7,6 +7,9 @@
 //!
 //! `GcPass::due_until` only selects the part of the queue to look at. `GcRule::may_drop` checks both conditions.
 //! `injected_bugs::forgets` is false outside simulations.
+//!
+//! Only a cache differs. In memory it has no floors, and uses `GcPass::everywhere` instead. When it is full, it also
+//! drops tombstones that this rule keeps: by age in memory (`forget_first`), and by `Risk` on disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,13 +23,11 @@ use crate::types::{Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
 /// The node's state at the start of one pass over the partitions.
-pub(super) struct GcPass<'k> {
+pub(in crate::node) struct GcPass<'k> {
     keyspace: &'k Keyspace,
     now: WallMs,
     /// Later tombstones are too young to drop.
     old_until: Hlc,
-    /// Later tombstones may still meet a concurrent write, so the pass does not examine them.
-    stable_until: Hlc,
     /// Every node has seen the older deletes. Until then, a deleted counter keeps its tombstone, because a node that
     /// has missed the delete may still increment it.
     have_all_heard: bool,
@@ -38,15 +39,15 @@ pub(super) struct GcPass<'k> {
 }
 
 /// The rule for the tombstones of one partition.
-pub(super) struct GcRule<'p> {
+pub(in crate::node) struct GcRule<'p> {
     pass: &'p GcPass<'p>,
-    floor: Arc<Floor>,
+    pub(in crate::node) floor: Arc<Floor>,
     /// It must cover a tombstone too, or a restart could bring the deleted value back.
     replay_bound: Option<&'p Floor>,
 }
 
 impl<'k> GcPass<'k> {
-    pub(super) fn new(keyspace: &'k Keyspace, has_disk: bool, now: WallMs) -> Self {
+    pub(in crate::node) fn new(keyspace: &'k Keyspace, now: WallMs) -> Self {
         let floors = &keyspace.floors;
         let old_until = Hlc(floors.until.load(Ordering::Relaxed));
         Self {
@@ -56,13 +57,6 @@ impl<'k> GcPass<'k> {
             have_all_heard: floors.have_all_heard(),
             everywhere: keyspace.everywhere(),
             replay_bounds: floors.replay_bound(),
-            // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the
-            // memtable.
-            stable_until: if has_disk {
-                old_until
-            } else {
-                floors.stable_until(now).hlc
-            },
         }
     }
 
@@ -71,7 +65,7 @@ impl<'k> GcPass<'k> {
     }
 
     /// The time up to which the partition's queued tombstones are worth examining.
-    pub(super) fn due_until(&self, partition: &Partition) -> Hlc {
+    pub(super) fn due_until(&self, partition: &Partition, has_disk: bool) -> Hlc {
         if injected_bugs::forgets(self.have_all_heard) {
             return self.old_until.min(self.keyspace.clock.last());
         }
@@ -83,11 +77,16 @@ impl<'k> GcPass<'k> {
             None if partition.last_dropped.is_some() => floor.iter().map(|(_, hlc)| hlc).max(),
             own => own,
         };
-        let limit = self.old_until.min(self.stable_until);
-        covered_until.unwrap_or_default().min(limit)
+        let due = covered_until.unwrap_or_default().min(self.old_until);
+        // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.
+        if has_disk {
+            due
+        } else {
+            due.min(self.keyspace.floors.latest_horizon().hlc)
+        }
     }
 
-    pub(super) fn rule_for(&self, id: PartitionId, partition: &Partition) -> GcRule<'_> {
+    pub(in crate::node) fn rule_for(&self, id: PartitionId, partition: &Partition) -> GcRule<'_> {
         // A partition that has dropped records logs no floors, so its bound would never rise.
         let logs_floors = partition.last_dropped.is_none();
         let bounds = self.replay_bounds.as_ref().filter(|_| logs_floors);
@@ -100,8 +99,19 @@ impl<'k> GcPass<'k> {
 }
 
 impl GcRule<'_> {
+    /// The floors that must both cover a tombstone.
+    pub(in crate::node) fn floors(&self) -> [&Floor; 2] {
+        [&self.floor, self.replay_bound.unwrap_or(&self.floor)]
+    }
+
+    /// Whether a tombstone has met all concurrent writes, and its TTL, if any, has ended on every node's clock.
+    pub(in crate::node) fn has_ended_everywhere(&self, tombstone: &Record) -> bool {
+        let floors = &self.pass.keyspace.floors;
+        floors.is_stable(tombstone) && tombstone.last_deadline() <= Some(floors.passed_everywhere())
+    }
+
     /// Whether this tombstone may go.
-    pub(super) fn may_drop(&self, tombstone: &Record) -> bool {
+    pub(in crate::node) fn may_drop(&self, tombstone: &Record) -> bool {
         let GcPass {
             keyspace,
             now,
@@ -119,8 +129,7 @@ impl GcRule<'_> {
         if injected_bugs::forgets(have_all_heard) {
             return true;
         }
-        // The second condition: the horizon has passed it, and its TTL, if any, has ended on every node's clock.
-        let may_drop = is_covered && floors.has_ended_everywhere(tombstone, now);
+        let may_drop = is_covered && self.has_ended_everywhere(tombstone);
         assert!(
             !may_drop || tombstone.dots().all(|dot| self.floor.covers(dot)),
             "invariant 12: GC drops a tombstone only at or below the floor"

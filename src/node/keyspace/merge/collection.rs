@@ -297,7 +297,7 @@ impl Locked<'_> {
         // A write that recreates the key supersedes the versions that have expired here. The commit log gets that
         // extended history, so a replay does not depend on the time.
         let floor = &self.partition(place.partition).floor;
-        theirs.supersede_expired(ours.siblings(), ours.history(), floor, self.now);
+        theirs.supersede_remains(ours.siblings(), ours.history(), floor, self.now);
         let mut encoded = Vec::new();
         record::encode(&theirs, &mut encoded);
         self.merge_arrival(place, key, theirs.into(), None, Shape::Record(&encoded))

@@ -16,17 +16,18 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::protocol::gc::horizon::Time;
 use crate::record::{Kind, Record};
-use crate::types::{Hlc, WallMs};
+use crate::types::{Hlc, NodeId, WallMs};
 use crate::version::Floor;
 
 impl Floors {
-    /// Records whether unreachable members can be accepting writes. `last` is this node's latest hybrid time.
-    pub(crate) fn observe_split(&self, now_ms: u64, is_split: bool, last: Hlc) {
+    /// Records the `absent` members, if they can be accepting writes.
+    pub(crate) fn observe_split(&self, now_ms: u64, now: Time, absent: Option<Vec<NodeId>>) {
+        let is_split = absent.is_some();
         let was_split = self.was_split.swap(is_split, Relaxed);
         if is_split && !was_split {
-            self.split_at.store(last.0, Relaxed);
+            self.split_at.store(now.hlc.0, Relaxed);
         }
-        self.horizon.lock().observe(now_ms, is_split);
+        self.horizon.lock().observe(now_ms, now, absent);
     }
 
     /// When this node last noticed the start of a network partition.
@@ -39,24 +40,30 @@ impl Floors {
         self.horizon.lock().held_ms()
     }
 
-    /// The time up to which deletes and expiries have met all concurrent writes.
-    pub(in crate::node) fn stable_until(&self, now: WallMs) -> Time {
+    /// The horizon for a record whose oldest version was `written` at this time.
+    pub(in crate::node) fn horizon_for(&self, written: Hlc) -> Time {
         if self.is_alone() {
             Time::END
         } else {
-            self.horizon.lock().time(now)
+            self.horizon.lock().time_for(written)
         }
+    }
+
+    /// The latest horizon of any record. It selects the records to examine.
+    pub(in crate::node) fn latest_horizon(&self) -> Time {
+        self.horizon_for(Time::END.hlc)
     }
 
     /// How long ago a TTL must have ended for all its extensions to be here. Asks the driver to move the horizon.
     pub(crate) fn horizon_lag_ms(&self, now: WallMs) -> u64 {
         self.awaits_horizon.store(true, Relaxed);
-        now.0.saturating_sub(self.stable_until(now).wall.0)
+        now.0.saturating_sub(self.horizon_for(Hlc(0)).wall.0)
     }
 
     /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
-    pub(crate) fn is_stable(&self, record: &Record, now: WallMs) -> bool {
-        let Time { hlc, wall } = self.stable_until(now);
+    pub(crate) fn is_stable(&self, record: &Record) -> bool {
+        let oldest = record.dots().map(|dot| dot.hlc).min();
+        let Time { hlc, wall } = self.horizon_for(oldest.unwrap_or_default());
         // A record without an expiry time passes the second test, since `None` is less than any `Some`.
         let is_stable =
             record.dots().all(|dot| dot.hlc <= hlc) && record.last_deadline() <= Some(wall);
@@ -77,13 +84,13 @@ impl Floors {
         // `false` is the cautious choice: it does not assume that all nodes have seen the record's notes on counters.
         matches!(record.cells(), [only] if only.kind == Kind::Deadline)
             && record.is_forgettable(floor, false, now)
-            && self.is_stable(record, now)
+            && self.is_stable(record)
     }
 }
 
 impl RoutingTable {
     /// The unreachable members that may return.
-    pub(in crate::node) fn absent_members(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
+    pub(crate) fn absent_members(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
         // Skip the first entry, which is this node. A `linked` peer receives writes, and one that is `gone` was
         // removed.
         let peers = self.nodes.iter().skip(1);
@@ -109,6 +116,10 @@ impl<'n> HorizonInputs<'n> {
         if routing.number == 0 || !routing.has_layout() {
             return true;
         }
+        // A majority may have lowered W, or changed the members, without this node.
+        if !routing.alone && !routing.are_most_members(|it| routing.is_reachable(*it)) {
+            return true;
+        }
         let policies = self.node.keyspace.policies.load();
         // Find the least W that any write may use. A policy with `WRITES LOCAL` counts as 1.
         let least_w = if policies.has_local() {
@@ -118,6 +129,7 @@ impl<'n> HorizonInputs<'n> {
             policies
                 .iter()
                 .filter_map(|(_, policy)| policy.w)
+                .chain(policies.has_strong().then_some(routing.widest / 2 + 1))
                 .fold(routing.w.min(chosen), u8::min)
         };
         // The clients of an absent member may have chosen a still lower W, which it has gossiped.
@@ -148,7 +160,8 @@ impl<'n> HorizonInputs<'n> {
             wall: self.node.clock.wall(),
         };
         let floors = &self.node.keyspace.floors;
-        floors.observe_split(self.node.mono_ms(), is_split, now.hlc);
+        let absent = is_split.then(|| routing.absent_members().map(|it| it.id).collect());
+        floors.observe_split(self.node.mono_ms(), now, absent);
         // A single node has no concurrent writes to wait for.
         if routing.alone && !is_split {
             floors.horizon.lock().advance(now);
@@ -168,10 +181,10 @@ mod tests {
         let mut config = Config::default();
         config.storage.engine = Engine::Memory;
         let node = Node::open(config, Clock::Manual(std::sync::Arc::default())).expect("it opens");
-        let splits = || {
+        let splits = |w| {
             [0, 1, 2].map(|absent| {
                 let mut routing = RoutingTable::alone(node.id, 1);
-                (routing.number, routing.w) = (1, 2);
+                (routing.number, routing.w, routing.alone) = (1, w, false);
                 routing.nodes = vec![routing.nodes[0].clone(); 3];
                 routing
                     .nodes
@@ -189,9 +202,10 @@ mod tests {
             let mut policies = Policies::default();
             policies.set_text(b"p", policy, Conflict::Lww);
             node.keyspace.policies.store(policies.into());
-            assert_eq!(splits(), [false, is_one_enough, true], "{policy}");
+            assert_eq!(splits(2), [false, is_one_enough, true], "{policy}");
         }
+        assert_eq!(splits(3), [false, false, true], "a majority can lower W");
         node.keyspace.floors.note_chosen_w(1);
-        assert_eq!(splits(), [false, true, true]);
+        assert_eq!(splits(2), [false, true, true]);
     }
 }

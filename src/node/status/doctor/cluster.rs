@@ -184,7 +184,7 @@ pub(super) fn gc_paused(facts: &Facts, found: &mut Findings) {
         let bound = span(RETENTION_MS);
         let what = format!(
             "{node} has kept deleted and expired keys for at least {held}, because other members may hold concurrent \
-             writes. It drops them after {bound}, and such a write can then undo a delete."
+             writes. After {bound} of a split, such a write can undo a delete."
         );
         found.add(catalog::GC_PAUSED, node, what);
     }

@@ -12,12 +12,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use crate::env::rng;
 use crate::node::Node;
 use crate::node::keyspace::eviction::tombstones::{Risk, TombstoneRules};
 use crate::node::keyspace::eviction::victims::{EvictionPolicy, LFU_START, decayed};
+use crate::node::keyspace::expiry::gc_rule::GcPass;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::surviving_flushdb;
 use crate::protocol::transaction::Key;
@@ -255,13 +255,11 @@ impl DiskEngine {
     pub(crate) fn ranked_page(&self, id: PartitionId, from: Vec<u8>, ranking: Ranking) -> Page {
         let (start, end) = partition_range(id);
         let mut page = Page::default();
-        let floor = Arc::clone(&self.keyspace.lock(id).floor);
+        let pass = GcPass::new(&self.keyspace, self.now());
         let rules = TombstoneRules {
             keyspace: &self.keyspace,
-            id,
-            floor: &floor,
+            gc: pass.rule_for(id, &self.keyspace.lock(id)),
             until: ranking.began,
-            now: self.now(),
         };
         let from = from.max(start);
         let visited = self.tree.visit(&from, Some(&end), &mut |name, value| {

@@ -173,7 +173,7 @@ impl Present {
         // The horizon has long been unable to move, so it decides how long expired collections and fields stay.
         if !floors.is_alone() && floors.held_ms() > LONG_HOLD_MS {
             let horizon = floors.horizon.lock();
-            grace_ms = grace_ms.max(horizon.collection_grace_ms(now));
+            grace_ms = grace_ms.max(horizon.collection_grace_ms(now, Time::END.hlc));
             keeps_fields = horizon.keeps_fields();
         }
         Self {
@@ -182,7 +182,7 @@ impl Present {
             keeps_fields,
             flushes,
             old_until: Hlc(floors.until.load(Relaxed)),
-            horizon: floors.stable_until(now),
+            horizon: floors.latest_horizon(),
             passed_everywhere: floors.passed_everywhere(),
             have_all_heard: floors.have_all_heard(),
         }

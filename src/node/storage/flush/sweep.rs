@@ -20,12 +20,12 @@
 //! - A record that is not due yet adds the `Event` that it waits for to the partition's agenda.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::agenda::{Agenda, Event, Present, Ranges};
 use super::timetable::Timetable;
+use crate::node::keyspace::expiry::gc_rule::GcPass;
 use crate::node::keyspace::partition::{Partition, Space};
 use crate::node::sim_hooks::copies;
 use crate::node::storage::DiskEngine;
@@ -209,8 +209,6 @@ impl Walk {
 /// The inputs and findings of one step.
 struct StepFindings {
     present: Present,
-    /// On a single node, the floors stored in the tree's metadata. See `Floors::replay_bound`.
-    stored: Option<Arc<Floors>>,
     /// The step ends when dirty records exceed this size.
     dirty_max: u64,
     records: usize,
@@ -230,12 +228,9 @@ struct StepFindings {
 
 impl StepFindings {
     fn new(engine: &DiskEngine, dirty_max: u64) -> Self {
-        let (floors, flushes) = (&engine.keyspace.floors, engine.flusher.finished_flushes());
+        let flushes = engine.flusher.finished_flushes();
         Self {
             present: Present::of(&engine.keyspace, engine.certain_time(), flushes),
-            stored: floors
-                .is_alone()
-                .then(|| floors.flushed().unwrap_or_default()),
             dirty_max,
             records: 0,
             bytes: 0,
@@ -251,15 +246,6 @@ impl StepFindings {
 
     fn note(&mut self, key_ref: KeyRef<'_>, event: Event) {
         self.events.push((key_ref.location(), event));
-    }
-
-    /// The floors that must cover a tombstone of a partition, given its current one.
-    fn floors<'a>(&'a self, id: PartitionId, current: &'a Floor) -> [&'a Floor; 2] {
-        let stored = self.stored.as_ref();
-        [
-            current,
-            stored.map_or(current, |it| it.get(&id).unwrap_or(Floor::NONE)),
-        ]
     }
 
     fn work(&self) -> usize {
@@ -369,6 +355,7 @@ impl DiskEngine {
         if id.0 == self.keyspace.partition_count() {
             return ControlFlow::Break(());
         }
+        let pass = GcPass::new(&self.keyspace, self.certain_time());
         // A long script must not hold up the flusher.
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return ControlFlow::Break(());
@@ -378,7 +365,7 @@ impl DiskEngine {
         for (database, space) in partition.spaces() {
             self.fit_timetable(walk.agenda(id).timetable(database), space);
         }
-        let (floor, is_resident) = (Arc::clone(&partition.floor), partition.complete);
+        let (rule, is_resident) = (pass.rule_for(id, &partition), partition.complete);
         drop(partition);
         // At the start of a partition, take what is due from its agenda. The scan adds what still waits there.
         if walk.range.is_some() {
@@ -387,14 +374,14 @@ impl DiskEngine {
             walk.agenda(id).clear();
             walk.range = Some(partition_range(id));
         } else {
-            let floors = findings.floors(id, &floor);
             walk.later = walk
                 .agenda(id)
-                .take_due(&findings.present, &floors, is_resident);
+                .take_due(&findings.present, &rule.floors(), is_resident);
             walk.advance();
         }
         let Some((from, end)) = walk.range.clone() else {
-            walk.agenda(id).request_progress(&self.keyspace, &floor);
+            walk.agenda(id)
+                .request_progress(&self.keyspace, &rule.floor);
             return ControlFlow::Continue(());
         };
         drop(walk);
@@ -419,7 +406,7 @@ impl DiskEngine {
         agenda
             .uncovered
             .join(&std::mem::take(&mut findings.uncovered));
-        agenda.request_progress(&self.keyspace, &floor);
+        agenda.request_progress(&self.keyspace, &rule.floor);
         if let Some(next) = next {
             // The step is full, and the next one resumes in this range.
             walk.range = Some((next, end));
@@ -611,8 +598,7 @@ impl DiskEngine {
         }
     }
 
-    /// Drops a tombstone, or notes what it waits for. As in the memtable, it may go once it is old, has met all
-    /// concurrent writes, and is below the floors.
+    /// Drops a tombstone, or notes what it waits for.
     fn visit_tombstone(
         &self,
         findings: &mut StepFindings,
@@ -622,14 +608,11 @@ impl DiskEngine {
         now: WallMs,
     ) {
         let mut partition = self.keyspace.lock(key_ref.partition);
-        let floors = &self.keyspace.floors;
-        let heard = floors.have_all_heard();
-        let covers = |floor: &Floor| decoded.is_forgettable(floor, heard, now);
-        let both = findings.floors(key_ref.partition, &partition.floor);
-        let is_awaited = |event: &Event| !findings.present.has_come(*event, &both);
+        let pass = GcPass::new(&self.keyspace, now);
+        let rule = pass.rule_for(key_ref.partition, &partition);
+        let is_awaited = |event: &Event| !findings.present.has_come(*event, &rule.floors());
         let awaited = Event::of_tombstone(decoded).find(is_awaited);
-        let has_ended = floors.has_ended_everywhere(decoded, now);
-        if awaited.is_none() && has_ended && both.into_iter().all(covers) {
+        if awaited.is_none() && rule.may_drop(decoded) {
             // A FLUSHDB may have come before the lock, and has then reset the Merkle tree.
             let hashed = surviving_flushdb(&self.keyspace, key_ref.database, bytes);
             let is_dropped = self.drop_key(findings, &mut partition, key_ref, hashed.as_deref());
@@ -645,7 +628,7 @@ impl DiskEngine {
             return;
         }
         // The tombstone stays. Note the writes that a floor has yet to cover, and the first event that it waits for.
-        if has_ended {
+        if rule.has_ended_everywhere(decoded) {
             for (actor, span) in decoded.history().iter() {
                 findings.uncovered.raise(actor, span.to);
             }

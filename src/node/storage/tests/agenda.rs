@@ -185,7 +185,10 @@ fn nothing_is_read_while_the_horizon_is_held() {
     idle.flush();
     floors.have_company();
     for now_ms in [0, HOUR_MS] {
-        floors.horizon.lock().observe(now_ms, true);
+        floors
+            .horizon
+            .lock()
+            .observe(now_ms, Time::default(), Some(Vec::new()));
     }
     assert_eq!(idle.scan(2), (2, 0));
     floors.awaits_horizon.store(false, Relaxed);

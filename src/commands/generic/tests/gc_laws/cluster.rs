@@ -9,8 +9,8 @@ use crate::node::repair::gc::horizon::HorizonInputs;
 use crate::node::repair::gc::retirement::Retired;
 use crate::node::replication::outbox::Fanout;
 use crate::node::{Incoming, Locked};
-use crate::protocol::gc::horizon::Horizon;
-use crate::types::{Actor, ActorIndex, Database};
+use crate::protocol::gc::horizon::{Horizon, Time};
+use crate::types::{Actor, ActorIndex, Database, Hlc};
 use crate::version::Floor;
 
 pub(super) const REPLICAS: usize = 3;
@@ -123,9 +123,14 @@ impl Cluster {
             Step::Wait(ms) => self.wait(ms),
             Step::Cut(at) => {
                 self.cut_off = at;
-                for keyspace in self.replicas.iter().map(|it| &it.node.keyspace) {
-                    let last = keyspace.clock.last();
-                    keyspace.floors.observe_split(0, at.is_some(), last);
+                for Bench { node, .. } in &self.replicas {
+                    let now = Time {
+                        hlc: node.keyspace.clock.last(),
+                        wall: node.clock.wall(),
+                    };
+                    node.keyspace
+                        .floors
+                        .observe_split(0, now, at.map(|_| Vec::new()));
                 }
             }
             Step::Send(from) => self.send(from),
@@ -270,7 +275,7 @@ impl Cluster {
             .floors
             .horizon
             .lock()
-            .collection_grace_ms(since);
+            .collection_grace_ms(since, Hlc(0));
         self.replicas[0].with_key(|keys| keys.end(&overdue, grace_ms));
         if !node.keyspace.floors.horizon.lock().keeps_fields() {
             self.replicas[0].with_key(|keys| keys.reclaim_fields(b"k", usize::MAX));

@@ -1,0 +1,126 @@
+//! Chosen absences, and the races that a cut allows.
+
+use dynamo::sim::{Wrong, script};
+use dynamo::types::planted::plant;
+
+use super::plan::{DAY_MS, Departure, Layout, Plan};
+use super::{COLLECTED_MS, KEPT, play};
+use crate::scenarios::{HANDOVER_MS, NOTICED_MS};
+
+/// Node 1 is away for a week, and returns before its links do.
+fn week(layout: Layout, departure: Departure) -> Plan {
+    Plan {
+        layout,
+        joiner_age_ms: None,
+        away: vec![1],
+        departure,
+        stops_all: false,
+        downtime_ms: 7 * DAY_MS,
+        has_links: false,
+        has_writes: true,
+        has_w_1: false,
+    }
+}
+
+fn check(plan: &Plan, bug: Wrong, invariant: &str) {
+    assert_eq!(play(1, plan.clone(), None).violations, []);
+    let found = play(1, plan.clone(), Some(bug)).violations;
+    assert!(
+        found.iter().any(|it| it.invariant == invariant),
+        "{found:?}"
+    );
+}
+
+/// Regression: the node collected its expired copies, and its floor then set the live counters to 0.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_node_that_returns_after_a_week_ends_no_extended_key() {
+    check(
+        &week(Layout::OnePartition, Departure::Pause),
+        Wrong::AbsenceMovesHorizon,
+        KEPT,
+    );
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_site_that_is_cut_off_for_a_week_ends_no_extended_key() {
+    check(
+        &week(Layout::Sites(2), Departure::Cut),
+        Wrong::AbsenceMovesHorizon,
+        KEPT,
+    );
+}
+
+/// Removes counters while a lone node changes their TTLs. Returns the keys that show a wrong number afterwards.
+fn counters_left_by(removals: &'static [&str]) -> Vec<String> {
+    const STARTS: [&str; 3] = ["PING", "SET @ 0", "SET @ 5"];
+    script(3, async move |cluster| {
+        let cases = removals
+            .iter()
+            .flat_map(|it| STARTS.map(|start| (start, it)));
+        let cases: Vec<_> = cases.enumerate().collect();
+        let run = async |node, number: usize, lines: &str| {
+            let lines = lines.replace('@', &format!("{{{number}}}"));
+            let replies = cluster
+                .ask_all(node, &lines.split(';').collect::<Vec<_>>())
+                .await;
+            assert!(
+                replies.iter().all(|it| !it.starts_with('-')),
+                "{lines}: {replies:?}"
+            );
+        };
+        cluster.wait_ms(HANDOVER_MS).await;
+        for (number, (start, _)) in &cases {
+            run(0, *number, &format!("{start};INCRBY @ 1000;EXPIRE @ 500")).await;
+        }
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.part(&[2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        for (number, (_, removal)) in &cases {
+            run(0, *number, removal).await;
+        }
+        // The others cannot know of this W, so they collect their tombstones.
+        cluster.wait_ms(COLLECTED_MS).await;
+        for (number, _) in &cases {
+            let change = ["PERSIST @", "EXPIRE @ 900"][number % 2];
+            run(2, *number, &format!("QUORUM R 1 W 1;{change}")).await;
+        }
+        cluster.heal();
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        let mut left = Vec::new();
+        for (number, case) in cases {
+            let read = format!("GET {{{number}}}");
+            let reply = cluster.ask(2, &read).await;
+            assert_eq!(reply, cluster.ask(0, &read).await);
+            // A later TTL that arrives before GC wins against the short one.
+            let sum = if case.0 == "SET @ 5" { "1005" } else { "1000" };
+            let is_extended = case.1.starts_with("PEXPIRE") && reply == sum;
+            if reply != "(nil)" && !is_extended && !reply.starts_with("-WRONGTYPE") {
+                left.push(format!("{case:?}: {reply}"));
+            }
+        }
+        left
+    })
+}
+
+/// Regression: only the version with the new TTL survived, so the counter read 0.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_removal_that_races_with_a_new_ttl_leaves_no_part_of_a_counter() {
+    const REMOVALS: [&str; 6] = [
+        "DEL @",
+        "PEXPIRE @ 1",
+        "RENAME @ @new",
+        "DEL @;SADD @ a",
+        "MULTI;DEL @;SADD @ a;SET other 1;EXEC",
+        "SADD @set a;SUNIONSTORE @ @set",
+    ];
+    for removals in [&REMOVALS[..], &["FLUSHDB"]] {
+        assert_eq!(counters_left_by(removals), [""; 0]);
+        plant(Some(Wrong::BaseOutlivesIncrements));
+        let left = counters_left_by(removals);
+        plant(None);
+        assert!(left.iter().any(|it| it.ends_with(": 0")), "{left:?}");
+    }
+}
