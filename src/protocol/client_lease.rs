@@ -13,6 +13,7 @@ use crate::types::NodeId;
 
 /// How long a load balancer must wait for a silent node. It covers [`LAPSE_US`], and the 750 ms within which a
 /// forwarded write may begin with the default request timeout.
+/// The simulator never lowers it, because the order of abandoned writes assumes it.
 pub(crate) const BALANCER_WAIT_MS: u64 = 2_000;
 
 /// A stall of this length ends the lease.

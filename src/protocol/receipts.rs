@@ -6,6 +6,7 @@
 //! receipt never proves that the write did not run. `docs/internals/failover.md` has the reasoning.
 
 use crate::types::planted::{Wrong, inject};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, Hlc};
 
 /// A longer reply is not sent to the owners, so that a few receipts cannot displace all others.
@@ -78,7 +79,8 @@ impl<'a> Receipt<'a> {
     /// Appends the ID (16 bytes), W (1), the reply's length (3) and the reply.
     #[inline]
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        let has_reply = self.w != NO_REPLY && self.reply.len() <= REPLY_BYTES_MAX;
+        let has_reply = self.w != NO_REPLY
+            && !Threshold::ReceiptReplyBytes.is_exceeded(self.reply.len(), REPLY_BYTES_MAX);
         let (w, reply) = if has_reply {
             (self.w, self.reply)
         } else {

@@ -50,6 +50,7 @@ pub use crate::released_paths::counter::*;
 
 /// An actor continues its run through a network partition once it has this many in a cell. They are folded only after
 /// its restart, so a link that flaps would otherwise grow a busy counter without bound.
+/// The simulator never lowers it, because a removal across a split is exact only below it.
 const OWN_RUNS_MAX: usize = 8;
 
 /// The versions of one cell, by dot.

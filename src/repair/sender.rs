@@ -17,6 +17,7 @@ use crate::node::{Locked, Place, WriteBatch};
 use crate::protocol::missed_keys::MissedKey;
 use crate::replication::rpc::RpcError;
 use crate::replication::{DataPlane, DeliveryStatus};
+use crate::types::threshold::Threshold;
 use crate::types::{KeyRef, NodeId};
 use crate::worker::Worker;
 use crate::worker::large_records::Long;
@@ -96,7 +97,7 @@ impl<'w> Sending<'w> {
 
     /// Waits for room in the window. Fails if the peer is down or times out.
     pub(crate) async fn has_room(&mut self) -> Result<(), RepairError> {
-        if self.bytes > WINDOW_BYTES {
+        if Threshold::RepairWindowBytes.is_exceeded(self.bytes, WINDOW_BYTES) {
             let last = self.operations.last();
             let has_ended = |plane: &DataPlane| plane.has_ended(self.to, last);
             let ended = self.worker.wait_for_peer(self.to, self.bytes, has_ended);

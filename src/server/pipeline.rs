@@ -30,6 +30,7 @@ use crate::replication::{Consulted, DataPlane, PendingReplies, Router, Span, Spl
 use crate::resp::{Limits, OwnedArgv, Progress, Reply, Request, RequestReader, looks_like_http};
 use crate::session::{Confirmation, Session, Turn};
 use crate::types::WallMs;
+use crate::types::threshold::Threshold;
 use crate::worker::Worker;
 use crate::worker::lookahead::Due;
 
@@ -331,7 +332,9 @@ impl Pipeline {
                 waiting => return Step::Wait(waiting),
             }
             // Blocked clients get a pushed element before the next command sees it.
-            if self.output.len() > WRITE_EARLY_BYTES || dispatch.stage.ends_pass(writes_before) {
+            if Threshold::ReplyBytes.is_exceeded(self.output.len(), WRITE_EARLY_BYTES)
+                || dispatch.stage.ends_pass(writes_before)
+            {
                 return Step::Write;
             }
             // The requests after an AUTH or a RESET were parsed ahead under the wrong limits.

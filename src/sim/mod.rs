@@ -26,6 +26,7 @@ pub mod history;
 pub mod linearizability;
 mod link;
 mod load;
+mod lowered;
 mod machine;
 pub mod operate;
 pub mod oracle;
@@ -41,6 +42,7 @@ mod verdict;
 mod world;
 
 pub use crate::types::planted::Wrong;
+pub use crate::types::threshold::Threshold;
 pub use application::{
     Failure, Incident, Trial, Variant, Workload, play_one_address, play_pubsub,
     simulate_application, simulate_disk_limit, simulate_long_outage, simulate_pubsub,
@@ -53,6 +55,7 @@ pub use conditions::{
 };
 pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
+pub use lowered::Lowered;
 pub use oracle::Violation;
 pub use script::{Cluster, Connection, script, seeded_script};
 

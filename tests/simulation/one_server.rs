@@ -38,7 +38,7 @@ use dynamo::env::rng::{Sampler, seed_thread};
 use dynamo::sim::operate::Change;
 use dynamo::sim::plan::Fault;
 use dynamo::sim::{
-    Cluster, Outcome, Variant, Violation, override_settings, plan, seeded_script,
+    Cluster, Lowered, Outcome, Variant, Violation, override_settings, plan, seeded_script,
     set_restless_seats,
 };
 use dynamo::types::planted::plant;
@@ -754,7 +754,11 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
             invariant: SAME_REPLIES,
             text,
         }),
-        Ok(()) => check_order(&rules, &subscriptions, &workload, &mut outcome),
+        Ok(()) => {
+            // The model keeps the usual thresholds, so it shares no fault that lies beyond one.
+            Lowered::default()
+                .apply(|| check_order(&rules, &subscriptions, &workload, &mut outcome));
+        }
     }
     outcome
         .violations
@@ -768,7 +772,7 @@ pub(crate) fn simulate(seed: u64, variant: Variant) -> Outcome {
 }
 
 /// Runs a seed. A panic of a node or of the model is a violation, so that a search goes on.
-fn guarded(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
+pub(crate) fn guarded(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
     let result = catch_unwind(AssertUnwindSafe(run));
     plant(None);
     seed_thread(None);

@@ -2,16 +2,16 @@
 //!
 //! `docs/internals/simulator.md` lists the `SIM_` variables, which make the second tier's tests search fresh seeds.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use dynamo::sim::{
-    Outcome, Variant, Workload, simulate, simulate_application, simulate_disk_limit,
+    Lowered, Outcome, Variant, Workload, simulate, simulate_application, simulate_disk_limit,
     simulate_long_outage, simulate_pubsub, simulate_sites, with_one_partition,
 };
 use parking_lot::Mutex;
 
-use crate::regression_seeds::RegressionSeeds;
 use crate::{
     absences, clocks, each, named, number, one_server, report, rolling_restart, safe_writes,
     show_logs,
@@ -109,14 +109,16 @@ impl Kind {
 
     fn check(self, seeds: impl Iterator<Item = u64> + Send, variant: Variant) {
         let (began, outcomes) = (Instant::now(), Mutex::new(Vec::new()));
+        let all_crossed = Mutex::new(BTreeSet::new());
         each(seeds, |seed| {
-            let mut outcome = self.simulate(seed, variant);
+            let lowered = lowered(seed, variant);
+            let (mut outcome, crossed) =
+                lowered.apply(|| one_server::guarded(seed, || self.simulate(seed, variant)));
+            outcome.log.insert(0, format!("SIM_LOWER={lowered}"));
+            all_crossed.lock().extend(crossed);
             let mut outcomes = outcomes.lock();
             if number("SIM_SEED").is_some() || !outcome.violations.is_empty() {
                 report::tell(&outcome);
-            }
-            if number("SIM_KEEP").is_some() && !outcome.violations.is_empty() {
-                RegressionSeeds::committed().add(self, seed);
             }
             // A long search would otherwise fill the memory.
             outcome.events = Vec::new();
@@ -126,6 +128,9 @@ impl Kind {
         assert!(!outcomes.is_empty(), "the variables select no seed");
         outcomes.sort_by_key(|it| it.seed);
         report::summarize(&format!("{self:?}"), &outcomes, began.elapsed());
+        if number("SIM_SECONDS").or(number("SIM_RUNS")).is_some() {
+            report::tell_uncrossed(all_crossed.into_inner());
+        }
         let failed = outcomes.iter().filter(|it| !it.violations.is_empty());
         let failed: Vec<u64> = failed.map(|it| it.seed).collect();
         assert!(
@@ -159,8 +164,16 @@ impl Kind {
                     .as_ref()
                     .is_none_or(|name| *name == format!("{:?}", Workload::of(*seed)))
             });
-        let regressions = RegressionSeeds::committed().of(self);
-        self.check(seeds.chain(regressions), variant);
+        self.check(seeds, variant);
+    }
+}
+
+/// The thresholds of a run. One with an injected bug keeps the usual ones, as the replay of its recorded seed does.
+fn lowered(seed: u64, variant: Variant) -> Lowered {
+    match (std::env::var("SIM_LOWER"), variant) {
+        (Ok(text), _) => text.parse().expect("SIM_LOWER lists thresholds"),
+        (_, Variant::Correct) => Lowered::draw(seed),
+        _ => Lowered::default(),
     }
 }
 

@@ -1,10 +1,11 @@
 //! Prints what random runs have done and found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::time::Duration;
 
-use dynamo::sim::Outcome;
+use dynamo::sim::{Outcome, Threshold};
+use parking_lot::Mutex;
 
 /// Prints to the real standard error. The test harness hides what a passing test prints with `eprintln!`.
 pub(crate) fn say(text: &str) {
@@ -29,6 +30,18 @@ pub(crate) fn tell(outcome: &Outcome) {
     for violation in &outcome.violations {
         println!("    BROKEN: {}: {}", violation.invariant, violation.text);
     }
+}
+
+/// Prints the thresholds that neither this search nor an earlier one of this process has crossed.
+pub(crate) fn tell_uncrossed(crossed: BTreeSet<Threshold>) {
+    static SO_FAR: Mutex<BTreeSet<Threshold>> = Mutex::new(BTreeSet::new());
+    let mut so_far = SO_FAR.lock();
+    so_far.extend(crossed);
+    let uncrossed = Threshold::ALL.iter().filter(|it| !so_far.contains(it));
+    say(&format!(
+        "    thresholds that no seed has crossed so far: {:?}",
+        uncrossed.collect::<Vec<_>>()
+    ));
 }
 
 /// Prints the totals of runs, which are sorted by seed.

@@ -18,6 +18,7 @@ use crate::protocol::collection_sync::LARGE_CELLS;
 use crate::record::collection::ElementKey;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Collection};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, ActorIndex, Database, Hlc};
 use crate::version::{Dot, Floor, History};
 
@@ -117,7 +118,9 @@ impl<'l> SyncView<'l, '_> {
     /// Whether the key is a large collection, which is synced cell by cell.
     pub(crate) fn is_large(&self, place: Place, key: &[u8]) -> bool {
         let collection = self.0.collection_at(place, key);
-        collection.is_some_and(|it| it.is_partial() || it.len() >= LARGE_CELLS)
+        collection.is_some_and(|it| {
+            it.is_partial() || Threshold::SyncedCells.is_reached(it.len(), LARGE_CELLS)
+        })
     }
 
     /// Whether `floor` may cover some version of the key, including versions that are not loaded. Only then can that

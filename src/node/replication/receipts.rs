@@ -21,6 +21,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 
 use crate::protocol::receipts::{Holding, NO_REPLY, Receipt, Report, RequestId};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, Database, NodeId};
 
 /// The memory of one inbox. A failed seat sends no more, so this needs to cover only the writes that were in flight.
@@ -103,7 +104,7 @@ impl Inbox {
     pub(crate) fn store(&mut self, group: Group) -> Group {
         let mut spare = Group::default();
         self.bytes += group.bytes();
-        while self.bytes > INBOX_BYTES
+        while Threshold::ReceiptInboxBytes.is_exceeded(self.bytes, INBOX_BYTES)
             && let Some(oldest) = self.groups.pop_front()
         {
             self.bytes -= oldest.bytes();

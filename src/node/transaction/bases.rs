@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::{Ledger, LedgerView, lock_id, select};
-use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
+use crate::node::keyspace::write::patch::{Outline, is_worth_patching};
 use crate::node::storage::DiskEngine;
 use crate::node::{Keyspace, Locked, Node, Place, Refusal, WriteBatch};
 use crate::protocol::codec;
@@ -107,7 +107,7 @@ impl Locked<'_> {
         if LedgerView::may_have_entries(self.partition(place.partition))
             && self
                 .record_bytes_at(place, key)
-                .is_some_and(|it| it.len() >= LONG_BYTES)
+                .is_some_and(|it| is_worth_patching(it.len()))
         {
             save_bases(self, place, key, &has_seen);
         }

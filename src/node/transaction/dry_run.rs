@@ -31,6 +31,7 @@ use crate::protocol::transaction::{Key, LockId, TransactionId};
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Patch, Record};
 use crate::store::table::{Content, Entry, entry};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, ActorIndex, Database, Hlc, KeyRef, PartitionId, WallMs};
 
 /// An intent lists an actor table up to this length whole, which is cheaper than finding the actors that it uses.
@@ -253,7 +254,10 @@ pub(in crate::node) fn record_of(write: &Write) -> Option<Record> {
 fn actors_of(keys: &Locked<'_>, writes: &[Write]) -> Vec<(u64, Actor)> {
     let keyspace = keys.keyspace();
     let bytes: usize = writes.iter().map(|it| it.bytes.len()).sum();
-    if keyspace.actors_met() <= FEW_ACTORS.max(bytes / BYTES_PER_ACTOR) {
+    if !Threshold::IntentActors.is_exceeded(
+        keyspace.actors_met(),
+        FEW_ACTORS.max(bytes / BYTES_PER_ACTOR),
+    ) {
         let table = keyspace.actors.read();
         return (0..).zip(table.entries().iter().copied()).collect();
     }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use super::{patches, select};
 use crate::node::keyspace::merge::{ActorMap, translated_delta, translated_record};
 use crate::node::keyspace::rewrites::reveal_commit;
-use crate::node::keyspace::write::patch::{LONG_BYTES, Outline};
+use crate::node::keyspace::write::patch::{Outline, is_worth_patching};
 use crate::node::sim_hooks::observer;
 use crate::node::{Absorbed, BeforeWrite, Incoming, Locked, Node, NotAbsorbed};
 use crate::protocol::transaction::deltas::{Deltas, Write};
@@ -204,7 +204,7 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
         Patch::decode(&write.bytes).ok().map(|patch| patch.made)
     } else {
         fanout.queue_record(key_ref, &write.bytes);
-        let long = Some(&*write.bytes).filter(|it| it.len() >= LONG_BYTES);
+        let long = Some(&*write.bytes).filter(|it| is_worth_patching(it.len()));
         long.and_then(Outline::of).map(|it| it.dot())
     };
     if let Some(version) = long_string {

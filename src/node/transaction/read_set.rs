@@ -24,6 +24,7 @@ use crate::protocol::transaction::LockId;
 use crate::record::collection::{Summary, packed_summary};
 use crate::record::{self, Peek};
 use crate::types::planted::{Wrong, inject};
+use crate::types::threshold::Threshold;
 use crate::types::{Database, Hlc, MonoMs, PartitionId, Token, WallMs};
 use crate::version::wire::{Reader, put_varint};
 
@@ -111,7 +112,7 @@ impl ReadSet {
             version: version_of(summary),
             name_end: self.names.len(),
         });
-        (self.entries.len() <= KEYS_MAX).then_some(())
+        (!Threshold::OptimisticKeys.is_exceeded(self.entries.len(), KEYS_MAX)).then_some(())
     }
 
     /// Each key with the version that the run saw.

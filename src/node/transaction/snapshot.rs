@@ -27,6 +27,7 @@ use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Parts, Snapshot, Want};
 use crate::record::collection::{Lack, Lacking, Reach, StreamExcerpt};
 use crate::record::{self, CodecError, Collection, Kind, Peek, Record};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, ActorIndex};
 
 /// Elements from each end of a large list that every excerpt has. A queue then needs no second round.
@@ -144,7 +145,8 @@ fn copy_key(
 fn stored_string(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
     let bytes = keys.record_bytes(name)?;
     let is_string = matches!(record::peek(bytes), Ok(Peek::Simple(_) | Peek::General));
-    (is_string && bytes.len() < EXCERPT_BYTES_MIN).then(|| bytes.into())
+    (is_string && !Threshold::WholeStringBytes.is_reached(bytes.len(), EXCERPT_BYTES_MIN))
+        .then(|| bytes.into())
 }
 
 /// Copies the requested ranges, if the key is a long string and the executor accepts a part of one.
@@ -156,7 +158,9 @@ fn copy_long_string(keys: &mut Locked<'_>, name: &[u8], parts: &Parts) -> Option
         Parts::All | Parts::Listed { .. } | Parts::Digest => return None,
     };
     let outline = LongString::at(keys, name).outline();
-    let length = outline.filter(|it| it.length >= EXCERPT_BYTES_MIN)?.length as u64;
+    let length = outline
+        .filter(|it| Threshold::WholeStringBytes.is_reached(it.length, EXCERPT_BYTES_MIN))?
+        .length as u64;
     let shown = keys.peek(name).ok()??;
     // The ranges come from an earlier run, and the string may have become shorter since.
     let pieces = ranges.iter().filter_map(|&(start, end)| {
@@ -294,7 +298,7 @@ pub(super) fn check_parts(collection: &Collection, lacks: &[Lack]) -> Result<(),
 fn divisible_kind(collection: &Collection) -> Option<Kind> {
     collection.kinds().next().filter(|kind| {
         let count = collection.count(*kind);
-        count > WHOLE_CELLS
+        Threshold::WholeCells.is_exceeded(count, WHOLE_CELLS)
             && count == collection.len()
             && collection.has_elements_alone()
             && !collection.keeps_order(*kind)

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::datatypes::string::coalesced;
 use crate::protocol::transaction::effect::Pieces;
+use crate::types::threshold::Threshold;
 
 /// Shorter strings are copied whole, which costs less than a second round.
 pub(super) const EXCERPT_BYTES_MIN: usize = 16 << 10;
@@ -155,7 +156,7 @@ impl LackedRanges {
     /// Adds what a run has lacked. Returns the start and the end of each range to ask for.
     pub(crate) fn request(&mut self, excerpt: &StringExcerpt) -> Vec<(u64, u64)> {
         self.requests += 1;
-        if self.requests > REQUESTS_MAX {
+        if Threshold::ExcerptRequests.is_exceeded(self.requests, REQUESTS_MAX) {
             // The seat cuts this range to the string's length.
             return vec![(0, u64::MAX)];
         }

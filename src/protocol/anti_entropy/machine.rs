@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::row::{Below, Leaf, Row, by_partition, take_request_rows};
 use super::tree::UNREADY;
 use crate::protocol::partition_sync::Leaves;
+use crate::types::threshold::Threshold;
 use crate::types::{Database, MonoMs, NodeId, PartitionId};
 
 /// The delay before differing leaves are rechecked. By then, writes that were in flight or being
@@ -297,7 +298,7 @@ impl Round {
     /// Handles one pair of hashes, given their XOR and whether both are ready.
     fn take(&mut self, below: Below, difference: u64, ready: bool, last: Option<Database>) {
         let differs = ready && difference != 0;
-        let is_full = self.suspects.len() >= SUSPECTS_MAX;
+        let is_full = Threshold::SuspectLeaves.is_reached(self.suspects.len(), SUSPECTS_MAX);
         if !ready || differs && is_full && matches!(below, Below::Row(_)) {
             self.open.insert(below.partition());
         }

@@ -33,6 +33,7 @@ mod sender;
 use crate::record::collection::delta::Delta;
 use crate::record::{Cell, Collection, Counts, Kind, Version};
 use crate::types::Actor;
+use crate::types::threshold::Threshold;
 use crate::version::{Dot, History};
 
 pub use codec::{
@@ -105,7 +106,7 @@ pub fn compare(
 ) -> Answer {
     let (mut compared, mut cells) = (0, Vec::new());
     for stretch in stretches {
-        if cells.len() >= LISTED_MAX {
+        if Threshold::SyncListedCells.is_reached(cells.len(), LISTED_MAX) {
             break;
         }
         compared += 1;

@@ -5,6 +5,7 @@
 use super::{Answer, Question, Stretch};
 use crate::record::collection::{Brief, delta::Delta};
 use crate::record::{Cell, Collection, Kind};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, Hlc};
 use crate::version::{Dot, History};
 
@@ -218,7 +219,8 @@ impl Sender {
         self.lacking.sort_unstable_by(|a, b| b.cmp(a));
         // The full scan finds the elements that the comparison has already queued.
         self.lacking.dedup();
-        let newest = self.lacking.len().saturating_sub(LACKING_MAX);
+        let kept = Threshold::SyncLackingCells.limit(self.lacking.len(), LACKING_MAX);
+        let newest = self.lacking.len().saturating_sub(kept);
         self.lacking.drain(..newest);
         self.is_truncated |= newest > 0;
     }
@@ -268,7 +270,7 @@ impl Sender {
     /// Sends the next missing elements, with the history up to just before the first unsent one.
     fn send_lacking(&mut self, ours: &Collection) -> Step {
         let (mut cells, mut bytes, mut last) = (Vec::new(), 0, Hlc(0));
-        while cells.len() < TAKE_CELLS
+        while !Threshold::SyncTakenCells.is_reached(cells.len(), TAKE_CELLS)
             && bytes < TAKE_BYTES
             && let Some(next) = self.lacking.pop()
         {

@@ -12,6 +12,7 @@ use super::notes::OwnerNotes;
 use super::queue::{NoteQueue, NoteState, QueueSnapshot};
 use super::{Entry, MissedFaults, MissedLimits, MissedMetrics, Place};
 use crate::protocol::hints::Owners;
+use crate::types::threshold::Threshold;
 use crate::types::{MonoMs, NodeId, PartitionId};
 
 /// The longest key that gets a note. A longer key schedules a sync of its partition. So every note
@@ -69,7 +70,7 @@ impl MissedList {
         if notes.partitions.contains_key(&place.0) {
             return SmallVec::new();
         }
-        if key.len() > NOTED_KEY_MAX {
+        if Threshold::MissedKeyBytes.is_exceeded(key.len(), NOTED_KEY_MAX) {
             return smallvec![note_partitions(notes, owner, vec![place.0])];
         }
         match notes.queue.find(place, key) {

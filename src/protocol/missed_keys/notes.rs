@@ -8,6 +8,7 @@ use super::ages::Ages;
 use super::queue::NoteQueue;
 use super::{Batch, Effect, Entry, MissedKey, Place};
 use crate::protocol::hints::{Owners, Pace};
+use crate::types::threshold::Threshold;
 use crate::types::{NodeId, PartitionId};
 
 /// Keys in one batch: enough to amortise its round trip and its entry in the log.
@@ -154,7 +155,7 @@ impl OwnerNotes {
         keys_max: usize,
     ) -> (Vec<MissedKey>, u64) {
         let (mut keys, mut bytes, mut up_to) = (Vec::new(), 0, 0);
-        while keys.len() < keys_max
+        while !Threshold::MissedBatchKeys.is_reached(keys.len(), keys_max)
             && bytes < BATCH_BYTES
             && let Some(note) = self.queue.send()
         {

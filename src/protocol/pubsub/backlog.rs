@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::{Entry, Incarnation, Message, Page, Position, Push, Wanted};
 use crate::types::NodeId;
+use crate::types::threshold::Threshold;
 
 /// The default output limit of a subscriber, which a longer replay could exceed anyway.
 pub(super) const BYTES_MAX: usize = 32 << 20;
@@ -121,7 +122,9 @@ impl Backlog {
         }
         let mut bytes = 0;
         for entry in self.entries.range(skipped..) {
-            if entry.number >= wanted.until || bytes >= PAGE_BYTES {
+            if entry.number >= wanted.until
+                || Threshold::MessagePageBytes.is_reached(bytes, PAGE_BYTES)
+            {
                 break;
             }
             bytes += entry.bytes();

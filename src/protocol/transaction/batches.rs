@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use hashbrown::HashTable;
 
 use super::LockId;
+use crate::types::threshold::Threshold;
 
 /// Most transactions in a batch. A restart repeats the whole batch.
 const BATCH_MAX: usize = 256;
@@ -111,8 +112,8 @@ impl<J, C: PartialEq + Copy> Batches<J, C> {
         for queued in std::mem::take(&mut self.waiting) {
             let is_taken = |key| self.running.contains(key) || skipped.contains(key);
             let fits = jobs.is_empty()
-                || jobs.len() < BATCH_MAX
-                    && keys.len() < KEYS_MAX
+                || !Threshold::BatchJobs.is_reached(jobs.len(), BATCH_MAX)
+                    && !Threshold::BatchKeys.is_reached(keys.len(), KEYS_MAX)
                     && class.is_some()
                     && class == queued.class;
             if fits && !queued.keys.iter().any(is_taken) {

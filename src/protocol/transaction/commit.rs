@@ -29,6 +29,7 @@ use super::message::{
     Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, Terms, UNANSWERED, Writes,
 };
 use crate::types::planted::{Wrong, inject};
+use crate::types::threshold::Threshold;
 use crate::types::{PartitionId, WallMs};
 
 /// A single written partition with more bytes of effects than this commits in one phase, because an intent would copy
@@ -141,7 +142,9 @@ impl Commit {
             1 if plan.always_prepares && !plan.is_sloppy => true,
             1 if is_revocable || plan.is_sloppy || is_local(home) => false,
             1 => {
-                (plan.wants_intents || plan.reads.len() > 1) && bytes() <= OPTIONAL_INTENT_BYTES_MAX
+                (plan.wants_intents || plan.reads.len() > 1)
+                    && !Threshold::OptionalIntentBytes
+                        .is_exceeded(bytes(), OPTIONAL_INTENT_BYTES_MAX)
             }
             _ => true,
         };

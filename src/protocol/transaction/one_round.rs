@@ -16,6 +16,7 @@ use super::message::{Guesses, Writes};
 use super::{Key, LockId, TransactionId};
 use crate::protocol::seat::Epoch;
 use crate::types::planted::{Wrong, inject, is_planted};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, ColdSort as _, Hlc, MonoMs, NodeId};
 
 /// A seat closes a term that has been idle for this long. An open term gives its successor work, and the first commit
@@ -23,6 +24,7 @@ use crate::types::{Actor, ColdSort as _, Hlc, MonoMs, NodeId};
 const TERM_IDLE_MS: u64 = 10_000;
 
 /// An ordinary transaction waits this long for a new seat to end the earlier terms. It then runs without that fence.
+/// The simulator never lowers it, because isolation through a failover assumes it.
 const FENCE_WAIT_MS: u64 = 1_000;
 
 /// Recovery takes over a merged entry that its worker has not finished within this time.
@@ -194,7 +196,10 @@ impl TermState {
     }
 
     pub(crate) fn is_idle(&self, now: MonoMs) -> bool {
-        !self.is_sealing && self.unfinished.is_empty() && now.0 >= self.used.0 + TERM_IDLE_MS
+        let idle_ms = now.0.saturating_sub(self.used.0) as usize;
+        !self.is_sealing
+            && self.unfinished.is_empty()
+            && Threshold::TermIdleMs.is_reached(idle_ms, TERM_IDLE_MS as usize)
     }
 
     pub(crate) fn close(&mut self) {

@@ -15,6 +15,7 @@ use crate::types::MonoMs;
 
 /// A seat leaves a decision to its executor for this long. The executor must stop asking for the decision well before:
 /// once it is deleted, a late recovery may store "abort" for a transaction that has committed.
+/// The simulator never lowers it, because atomicity assumes it.
 pub(crate) const DECISION_KEPT_MS: u64 = 10_000;
 
 /// The keys of an orphan open after this long if too few replicas are reachable for a decision.
@@ -22,6 +23,7 @@ const OPEN_CUT_OFF_MS: u64 = 200;
 
 /// The keys of an orphan open after this long even if enough replicas are reachable. A failover ends well before that,
 /// so it keeps isolation.
+/// The simulator never lowers it, because isolation assumes it.
 const OPEN_ANYWAY_MS: u64 = 5_000;
 
 /// The keys of a sloppy orphan open after this long at the latest.
@@ -32,6 +34,7 @@ const SLOPPY_ORPHAN_KEPT_MS: u64 = 15_000;
 
 /// A sloppy decision is deleted once every member has been reachable for this long. An intent that arrived later would
 /// be aborted.
+/// The simulator never lowers it, because atomicity assumes it.
 const SLOPPY_DECISION_KEPT_MS: u64 = 600_000;
 
 /// A ledger entry that may need recovery.

@@ -31,6 +31,7 @@ use super::{Collection, Element, ElementKey, Index, Unkept};
 use crate::record::codec::{CodecError, PACKED, general};
 use crate::record::{Cell, Kind, Version};
 use crate::types::Actor;
+use crate::types::threshold::Threshold;
 use crate::version::wire::{Reader, put_varint};
 use crate::version::{ActorTable, Dot, Floor, History};
 
@@ -53,7 +54,11 @@ const RANKED: u8 = 8;
 const EXPIRING: u8 = 16;
 
 /// A collection with this many cells stores a digest and an index. A smaller one is loaded in full.
-pub(super) const DIGESTED_CELLS: usize = 1_024;
+const DIGESTED_CELLS: usize = 1_024;
+
+pub(super) fn loads_in_part(cells: usize) -> bool {
+    Threshold::PartialCells.is_reached(cells, DIGESTED_CELLS)
+}
 
 /// The first byte of a cell without counter state.
 const CELL_FORMAT: u8 = 1;
@@ -290,7 +295,7 @@ impl Collection {
                 .collect(),
             single: self.single.clone(),
             is_indexed: self.index.is_kept(),
-            digest: (self.len() >= DIGESTED_CELLS).then(|| self.digest.clone()),
+            digest: loads_in_part(self.len()).then(|| self.digest.clone()),
             landmarks: self.landmarks(),
             field_deadlines: self.field_deadlines(),
             packed: None,
@@ -301,7 +306,7 @@ impl Collection {
     pub fn large_kind(&self) -> Option<Kind> {
         let mut kinds = self.kinds();
         let only = kinds.next().filter(|_| kinds.next().is_none());
-        only.filter(|kind| self.count(*kind) >= DIGESTED_CELLS)
+        only.filter(|kind| loads_in_part(self.count(*kind)))
     }
 
     /// Starts a full load from a header. Pass each cell to [`Self::restore`] next.

@@ -13,6 +13,7 @@ use crate::node::replication::outbox::UNITED;
 use crate::node::replication::shared_entries::SharedEntries;
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, LongFrames, encode_long};
 use crate::store::log::Entries;
+use crate::types::threshold::Threshold;
 use crate::version::wire::put_varint;
 
 /// Returns the position of the operation at index `index` of a group.
@@ -30,6 +31,7 @@ pub(in crate::replication) fn find_operation(ops: &[u8], index: usize) -> Option
 const FRAME_OPS_BYTES: usize = 512 << 10;
 
 /// An atomic batch larger than this is split across frames.
+/// The simulator never lowers it, because a split batch is not atomic.
 pub(in crate::replication) const UNIT_BYTES: usize = 16 << 20;
 
 /// What the frames of a group carry beside its operations.
@@ -92,7 +94,7 @@ pub(in crate::replication) fn encode_apply(
         body.insert(0, numbers.into());
         long.put(&Header { kind, ..*header }, extensions, body, out);
     };
-    if ops.bytes() <= FRAME_OPS_BYTES {
+    if !Threshold::FrameBytes.is_exceeded(ops.bytes(), FRAME_OPS_BYTES) {
         return encode(first, last, 0..ops.buffer.len());
     }
     split_group(ops, first, encode);
@@ -109,7 +111,7 @@ fn split_group(ops: &SharedEntries, first: u64, mut encode: impl FnMut(u64, u64,
         let before = end - entries.left();
         // `UNITED` joins an operation to the atomic batch of the one before it.
         let room = match entries.next_flags() & UNITED {
-            0 => FRAME_OPS_BYTES,
+            0 => Threshold::FrameBytes.limit(ops.bytes(), FRAME_OPS_BYTES),
             _ => UNIT_BYTES,
         };
         let is_past_end = entries.next().is_none();

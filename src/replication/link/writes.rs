@@ -25,6 +25,7 @@ use crate::replication::codec::framing::{Marks, encode_apply, find_operation, pu
 use crate::replication::codec::operations::{Acknowledged, announce_actors};
 use crate::types::Actor;
 use crate::types::planted::{Wrong, inject};
+use crate::types::threshold::Threshold;
 
 /// The number of abandoned ranges kept per peer. A request times out long before this many outages have passed.
 pub(super) const GIVEN_UP_KEPT: usize = 64;
@@ -91,7 +92,7 @@ impl Writes {
             _ => self.given_up.push_back((first, last)),
         }
         // A forgotten range must not look acknowledged, so `void` rises past it.
-        while self.given_up.len() > GIVEN_UP_KEPT
+        while Threshold::AbandonedRanges.is_exceeded(self.given_up.len(), GIVEN_UP_KEPT)
             && let Some((_, last)) = self.given_up.pop_front()
         {
             self.void = self.void.max(last);
@@ -213,7 +214,7 @@ impl Link {
             }
         }
         // A forgotten refusal must not turn into an acknowledgement, so `void` rises past it.
-        while writes.refused.len() > REFUSED_KEPT
+        while Threshold::RefusedWrites.is_exceeded(writes.refused.len(), REFUSED_KEPT)
             && let Some(oldest) = writes.refused.pop_first()
         {
             writes.void = writes.void.max(oldest);

@@ -21,6 +21,7 @@ use super::Settled;
 use crate::node::Place;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::threshold::Threshold;
 use crate::types::{PartitionId, Token};
 
 /// With more pending reads than this, a write waits for all of them instead of searching for its key.
@@ -100,7 +101,7 @@ impl Order {
     /// Whether a read of this key may be pending. If a write overtook it, replicas would report the new value, and the
     /// read would return the client's later write.
     pub(in crate::replication) fn may_be_reading(&self, key: impl FnOnce() -> Token) -> bool {
-        self.reads.len() > SEARCHED_READS_MAX
+        Threshold::SearchedReads.is_exceeded(self.reads.len(), SEARCHED_READS_MAX)
             || !self.reads.is_empty() && self.reads.contains(&key())
     }
 

@@ -33,6 +33,7 @@ use crate::types::{Database, PartitionId, Writes};
 
 /// A read waits this long for the seat, apart from the round trip, before it asks another replica. Only the seat can
 /// rule out a stale result, so a seat that is slower counts as failed.
+/// The simulator never lowers it, because fresh reads in a healthy cluster assume it.
 pub(in crate::replication) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 
 /// The number of answers that an error reports when requests have failed. It counts only this node's.

@@ -30,6 +30,7 @@ use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::{Item, SavedSession, Span, Waits};
 use crate::session::Quorum;
+use crate::types::threshold::Threshold;
 use crate::types::{Database, PartitionId, Token, Writes};
 
 /// The only quorum that a batch serves: this node and one other owner.
@@ -167,7 +168,9 @@ impl ReadBatch {
             while let Some(&(first, _)) = keys.peek() {
                 leaves.clear();
                 let mut count = 0;
-                for (_, key) in keys.by_ref().take(LEAVES_MAX) {
+                while !Threshold::ComparedLeaves.is_reached(count, LEAVES_MAX)
+                    && let Some((_, key)) = keys.next()
+                {
                     key.leaf.encode(&mut leaves);
                     count += 1;
                 }

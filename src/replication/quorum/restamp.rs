@@ -27,6 +27,7 @@ use crate::replication::data_plane::DataPlane;
 use crate::replication::link::Shadowed;
 
 /// The number of restamped writes to track. A request times out long before this many follow it.
+/// The simulator never lowers it, because a waiting request must find its write here.
 const KEPT: usize = 10_000;
 
 /// What has become of a shadowed write.

@@ -7,6 +7,7 @@ use crate::node::Place;
 use crate::node::repair::anti_entropy::status::Demand;
 use crate::replication::data_plane::DataPlane;
 use crate::types::Database;
+use crate::types::threshold::Threshold;
 use crate::version::{Floor, History};
 
 /// How long to wait for in-flight writes before requesting a repair.
@@ -35,7 +36,10 @@ impl PeerHistory {
         if keyspace.has_heard(self.database, self.place, &self.key, all) {
             return true;
         }
-        let is_overdue = |since_us: u64| node.mono_us().saturating_sub(since_us) > CATCH_UP_WAIT_US;
+        let is_overdue = |since_us: u64| {
+            let waited_us = node.mono_us().saturating_sub(since_us);
+            Threshold::CatchUpUs.is_exceeded(waited_us as usize, CATCH_UP_WAIT_US as usize)
+        };
         if self.since_us.is_some_and(is_overdue) {
             self.since_us = None;
             // If the repair queue is full, the next anti-entropy round repairs the key.

@@ -7,6 +7,7 @@ use crate::commands::dispatch::Ended;
 use crate::node::{LOG_FAILED, WriteBatch};
 use crate::replication::{Consulted, DataPlane, ForwardedRequest, PendingReplies};
 use crate::resp::{Reply, reply_length};
+use crate::types::threshold::Threshold;
 
 /// Replies beyond this size are sent before more commands run, because many clients share the buffer.
 const ANSWER_EARLY_BYTES: usize = 1 << 20;
@@ -71,7 +72,8 @@ impl Batch {
 
     /// Whether the batch must be answered before more commands run.
     pub(super) fn is_long(&self, write_batch: &WriteBatch) -> bool {
-        self.output.len() >= ANSWER_EARLY_BYTES || self.wrote && write_batch.is_long()
+        Threshold::ForwardedReplyBytes.is_reached(self.output.len(), ANSWER_EARLY_BYTES)
+            || self.wrote && write_batch.is_long()
     }
 
     /// Records the result of the command at index `index`.

@@ -7,6 +7,7 @@ use crate::node::storage::LoadBatch;
 use crate::resp::{Argv, Progress, Request, RequestReader};
 use crate::session::Session;
 use crate::types::Database;
+use crate::types::threshold::Threshold;
 
 /// A command that loads more keys than this pins the cache. Few commands do, and any cache holds far more.
 const LOADS_UNHELD: usize = 100;
@@ -43,7 +44,9 @@ impl Pipeline {
             self.add_pipeline(session, &mut batch, self.executed + length) as u64
         });
         self.searches = searches;
-        if self.held.loads > LOADS_UNHELD && self.held.cache.is_none() {
+        if Threshold::CommandLoads.is_exceeded(self.held.loads, LOADS_UNHELD)
+            && self.held.cache.is_none()
+        {
             self.held.cache = worker.node.hold_cache().await;
         }
         worker.node.load_with(database, key, batch).await;

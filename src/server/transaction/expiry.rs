@@ -14,6 +14,7 @@ use crate::node::keyspace::expiry::Expired;
 use crate::node::transaction::{Effect, Key, Operation, age, new_owner};
 use crate::protocol::transaction::commit::{Outcome, Plan};
 use crate::protocol::transaction::message::Terms;
+use crate::types::threshold::Threshold;
 use crate::worker::Worker;
 
 /// The most keys in one transaction.
@@ -30,7 +31,7 @@ pub(in crate::server) fn expire_strong_keys(worker: &Rc<Worker>) {
     }
     let worker = Rc::clone(worker);
     task::local("strong expiry", async move {
-        for keys in keys.chunks(KEYS_MAX) {
+        for keys in keys.chunks(Threshold::StrongExpiryKeys.limit(keys.len(), KEYS_MAX)) {
             expire(&worker, keys).await;
         }
     });

@@ -11,6 +11,7 @@ use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
+use crate::types::threshold::Threshold;
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -123,7 +124,7 @@ pub(super) async fn carry_out(
         }
         if !cold.is_empty() {
             loads += 1;
-            if loads > LOADS_UNHELD && cache_hold.is_none() {
+            if Threshold::StepLoads.is_exceeded(loads, LOADS_UNHELD) && cache_hold.is_none() {
                 cache_hold = node.hold_cache().await;
             }
             node.load_each(&cold).await;

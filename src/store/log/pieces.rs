@@ -9,6 +9,7 @@
 //! Invariant: only one large group is written at a time, and all its pieces are in one segment.
 
 use super::entry::{EntryKind, append_opaque, append_varint};
+use crate::types::threshold::Threshold;
 
 /// The size of a piece. Writing it takes about 0.1 ms.
 const PIECE_BYTES: usize = 256 << 10;
@@ -22,7 +23,9 @@ pub fn pieces(payload: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 pub(crate) fn pieces_of(parts: Vec<&[u8]>) -> impl Iterator<Item = Vec<u8>> {
     let whole: usize = parts.iter().map(|part| part.len()).sum();
     let mut left = whole;
-    let chunks = parts.into_iter().flat_map(|part| part.chunks(PIECE_BYTES));
+    let chunks = parts
+        .into_iter()
+        .flat_map(|part| part.chunks(Threshold::LogPieceBytes.limit(part.len(), PIECE_BYTES)));
     chunks.map(move |bytes| {
         left -= bytes.len();
         let mut piece = Vec::with_capacity(bytes.len() + 16);

@@ -11,6 +11,7 @@ use smallvec::{SmallVec, smallvec};
 use super::entry::{DIRTY, Entry, HAS_CELLS};
 use super::marks::Marks;
 use crate::types::Token;
+use crate::types::threshold::Threshold;
 
 /// The most keys in a page: 7/8 of 512 buckets, the load at which hashbrown would grow.
 const PAGE_KEYS: usize = 448;
@@ -142,7 +143,7 @@ impl Directory {
         while self
             .pages
             .get(number)
-            .is_some_and(|page| page.slots.len() >= PAGE_KEYS)
+            .is_some_and(|page| Threshold::PageKeys.is_reached(page.slots.len(), PAGE_KEYS))
         {
             if !self.split(token) {
                 break;

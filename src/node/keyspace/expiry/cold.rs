@@ -12,6 +12,7 @@ use crate::node::transaction::Key;
 use crate::record::collection::packed_deadline;
 use crate::record::{self, Peek};
 use crate::store::table::entry;
+use crate::types::threshold::Threshold;
 use crate::types::{Token, WallMs};
 
 /// About 100,000 keys. Later deadlines are left to the GC scan.
@@ -43,7 +44,7 @@ impl ColdDeadlines {
         if is_worth_loading && state.keys.insert((deadline, key)) {
             state.bytes += bytes;
         }
-        while state.bytes > BYTES_MAX
+        while Threshold::ColdDeadlineBytes.is_exceeded(state.bytes, BYTES_MAX)
             && let Some((_, latest)) = state.keys.pop_last()
         {
             state.bytes -= bytes_of(&latest);

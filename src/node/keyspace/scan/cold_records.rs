@@ -15,6 +15,7 @@ use crate::node::storage::DiskEngine;
 use crate::protocol::collection_sync::LARGE_CELLS;
 use crate::protocol::partition_sync::Place;
 use crate::record::{self, Collection, Peek};
+use crate::types::threshold::Threshold;
 use crate::types::{Database, KeyRef};
 use crate::version::Floor;
 
@@ -83,11 +84,12 @@ impl ColdRecords {
             if matches!(record::peek(stored), Ok(Peek::Packed)) {
                 let packed = Collection::open(stored, *keyspace.element_key()).ok()?;
                 let is_above = packed.is_above(marker) && packed.is_above(floor);
-                return (is_above && packed.len() < LARGE_CELLS).then(|| {
-                    let mut encoded = Vec::new();
-                    packed.encode_record(&mut encoded);
-                    Cow::Owned(encoded)
-                });
+                return (is_above && !Threshold::SyncedCells.is_reached(packed.len(), LARGE_CELLS))
+                    .then(|| {
+                        let mut encoded = Vec::new();
+                        packed.encode_record(&mut encoded);
+                        Cow::Owned(encoded)
+                    });
             }
             // The header of a large collection does not decode.
             let decoded = record::decode(stored).ok()?;

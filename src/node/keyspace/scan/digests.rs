@@ -21,6 +21,7 @@ use crate::node::storage::DiskEngine;
 use crate::node::{Node, WriteBatch};
 use crate::protocol::partition_sync::{Held, Place, Stretch};
 use crate::store::table::entry;
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, Database, PartitionId, Token};
 
 /// A page of digests.
@@ -99,10 +100,11 @@ impl Locked<'_> {
             ..HeldPage::default()
         };
         while let Some(start) = page.end
-            && page.keys.len() < wanted.items
+            && !Threshold::SyncPageKeys.is_reached(page.keys.len(), wanted.items)
         {
             self.database = start.database;
-            let left = wanted.items - page.keys.len();
+            let left =
+                Threshold::SyncPageKeys.limit(page.keys.len(), wanted.items) - page.keys.len();
             let Digests { mut found, end } =
                 read_digests(self, wanted, start, left, durable, actors, kept)?;
             found.sort_unstable();

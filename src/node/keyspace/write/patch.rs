@@ -28,10 +28,16 @@ use crate::node::keyspace::policy::Conflict;
 use crate::node::transaction::holds_base;
 use crate::record::{self, Patch, Piece, Plain, length_with, write_pieces};
 use crate::store::table::entry::Splice;
+use crate::types::threshold::Threshold;
 use crate::version::Dot;
 
 /// For shorter strings, a patch with its overhead saves nothing.
-pub(in crate::node) const LONG_BYTES: usize = 2_048;
+const LONG_BYTES: usize = 2_048;
+
+#[inline]
+pub(in crate::node) fn is_worth_patching(bytes: usize) -> bool {
+    Threshold::PatchedBytes.is_reached(bytes, LONG_BYTES)
+}
 
 /// A string with one version, without its bytes.
 #[derive(Clone, Debug)]
@@ -175,7 +181,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         write: impl FnOnce(&mut Locked<'a>) -> T,
     ) -> T {
         // A patch is used only if it is less than half of a long value.
-        if length >= LONG_BYTES
+        if is_worth_patching(length)
             && pieces.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < length / 2
             && let Some(old) = self.outline()
         {
@@ -264,7 +270,7 @@ impl<'l, 'a> LongString<'l, 'a> {
     pub(in crate::node) fn outline(&mut self) -> Option<Outline> {
         let place = self.locked.place(self.key);
         let record = self.locked.record_bytes_at(place, self.key);
-        let outline = Outline::of(record.filter(|it| it.len() >= LONG_BYTES)?)?;
+        let outline = Outline::of(record.filter(|it| is_worth_patching(it.len()))?)?;
         let expiry = outline.hollow.version.expiry;
         let is_live = expiry.is_none_or(|at| self.locked.now < at);
         let policy = self.locked.keyspace.policies.load().of(self.key);

@@ -13,6 +13,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::Locked;
 use crate::record::Record;
 use crate::types::PartitionId;
+use crate::types::threshold::Threshold;
 use crate::version::{Dot, Floor, History};
 
 /// In a cluster, a history of up to this many intervals is not trimmed.
@@ -74,12 +75,13 @@ impl<'l, 'a> Trimmer<'l, 'a> {
     /// An owner that missed a write then learns from the next one what is superseded, and shows no false sibling while
     /// it waits for anti-entropy.
     fn should_trim(self, history: &History) -> bool {
-        self.locked.is_alone() || history.len() > KEPT_INTERVALS
+        self.locked.is_alone()
+            || Threshold::HistoryIntervals.is_exceeded(history.len(), KEPT_INTERVALS)
     }
 
     /// Asks for higher floors if a trimmed history is still long. It then holds the last writes of killed actors.
     fn note_trimmed(self, history: &History) {
-        if history.len() > KEPT_INTERVALS {
+        if Threshold::HistoryIntervals.is_exceeded(history.len(), KEPT_INTERVALS) {
             let retirement = &self.locked.keyspace.floors.retirement;
             retirement.want_covered(history, self.floor());
         }

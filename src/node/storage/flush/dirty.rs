@@ -34,6 +34,7 @@ use crate::record::{self, Peek};
 use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
 use crate::store::tree::{Change, Value, ValueChange};
+use crate::types::threshold::Threshold;
 use crate::types::{ColdSort as _, Database, KeyLocation, OwnedKey, PartitionId, Token};
 
 /// The pause between two checks of whether a large record is still in use.
@@ -232,7 +233,7 @@ impl DiskEngine {
         }
         let is_resident = partition.complete;
         while let Some((first, from)) = cursor.next
-            && taken.work < STEP_WORK
+            && !Threshold::FlushStepWork.is_reached(taken.work, STEP_WORK)
         {
             // A space is the memtable and the indexes of one database. Find the first one at or after the cursor.
             let Some((database, space)) = partition.spaces_mut().find(|it| it.0 >= first) else {

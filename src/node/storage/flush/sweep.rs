@@ -40,6 +40,7 @@ use crate::store::key::{
 };
 use crate::store::table::{Entry, entry};
 use crate::store::tree::{Tree, TreeError, TreeSizes};
+use crate::types::threshold::Threshold;
 use crate::types::{KeyLocation, KeyRef, PartitionId, WallMs};
 use crate::version::Floor;
 
@@ -254,7 +255,7 @@ impl StepFindings {
 
     fn is_full(&self) -> bool {
         let records = (STEP_RECORDS + self.finds * RECORDS_PER_FIND).min(STEP_RECORDS_MAX);
-        self.work() >= records || self.bytes >= STEP_BYTES
+        Threshold::SweepRecords.is_reached(self.work(), records) || self.bytes >= STEP_BYTES
     }
 }
 
@@ -295,7 +296,8 @@ impl DiskEngine {
         while flow.is_continue() {
             flow = self.sweep_range(number, &mut findings, &mut dead_cells);
         }
-        let is_collecting = findings.drop_log.is_some() && findings.work() >= STEP_RECORDS_MAX;
+        let is_collecting = findings.drop_log.is_some()
+            && Threshold::SweepRecords.is_reached(findings.work(), STEP_RECORDS_MAX);
         if let Some(write_batch) = findings.drop_log.take() {
             self.append_unsynced(write_batch);
         }
@@ -398,7 +400,9 @@ impl DiskEngine {
             ControlFlow::Continue(())
         });
         let mut walk = lock_walk()?;
-        if walk.loaded.len() + findings.loaded.len() <= LOADED_MAX {
+        if !Threshold::SweepLoadedKeys
+            .is_exceeded(walk.loaded.len() + findings.loaded.len(), LOADED_MAX)
+        {
             walk.loaded.append(&mut findings.loaded);
         }
         walk.add(findings.events.drain(..).chain(findings.loaded.drain(..)));

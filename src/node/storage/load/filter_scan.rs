@@ -13,6 +13,7 @@ use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::surviving_flushdb;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range, token_range};
 use crate::store::tree::TreeError;
+use crate::types::threshold::Threshold;
 use crate::types::{Database, PartitionId, Token};
 
 /// One step reads this many entries or bytes. Evictions wait for it.
@@ -90,7 +91,8 @@ impl DiskEngine {
             let Some(parsed) = parse_record_key(name) else {
                 return ControlFlow::Continue(());
             };
-            if entries >= STEP_ENTRIES || bytes >= STEP_BYTES {
+            if Threshold::FilterStepEntries.is_reached(entries, STEP_ENTRIES) || bytes >= STEP_BYTES
+            {
                 // The step ends. Add this token unchecked, since a surplus one is harmless. The next step can then skip
                 // its other entries, such as a collection's elements.
                 let (database, token) = (parsed.database, parsed.token);

@@ -16,6 +16,7 @@ use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::{Cells, Residency};
 use crate::node::storage::{CacheHold, DiskEngine};
 use crate::record::Kind;
+use crate::types::threshold::Threshold;
 use crate::types::{Database, KeyRef, OwnedKey};
 
 /// A batch is full at this many keys and elements. Other clients' loads wait behind it.
@@ -92,7 +93,7 @@ impl<'k> LoadBatch<'k> {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.items >= ITEMS_MAX
+        Threshold::LoadBatchItems.is_reached(self.items, ITEMS_MAX)
     }
 
     /// Adds a key that is needed soon, unless it is in memory or the batch is full. Of a large collection, only the
@@ -141,7 +142,7 @@ impl<'k> LoadBatch<'k> {
     /// Whether the keys lie so close together in the LSM tree that one scan should read them. Tokens are uniform, so
     /// their distance gives the number of keys between them.
     pub(super) fn is_dense(&self) -> bool {
-        if !self.may_scan || self.keys.len() < KEYS_MIN {
+        if !self.may_scan || !Threshold::DenseReadKeys.is_reached(self.keys.len(), KEYS_MIN) {
             return false;
         }
         let mut keys = self.keys.keys();

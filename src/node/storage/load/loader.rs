@@ -39,6 +39,7 @@ use crate::record::collection::Lack;
 use crate::record::{self, CodecError};
 use crate::store::table::{Entry, entry};
 use crate::store::tree::Tree;
+use crate::types::threshold::Threshold;
 use crate::types::{Database, KeyRef, OwnedKey, PartitionId};
 
 /// Once a batch has loaded this much, it skips the keys that no command waits for yet.
@@ -210,7 +211,7 @@ impl Loader {
             }
         }
         // A dense batch can have too few reads left for a scan, because other loads have taken its keys.
-        if is_dense && reads.len() >= dense_read::KEYS_MIN {
+        if is_dense && Threshold::DenseReadKeys.is_reached(reads.len(), dense_read::KEYS_MIN) {
             self.submit(self.scanning_job(reads)).await;
         } else if !reads.is_empty() {
             self.submit(self.job(reads, batch_bytes)).await;
@@ -467,7 +468,10 @@ impl Loader {
 
 /// Reads keys one by one, and returns their bytes. `batch_bytes` counts those of their batch. Blocks.
 fn read_each(reads: Vec<PendingRead>, reader: TreeReader<'_>, batch_bytes: &AtomicUsize) -> usize {
-    let is_wanted = |it: &PendingRead| it.is_required || batch_bytes.load(Relaxed) < BATCH_BYTES;
+    let is_wanted = |it: &PendingRead| {
+        it.is_required
+            || !Threshold::LoadBatchBytes.is_reached(batch_bytes.load(Relaxed), BATCH_BYTES)
+    };
     let mut total = 0;
     for read in reads.into_iter().filter(is_wanted) {
         let bytes = read.run(reader);

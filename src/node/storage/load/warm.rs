@@ -18,6 +18,7 @@ use crate::node::storage::cells::{DecodeContext, Found, Gathered, head_of};
 use crate::record::Collection;
 use crate::store::key::{parse_record_key, parse_record_value, partition_range};
 use crate::store::tree::TreeError;
+use crate::types::threshold::Threshold;
 use crate::types::{KeyLocation, OwnedKey, PartitionId};
 
 /// Attempts per partition. An attempt fails if keys leave the memtable meanwhile.
@@ -90,7 +91,9 @@ impl DiskEngine {
         let visited = self.tree.visit(&from, Some(&to), &mut |name, value| {
             read = batch.take(name, value, decoding);
             batch.bytes += value.len();
-            if batch.keys.len() >= WARM_BATCH || batch.bytes >= WARM_BATCH_BYTES {
+            if Threshold::WarmBatchKeys.is_reached(batch.keys.len(), WARM_BATCH)
+                || batch.bytes >= WARM_BATCH_BYTES
+            {
                 batch.bytes = 0;
                 can_continue = self.install_warm(id, evictions, &mut batch);
             }

@@ -19,6 +19,7 @@ use crate::node::storage::metadata::meta;
 use crate::node::storage::{DiskEngine, LARGE_GROUP_BYTES, Writer};
 use crate::store::log::{EntryKind, LogError, append_opaque, pieces_of};
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::threshold::Threshold;
 use crate::types::{Actor, ActorIndex, Database, PartitionId, WallMs};
 
 /// The free space is checked this many times while the log grows by the size of the reserve.
@@ -80,7 +81,7 @@ impl DiskEngine {
         let bytes = write_batch.log.len() + omitted.bytes();
         let mut last_piece = None;
         // All pieces must be in one log segment, so rotation is locked out meanwhile.
-        if bytes > LARGE_GROUP_BYTES
+        if Threshold::LogGroupBytes.is_exceeded(bytes, LARGE_GROUP_BYTES)
             && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
         {
             let mut pieces = pieces_of(omitted.parts(&write_batch.log)).peekable();

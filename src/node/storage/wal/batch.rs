@@ -25,7 +25,7 @@ use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::blocked::Waiter;
 use crate::node::keyspace::command_state::CommandState;
 use crate::node::keyspace::large_values::{Ahead, OmittedRecords};
-use crate::node::keyspace::write::patch::LONG_BYTES;
+use crate::node::keyspace::write::patch::is_worth_patching;
 use crate::node::replication::outbox::Fanout;
 use crate::node::transaction::Draft;
 use crate::record::{self, Record};
@@ -35,6 +35,7 @@ use crate::store::log::{
     append_record_of,
 };
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::threshold::Threshold;
 use crate::types::{ActorIndex, Database, Hlc, KeyRef, PartitionId, Writes};
 
 /// A pass ends after the command that exceeds this size. The node's totals, the log and the peer links catch
@@ -179,7 +180,7 @@ impl WriteBatch {
             return captured.push(key, Shape::Record(record), at);
         }
         self.note_write(key, at);
-        if record.len() >= LONG_BYTES && self.try_add_patch(key, record, change, at) {
+        if is_worth_patching(record.len()) && self.try_add_patch(key, record, change, at) {
             return;
         }
         if let Some(fanout) = &mut self.fanout {
@@ -409,7 +410,7 @@ impl WriteBatch {
         let dirty = self.dirty_bytes.max(0).cast_unsigned();
         let waiting = self.waiting_bytes();
         let of_this_pass = waiting.saturating_sub(self.earlier_passes_bytes);
-        of_this_pass.max(dirty) > PASS_BYTES
+        Threshold::PassBytes.is_exceeded(of_this_pass.max(dirty), PASS_BYTES)
     }
 
     /// Whether there is nothing to log.

@@ -15,7 +15,7 @@ use super::scores::LoadedScores;
 use crate::record::Kind;
 use crate::record::codec::CodecError;
 use crate::record::collection::expiry::field_index::FieldIndex;
-use crate::record::collection::stored::{DIGESTED_CELLS, Head, decode_versions};
+use crate::record::collection::stored::{Head, decode_versions, loads_in_part};
 use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
 use crate::record::stream::UnloadedAssignments;
 use crate::record::stream::name::{GROUP_PLACE, PENDING_PLACE};
@@ -187,7 +187,7 @@ impl Collection {
     /// Whether this is a large collection that has only elements, and `context` covers them all. False negatives are
     /// safe.
     pub fn is_all_seen_by(&self, context: &History) -> bool {
-        (self.is_partial() || self.len() >= DIGESTED_CELLS)
+        (self.is_partial() || loads_in_part(self.len()))
             && self.has_elements_alone()
             && self.digest.is_within(context)
     }

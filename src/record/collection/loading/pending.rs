@@ -14,6 +14,7 @@ use crate::record::Kind;
 use crate::record::collection::{Collection, Lack, Lacking, Mark, Places, Span};
 use crate::record::stream::name::{CONSUMER_PLACE, GROUP_PLACE, PENDING_PLACE};
 use crate::record::stream::{ASSIGNEE_PLACE, AssignmentIndex, Stream, UnloadedAssignments};
+use crate::types::threshold::Threshold;
 
 /// An excerpt is split only if the stream has more pending entries than this. Fewer cost less than another request.
 const UNSPLIT_MAX: usize = 32;
@@ -89,7 +90,9 @@ impl Collection {
             loaded_from == 0 && matches!(form, StreamExcerpt::Sparse { above } if members > above);
         let pending = self.pending_between(&FIRST, &END).len();
         Counted {
-            pending: (is_sparse || pending > UNSPLIT_MAX).then_some(pending),
+            pending: (is_sparse
+                || Threshold::WholePendingEntries.is_exceeded(pending, UNSPLIT_MAX))
+            .then_some(pending),
             members: is_sparse.then_some(members),
         }
     }

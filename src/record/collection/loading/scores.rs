@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use super::reach::{LEAST_CELLS, Lack, MOST_CELLS};
 use crate::datatypes::ordered::Item as _;
-use crate::record::collection::stored::DIGESTED_CELLS;
+use crate::record::collection::stored::loads_in_part;
 use crate::record::collection::{Brief, Collection, score_prefix};
 use crate::record::{CodecError, Kind};
 use crate::version::wire::{Reader, put_varint};
@@ -187,7 +187,7 @@ impl Collection {
         };
         let Index::Kept(moved) = &mut self.index else {
             let count = self.count(Kind::SortedSet);
-            if count < DIGESTED_CELLS || self.is_partial() {
+            if !loads_in_part(count) || self.is_partial() {
                 return Vec::new();
             }
             self.index = Index::Kept(Vec::new());

@@ -19,6 +19,7 @@ use crate::datatypes::encoding::{
 use crate::record::collection::{Collection, Element, ElementKey, Part};
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
+use crate::types::threshold::Threshold;
 
 /// The end of a packed list is found by a scan, so a longer list is faster as a tree.
 const LIST_ELEMENTS_MAX: usize = 128;
@@ -55,7 +56,7 @@ impl Packed {
         let is_short = name.len().max(value.len()) <= PACKED_BYTES_MAX;
         match self.kind() {
             Kind::List => {
-                len <= LIST_ELEMENTS_MAX
+                !Threshold::PackedListCells.is_exceeded(len, LIST_ELEMENTS_MAX)
                     && self.size() + value.len() + LISTPACK_OVERHEAD <= PACKED_LIST_BYTES_MAX
                     && is_position(name)
             }
@@ -202,7 +203,11 @@ fn fits(part: &Part) -> bool {
     let mut elements = part.elements.iter();
     let encoding = match part.kind {
         Kind::Stream => return false,
-        Kind::List if part.elements.len() > LIST_ELEMENTS_MAX => return false,
+        Kind::List
+            if Threshold::PackedListCells.is_exceeded(part.elements.len(), LIST_ELEMENTS_MAX) =>
+        {
+            return false;
+        }
         Kind::List => Encoding::of_list(elements.clone().map(|one| one.value().bytes())),
         Kind::Hash => Encoding::of_hash(elements.clone().map(Element::pair)),
         Kind::Set => Encoding::of_set(elements.clone().map(Element::element)),

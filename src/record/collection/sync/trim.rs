@@ -13,6 +13,7 @@ use crate::types::ActorIndex;
 use crate::version::{Dot, Floor, History};
 
 /// Stored clocks depend on this number, so it must never increase.
+/// The simulator never lowers it, because it is part of the format.
 pub(in crate::record::collection) const KEPT_ACTORS: usize = 24;
 
 /// Running actors cannot be dropped. This allowance saves most writes a search that would find only those.

@@ -11,6 +11,7 @@ use crate::record::Kind;
 use crate::record::collection::{Arrival, Brief, Collection, Element};
 use crate::record::merge::Side;
 use crate::types::WallMs;
+use crate::types::threshold::Threshold;
 use crate::version::{ActorTable, Floor, History};
 
 /// The number of elements to scan per lock acquisition.
@@ -22,6 +23,10 @@ const IN_PLACE_RATIO: usize = 64;
 
 /// The sieve is used only if the collection has at least this many times as many elements as the arrival has cells.
 const SIEVE_RATIO: usize = 16;
+
+fn chunk_of(collection: &Collection) -> usize {
+    Threshold::SievedCells.limit(collection.len(), CHUNK)
+}
 
 /// An incremental delete in progress.
 #[derive(Clone, Debug)]
@@ -71,7 +76,7 @@ impl IncrementalDelete {
         self.catch_up(ours, actors);
         let from = std::mem::replace(&mut self.next, Next::Finished);
         let mut ahead = ours.elements_from(&from);
-        for (kind, element) in ahead.by_ref().take(CHUNK) {
+        for (kind, element) in ahead.by_ref().take(chunk_of(ours)) {
             self.check_element(kind, element, actors);
         }
         if let Some((kind, element)) = ahead.next() {
@@ -123,7 +128,7 @@ impl Collection {
     pub fn needs_sieve(&self, arrival: &Arrival) -> bool {
         let len = self.len();
         arrival.whole
-            && len > CHUNK
+            && Threshold::SievedCells.is_exceeded(len, CHUNK)
             && arrival.cells.len() <= len / SIEVE_RATIO
             && !self.is_partial()
     }
@@ -138,7 +143,7 @@ impl Collection {
             seen: arrival.history.clone(),
             next: Next::First,
             changed: Vec::new(),
-            in_place_max: CHUNK.max(self.len() / IN_PLACE_RATIO) + arrival.cells.len(),
+            in_place_max: chunk_of(self).max(self.len() / IN_PLACE_RATIO) + arrival.cells.len(),
             result: ScanResult::Removals(Vec::new()),
             last_progress: now,
         }));

@@ -14,6 +14,7 @@ use crate::node::transaction::{Replica, lock_id};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Guesses, Want};
+use crate::types::threshold::Threshold;
 use crate::types::{MonoMs, PartitionId, WallMs};
 use crate::worker::transactions::{Contended, Queued};
 
@@ -47,10 +48,9 @@ impl Attempt {
         let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
         let has_no_fallbacks = members.count() <= usize::from(routing.n);
         let keys = jobs.iter().flat_map(|it| &it.keys);
-        let are_few = || {
-            keys.clone().count() <= DECLARED_MAX
-                || keys.clone().collect::<BTreeSet<_>>().len() <= DECLARED_MAX
-        };
+        let fits = |keys| !Threshold::DeclaredKeys.is_exceeded(keys, DECLARED_MAX);
+        let are_few =
+            || fits(keys.clone().count()) || fits(keys.clone().collect::<BTreeSet<_>>().len());
         (has_no_fallbacks || self.terms.is_strong && self.allows_one_round)
             && jobs.iter().all(|it| it.may_skip_locks)
             && self.may_guess(keys.clone(), replica)
@@ -75,7 +75,7 @@ impl Attempt {
             contended.is_empty() || !contended.contains(&lock_id(keyspace, key.database, &key.name))
         };
         self.approach == Approach::Guess
-            && keys.clone().count() <= GUESSES_MAX
+            && !Threshold::GuessedKeys.is_exceeded(keys.clone().count(), GUESSES_MAX)
             && keys.all(|key| replica.is_some_and(|it| it.has(key)) && is_calm(key))
     }
 

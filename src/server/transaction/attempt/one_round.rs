@@ -25,6 +25,7 @@ use crate::server::retry::RETRY;
 use crate::server::transaction::executor::in_doubt;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
+use crate::types::threshold::Threshold;
 use crate::worker::transactions::{Finish, Queued};
 
 /// A batch that writes more in a partition takes the two-phase commit. Its rounds cost little beside its bytes, and its
@@ -100,7 +101,7 @@ impl Attempt {
 
     fn has_small_records(&self, workspace: &Workspace, effects: &[Effect]) -> bool {
         let mut sizes = BTreeMap::<PartitionId, usize>::new();
-        workspace.intent_bytes(effects) <= RECORD_BYTES_MAX
+        !Threshold::CommitRecordBytes.is_exceeded(workspace.intent_bytes(effects), RECORD_BYTES_MAX)
             || effects
                 .chunks(1)
                 .zip(effects)
@@ -109,7 +110,7 @@ impl Attempt {
                         .entry(self.worker.node.keyspace.partition_of(&key.name))
                         .or_default();
                     *bytes += workspace.intent_bytes(one);
-                    *bytes <= RECORD_BYTES_MAX
+                    !Threshold::CommitRecordBytes.is_exceeded(*bytes, RECORD_BYTES_MAX)
                 })
     }
 
