@@ -225,6 +225,9 @@ fn read_old_server(from: &str, tls: &TlsArgs, machines: &Machines) -> anyhow::Re
         ));
     }
     let mut inherited = Inherited::from_server(&server.address, &server.directives)?;
+    if let Some(version) = server.version {
+        inherited.take_version(version);
+    }
     inherited.left_out.append(&mut server.unread);
     Ok(inherited)
 }

@@ -1,5 +1,6 @@
 //! The settings of `[client]`.
 
+use super::RedisVersion;
 use crate::types::EventClasses;
 use crate::types::output_limit::OutputLimit;
 
@@ -43,6 +44,8 @@ pub struct ClientConfig {
     pub(crate) safe_writes: SafeWrites,
     /// HELLO names the server as Redis.
     pub(crate) hello_as_redis: bool,
+    /// The version that INFO, HELLO and scripts report.
+    pub(crate) redis_version: RedisVersion,
     /// Address that clients reach this node at; empty: see [`super::Config::client_address`].
     pub advertise: String,
     /// The number of databases.
@@ -129,6 +132,7 @@ impl Default for ClientConfig {
             safe_pops: true,
             safe_writes: SafeWrites::Consumers,
             hello_as_redis: false,
+            redis_version: RedisVersion::DEFAULT,
             sentinel_names: vec!["mymaster".to_owned()],
             sentinel_without_password: false,
             advertise: String::new(),

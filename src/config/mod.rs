@@ -12,6 +12,7 @@ pub(crate) mod load;
 mod memory;
 mod policy;
 mod redis_conf;
+mod redis_version;
 mod rewrite;
 mod rules;
 pub mod settings;
@@ -30,6 +31,7 @@ pub(crate) use memory::{
 pub use policy::PolicyConfig;
 pub(crate) use policy::check_strong_count;
 pub(crate) use redis_conf::{FlagValues, Inherited, password_hash};
+pub(crate) use redis_version::RedisVersion;
 pub use rewrite::{RewriteError, rewrite};
 pub(crate) use rewrite::{read as parse_file, with_setting};
 pub use rules::{problems, quorum_problems, warnings};

@@ -6,6 +6,7 @@ use crate::acl::{DEFAULT, Reason};
 use crate::commands::Registry;
 use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
+use crate::node::Node;
 use crate::node::replication::zone_lag::{Lag, LagMeter};
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::jobs::JobReport;
@@ -13,7 +14,6 @@ use crate::node::status::memory;
 use crate::node::status::obstacles::{OBSTACLES, StorageUse};
 use crate::node::status::stats::CommandStats;
 use crate::node::storage::DiskEngine;
-use crate::node::{Node, REDIS_VERSION};
 
 pub(crate) fn page(node: &Node) -> String {
     let mut page = Page::default();
@@ -45,7 +45,8 @@ fn all(page: &mut Page, rows: &[(Metric, u64)]) {
 fn process(node: &Node, page: &mut Page) {
     let engine = if node.is_logged() { "fjall" } else { "memory" };
     page.head(catalog::BUILD_INFO);
-    let labels = [env!("CARGO_PKG_VERSION"), REDIS_VERSION, engine];
+    let redis_version = node.config.load().client.redis_version.to_string();
+    let labels = [env!("CARGO_PKG_VERSION"), &redis_version, engine];
     page.sample(catalog::BUILD_INFO, &labels, 1);
     let up = node.clock.wall().0.saturating_sub(node.started.0);
     page.put(catalog::UPTIME, up as f64 / 1_000.0);

@@ -89,7 +89,7 @@ use tokio::sync::Notify;
 #[doc(hidden)]
 pub use crate::released_paths::node::*;
 
-/// The version of Redis whose behaviour we follow: clients switch on features by it.
+/// The default of `client.redis_version`.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 /// One node. Its public fields are *released*: they are in the API of a published version of this crate. So they keep

@@ -56,6 +56,7 @@ mod quorums;
 mod random_runs;
 mod read_batches;
 mod recorded_seeds;
+mod redis_version;
 mod report;
 mod retirement;
 mod retries;

@@ -7,8 +7,8 @@ use super::Access;
 use super::documents::has_json;
 use super::url::Url;
 use crate::cli::client::{Client, TlsArgs};
-use crate::config::Inherited;
 use crate::config::encoding::escaped;
+use crate::config::{Inherited, RedisVersion};
 use crate::resp::{ErrorCode, Value};
 use crate::types::{EventClasses, Printable};
 
@@ -49,6 +49,8 @@ fn acl(client: &mut Client, subcommand: &str) -> anyhow::Result<Option<Vec<Strin
 pub(in crate::cli) struct OldServer {
     /// `HOST:PORT`.
     pub(in crate::cli) address: String,
+    /// `None`: INFO does not show it.
+    pub(in crate::cli) version: Option<RedisVersion>,
     /// Each is a name and its arguments.
     pub(in crate::cli) directives: Vec<Vec<String>>,
     /// What the server has not told, one sentence each.
@@ -61,6 +63,7 @@ impl OldServer {
         let access = Access::for_source(&url, tls)?;
         let mut server = Self {
             address: url.address,
+            version: None,
             directives: Vec::new(),
             unread: Vec::new(),
         };
@@ -91,6 +94,7 @@ impl OldServer {
             field("redis_mode") != Some("sentinel"),
             "this is a Sentinel; give the address of its master"
         );
+        self.version = field("redis_version").and_then(RedisVersion::parse);
         let mut refused = Vec::new();
         for name in Inherited::SETTINGS {
             let in_info = || field(&name.replace('-', "_")).map(str::to_owned);

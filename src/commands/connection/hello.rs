@@ -7,7 +7,6 @@ use crate::commands::acl::authenticate;
 use crate::commands::args::Args;
 use crate::commands::spec::write_modules;
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::node::REDIS_VERSION;
 use crate::node::clients::sentinel::reported_master;
 use crate::resp::number::parse_i64;
 use crate::resp::{Argv, Protocol};
@@ -83,6 +82,7 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     } else {
         "dynamo"
     };
+    let version = context.node.config.load().client.redis_version.to_string();
     let role =
         reported_master(context.node, &context.session.handle).map_or("master", |_| "replica");
     let reply = &mut context.reply;
@@ -91,7 +91,7 @@ pub(super) fn hello(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     reply.bulk(b"server");
     reply.bulk(server.as_bytes());
     reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(version.as_bytes());
     reply.bulk(b"proto");
     reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");

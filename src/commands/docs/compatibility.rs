@@ -48,10 +48,24 @@ const INTRODUCTION: &str = "\
 
 Every command of these two servers is listed here as supported, different or absent, except those of bundled modules. A
 supported command has the options of both. [Consistency](consistency.md) describes what differs for all commands during
-a failure. Some [settings](#settings-without-effect) are accepted and have no effect.
+a failure. Some [settings](#settings-without-effect) are accepted and have no effect, and a few
+[other differences](#other-differences) follow the table.
 
 | Command | Status | Note |
 |---|---|---|
+";
+
+const OTHER_DIFFERENCES: &str = "
+## Other differences
+
+- INFO, HELLO and scripts report version 7.4.0, unless you [choose another](clients.md#the-redis-version).
+- The NOLOOP option of CLIENT TRACKING has no effect on strong keys.
+- On one RESP3 connection, a reply that shows a write can overtake the message that the write has published.
+- In an EXEC that a cluster runs as a transaction, INFO, SUBSCRIBE and HELLO run after the commands with keys.
+- On a cluster, MONITOR can show concurrent writes in another order than that of their effects.
+- ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE, ZRANGESTORE, SORT with STORE, PFMERGE, SET with GET, BITFIELD and a blocking
+  XREAD publish no `keymiss`.
+- `notify-keyspace-events` refuses the letters `a`, `c`, `o`, `I`, `S`, `T` and `V` of Redis 8.8.
 ";
 
 const IDLE_SETTINGS: &str = "
@@ -75,6 +89,7 @@ pub fn markdown() -> String {
         // Writing to a string does not fail.
         let _ = writeln!(page, "| {name} | {status} | {note} |");
     }
+    page.push_str(OTHER_DIFFERENCES);
     page.push_str(IDLE_SETTINGS);
     for setting in IDLE {
         let _ = writeln!(page, "- `{}`", setting.names.join("`, `"));

@@ -25,7 +25,7 @@ pub(super) fn load(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let name = library::sha1hex(text);
     let (node, flushes) = (context.node, context.node.scripts.flushes());
     header::flags(text)?;
-    let compiled = engine::with(|engine| engine.compiled(&name, text, flushes));
+    let compiled = engine::with(node, |engine| engine.compiled(&name, text, flushes));
     compiled.map_err(|error| not_compiled(&error))?;
     node.scripts.load(name, text);
     context.reply.bulk(&name);

@@ -12,6 +12,8 @@ use super::call::RESTARTING;
 use super::compiled::CompiledScripts;
 use super::watchdog::{in_time, in_time_at, spend, stopped};
 use super::{guards, json_settings, library, random};
+use crate::config::RedisVersion;
+use crate::node::Node;
 use crate::node::clients::functions::{Callable, FLAGS};
 use crate::node::clients::script_cache::Name;
 use crate::node::status::memory_watch::room_bytes;
@@ -76,6 +78,8 @@ pub(super) struct Engine {
     libraries: BTreeMap<Name, Table>,
     compiled: CompiledScripts,
     flushes: u64,
+    /// The version that its scripts see.
+    version: RedisVersion,
     /// What each run resets. Looking these up in the interpreter would cost more than the reset.
     random: random::State,
     json: json_settings::Shared,
@@ -93,11 +97,16 @@ pub(super) struct Failure {
 }
 
 /// Calls `work` with this worker's engine. Calls never nest, because scripts cannot call EVAL.
-pub(super) fn with<T>(work: impl FnOnce(&mut Engine) -> mlua::Result<T>) -> mlua::Result<T> {
+pub(super) fn with<T>(
+    node: &Node,
+    work: impl FnOnce(&mut Engine) -> mlua::Result<T>,
+) -> mlua::Result<T> {
+    let version = node.config.load().client.redis_version;
     ENGINE.with_borrow_mut(|slot| {
+        slot.take_if(|engine| engine.version != version);
         let engine = match slot {
             Some(engine) => engine,
-            None => slot.insert(Engine::new()?),
+            None => slot.insert(Engine::new(version)?),
         };
         let limit = MEMORY.min(engine.lua.used_memory() + allowance());
         engine.lua.set_memory_limit(limit)?;
@@ -133,12 +142,16 @@ pub(super) fn discard() {
 }
 
 impl Engine {
-    fn new() -> mlua::Result<Self> {
-        Self::with_limit(MEMORY, None)
+    fn new(version: RedisVersion) -> mlua::Result<Self> {
+        Self::with_limit(MEMORY, None, version)
     }
 
     /// `restrictions` is Lua code that replaces standard functions before scripts get them.
-    pub(super) fn with_limit(memory: usize, restrictions: Option<&str>) -> mlua::Result<Self> {
+    pub(super) fn with_limit(
+        memory: usize,
+        restrictions: Option<&str>,
+        version: RedisVersion,
+    ) -> mlua::Result<Self> {
         let libraries = StdLib::MATH | StdLib::STRING | StdLib::TABLE;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.set_memory_limit(memory)?;
@@ -152,8 +165,12 @@ impl Engine {
             .into_function()?;
         let register = lua.load(include_str!("register.lua")).set_name("=register");
         let new_registry: Function = register.call(FLAGS)?;
-        let (globals, run, load) =
-            prelude.call((library::natives(&lua)?, sealed, RESTARTING, new_registry))?;
+        let (globals, run, load) = prelude.call((
+            library::natives(&lua, version)?,
+            sealed,
+            RESTARTING,
+            new_registry,
+        ))?;
         let keep = |chunk| lua.create_string(format!("={chunk}"));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
         // A merge function has a fixed limit.
@@ -182,6 +199,7 @@ impl Engine {
             run,
             compiled: CompiledScripts::new(COMPILED_BYTES_MAX.min(memory / 4)),
             flushes: 0,
+            version,
         })
     }
 
@@ -380,12 +398,15 @@ mod tests {
     /// Regression: the cache was cleared at 1,024 scripts.
     #[test]
     fn many_small_scripts_are_compiled_once() {
-        assert_eq!(compilations(&mut Engine::new().unwrap(), 10_000, 10), 0);
+        assert_eq!(
+            compilations(&mut Engine::new(RedisVersion::DEFAULT).unwrap(), 10_000, 10),
+            0
+        );
     }
 
     #[test]
     fn scripts_beyond_the_limit_evict_only_some_others() {
-        let mut engine = Engine::new().unwrap();
+        let mut engine = Engine::new(RedisVersion::DEFAULT).unwrap();
         engine.compiled = CompiledScripts::new(1 << 20);
         let compiled = compilations(&mut engine, 300, 4_000);
         assert!((1..200).contains(&compiled), "{compiled}");

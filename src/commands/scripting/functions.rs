@@ -70,7 +70,7 @@ fn library_name(code: &[u8]) -> Result<String, String> {
 fn compile(node: &Node, code: &[u8]) -> Result<(String, Library), String> {
     let (name, id) = (library_name(code)?, sha1hex(code));
     let watchdog = Watchdog::new(node, &id, Held::Only(SmallVec::new()), false);
-    let functions = watchdog.watch(|| engine::with(|engine| registered(engine, code)));
+    let functions = watchdog.watch(|| engine::with(node, |engine| registered(engine, code)));
     if watchdog.verdict().is_some() {
         engine::discard();
         return Err("ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned());

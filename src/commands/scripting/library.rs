@@ -20,7 +20,7 @@ use super::bulk::create_from;
 use super::engine::{FUNCTION_CHUNK, Failure, OUT_OF_MEMORY, SCRIPT_CHUNK, in_memory};
 use super::watchdog::in_time;
 use super::{call, guards, json_settings, msgpack, random, structs};
-use crate::node::REDIS_VERSION;
+use crate::config::RedisVersion;
 use crate::node::clients::script_cache::Name;
 use crate::types::Printable;
 
@@ -150,12 +150,10 @@ pub(super) fn sha1hex(text: &[u8]) -> Name {
 }
 
 /// The table of native functions for the prelude.
-pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn natives(lua: &Lua, version: RedisVersion) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let mut numbers = REDIS_VERSION.split('.').map(str::parse::<u32>);
-    let mut part = || numbers.next().and_then(Result::ok).unwrap_or(0);
-    table.set("version", REDIS_VERSION)?;
-    table.set("version_number", part() << 16 | part() << 8 | part())?;
+    table.set("version", version.to_string())?;
+    table.set("version_number", version.number())?;
     let sha1hex = |lua: &Lua, texts: Variadic<LuaString>| {
         in_time(lua)?;
         match &**texts {

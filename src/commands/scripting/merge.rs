@@ -15,6 +15,7 @@ use super::engine::Engine;
 use super::header::Flags;
 use super::library::{first_line, uncaught};
 use super::{call, watchdog};
+use crate::config::RedisVersion;
 use crate::node::Node;
 use crate::node::clients::functions::Callable;
 use crate::node::keyspace::merge_policy::MergeRunner;
@@ -110,7 +111,14 @@ fn digest(callable: &Callable, key: &[u8], versions: &[Option<Bytes>]) -> [u8; 3
 
 fn merge(node: &Node, callable: &Callable, key: &[u8], versions: &[Option<Bytes>]) -> Merged {
     let engine = ENGINE.take().map_or_else(
-        || Engine::with_limit(MEMORY, Some(include_str!("merge.lua"))),
+        // A merge must give the same result on all nodes, so it sees no setting.
+        || {
+            Engine::with_limit(
+                MEMORY,
+                Some(include_str!("merge.lua")),
+                RedisVersion::DEFAULT,
+            )
+        },
         Ok,
     );
     let mut engine = engine.map_err(|error| failed(&first_line(&error)))?;

@@ -303,7 +303,7 @@ fn run(
         context,
     });
     let run = |engine: &mut Engine| execute(engine, &calls, program, argv.from(3));
-    let ran = watchdog.watch(|| call::serve(&calls, || engine::with(run)));
+    let ran = watchdog.watch(|| call::serve(&calls, || engine::with(node, run)));
     let calls = calls.into_inner();
     calls.context.keys.stage.command.is_in_script = false;
     let session = &mut *calls.context.session;

@@ -9,7 +9,6 @@ use crate::commands::spec::announced_modules;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
 use crate::env::service;
-use crate::node::REDIS_VERSION;
 use crate::node::clients::sentinel::reported_master;
 use crate::node::clients::tracking::Counts;
 use crate::node::status::cluster_stats::Report;
@@ -100,7 +99,7 @@ fn server(context: &mut Context<'_>, out: &mut String) {
     let config = context.node.config.load();
     let up = uptime(context);
     fields!(out, "Server",
-        "redis_version" => REDIS_VERSION,
+        "redis_version" => config.client.redis_version,
         "server_name" => "dynamo",
         "dynamo_version" => env!("CARGO_PKG_VERSION"),
         "redis_git_sha1" => "00000000",

@@ -7,7 +7,7 @@ use super::access::{add_user, allows_password, hash};
 use super::syntax::{self, Directive};
 use super::{Translation, flags, modules, unsupported};
 use crate::config::encoding::{self, escaped};
-use crate::config::{Config, LoadError};
+use crate::config::{Config, LoadError, RedisVersion};
 use crate::types::{EventClasses, Printable};
 
 /// Directives that an application can miss, and what becomes of them.
@@ -165,6 +165,17 @@ impl Inherited {
         self.left_out
             .push(format!("{name}{subject}: {consequence}"));
         true
+    }
+
+    /// Reports the old server's version, which its applications may demand.
+    pub(crate) fn take_version(&mut self, old: RedisVersion) {
+        let new = old.inherited();
+        self.config.client.redis_version = new;
+        if new < old {
+            self.left_out.push(format!(
+                "redis_version {old}: dynamo has the commands of {new}"
+            ));
+        }
     }
 
     /// Later releases of Redis have further classes of events.

@@ -1,11 +1,11 @@
 //! Who a node is, and how clients reach it.
 
 use super::{PLAIN, YES_NO};
-use crate::config::SafeWrites;
 use crate::config::settings::Setting;
 use crate::config::value::{
     advertised, bind_address, bytes, list, number, truth, word, word_of, yes_no,
 };
+use crate::config::{RedisVersion, SafeWrites};
 use crate::types::{EventClasses, Printable};
 
 const OUTCOMES: &[(&str, bool)] = &[("error", false), ("close", true)];
@@ -219,6 +219,18 @@ pub(super) const ROWS: &[Setting] = &[
         shared: true,
         get: |c| yes_no(c.client.hello_as_redis),
         put: |c, text| truth(text).map(|on| c.client.hello_as_redis = on),
+        ..PLAIN
+    },
+    Setting {
+        name: "client.redis_version",
+        default: "\"7.4.0\"",
+        allowed: "three numbers up to 255, such as 8.2.0",
+        doc: "The Redis version that INFO, HELLO and scripts report, for applications that demand a later one. The \
+              commands do not change.",
+        mutable: true,
+        shared: true,
+        get: |c| c.client.redis_version.to_string(),
+        put: |c, text| RedisVersion::parse(text).map(|it| c.client.redis_version = it),
         ..PLAIN
     },
     Setting {
