@@ -5,6 +5,7 @@ mod archive;
 mod backup;
 mod capacity;
 mod cleanup;
+mod cluster_time;
 mod command;
 mod copies;
 mod doctor;

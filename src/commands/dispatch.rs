@@ -276,6 +276,8 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 None => Ended::Hold,
             };
         }
+        keys.catch_up(&self.node.clock);
+        self.now = keys.now;
         // A handler never reads the disk (invariant 7). Returning releases the locks for the time of the load.
         if self.node.may_be_cold()
             && !keys.is_unlocked()

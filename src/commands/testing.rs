@@ -35,6 +35,8 @@ pub(super) struct Bench {
     pub(super) node: Arc<Node>,
     pub(super) session: Session,
     time: Arc<AtomicU64>,
+    /// How long before each command its worker has read the clock.
+    pub(super) delay_ms: u64,
     pub(super) write_batch: WriteBatch,
     pub(super) stats: Arc<WorkerStats>,
 }
@@ -60,6 +62,7 @@ impl Bench {
             node,
             session: Session::new(Arc::new(handle), true),
             time,
+            delay_ms: 0,
             write_batch: WriteBatch::unlogged(),
             stats: Arc::new(WorkerStats::new(Registry::get().len())),
         }
@@ -191,7 +194,7 @@ impl Bench {
             node: &self.node,
             stage: &mut self.write_batch,
             stats: &self.stats,
-            now: self.node.clock.wall(),
+            now: crate::types::WallMs(self.node.clock.wall().0 - self.delay_ms),
             instant: self.node.clock.now(),
         };
         let mut out = Vec::new();

@@ -17,6 +17,7 @@ pub(super) fn start(node: &Node) -> ClusterTime {
         .map(|it| node.clock.offset_of(it));
     let trust = doubt.map_or(Trust::Confirmed, |_| Trust::Unheard);
     ClusterTime::new(node.clock.machine_offset_us(), resumed, trust)
+        .with_boot_clock(node.clock.boot_offset_us())
 }
 
 impl Control {
@@ -61,8 +62,9 @@ impl Control {
     pub(super) fn check_time(&mut self) {
         let (now, routing) = (self.now(), self.node.shared_routing());
         let (offset_before, trust_before) = (self.time.offset(), self.time.trust());
+        let clock = &self.node.clock;
         self.time
-            .read_machine(now, self.node.clock.machine_offset_us());
+            .read_machine(now, clock.machine_offset_us(), || clock.boot_offset_us());
         // A member without timed probes gives no readings.
         let is_on_its_own = self.links.is_empty() && routing.alone
             || routing.has_older(Capability::LinkHealth)
@@ -80,13 +82,13 @@ impl Control {
             let step_ms = (offset - offset_before) / 1_000;
             tracing::warn!(
                 step_ms,
-                "this node's time has moved to agree with the members' clocks"
+                "this node's time has moved to agree with the members' clocks, or after a suspension"
             );
             node.others.forget_clocks();
             node.time().catch_up_with_wall();
         }
         if trust_before != Trust::Confirmed {
-            self.update_doubt(usize::from(routing.widest));
+            self.update_doubt();
         }
         if self.time.take_wants_readings() {
             let peers: Vec<NodeId> = self.links.keys().copied().collect();
@@ -94,9 +96,10 @@ impl Control {
         }
     }
 
-    /// Tells the node what it knows of the time after a start. Each key has this many `replicas`.
-    fn update_doubt(&mut self, replicas: usize) {
+    /// Tells the node what it knows of the time after a start.
+    fn update_doubt(&mut self) {
         let (node, trust) = (&self.node, self.time.trust());
+        node.keyspace.clock.set_spread(self.time.spread_ms());
         if trust == Trust::Confirmed {
             node.time().end_doubt();
             if !node.keyspace.has_earlier_lease() {
@@ -109,12 +112,5 @@ impl Control {
         node.keyspace
             .clock
             .narrow_doubt(passed, trust == Trust::Guessed);
-        // A write that reaches all its replicas does not pass the check that would do this.
-        if (trust == Trust::Guessed || self.up.is_empty())
-            && 1 + self.up.len() >= replicas
-            && node.routing().has_layout()
-        {
-            node.time().write_despite_doubt();
-        }
     }
 }

@@ -159,6 +159,8 @@ pub(crate) struct Control {
     busy_until: MonoMs,
     /// The earliest time at which `skip_unseen_timestamps` may skip again.
     skips_from: MonoMs,
+    /// What a hybrid time that is far ahead would have shown at this node's start, at its reduced pace.
+    paced_from: Hlc,
 }
 
 /// The control task and its event queue, ready to run.
@@ -239,6 +241,7 @@ impl Control {
             told: BTreeMap::new(),
             busy_until: MonoMs(0),
             skips_from: MonoMs(0),
+            paced_from: Hlc(0),
             seating: Seating::new(node.id),
             zone: None,
             auto_join: config.cluster.auto_join,
@@ -346,6 +349,7 @@ impl Control {
         self.check_time();
         self.measure_links();
         self.follow_silent_clocks();
+        self.pace_hybrid_time();
         self.facts_ticked();
         self.poll_catch_up();
         self.seats_ticked();

@@ -118,7 +118,7 @@ impl Control {
         self.gossip_all(facts.into_iter().map(|(name, value)| {
             // A function library can span several facts. Its parts follow its first fact, and share that timestamp.
             if !name.starts_with(PART_PREFIX.as_bytes()) {
-                hlc = node.keyspace.tick(node.clock.wall());
+                hlc = node.keyspace.clock.stamp(node.clock.wall());
             }
             Input::Changed(Change::FactSet { name, value, hlc })
         }));

@@ -6,10 +6,13 @@
 //!
 //! - The peer's time is ahead. This node then follows that clock for a minute.
 //! - Hybrid time is ahead of all wall clocks, as after they were set back, and advances only by counting writes. This
-//!   node then skips more timestamps than the peer can have used.
+//!   node then skips more timestamps than the peer can have used. If the lead is long, it also keeps hybrid time
+//!   running, so that the sides of a split still order their writes by time.
 
 use super::Control;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, WallMs};
+use crate::version::LEASE_MS;
 
 /// A clock that is ahead by less needs no correction: this much time passes between a write and its error reply.
 const LEAD_MS: u64 = 20;
@@ -26,7 +29,30 @@ const FOLLOW_MS: u64 = 60_000;
 /// A clock that is further ahead is broken, and is not followed.
 const LEAD_MAX_MS: u64 = 60 * 60 * 1_000;
 
+/// Hybrid time with a greater lead keeps running. A restart causes a lead of one lease at most.
+const PACED_LEAD_MS: u64 = 2 * LEASE_MS;
+
+/// It then advances by this much in a microsecond. That is half its usual rate, so that wall time catches up.
+const PACE: u64 = 32;
+
 impl Control {
+    /// Advances a hybrid time that a wrong clock has left far ahead. Call it on every tick.
+    pub(super) fn pace_hybrid_time(&mut self) {
+        if is_planted(Wrong::NodeTrustsItsClock) {
+            return;
+        }
+        let (node, last) = (&self.node, self.node.keyspace.clock.last());
+        if last.wall().0 > node.clock.wall().0 + PACED_LEAD_MS
+            && node.clock.is_steerable()
+            && !self.links.is_empty()
+        {
+            let run = node.mono_us() * PACE;
+            self.paced_from = self.paced_from.max(Hlc(last.0.saturating_sub(run)));
+            // If this fails, hybrid time only counts writes.
+            let _ = node.observe(Hlc(self.paced_from.0.saturating_add(run)));
+        }
+    }
+
     /// Skips the timestamps that a failed peer may have used. Call it when the peer is marked down, before this node
     /// takes over its seats.
     pub(super) fn skip_unseen_timestamps(&mut self) {

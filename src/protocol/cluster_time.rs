@@ -3,10 +3,12 @@
 //! Each clock is an *offset* from this node's monotonic clock, in microseconds. A clock that keeps time is a constant.
 //!
 //! Invariant: confirmed time moves only as far as a majority of the machines is beyond it, or up to the time of a peer
-//! that has kept running while this node stood still. Its own machine moves it by [`TOLERANCE_US`] at most.
+//! that has kept running while this node stood still. Its own machine moves it by [`TOLERANCE_US`] at most, or by
+//! the length of a suspension that both its boot clock and its wall clock show.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::types::planted::{Wrong, inject};
 use crate::types::{ColdSort as _, MonoMs, NodeId};
 
 /// Clocks that differ by less count as equal. NTP keeps them much closer.
@@ -84,6 +86,8 @@ pub(crate) struct ClusterTime {
     offset: i64,
     trust: Trust,
     machine: i64,
+    /// The boot clock, which also runs during a suspension, as of the last jump of `machine`.
+    boot: Option<i64>,
     /// A clock that has run on from the last time of the previous run. No right clock is behind it.
     resumed: Option<i64>,
     readings: BTreeMap<NodeId, Reading>,
@@ -98,11 +102,16 @@ impl ClusterTime {
             offset: machine,
             trust,
             machine,
+            boot: None,
             resumed,
             readings: BTreeMap::new(),
             jumped: MonoMs(0),
             wants_readings: trust != Trust::Confirmed,
         }
+    }
+
+    pub(crate) fn with_boot_clock(self, boot: Option<i64>) -> Self {
+        Self { boot, ..self }
     }
 
     /// The time by which the node runs.
@@ -117,6 +126,18 @@ impl ClusterTime {
     /// A time that has passed even if the node's time is wrong. `None`: the node has no previous run to go by.
     pub(crate) fn passed(&self) -> Option<i64> {
         self.resumed.map(|resumed| resumed.min(self.offset))
+    }
+
+    /// How far the latest known clock is ahead of an unconfirmed time. It may be the right one, so new TTLs count from
+    /// it.
+    pub(crate) fn spread_ms(&self) -> u64 {
+        let peers = self.readings.values().map(|it| it.machine.low);
+        let spread_us = peers.fold(self.machine, i64::max) - self.offset;
+        inject!(Wrong::TtlCountsFromSlowClock, spread_us = 0);
+        if self.trust == Trust::Confirmed || spread_us <= TOLERANCE_US {
+            return 0;
+        }
+        spread_us.unsigned_abs() / 1_000
     }
 
     /// How far the time of a peer was at least ahead when it last answered.
@@ -139,11 +160,29 @@ impl ClusterTime {
         self.readings.retain(|id, _| members.contains(id));
     }
 
-    pub(crate) fn read_machine(&mut self, now: MonoMs, machine: i64) {
-        if (machine - self.machine).abs() > TOLERANCE_US {
-            self.note_jump(now);
+    /// Records the machine's wall clock. If that has jumped, `read_boot` shows whether the machine was suspended.
+    pub(crate) fn read_machine(
+        &mut self,
+        now: MonoMs,
+        machine: i64,
+        read_boot: impl FnOnce() -> Option<i64>,
+    ) {
+        let jump = machine - std::mem::replace(&mut self.machine, machine);
+        if jump.abs() <= TOLERANCE_US {
+            return;
         }
-        self.machine = machine;
+        self.note_jump(now);
+        let before = std::mem::replace(&mut self.boot, read_boot());
+        let slept = before
+            .zip(self.boot)
+            .map_or(0, |(before, after)| jump.min(after - before));
+        inject!(Wrong::SuspensionIsMissed, slept = 0);
+        if slept > TOLERANCE_US {
+            self.approach(self.offset + slept);
+            self.resumed = self.resumed.map(|it| it + slept);
+            // They refer to the monotonic clock, which has stood still.
+            self.readings.clear();
+        }
     }
 
     pub(crate) fn read_peer(&mut self, peer: NodeId, reading: Reading) {

@@ -370,6 +370,13 @@ impl Machine {
         self.frozen_ms.get_or_insert_with(simulated_ms);
     }
 
+    /// Resumes a frozen machine as from a suspension, which only its monotonic clock misses.
+    pub(super) fn wake(&mut self) {
+        let slept_ms = self.frozen_ms.map_or(0, |since| simulated_ms() - since);
+        stopped::count_as_suspension(&self.ahead_ms, Duration::from_millis(slept_ms));
+        self.resume();
+    }
+
     /// Resumes after a pause.
     pub(super) fn resume(&mut self) {
         if let Some(since_ms) = self.frozen_ms.take() {

@@ -57,7 +57,7 @@ pub use direct::{Outcome, simulate};
 pub use load::{Pace, Samples, load};
 pub use lowered::Lowered;
 pub use oracle::Violation;
-pub use script::{Cluster, Connection, script, seeded_script};
+pub use script::{Cluster, Connection, script, seeded_script, two_zone_script};
 
 /// How long a load balancer must wait before it gives up the connections of a silent node, with the default request
 /// timeout. A node that answers `/readyz` with "cut off" can be given up at once.

@@ -36,6 +36,16 @@ where
     outcome
 }
 
+/// Like [`script`], with the even nodes in one zone and the odd ones in another.
+pub fn two_zone_script<F>(nodes: u8, body: impl FnOnce(Cluster) -> F + 'static)
+where
+    F: Future<Output = ()> + 'static,
+{
+    super::conditions::set_zones(Some(2));
+    script(nodes, body);
+    super::conditions::set_zones(None);
+}
+
 /// Like [`script`], with a choice of seed and durability. Also returns the violation that a check of dots,
 /// restarts or replicas has found, if any.
 pub fn seeded_script<T: 'static, F>(
@@ -269,6 +279,13 @@ impl Cluster {
         awake.iter().for_each(|node| self.pause(*node));
         self.wait_ms(ms).await;
         awake.iter().for_each(|node| self.resume(*node));
+    }
+
+    /// Suspends a node's machine for `ms`. Only its monotonic clock stands still.
+    pub async fn suspend(&self, node: Host, ms: u64) {
+        self.at(node, Machine::freeze);
+        self.wait_ms(ms).await;
+        self.at(node, Machine::wake);
     }
 
     /// Cuts a node's power, which loses its unsynced data.

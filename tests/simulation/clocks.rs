@@ -3,6 +3,7 @@
 //! Each round gives a minority one fault while clients use short TTLs. After the correction, the network splits, a node
 //! may restart, and both sides write the same keys.
 
+mod absences;
 mod scenarios;
 
 use dynamo::config::Durability;
@@ -23,7 +24,6 @@ const MARGIN_MS: u64 = 500;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// The last two exceed the skew at which nodes refuse each other.
 const ERRORS_MS: [i64; 5] = [3_000, 90_000, HOUR_MS, 72 * HOUR_MS, 9_000 * HOUR_MS];
 
 #[derive(Clone, Copy, Debug)]
@@ -38,15 +38,22 @@ enum Fault {
     Freeze,
     /// Like `Freeze`, but the wall clock is right when the machine wakes.
     Suspend,
+    /// The machine is suspended while it is cut off, and has clients before it returns. Its boot clock keeps running.
+    SuspendAlone,
+    /// All nodes are down for a while. The minority's clocks resume from that stop, and it starts with too few right
+    /// nodes to decide.
+    StartSlow,
 }
 
-const FAULTS: [Fault; 6] = [
+const FAULTS: [Fault; 8] = [
     Fault::Jump,
     Fault::Start,
     Fault::Freeze,
     Fault::JumpAlone,
     Fault::StartAlone,
     Fault::Suspend,
+    Fault::SuspendAlone,
+    Fault::StartSlow,
 ];
 
 #[derive(Debug)]
@@ -100,6 +107,10 @@ impl Run {
     }
 
     async fn add_expiring(&mut self, node: u8) {
+        self.add_expiring_after(node, &[]).await;
+    }
+
+    async fn add_expiring_after(&mut self, node: u8, setup: &[&str]) {
         let key = format!("e{}", self.outcome.requests);
         let longest_ms = [3_000, 15_000, 80_000][self.below(3) as usize];
         let ttl_ms = 1_000 + self.below(longest_ms);
@@ -112,7 +123,7 @@ impl Run {
             (format!("SET {key} v PX {ttl_ms}"), format!("GET {key}"))
         };
         let earliest_ms = simulated_ms() + ttl_ms;
-        if self.write(node, &[&write]).await {
+        if self.write(node, &[setup, &[write.as_str()]].concat()).await {
             let latest_ms = simulated_ms() + ttl_ms;
             self.expiring.push(Expiring {
                 read,
@@ -155,7 +166,43 @@ impl Run {
         }
     }
 
-    async fn inflict(&self, round: &Round) {
+    async fn suspend_alone(&mut self, round: &Round) {
+        self.cluster.part(&round.minority);
+        for &node in &round.minority {
+            self.cluster.suspend(node, 2 * NOTICED_MS).await;
+        }
+        self.cluster.wait_ms(NOTICED_MS).await;
+        for _ in 0..12 {
+            self.add_expiring_after(round.minority[0], &["QUORUM R 1 W 1"])
+                .await;
+        }
+        self.cluster.heal();
+        self.cluster.wait_ms(2 * NOTICED_MS).await;
+    }
+
+    async fn start_slow(&mut self, round: &Round) {
+        const DOWN_MS: u64 = 20_000;
+        let late: Vec<u8> = (0..self.nodes)
+            .filter(|it| !round.minority.contains(it))
+            .skip(1)
+            .collect();
+        (0..self.nodes).for_each(|node| self.cluster.kill(node));
+        self.cluster.wait_ms(DOWN_MS).await;
+        for &node in &round.minority {
+            self.cluster.set_machine_clock(node, -(DOWN_MS as i64));
+        }
+        (0..self.nodes)
+            .filter(|it| !late.contains(it))
+            .for_each(|node| self.cluster.start(node));
+        self.cluster.wait_ms(NOTICED_MS).await;
+        for _ in 0..12 {
+            self.add_expiring(round.minority[0]).await;
+        }
+        late.into_iter().for_each(|node| self.cluster.start(node));
+        self.cluster.wait_ms(2 * NOTICED_MS).await;
+    }
+
+    async fn inflict(&mut self, round: &Round) {
         let cluster = &self.cluster;
         let is_alone = matches!(round.fault, Fault::JumpAlone | Fault::StartAlone);
         if is_alone {
@@ -169,6 +216,8 @@ impl Run {
                     cluster.set_machine_clock(node, round.ahead_ms);
                     cluster.start(node);
                 }
+                Fault::SuspendAlone => return self.suspend_alone(round).await,
+                Fault::StartSlow => return self.start_slow(round).await,
                 Fault::Freeze => cluster.freeze(node, NOTICED_MS).await,
                 Fault::Suspend => {
                     cluster.freeze(node, NOTICED_MS).await;
@@ -308,6 +357,8 @@ fn true_time_catches_injected_bugs() {
         ),
         (Wrong::UnconfirmedClockExpires, Fault::StartAlone, &[EARLY]),
         (Wrong::StartResumesFromLease, Fault::Jump, &[LATER_WINS]),
+        (Wrong::SuspensionIsMissed, Fault::SuspendAlone, &[EARLY]),
+        (Wrong::TtlCountsFromSlowClock, Fault::StartSlow, &[EARLY]),
     ] {
         let violations = |bug| {
             let round = Round {

@@ -112,6 +112,7 @@ pub(super) fn backup(access: &Access, address: &str, args: &BackupArgs) -> anyho
     }
     let base = args.since.as_deref().map(open_base).transpose()?;
     let mut backup = Backup::connect(access, address, args)?;
+    super::cluster_time::adopt(&mut backup.client)?;
     let copied = if location.is_stream() {
         let begun = backup.begin(base.as_ref())?;
         backup.write(begun, &location, &mut io::stdout().lock())?

@@ -131,6 +131,7 @@ pub(super) fn import(
     args: &ImportArgs,
 ) -> anyhow::Result<Imported> {
     let timer = Progress::start();
+    super::cluster_time::adopt(&mut access.connect_first(address)?)?;
     let cluster = Cluster::discover(access, address)?;
     // A full cluster refuses a key, but would apply its TTLs to an existing key of the same name.
     if let Some(why) = &cluster.why_full

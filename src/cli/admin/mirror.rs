@@ -135,6 +135,7 @@ pub(super) fn mirror(
         source.cluster != target.cluster,
         "the target is the cluster itself"
     );
+    super::cluster_time::adopt(&mut access.connect_first(address)?)?;
     let mut mirror = Mirror {
         definitions: Definitions::new(target.is_dynamo()),
         source,

@@ -51,8 +51,8 @@ pub(in crate::cli) struct RestoreArgs {
     anew: Option<String>,
     /// DIR is a series that `backup --keep` has written. Restore its last complete backup from TIME or before. TIME is
     /// a date and time with a zone, an age such as `20m ago` or `2d ago`, or `newest`.
-    #[arg(long, value_name = "TIME", value_parser = series::parse_time)]
-    at: Option<WallMs>,
+    #[arg(long, value_name = "TIME", value_parser = check_time)]
+    at: Option<String>,
     /// Give each key of the backup its value from the backup, whatever was written since.
     #[arg(long, conflicts_with = "anew")]
     replace: bool,
@@ -76,6 +76,11 @@ pub(in crate::cli) struct RestoreArgs {
     /// A base of an incremental backup, if it has moved. May be repeated.
     #[arg(long, value_name = "BACKUP")]
     base: Vec<PathBuf>,
+}
+
+/// Keeps the text, because an age counts from the cluster's time, which is not known yet.
+fn check_time(text: &str) -> Result<String, &'static str> {
+    series::parse_time(text).map(|_| text.to_owned())
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,7 +118,7 @@ pub(super) fn restore(
 ) -> anyhow::Result<Outcome> {
     let mut progress = Progress::start();
     // A wrong address should not wait for the verification, and a connection should not idle during it.
-    access.connect_first(address)?;
+    super::cluster_time::adopt(&mut access.connect_first(address)?)?;
     let (chain, chosen) = open(args)?;
     let (client, found) = (&mut access.connect_first(address)?, &chain.newest.found);
     if args.exact {
@@ -231,7 +236,7 @@ fn delete_later_keys(
 /// Verifies the backup with all its bases. With `--at`, it also returns the time of the one that it has chosen.
 fn open(args: &RestoreArgs) -> anyhow::Result<(Chain, Option<WallMs>)> {
     let location = Location::parse(&args.dir)?;
-    let Some(time) = args.at else {
+    let Some(time) = &args.at else {
         return match Chain::open(&location, &args.base) {
             Err(_) if Series::read_existing(location.clone()).is_ok() => {
                 bail!("{location} is a series of backups; add --at TIME or --at newest")
@@ -240,7 +245,7 @@ fn open(args: &RestoreArgs) -> anyhow::Result<(Chain, Option<WallMs>)> {
         };
     };
     let series = Series::read_existing(location)?;
-    let name = series.choose(time)?;
+    let name = series.choose(series::parse_time(time).map_err(anyhow::Error::msg)?)?;
     let location = series.location_of(name);
     note(&format!("using the backup of {}: {location}", name.time));
     let chain = Chain::open(&location, &args.base);

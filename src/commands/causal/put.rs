@@ -67,7 +67,7 @@ pub(super) fn putctx(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         }
     }
     let expiry = match ttl {
-        Some((unit, amount)) => Some(until(unit, amount, context.keys.now, "putctx")?),
+        Some((unit, amount)) => Some(until(unit, amount, context.keys.ttl_base(), "putctx")?),
         None if keeps_ttl => context.keys.kept_expiry(key)?,
         None => context.keys.policy_expiry(key),
     };

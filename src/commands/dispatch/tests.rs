@@ -173,3 +173,21 @@ fn commands_run_while_the_actor_table_is_locked() {
         ("DEL h n", ":2"),
     ]);
 }
+
+#[test]
+fn a_command_that_has_waited_for_its_partition_revives_no_key() {
+    let mut bench = Bench::new();
+    bench.run("SET k v PX 10");
+    bench.pass(10);
+    bench.check(&[("EXISTS k", ":0"), ("SET lease v PX 9000", "+OK")]);
+    bench.delay_ms = 5;
+    bench.check(&[
+        ("EXPIRE k 100", ":0"),
+        ("EXISTS a b k", ":0"),
+        ("PTTL lease", ":9000"),
+    ]);
+    for line in ["MULTI", "PERSIST k", "EXEC"] {
+        bench.run(line);
+    }
+    bench.check(&[("EXISTS k", ":0")]);
+}

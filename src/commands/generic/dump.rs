@@ -71,7 +71,11 @@ pub(super) fn restore(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let deadline = if ttl == 0 {
         None
     } else {
-        let base = if absolute { 0 } else { context.keys.now.0 };
+        let base = if absolute {
+            0
+        } else {
+            context.keys.ttl_base().0
+        };
         // As in Redis, an expiry time that overflows lies in the past.
         let at = (base as i64).wrapping_add(ttl);
         Some(WallMs(u64::try_from(at).unwrap_or(0)))

@@ -76,10 +76,10 @@ fn set(
     let conditions = conditions(Args::new(argv, 3))?;
     let key = argv.get(1).unwrap_or_default();
     let amount = integer(argv.get(2).unwrap_or_default())?;
-    let base = if relative {
-        context.keys.now.0 as i64
-    } else {
-        0
+    let base = match (relative, amount) {
+        (false, _) => 0,
+        (true, ..=0) => context.keys.now.0 as i64,
+        (true, _) => context.keys.ttl_base().0 as i64,
     };
     let at = amount
         .checked_mul(unit_ms)

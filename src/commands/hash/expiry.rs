@@ -107,7 +107,11 @@ fn hash_key<'a>(context: &mut Context<'_>, argv: Argv<'a>) -> Result<&'a [u8], C
 
 pub(super) fn expire(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> Outcome {
     let key = hash_key(context, argv)?;
-    let at = unit.read(argv.get(2).unwrap_or_default(), context.keys.now, argv)?;
+    let at = unit.read(
+        argv.get(2).unwrap_or_default(),
+        context.keys.ttl_base(),
+        argv,
+    )?;
     let (fields, condition) = of_expire(argv)?;
     check_capability(context.node)?;
     let allows = |old| condition.is_none_or(|condition| condition.allows(old, at));
@@ -140,7 +144,7 @@ pub(super) fn ttl(context: &mut Context<'_>, argv: Argv<'_>, unit: Unit) -> Outc
 
 pub(super) fn hgetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (key, now) = (hash_key(context, argv)?, context.keys.now);
-    let Options { fields, ttl, .. } = Options::read(argv, false, now)?;
+    let Options { fields, ttl, .. } = Options::read(argv, false, context.keys.ttl_base())?;
     if matches!(ttl, Ttl::Until(_)) {
         check_capability(context.node)?;
     }
@@ -165,7 +169,7 @@ pub(super) fn hsetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         ttl,
         must_exist,
         key_must_exist,
-    } = Options::read(argv, true, now)?;
+    } = Options::read(argv, true, context.keys.ttl_base())?;
     if matches!(ttl, Ttl::Until(_)) {
         check_capability(context.node)?;
     }

@@ -41,10 +41,9 @@ impl Unit {
     ) -> Result<WallMs, CommandError> {
         let time = u64::try_from(integer(text)?)
             .map_err(|_| CommandError::text("ERR invalid expire time, must be >= 0"))?;
-        let at = WallMs(
-            time.saturating_mul(self.millis)
-                .saturating_add(self.base(now)),
-        );
+        // A TTL of 0 deletes the field, even if new TTLs count from a later time than the node's.
+        let base = if time == 0 { 0 } else { self.base(now) };
+        let at = WallMs(time.saturating_mul(self.millis).saturating_add(base));
         if at > FIELD_DEADLINE_MAX {
             return Err(format!("ERR invalid expire time in '{}' command", name(command)).into());
         }

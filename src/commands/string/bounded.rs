@@ -143,7 +143,7 @@ impl<'a> Options<'a> {
 
     fn add_integer(&self, context: &mut Context<'_>, key: &[u8], by: i64) -> Outcome {
         let (lower, upper) = self.bounds(i64::MIN, i64::MAX, parse_i64, AN_INTEGER)?;
-        let deadline = self.deadline(context.keys.now)?;
+        let deadline = self.deadline(context.keys.ttl_base())?;
         let old = context
             .keys
             .get(key)?
@@ -170,7 +170,7 @@ impl<'a> Options<'a> {
     fn add_float(&self, context: &mut Context<'_>, key: &[u8], by: LongDouble) -> Outcome {
         let least = LongDouble::MAX.negated();
         let (lower, upper) = self.bounds(least, LongDouble::MAX, LongDouble::parse, A_FLOAT)?;
-        let deadline = self.deadline(context.keys.now)?;
+        let deadline = self.deadline(context.keys.ttl_base())?;
         let text = context.keys.get(key)?.map_or(&b"0"[..], |it| it.value);
         let old = LongDouble::parse(text).ok_or(CommandError::NotFloat)?;
         if !old.is_finite() {

@@ -56,7 +56,7 @@ pub(super) fn msetex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if options.get || options.expected.is_some() {
         return Err(CommandError::Syntax);
     }
-    let deadline = options.deadline(context.keys.now, "msetex")?;
+    let deadline = options.deadline(context.keys.ttl_base(), "msetex")?;
     let is_conditional = options.only_new || options.only_existing;
     for key in pairs.iter().step_by(2).filter(|_| is_conditional) {
         context.keys.check(key)?;

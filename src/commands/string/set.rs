@@ -79,7 +79,7 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         return Ok(Flow::Done);
     }
     let options = parse_options(args)?;
-    let deadline = options.deadline(context.keys.now, "set")?;
+    let deadline = options.deadline(context.keys.ttl_base(), "set")?;
     // Write the old value to the reply before replacing it.
     let reply_start = context.reply.len();
     if options.get {
@@ -132,7 +132,7 @@ pub(super) fn put(
 fn set_expiring(context: &mut Context<'_>, argv: Argv<'_>, unit: Until, name: &str) -> Outcome {
     let mut args = Args::new(argv, 1);
     let (key, amount, value) = (args.bytes()?, args.bytes()?, args.bytes()?);
-    let at = until(unit, amount, context.keys.now, name)?;
+    let at = until(unit, amount, context.keys.ttl_base(), name)?;
     put(context, key, value, Deadline::At(at))?;
     context.reply.ok();
     Ok(Flow::Done)
@@ -203,7 +203,7 @@ pub(super) fn getex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let deadline = match ttl {
         None => None,
-        Some((unit, amount)) => Some(until(unit, amount, context.keys.now, "getex")?),
+        Some((unit, amount)) => Some(until(unit, amount, context.keys.ttl_base(), "getex")?),
     };
     if persist || deadline.is_some_and(|at| at > context.keys.now) {
         context.check_new_ttl(key)?;

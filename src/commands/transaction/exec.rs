@@ -87,6 +87,8 @@ fn run_unit<E: Elsewhere>(
         super::abort(session, &error).write(&mut Reply::new(out, session.protocol));
         return Ended::Replied;
     }
+    locked.catch_up(&dispatch.node.clock);
+    dispatch.now = locked.now;
     if dispatch.node.may_be_cold()
         && let Some((database, key)) = first_cold(dispatch.node, &mut locked, session, &planned)
     {

@@ -57,6 +57,22 @@ impl Clock {
         read().max(read())
     }
 
+    /// The offset of Linux's boot clock, to within 10 ms. Unlike the monotonic clock, it runs while the machine is
+    /// suspended. This reads a file.
+    pub(crate) fn boot_offset_us(&self) -> Option<i64> {
+        let read = || {
+            let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
+            let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
+            Some((seconds * 1e6) as i64 - steady_us() as i64)
+        };
+        match self {
+            Self::System => read().max(read()),
+            Self::Manual(_) => None,
+            #[cfg(feature = "simulation")]
+            Self::Simulated(machine) => Some(stopped::suspended_us(machine)),
+        }
+    }
+
     /// How far the machine's wall clock is ahead of the node's time.
     pub(crate) fn machine_ahead_ms(&self) -> i64 {
         let read = || self.machine_us() as i64 - self.wall_micros() as i64;

@@ -5,13 +5,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 thread_local! {
     static PAUSES: RefCell<Vec<(Arc<AtomicU64>, Duration)>> = const { RefCell::new(Vec::new()) };
+    /// Those of the pauses that the machine's boot clock has counted.
+    static SUSPENSIONS: RefCell<Vec<(Arc<AtomicU64>, Duration)>> = const { RefCell::new(Vec::new()) };
     /// The time that the running machine has missed.
     static CURRENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static OFFSETS_US: RefCell<Vec<(Arc<AtomicU64>, i64)>> = const { RefCell::new(Vec::new()) };
@@ -20,6 +22,7 @@ thread_local! {
 
 pub(super) fn forget() {
     PAUSES.take();
+    SUSPENSIONS.take();
     CURRENT.take();
     OFFSETS_US.take();
     IS_STEERABLE.set(true);
@@ -58,11 +61,23 @@ pub(crate) fn add(machine: &Arc<AtomicU64>, length: Duration) {
     PAUSES.with_borrow_mut(|pauses| pauses.push((Arc::clone(machine), length)));
 }
 
+/// Lets a machine's wall clock and boot clock make up for a pause.
+pub(crate) fn count_as_suspension(machine: &Arc<AtomicU64>, length: Duration) {
+    machine.fetch_add(length.as_millis() as u64, Ordering::Relaxed);
+    SUSPENSIONS.with_borrow_mut(|all| all.push((Arc::clone(machine), length)));
+}
+
+pub(super) fn suspended_us(machine: &Arc<AtomicU64>) -> i64 {
+    SUSPENSIONS.with_borrow(|all| total(all, machine).as_micros() as i64)
+}
+
 fn missed(machine: &Arc<AtomicU64>) -> Duration {
-    PAUSES.with_borrow(|pauses| {
-        let own = pauses.iter().filter(|(of, _)| Arc::ptr_eq(of, machine));
-        own.map(|(_, length)| *length).sum()
-    })
+    PAUSES.with_borrow(|all| total(all, machine))
+}
+
+fn total(pauses: &[(Arc<AtomicU64>, Duration)], machine: &Arc<AtomicU64>) -> Duration {
+    let own = pauses.iter().filter(|(of, _)| Arc::ptr_eq(of, machine));
+    own.map(|(_, length)| *length).sum()
 }
 
 /// Runs a machine's tasks, whose sleeps then follow its clock.

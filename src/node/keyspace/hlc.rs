@@ -13,13 +13,15 @@
 pub(in crate::node) mod doubt;
 mod epochs;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::doubt::Doubt;
-use crate::node::Node;
+use self::doubt::{DOWNTIME_MAX_MS, Doubt};
+use crate::membership::Capability;
+use crate::node::{DiskEngine, Node};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 use crate::version::{SkewTooLarge, lease_above, lease_needed, next_hlc, observed};
@@ -28,8 +30,8 @@ use crate::version::{SkewTooLarge, lease_above, lease_needed, next_hlc, observed
 /// timestamps than a node can use while its disk is stalled.
 const ROOM_MS: u64 = 1_000;
 
-/// A peer further ahead of our wall clock is refused. One of the clocks is wrong, and the peer's writes would outrank
-/// all others for that long.
+/// A timestamp further ahead of our wall clock is refused, unless a member may have taken its clock's error for
+/// downtime. One of the clocks is wrong, and the write would outrank all others for that long.
 const SKEW_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The latest hybrid time assigned or seen, and its limit.
@@ -41,11 +43,13 @@ pub struct HybridClock {
     limit: AtomicU64,
     /// How far the clock follows wall time: up to `limit`, or less while that time is in doubt.
     wall_limit: AtomicU64,
-    /// `Some` until the peers have confirmed this node's wall clock. `wall_limit` and `awaits_write` are derived from
-    /// it, and change only under this lock.
+    /// `Some` until the peers have confirmed this node's wall clock. `wall_limit` is derived from it, and changes only
+    /// under this lock.
     doubt: Mutex<Option<Doubt>>,
-    /// The time is in doubt, and no client has written yet.
-    awaits_write: AtomicBool,
+    /// How far the latest of the known clocks is ahead of an unconfirmed time. New TTLs are that much longer.
+    spread_ms: AtomicU64,
+    /// Stores the leases. The memory engine has none.
+    disk: OnceLock<Weak<DiskEngine>>,
     /// Notified once the peers have shown their clocks.
     heard: Notify,
     /// The time of the latest epoch that was ahead of hybrid time.
@@ -104,12 +108,23 @@ impl HybridClock {
             limit: AtomicU64::new(0),
             wall_limit: AtomicU64::new(0),
             doubt: Mutex::new(None),
-            awaits_write: AtomicBool::new(false),
+            spread_ms: AtomicU64::new(0),
+            disk: OnceLock::new(),
             heard: Notify::new(),
             epoch: AtomicU64::new(0),
         };
         clock.granted(ceiling);
         clock
+    }
+
+    /// The timestamp of a write. Unlike [`Self::tick`], it follows a wall clock that is in doubt, and can then block on
+    /// the disk.
+    #[inline]
+    pub(crate) fn stamp(&self, wall: WallMs) -> Hlc {
+        if Hlc::from_wall(wall).0 > self.wall_limit.load(Relaxed) {
+            self.follow_despite_doubt(wall);
+        }
+        self.tick(wall)
     }
 
     /// A new hybrid time, greater than every one before.
@@ -142,6 +157,26 @@ impl HybridClock {
             self.last.0.fetch_max(remote.0, Relaxed);
         }
         true
+    }
+
+    /// Advances the clock to `time`. The clock must stay above it even after a restart, so this first extends the lease
+    /// if necessary, and blocks on the disk. The caller may hold partitions.
+    fn reach(&self, time: Hlc) {
+        if self.observe(time) {
+            return;
+        }
+        match self.disk.get().map(Weak::upgrade) {
+            Some(Some(disk)) => disk.lease_for(lease_above(time), time),
+            // The engine has closed.
+            Some(None) => {}
+            None => self.granted(lease_above(time)),
+        }
+        // This fails if the log has failed or the disk is full. The node then accepts no writes.
+        self.observe(time);
+    }
+
+    pub(in crate::node) fn store_leases_in(&self, disk: &Arc<DiskEngine>) {
+        self.disk.get_or_init(|| Arc::downgrade(disk));
     }
 
     /// The latest timestamp assigned or received.
@@ -200,34 +235,47 @@ impl<'n> NodeTime<'n> {
 
     #[cold]
     fn observe_beyond_lease(self, remote: Hlc) -> bool {
-        let reached = self.advance_to(remote);
+        let reached = self.advance_within(remote, self.peer_lead_max_ms());
         if let Err(error) = reached {
             tracing::error!(%error, "refusing a peer: its clock or this node's clock is or was wrong");
         }
         reached.is_ok()
     }
 
-    /// Advances the clock to `time`. The clock must stay above it even after a restart, so this first extends the lease
-    /// if necessary, and blocks on the disk.
+    /// How far a peer's hybrid time may be ahead of this node's wall time.
+    fn peer_lead_max_ms(self) -> u64 {
+        let node = self.0;
+        if self.hybrid().doubt().is_some_and(|it| it.passed.is_none()) {
+            // A new node has only its unchecked clock to judge by, and must hear the members to learn the time.
+            u64::MAX
+        } else if node.routing().has_older(Capability::EpochClock) || !node.clock.is_steerable() {
+            // Such a peer follows every jump of its machine's clock.
+            SKEW_MAX_MS
+        } else {
+            // The peer may have acknowledged writes after it started alone, which a refusal would lose.
+            DOWNTIME_MAX_MS + SKEW_MAX_MS
+        }
+    }
+
+    /// Advances the clock to `time`, unless that is over a day ahead. It can block on the disk.
     pub(in crate::node) fn advance_to(self, time: Hlc) -> Result<(), SkewTooLarge> {
+        self.advance_within(time, SKEW_MAX_MS)
+    }
+
+    fn advance_within(self, time: Hlc, lead_max_ms: u64) -> Result<(), SkewTooLarge> {
         let clock = self.hybrid();
-        if clock.observe(time) {
-            return Ok(());
+        if !clock.observe(time) {
+            // This only checks the skew.
+            observed(clock.last(), time, self.0.clock.wall(), lead_max_ms)?;
+            clock.reach(time);
         }
-        // This only checks the skew.
-        observed(clock.last(), time, self.0.clock.wall(), SKEW_MAX_MS)?;
-        match &self.0.durable {
-            Some(durable) => durable.lease_for(lease_above(time), time),
-            None => clock.granted(lease_above(time)),
-        }
-        // This fails if the log has failed or the disk is full. The node then accepts no writes.
-        clock.observe(time);
         Ok(())
     }
 
     /// Whether hybrid time is so far ahead that a peer with the right time refuses this node.
     pub(in crate::node) fn is_too_far_ahead(self) -> bool {
-        self.hybrid().last().wall().0 > self.0.clock.wall().0 + SKEW_MAX_MS
+        let last_ms = self.hybrid().last().wall().0;
+        last_ms.saturating_sub(self.0.clock.wall().0) > self.peer_lead_max_ms()
     }
 
     /// Converts a past [`Node::mono_us`] to wall time.

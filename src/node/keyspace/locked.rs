@@ -32,6 +32,7 @@ use super::merge_policy::MergeFailure;
 use super::partition::{Partition, Space};
 use super::prefetch::prefetch;
 use super::{Keyspace, Place};
+use crate::env::Clock;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::record::{CodecError, Collection, Record};
 use crate::store::table::{Entry, entry};
@@ -141,6 +142,30 @@ impl<'a> Locked<'a> {
     #[inline]
     pub(crate) fn pin_timestamps(&mut self) {
         self.pinned = Some(self.keyspace.clock.pin(self.now));
+    }
+
+    /// Keeps time from going back between the commands of a partition, which would revive an expired key. `now` was
+    /// read before the locks were taken, so another worker may have used a later time since.
+    #[inline]
+    pub(crate) fn catch_up(&mut self, clock: &Clock) {
+        match &mut *self.guards {
+            [(_, only)] if only.last_command_at <= self.now => only.last_command_at = self.now,
+            _ => self.record_time(clock),
+        }
+    }
+
+    #[inline(never)]
+    fn record_time(&mut self, clock: &Clock) {
+        if self
+            .partitions()
+            .any(|(_, it)| it.last_command_at > self.now)
+        {
+            // The partition's time would be wrong if the clock has been set back.
+            self.now = clock.wall();
+        }
+        for (_, partition) in &mut self.guards {
+            partition.last_command_at = self.now;
+        }
     }
 
     /// The timestamp of the next write.
@@ -430,7 +455,7 @@ impl<'a> Locked<'a> {
 
 #[inline]
 fn tick(keyspace: &Keyspace, now: WallMs, pinned: Option<&mut Pinned>) -> Hlc {
-    let next = keyspace.tick(now);
+    let next = keyspace.clock.stamp(now);
     pinned.map_or(next, |pinned| pinned.bound(next))
 }
 

@@ -41,9 +41,10 @@ pub struct MergeFailure {
 }
 
 impl Keyspace {
-    /// Copies the policies and the merge runner of the node's keyspace, `real`, into this scratch keyspace.
+    /// Copies the policies, the merge runner and the base of TTLs from the node's keyspace, `real`, into this one.
     pub(crate) fn adopt_policies(&self, real: &Self) {
         self.policies.store(real.policies.load_full());
+        self.clock.set_spread(real.clock.spread_ms());
         if let Some(runner) = real.merge_runner.get() {
             self.merge_runner.get_or_init(|| Arc::clone(runner));
         }

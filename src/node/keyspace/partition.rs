@@ -196,6 +196,8 @@ pub struct Partition {
     /// One bit for each space that has been written, so that iteration skips the others. Those are common, because
     /// transaction ledgers are in database 16 (`Database::INTERNAL`), and creating its space creates all before it.
     used_spaces: u32,
+    /// The time by which the last command has judged expiry here.
+    pub(super) last_command_at: WallMs,
     /// The memtable holds every record of the partition, so a lookup never needs the LSM tree.
     pub complete: bool,
     /// The Merkle trees have been complete, so a database without a `Space` is known to be empty.
@@ -231,6 +233,7 @@ impl Partition {
         Self {
             spaces: SmallVec::new(),
             used_spaces: 0,
+            last_command_at: WallMs(0),
             floor,
             last_dropped: None,
             tombstones_dropped_until: Hlc(0),

@@ -427,7 +427,7 @@ impl Indexes<'_> {
     }
 
     fn new_stamp(self) -> Stamp {
-        (self.0.keyspace.tick(self.0.clock.wall()), self.0.id)
+        (self.0.keyspace.clock.stamp(self.0.clock.wall()), self.0.id)
     }
 
     /// Publishes the catalog of these slots, and wakes the indexer. The caller holds the slots' lock.

@@ -31,7 +31,7 @@ impl Bench {
     /// Reads these machines, whose nodes have confirmed the time `theirs`. Returns the node's time.
     fn round(&mut self, own: i64, peers: &[i64], theirs: Option<i64>) -> i64 {
         self.now.0 += 1_000;
-        self.time.read_machine(self.now, own * SECOND);
+        self.time.read_machine(self.now, own * SECOND, || None);
         let up = (1..=peers.len() as u128).map(NodeId).collect();
         let bounds = |seconds: i64| Bounds::exactly(seconds * SECOND);
         for (id, machine) in (1..).zip(peers) {
@@ -104,5 +104,14 @@ fn a_start_trusts_a_majority_or_a_confirmed_peer() {
             "{own} and {peers:?}"
         );
         assert_eq!(bench.time.passed(), Some(-60 * SECOND));
+    }
+}
+
+#[test]
+fn a_suspension_counts_as_far_as_both_clocks_show_it() {
+    for (wall, boot, expected) in [(9, 9, 9), (HOUR, 9, 9), (9, HOUR, 9), (9, 0, 0), (-9, 9, 0)] {
+        let mut time = Bench::running(2).time.with_boot_clock(Some(0));
+        time.read_machine(MonoMs(1), wall * SECOND, || Some(boot * SECOND));
+        assert_eq!(time.offset(), expected * SECOND, "{wall} and {boot}");
     }
 }

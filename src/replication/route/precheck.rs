@@ -100,12 +100,7 @@ impl Router<'_> {
         route.short_of(widest)?;
         // This node's own copy meets W = 1.
         let w = Some(w.min(widest)).filter(|w| *w > 1);
-        let Some((w, reached)) = w.and_then(|w| route.short_of(w)) else {
-            // The write goes ahead, perhaps with too few peers to confirm this node's clock. It must use that clock
-            // anyway, to rank after the writes that others have made while this node was down.
-            self.plane.node.time().write_despite_doubt();
-            return None;
-        };
+        let (w, reached) = route.short_of(w?)?;
         let error =
             format!("CLUSTERDOWN W={w} cannot be met (reachable {reached}); nothing was written");
         Some(error.into())

@@ -3,7 +3,7 @@
 //!
 //! These tests run the real program on a real directory.
 
-mod faults;
+pub(crate) mod faults;
 mod health;
 mod host_memory;
 mod large_values;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{directory, dynamo};
 use crate::common::server::{Launch, binary};
+use crate::crash::faults::compile_shim;
 
 /// Runs a line in a directory. Returns the exit code, standard output and standard error.
 fn run(directory: &Path, line: &str) -> (i32, String, String) {
@@ -43,6 +44,51 @@ fn options_go_anywhere_and_redis_commands_keep_their_words() {
         let line = line.replace("PORT", &server.port.to_string());
         let (code, output, errors) = run(data.path(), &line);
         assert_eq!((code, output.trim_end()), (0, wanted), "{line}: {errors}");
+    }
+}
+
+#[test]
+fn a_tool_whose_clock_is_ahead_keeps_live_keys() {
+    let (data, files) = (directory(), directory());
+    let server = Launch::memory(data.path()).start();
+    let shim = compile_shim(files.path(), "clock_ahead");
+    let admin = |words: &str| {
+        let mut command = Command::new(binary());
+        command
+            .args(["admin", "-p", &server.port.to_string()])
+            .args(words.split(' ').map(|it| it.replace('_', " ")));
+        let done = command
+            .current_dir(&files)
+            .env("LD_PRELOAD", &shim)
+            .output()
+            .unwrap();
+        (
+            done.status.success(),
+            String::from_utf8([done.stdout, done.stderr].concat()).unwrap(),
+        )
+    };
+    for words in [
+        "SET session v EX 1800",
+        "backup series --keep 2",
+        "export saved.rdb",
+        "ACL SETUSER u on >pw ~* +@all -time",
+    ] {
+        assert!(admin(words).0, "{words}");
+    }
+    assert!(!admin("restore series --at 1h_ago").0);
+    for words in [
+        "restore series --at newest --replace",
+        "restore series --at newest --if-missing --user u -a pw",
+        "restore series --at newest --exact",
+        "import saved.rdb",
+    ] {
+        assert_eq!(admin("DEL session").1, "1\n");
+        let (is_done, printed) = admin(words);
+        assert!(
+            is_done && printed.contains("s ahead of the cluster's"),
+            "{words}: {printed}"
+        );
+        assert_eq!(admin("GET session").1, "v\n", "{words}");
     }
 }
 

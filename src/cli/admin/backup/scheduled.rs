@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 
 use super::{Backup, BackupArgs, Copied, word};
 use crate::cli::admin::archive::{self, Chain, UnreadableBase};
+use crate::cli::admin::cluster_time;
 use crate::cli::admin::location::{AlreadyExists, Location};
 use crate::cli::admin::progress::note;
 use crate::cli::admin::series::{Claim, Name, Retention, Series};
@@ -34,11 +35,13 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(super) fn add_backup(&self) -> anyhow::Result<Copied> {
-        let (location, began) = (Location::parse(&self.args.dir)?, Clock::System.wall());
+        let location = Location::parse(&self.args.dir)?;
         ensure!(
             !location.is_stream(),
             "--keep needs a directory or s3://BUCKET/PATH"
         );
+        cluster_time::adopt(&mut self.connect()?.client)?;
+        let began = Clock::System.wall();
         let lock = Series::lock(&location)?;
         let claim = (self.args.shared && lock.is_none()).then(|| Claim::acquire(&location));
         let _claim = (claim.transpose()).with_context(|| format!("cannot claim {location}"))?;

@@ -2,7 +2,7 @@
 //! (`docs/internals/cluster-time.md`).
 //!
 //! Commands use that clock, so a lone node can serve. But the node removes expired data only up to a time that has
-//! certainly passed, and its hybrid time goes beyond that only for a client's write.
+//! certainly passed, and its hybrid time goes beyond that only for a write.
 //!
 //! The reason is that neither can be undone if the clock turns out to be ahead. The control task moves through the
 //! states:
@@ -16,12 +16,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{HybridClock, NodeTime, SKEW_MAX_MS};
+use super::{HybridClock, NodeTime};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
+use crate::version::LEASE_MS;
 
-/// How far a write may take hybrid time beyond the time that has passed. Peers still accept such a node.
-const WRITE_AHEAD_MAX_MS: u64 = SKEW_MAX_MS / 2;
+/// A clock that shows a longer downtime, five years, counts as wrong. Peers accept a lead of this much.
+pub(super) const DOWNTIME_MAX_MS: u64 = 5 * 365 * 24 * 60 * 60 * 1_000;
 
 /// A data connection waits at most this long for the time, in case no control connection works.
 const HEARING_MAX: Duration = Duration::from_secs(2);
@@ -41,21 +42,17 @@ pub(crate) struct Doubt {
     pub(crate) passed: Option<WallMs>,
     /// The peers have shown their clocks, although that has not confirmed the time.
     has_heard_peers: bool,
-    /// A client has written since the start.
-    has_written: bool,
 }
 
 impl Doubt {
-    /// How far hybrid time may follow the wall clock.
-    pub(super) fn wall_max(self) -> WallMs {
-        match (self.passed, self.has_written) {
-            // No write needs the wall clock yet. Without data the bound is 0, so hybrid time only counts up.
-            (passed, false) => passed.unwrap_or_default(),
-            // Writes need the wall clock, but a wrong one must not take the node so far that its peers refuse it.
-            (Some(passed), true) => WallMs(passed.0 + WRITE_AHEAD_MAX_MS),
-            // No known time can serve as a base, so there is no bound.
-            (None, true) => Hlc(u64::MAX).wall(),
-        }
+    /// How far hybrid time follows the wall clock without a write. Without data, it only counts up.
+    fn wall_max(self) -> WallMs {
+        self.passed.unwrap_or_default()
+    }
+
+    fn is_plausible(self, wall: WallMs) -> bool {
+        self.passed
+            .is_none_or(|it| wall.0 <= it.0 + DOWNTIME_MAX_MS)
     }
 }
 
@@ -70,7 +67,6 @@ impl HybridClock {
             Some(Doubt {
                 passed,
                 has_heard_peers: false,
-                has_written: false,
             })
         });
     }
@@ -78,10 +74,9 @@ impl HybridClock {
     /// Records what the node has learned since its start. A doubt that has ended does not return.
     pub(crate) fn narrow_doubt(&self, passed: Option<WallMs>, has_heard_peers: bool) {
         self.change_doubt(|doubt| {
-            Some(Doubt {
+            doubt.map(|_| Doubt {
                 passed,
                 has_heard_peers,
-                ..doubt?
             })
         });
         if has_heard_peers {
@@ -89,16 +84,36 @@ impl HybridClock {
         }
     }
 
-    /// Changes the doubt, and recomputes `wall_limit` and `awaits_write`, which the request path reads without the
-    /// lock.
+    /// Changes the doubt, and recomputes `wall_limit`, which the request path reads without the lock.
     pub(super) fn change_doubt(&self, change: impl FnOnce(Option<Doubt>) -> Option<Doubt>) {
         let mut doubt = self.doubt.lock();
         *doubt = change(*doubt);
         let leased = self.limit.load(Relaxed);
         let wall_limit = doubt.map_or(leased, |it| leased.min(Hlc::from_wall(it.wall_max()).0));
         self.wall_limit.store(wall_limit, Relaxed);
-        let awaits_write = doubt.is_some_and(|it| !it.has_written);
-        self.awaits_write.store(awaits_write, Relaxed);
+    }
+
+    /// Advances hybrid time to an unconfirmed clock, because a write must rank after those that other nodes have made
+    /// while this one was down.
+    #[cold]
+    pub(super) fn follow_despite_doubt(&self, wall: WallMs) {
+        if is_planted(Wrong::RestartedWritesLag) {
+            return;
+        }
+        let time = Hlc::from_wall(wall);
+        if time > self.last() && self.doubt().is_some_and(|it| it.is_plausible(wall)) {
+            self.reach(time);
+        }
+    }
+
+    /// How much later than this node's time the true time may be, because the known clocks disagree.
+    #[inline]
+    pub(in crate::node) fn spread_ms(&self) -> u64 {
+        self.spread_ms.load(Relaxed)
+    }
+
+    pub(crate) fn set_spread(&self, spread_ms: u64) {
+        self.spread_ms.store(spread_ms, Relaxed);
     }
 
     /// `wall`, capped at the time that hybrid time may follow.
@@ -124,47 +139,23 @@ impl NodeTime<'_> {
     }
 
     pub(crate) fn end_doubt(self) {
-        self.hybrid().change_doubt(|_| None);
-        self.catch_up_with_wall();
-        self.hybrid().heard.notify_waiters();
-    }
-
-    /// Lets hybrid time follow the unconfirmed clock, because a write must rank after those that other nodes have made
-    /// while this one was down. The first call can block on the disk.
-    #[inline]
-    pub(crate) fn write_despite_doubt(self) {
         let clock = self.hybrid();
-        if clock.awaits_write.load(Relaxed) {
-            self.begin_writing();
+        let wall = self.0.clock.wall();
+        let is_mark_old = clock.followed(wall).0 + LEASE_MS < wall.0;
+        // Extend the lease first. Once the doubt has ended, a write does not wait for it.
+        clock.reach(Hlc::from_wall(wall));
+        clock.change_doubt(|_| None);
+        clock.heard.notify_waiters();
+        if is_mark_old && let Some(durable) = &self.0.durable {
+            // This stores a clock mark, so that the next start knows that this time has passed.
+            durable.lease(clock.ceiling());
         }
-    }
-
-    #[cold]
-    fn begin_writing(self) {
-        let clock = self.hybrid();
-        let written = |doubt: Option<Doubt>| {
-            Some(Doubt {
-                has_written: true,
-                ..doubt?
-            })
-        };
-        // Extend the lease before `change_doubt` clears `awaits_write`. Until then, the writes of other workers come
-        // here and wait too, instead of taking a timestamp that is too low.
-        if let Some(doubt) = written(clock.doubt()) {
-            self.reach(self.0.clock.wall().min(doubt.wall_max()));
-        }
-        clock.change_doubt(written);
     }
 
     /// Advances hybrid time after a step of wall time, without waiting for the next renewal of the lease.
     pub(crate) fn catch_up_with_wall(self) {
-        self.reach(self.hybrid().followed(self.0.clock.wall()));
-    }
-
-    /// Advances hybrid time to `time`, and extends the lease if necessary.
-    fn reach(self, time: WallMs) {
-        // This fails only for a time that is far ahead of the wall clock.
-        let _ = self.advance_to(Hlc::from_wall(time));
+        let clock = self.hybrid();
+        clock.reach(Hlc::from_wall(clock.followed(self.0.clock.wall())));
     }
 
     /// Whether the node may exchange data with its peers. Before, it would run their requests by an unchecked clock.

@@ -13,12 +13,20 @@ use crate::types::planted::{Wrong, inject};
 use crate::types::{Database, WallMs};
 
 impl Locked<'_> {
+    /// The time from which a new TTL counts. It is later than `now` only while clocks disagree and no majority decides.
+    #[inline]
+    pub(crate) fn ttl_base(&self) -> WallMs {
+        WallMs(self.now.0 + self.keyspace.clock.spread_ms())
+    }
+
     /// The expiry time that the key's policy gives to a write without a TTL.
     pub fn policy_expiry(&self, key: &[u8]) -> Option<WallMs> {
         let ttl = self.keyspace.policies.load().of(key).ttl_seconds;
         // Transaction ledgers must not expire, even if a policy's prefix matches their keys.
         let ttl = ttl.filter(|_| self.database != Database::INTERNAL)?;
-        Some(WallMs(self.now.0.saturating_add(ttl.saturating_mul(1_000))))
+        Some(WallMs(
+            self.ttl_base().0.saturating_add(ttl.saturating_mul(1_000)),
+        ))
     }
 
     /// EXPIRE, PERSIST, GETEX: writes a version with a new expiry time, and the same value and LWW timestamp. Returns

@@ -50,8 +50,16 @@ impl ClockMark {
             Some(mark) => {
                 // Writes may have followed the mark. They are no later than the last group's millisecond, or the lease.
                 let after_log = Hlc::from_wall(WallMs(logged.min(ceiling.wall()).0 + 1));
+                let last = mark.last.max(after_log);
+                // A new member may have received data before it knew the time. Its hybrid time is that of its peers,
+                // which can be a lease ahead.
+                let passed = match mark.passed {
+                    WallMs(0) => WallMs(last.wall().0.saturating_sub(LEASE_MS)),
+                    known => known,
+                };
                 Self {
-                    last: mark.last.max(after_log),
+                    last,
+                    passed,
                     ..mark
                 }
             }
@@ -110,6 +118,18 @@ mod tests {
         let frozen = include_str!("../../../../tests/fixtures/clock_mark_v1.hex");
         assert_eq!(hex(&MARK.encode()), frozen.trim());
         assert_eq!(ClockMark::decode(&MARK.encode()), Some(MARK));
+    }
+
+    #[test]
+    fn hybrid_time_stands_in_for_an_unknown_time() {
+        let (ceiling, passed) = (Hlc(u64::MAX), WallMs(0));
+        let young = Some(ClockMark {
+            ceiling,
+            passed,
+            ..MARK
+        });
+        let passed = |logged| ClockMark::at_end(young, ceiling, WallMs(logged)).passed.0;
+        assert_eq!([passed(0), passed(LEASE_MS + 6)], [0, 7]);
     }
 
     #[test]

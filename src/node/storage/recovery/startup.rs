@@ -290,6 +290,7 @@ pub(in crate::node) fn open_with(
         .append_own(&recovered.entries, |_| {})
         .map_err(|e| failed(e.to_string()))?;
     durable.sync_now().map_err(failed)?;
+    keyspace.clock.store_leases_in(&durable);
     keyspace.clock.granted(recovered.next_ceiling);
     // Step 5. A merge may have to write to a ledger and cannot wait for the disk then (`transaction::bases`).
     crate::node::transaction::load_ledgers(&keyspace, &durable);
