@@ -209,18 +209,8 @@ class Bench:
     def carts(self) -> None:
         """Section 6.3 of the Dynamo paper: how many versions a read of a cart sees."""
         versions: list[int] = []
-
-        def add_item(client: Client, chance: random.Random, record: Recorder) -> None:
-            cart = f"cart:{chance.randrange(CARTS)}"
-            reply = record("read", lambda: client.call("GETVERSIONS", cart))
-            if isinstance(reply, list):
-                context, siblings = reply
-                versions.append(len(siblings))
-                items = {item for sibling in siblings for item in sibling.split()} | {b"%d" % chance.randrange(20)}
-                record("write", lambda: client.call("PUTCTX", cart, context, b" ".join(sorted(items))))
-
         with self.deploy(5) as cluster:
-            clients, pause = Clients(add_item), self.seconds / 2
+            clients, pause = Clients(functools.partial(add_item, versions)), self.seconds / 2
             with clients.running(cluster.nodes):
                 time.sleep(2 * pause)
                 cluster.nodes[0].server.kill()
@@ -240,6 +230,36 @@ class Bench:
         self.report(f"versions seen by {found.total()} reads of existing carts: {shares}")
         for kind in ("write", "read"):
             self.report_success(f"{kind}s", clients.of(kind), None)
+
+    def carts_without_two(self, is_split: bool) -> None:
+        """The shares of answered reads and updates of carts, once two of five nodes are known to be unreachable."""
+        with self.deploy(5) as cluster:
+            with contextlib.closing(cluster.nodes[0].connect()) as client:
+                client.call("POLICY", "SET", "cart:", "SIBLINGS")
+            sides = [cluster.nodes[2:]]
+            if is_split:
+                cluster.network.set_loss(cluster.links_of(0, 1), 1)
+                sides.append(cluster.nodes[:2])
+            else:
+                for node in cluster.nodes[:2]:
+                    node.server.kill()
+            time.sleep(2 * SETTLE_SECONDS)
+            for side in sides:
+                clients = Clients(functools.partial(add_item, []))
+                with clients.running(side):
+                    time.sleep(self.seconds)
+                self.report_success(f"reads at {len(side)} nodes", clients.of("read"), 100 if len(side) > 2 else None)
+                self.report_success(f"writes at {len(side)} nodes", clients.of("write"), 100)
+
+
+def add_item(versions: list[int], client: Client, chance: random.Random, record: Recorder) -> None:
+    cart = f"cart:{chance.randrange(CARTS)}"
+    reply = record("read", lambda: client.call("GETVERSIONS", cart))
+    if isinstance(reply, list):
+        context, siblings = reply
+        versions.append(len(siblings))
+        items = {item for sibling in siblings for item in sibling.split()} | {b"%d" % chance.randrange(20)}
+        record("write", lambda: client.call("PUTCTX", cart, context, b" ".join(sorted(items))))
 
 
 def send_signal(cluster: Deployment, number: int, which: signal.Signals) -> None:
@@ -264,6 +284,8 @@ ROWS: dict[str, Callable[[Bench], None]] = {
     "site-cut": lambda bench: sites.cut(bench.binary, bench.seconds, bench.report),
     "site-hot": lambda bench: sites.hot_key(bench.binary, bench.seconds, bench.report),
     "carts": Bench.carts,
+    "two-down": lambda bench: bench.carts_without_two(is_split=False),
+    "two-apart": lambda bench: bench.carts_without_two(is_split=True),
     **{name: functools.partial(Bench.outage, workload=workload) for name, workload in outages.WORKLOADS.items()},
     "sentinel": Bench.against_sentinel,
     "hot-queue": Bench.hot_queue,

@@ -1,6 +1,7 @@
 //! Classifies the writes that leave the same data if they run twice.
 
 use super::{Dependence, Registry, Trait};
+use crate::node::{Conflict, Node};
 use crate::resp::Argv;
 
 /// A kind of write that may be repeated. The kinds differ in what happens if the first run becomes visible later.
@@ -19,6 +20,9 @@ impl Repeatable {
         if command.is(Trait::Deletes) || command.is(Trait::RemovesByName) {
             return Some(Self::Removal);
         }
+        if command.is(Trait::WritesVersions) {
+            return Some(Self::Overwrite);
+        }
         // Look for an option of ZADD. A value with the same spelling only prevents the repeat, which is safe.
         let increments = argv
             .iter()
@@ -29,6 +33,15 @@ impl Repeatable {
             && !increments;
         (overwrites || command.is(Trait::SetsExpiry) && argv.len() <= 3).then_some(Self::Overwrite)
     }
+}
+
+/// Whether a second run only adds an equal sibling, which the key's readers merge: PUTCTX or DELCTX, unless under LWW.
+pub(crate) fn adds_sibling(node: &Node, argv: Argv<'_>) -> bool {
+    let command = argv.get(0).and_then(|name| Registry::get().find(name));
+    let keeps_siblings =
+        |key: &[u8]| node.keyspace.policies.load().of(key).conflict != Conflict::Lww;
+    command.is_some_and(|it| it.is(Trait::WritesVersions))
+        && argv.get(1).is_some_and(keeps_siblings)
 }
 
 #[cfg(test)]

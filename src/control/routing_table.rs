@@ -142,7 +142,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
         w,
         dw,
         request_timeout_ms,
-        ..
+        sloppy,
     } = sources.quorums;
     RoutingTable {
         number,
@@ -155,6 +155,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
         r: r.clamp(1, n),
         w: w.clamp(1, widest),
         dw: dw.min(widest),
+        has_fallbacks: sloppy,
         request_timeout_ms,
         alone: live()
             .all(|one| one.members().len() == 1 && one.members().first().map(|m| m.id) == me),

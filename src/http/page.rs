@@ -217,6 +217,7 @@ fn cluster(node: &Node, page: &mut Page) {
             (catalog::SERVED, counts.served.load(Relaxed)),
             (catalog::READ_REPAIRS, node.stats.read_repairs.load(Relaxed)),
             (catalog::HEDGED_READS, node.stats.hedged_reads.load(Relaxed)),
+            (catalog::SLOPPY_READS, node.stats.sloppy_reads.load(Relaxed)),
             (
                 catalog::HIDDEN_WRITES,
                 node.stats.hidden_writes.load(Relaxed),

@@ -115,6 +115,7 @@ catalog! {
     QUORUM_FAILURES: Counter "quorum_failures_total" ["kind"], "commands", "Commands that failed in the cluster, by kind: w or r (quorum timed out), unreachable, busy.";
     READ_REPAIRS: Counter "read_repairs_total" [], "records", "Stale copies repaired by reads.";
     HEDGED_READS: Counter "hedged_reads_total" [], "reads", "Reads that asked another owner because the first was slow.";
+    SLOPPY_READS: Counter "sloppy_reads_total" [], "reads", "Reads that fewer than R owners answered, so that they may be stale.";
     HIDDEN_WRITES: Counter "hidden_writes_total" [], "writes", "Writes repeated with a newer timestamp because a sibling had a later one.";
 
     LACKING: Gauge "partitions_lacking_data" [], "partitions", "Partitions that this node has lost and not yet rebuilt.";

@@ -55,6 +55,12 @@ pub(crate) struct Repeat {
 }
 
 impl Repeat {
+    /// For a write whose second run only adds an equal sibling, so that the first run need not be ruled out.
+    pub(crate) const AS_SIBLING: Self = Self {
+        seat: Actor(0),
+        sent: Hlc(u64::MAX),
+    };
+
     pub(crate) fn encode(self) -> [u8; 16] {
         encode_pair(self.seat.0, self.sent.0)
     }

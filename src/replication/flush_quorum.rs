@@ -4,10 +4,10 @@
 //! exception. If the nodes that take part are a majority of the members, one owner of each partition is enough in place
 //! of R, unless the client has chosen its R.
 
+use crate::node::replication::key_quorums::KeyQuorums;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable, UNKNOWN_MEMBERS};
 use crate::node::{Policies, Policy};
 use crate::protocol::transaction::message::NO_MAJORITY;
-use crate::replication::quorum::read::ReadQuorum;
 use crate::session::Quorum;
 use crate::types::PartitionId;
 
@@ -31,14 +31,12 @@ impl FlushQuorum {
                 // A strong key needs a majority instead of the cluster's quorums.
                 (policy.r, policy.w) = (policy.r.or(Some(1)), policy.w.or(Some(1)));
             }
-            let read = ReadQuorum::for_policy(routing, session, policy);
-            let w = session.w.or(policy.w).unwrap_or(routing.w);
+            let KeyQuorums { read, w, dw } = routing.quorums(session, policy);
             Self {
                 // `READS AVAILABLE` accepts fewer answers than R.
-                r: if read.is_available { 0 } else { read.r },
-                // `widest` is the highest N of any live layout.
-                w: w.min(routing.widest),
-                dw: session.dw.or(policy.dw).unwrap_or(routing.dw),
+                r: if read.is_available() { 0 } else { read.r },
+                w,
+                dw,
                 is_strong: policy.strong,
                 is_r_chosen: session.r.is_some(),
             }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::node::Policies;
+use crate::node::replication::key_quorums::ReadQuorum;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::protocol::search::{Authority, Findings, Report, Task};
 use crate::protocol::seat::Epoch;
@@ -30,6 +31,8 @@ use crate::types::planted::{Wrong, is_planted};
 pub(crate) struct Consistency {
     r: u8,
     is_strong: bool,
+    /// `READS STRICT`, if some key has it.
+    strict: Option<Reads>,
     /// `READS AVAILABLE`.
     pub(crate) is_available: bool,
     /// Every key has `WRITES LOCAL`.
@@ -50,14 +53,14 @@ impl Consistency {
         };
         for prefix in schema.prefixes() {
             strictest.is_local &= policies.are_local(prefix, quorum.writes);
-            // The keys under a prefix have its policy, or that of a longer prefix.
-            let longer = policies.iter().filter(|(it, _)| it.starts_with(prefix));
-            for policy in longer.map(|(_, it)| *it).chain([policies.of(prefix)]) {
-                let r = quorum.r.or(policy.r).unwrap_or(routing.r);
-                strictest.r = strictest.r.max(r.min(routing.n));
+            for policy in policies.under(prefix) {
+                let read = routing.quorums(quorum, policy).read;
+                strictest.r = strictest.r.max(read.r);
                 strictest.is_strong |= policy.strong;
-                strictest.is_available &=
-                    !policy.strong && quorum.reads.or(policy.reads) == Some(Reads::Available);
+                strictest.is_available &= read.is_available();
+                strictest.strict = strictest
+                    .strict
+                    .or(read.reads.filter(|it| *it == Reads::Strict));
             }
         }
         if strictest.is_strong {
@@ -171,6 +174,10 @@ impl Round {
         // The owners that it takes to seat a node (W, and N − W + 1) and to confirm its result (R).
         let to_seat = routing.w.max(routing.overlapping_reads());
         let needed = to_seat.max(consistency.r);
+        let read = ReadQuorum {
+            r: consistency.r,
+            reads: consistency.strict,
+        };
         let authority = if routing.alone || self.concessions.skips_seats {
             Authority::Owner
         } else if consistency.is_local {
@@ -183,7 +190,9 @@ impl Round {
             }
         } else if consistency.is_strong {
             Authority::StrongSeat
-        } else if consistency.accepts_any_owner(routing) && owners().count() < needed.into() {
+        } else if consistency.accepts_any_owner(routing) && owners().count() < needed.into()
+            || routing.reads_fewer_owners(route, read)
+        {
             // No seat could be confirmed now, and the query accepts a stale result.
             Authority::Owner
         } else {

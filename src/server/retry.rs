@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use super::{lost_writes, registration};
 use crate::env::clock::sleep;
 use crate::node::storage::LoadBatch;
+use crate::protocol::receipts::Repeat;
+use crate::replication::Finding;
 use crate::replication::{
     GRACE_FROM_MS, OVERTIME_MAX, PendingReplies, RetryState, SavedSession, Span,
 };
@@ -39,9 +41,9 @@ pub(super) trait Retryable {
     /// Every reply of `pending` has its outcome. Called before any request is retried.
     fn note_settled(&mut self, pending: &mut PendingReplies);
 
-    /// Whether a lost write may run again. Only the node that has the client decides so.
-    fn may_repeat(&self, _: Span, _: &SavedSession, _has_crashed: bool) -> bool {
-        false
+    /// The mark with which a lost write may run again. Only the node that has the client decides so.
+    fn repeat_of(&self, _: Span, _: &SavedSession, _: &Finding) -> Option<Repeat> {
+        None
     }
 
     /// Runs one request again and appends its reply to `out`. A request that still cannot finish adds itself to
@@ -82,11 +84,9 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
             extended = extended.max(time.map(|time| deadline + time));
             let (lost, by) = (pending.lost_writes(), extended.unwrap_or(deadline));
             let findings = Box::pin(lost_writes::find(worker, &lost, by)).await;
-            pending.recover(
-                &worker.plane.borrow(),
-                findings,
-                |span, asked, has_crashed| pipeline.may_repeat(span, asked, has_crashed),
-            );
+            pending.recover(&worker.plane.borrow(), findings, |span, asked, finding| {
+                pipeline.repeat_of(span, asked, finding)
+            });
         }
         let deadline = extended.unwrap_or(deadline);
         if pending.lacks_registration()

@@ -18,7 +18,7 @@ use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::batches::Batches;
 use crate::protocol::transaction::{Branch, Key, LockId};
 use crate::replication::transaction::term::MergedEntry;
-use crate::types::{MonoMs, NodeId, PartitionId};
+use crate::types::{MonoMs, NodeId, PartitionId, Reads};
 
 /// How often a worker tries again to guess keys that were contended. A wrong guess wastes a run and a round trip, so
 /// the interval grows by [`CONTENDED_ROUND_TRIPS`].
@@ -32,6 +32,8 @@ const CONTENDED_INTERVALS_MAX: u64 = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quorums {
     pub(crate) r: u8,
+    /// The client's choice. The policies of the keys apply only once the job has read them.
+    pub(crate) reads: Option<Reads>,
     pub(crate) w: u8,
     pub(crate) dw: u8,
     pub(crate) request_timeout_ms: u64,

@@ -165,6 +165,51 @@ fn overwrites_are_repeated_as_far_as_the_setting_allows() {
     }
 }
 
+/// All clients write one key, so the next seat cannot rule out any first run. Under LWW, none is repeated.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn writes_with_a_context_survive_their_seat() {
+    for (fault, policy) in [
+        (Fault::Kill, "SIBLINGS"),
+        (Fault::Cut, "SIBLINGS"),
+        (Fault::Kill, "LWW"),
+    ] {
+        script(3, move |cluster| async move {
+            let (cluster, mut clients) = (Rc::new(cluster), Vec::new());
+            assert_eq!(run(&cluster, 1, "POLICY SET \"\" $", policy).await, "OK");
+            let key = set_up(&cluster, "cluster.repeat_writes safe", &[1, 2]).await;
+            let (_, context) = cluster.versions(1, &key, false).await;
+            (1..3).for_each(|node| cluster.set_round_trip(SEAT, node, 8));
+            for item in 1..=12_u8 {
+                for command in [
+                    format!("PUTCTX {key} {context} {item}"),
+                    format!("DELCTX {key} {context}"),
+                ] {
+                    let cluster = Rc::clone(&cluster);
+                    clients.push(tokio::task::spawn_local(async move {
+                        cluster.ask(1 + item % 2, &command).await
+                    }));
+                }
+                cluster.wait_ms(1).await;
+            }
+            fault.last(&cluster, 2_500).await;
+            let mut errors = Vec::new();
+            for client in clients {
+                errors.extend(Some(client.await.unwrap()).filter(|it| !it.starts_with('[')));
+            }
+            assert_eq!(
+                errors.is_empty(),
+                policy == "SIBLINGS",
+                "{fault:?}: {errors:?}"
+            );
+            cluster.wait_ms(3_000).await;
+            let (found, _) = cluster.versions(SEAT, &key, false).await;
+            let has_all = (0..=12_u8).all(|it| found.contains(&it.to_string()) == (it > 0));
+            assert!(has_all || policy == "LWW", "{found:?}");
+        });
+    }
+}
+
 #[test]
 fn a_recovered_write_survives_the_loss_of_its_only_holder() {
     for (bug, found) in [(None, "1"), (Some(Wrong::OneReceiptIsEnough), "0")] {

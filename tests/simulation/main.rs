@@ -68,6 +68,7 @@ mod sentinel;
 mod serializability;
 mod sessions;
 mod sites;
+mod sloppy_reads;
 mod snapshots;
 mod streams;
 mod strong;

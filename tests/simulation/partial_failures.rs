@@ -350,7 +350,10 @@ fn available_reads_let_the_small_side_read_merge_and_write() {
             cluster.wait_ms(2_000).await;
             let (get, lacks_quorum) = (format!("GET {key}"), owners_on_small_side < 2);
             for node in [0, 1] {
-                let strict = cluster.ask(node, &get).await;
+                let strict = cluster
+                    .ask_all(node, &["QUORUM READS STRICT", &get])
+                    .await
+                    .remove(1);
                 assert_eq!(strict.starts_with("-NOQUORUM R"), lacks_quorum, "{strict}");
                 let held = if owners_on_small_side == 0 {
                     "(nil)"

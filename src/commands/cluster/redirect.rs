@@ -4,9 +4,10 @@ use crate::commands::{Command, CommandError, Flag, Trait, is_to_write};
 use crate::node::Node;
 use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port};
+use crate::node::replication::key_quorums::KeyQuorums;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::resp::Argv;
-use crate::session::{Reads, Session, Writes};
+use crate::session::{Session, Writes};
 use crate::types::{Slot, slot_of};
 
 const CUT_OFF: CommandError =
@@ -115,25 +116,20 @@ fn slot_without_quorum(
     let writes = is_to_write(node, command, argv);
     let key = command.keys(argv).find(|key| {
         let route = routing.route(node.keyspace.partition_of(key));
-        let policy = policies.of(key);
+        let KeyQuorums { read, w, .. } = routing.quorums(quorum, policies.of(key));
         if routing.is_local(&node.keyspace, key, quorum.writes) {
             let route = routing.route_of_key(&node.keyspace, key, quorum.writes);
-            let asked = if writes {
-                quorum.w.or(policy.w).unwrap_or(routing.w)
-            } else {
-                quorum.r.or(policy.r).unwrap_or(routing.r)
-            };
+            let asked = if writes { w } else { read.r };
             // Without a zone table, the router creates one first.
             let needed = usize::from(asked).min(route.owners.len()).max(1);
             return routing.zone.is_some() && routing.owners_up(route) < needed;
         }
         if writes {
-            let w = quorum.w.or(policy.w).unwrap_or(routing.w);
-            return route.short_of(w.min(routing.widest)).is_some();
+            return route.short_of(w).is_some();
         }
-        let r = quorum.r.or(policy.r).unwrap_or(routing.r).min(routing.n);
-        quorum.reads.or(policy.reads) != Some(Reads::Available)
-            && routing.owners_up(route) < usize::from(r)
+        !read.is_available()
+            && routing.owners_up(route) < usize::from(read.r)
+            && !routing.reads_fewer_owners(route, read)
     });
     key.map(slot_of)
 }

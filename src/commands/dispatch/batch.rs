@@ -387,10 +387,8 @@ fn may_carry(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) 
     let policies = keyspace.policies.load();
     let fits = |key: &[u8]| {
         let policy = policies.of(key);
-        let r = chosen.r.or(policy.r).unwrap_or(routing.r);
-        let w = chosen.w.or(policy.w).unwrap_or(routing.w);
-        let dw = chosen.dw.or(policy.dw).unwrap_or(routing.dw);
-        (policy.strong || r.max(w).max(dw) <= routing.n / 2 + 1)
+        let quorums = routing.quorums(chosen, policy);
+        (policy.strong || quorums.read.r.max(quorums.w).max(quorums.dw) <= routing.n / 2 + 1)
             && !routing.is_local(keyspace, key, session.writes())
             && routing.reaches_majority(keyspace.partition_of(key))
     };

@@ -9,6 +9,7 @@ use crate::config::SafeWrites;
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::resp::Argv;
+use crate::session::Quorum;
 use crate::types::planted::{Wrong, is_planted};
 
 /// Whether the commands of a script or an EXEC must commit as a safe write.
@@ -34,7 +35,7 @@ pub(crate) fn is_compound_write<'c, 'a>(
         has_several |= has_selected || command.crosses_databases || is_open;
         for key in command.keys(argv) {
             has_several |= *first.get_or_insert(key) != key;
-            w = w.max(Some(policies.of(key).w.unwrap_or(routing.w)));
+            w = w.max(Some(routing.quorums(Quorum::default(), policies.of(key)).w));
         }
     }
     // With W = 1, a node that is cut off commits alone, so a transaction would gain nothing.

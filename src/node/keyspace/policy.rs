@@ -152,6 +152,12 @@ impl Policies {
         self.is_local(prefix, asked) && longer.all(|(it, _)| self.is_local(it, asked))
     }
 
+    /// The policies that a key with this prefix can have: that of the prefix itself, and those of longer ones.
+    pub(crate) fn under(&self, prefix: &[u8]) -> impl Iterator<Item = Policy> {
+        let longer = self.iter().filter(move |(it, _)| it.starts_with(prefix));
+        longer.map(|(_, it)| *it).chain([self.of(prefix)])
+    }
+
     /// Whether any prefix has a DW above 0.
     #[inline]
     pub(crate) fn has_dw(&self) -> bool {

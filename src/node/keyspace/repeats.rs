@@ -22,6 +22,10 @@ impl Locked<'_> {
             return true;
         }
         let (keyspace, place) = (self.keyspace, self.place(key));
+        let is_lww = keyspace.policies.load().of(key).conflict == Conflict::Lww;
+        if repeat == Repeat::AS_SIBLING {
+            return !is_lww;
+        }
         // Only the history matters, so a collection's header is enough. An unreadable record may hide a trace.
         let header = self.collection_header(place, key);
         let Some(record) = header.or_else(|| self.record(key).ok()) else {
@@ -35,7 +39,6 @@ impl Locked<'_> {
         // write that a peer relayed.
         let has_relayed = node.replication.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;
         let may_have_run = |actor| actor != keyspace.actor() || is_seat(actor) || has_relayed;
-        let is_lww = keyspace.policies.load().of(key).conflict == Conflict::Lww;
         // A missing trace proves nothing if this node has lost or dropped records since the write was sent.
         let has_all_traces = !node.rebuild_state().lacks(place.partition)
             && dropped.is_none_or(|at| at <= repeat.sent)

@@ -1,5 +1,6 @@
 //! The part of replication that the write path uses under the partition lock.
 //!
+//! - `key_quorums`: a key's R, W and DW.
 //! - `outbox`: operations queued for replicas.
 //! - `receipts`: the replies to writes that other nodes have run.
 //! - `restamp`: a new timestamp for a hidden write.
@@ -8,6 +9,7 @@
 //! - `write_quorums`, `zone_lag`: the earlier values of W, and how far other zones are behind.
 //! - `zone_table`: the routes for keys with `WRITES LOCAL`.
 
+pub(crate) mod key_quorums;
 pub mod outbox;
 pub(crate) mod receipts;
 mod restamp;

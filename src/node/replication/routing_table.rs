@@ -212,6 +212,8 @@ pub struct RoutingTable {
     pub w: u8,
     /// How many of the W acknowledgements need an fsync.
     pub dw: u8,
+    /// `cluster.sloppy`.
+    pub(crate) has_fallbacks: bool,
     /// The request timeout: the setting, plus an allowance for slow links.
     pub request_timeout_ms: u64,
     /// There is no other member, so nothing is routed or replicated.

@@ -181,6 +181,8 @@ pub struct Stats {
     pub hidden_writes: AtomicU64,
     /// Reads that asked another owner, since the first was slow.
     pub hedged_reads: AtomicU64,
+    /// Reads that did without R owners, because fallbacks were reachable.
+    pub(crate) sloppy_reads: AtomicU64,
     /// Milliseconds spent in slow group commits since the control task last took this sum.
     pub(crate) slow_commit_ms: AtomicU64,
     /// The committed transactions whose declared keys are in several partitions, and their commands.

@@ -40,6 +40,8 @@ const OPTIONAL_INTENT_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) reads: BTreeMap<PartitionId, Reads>,
+    /// The partitions whose reads are sloppy, in ascending order. Their seats answer without R owners.
+    pub(crate) sloppy_reads: Vec<PartitionId>,
     /// Keys that the prepare must lock. A plan with guesses has no `reads`, and writes in several partitions.
     pub(crate) guesses: BTreeMap<PartitionId, Guesses>,
     pub(crate) effects: BTreeMap<PartitionId, Vec<Effect>>,
@@ -168,7 +170,10 @@ impl Commit {
         let confirms = writes.is_empty() && !plan.is_strong;
         let reads = plan.reads.into_iter();
         let mut steps: Steps = reads
-            .map(|(at, reads)| (at, Step::Validate { reads, confirms }))
+            .map(|(at, reads)| {
+                let confirms = confirms && plan.sloppy_reads.binary_search(&at).is_err();
+                (at, Step::Validate { reads, confirms })
+            })
             .collect();
         let phase = if needs_intents {
             steps.extend(writes.into_iter().map(|(at, writes)| {

@@ -145,13 +145,13 @@ impl PendingReplies {
 
     /// Replaces the error of each lost write with its reply or a retry, if its finding allows that.
     ///
-    /// `findings` has one entry for each of `lost_writes`, in the same order. `may_repeat` says whether a request is
-    /// safe to run twice. Its last argument is whether the seat has crashed.
+    /// `findings` has one entry for each of `lost_writes`, in the same order. `repeat_of` gives the mark for a
+    /// request's second run, if that is safe.
     pub(crate) fn recover(
         &mut self,
         plane: &DataPlane,
         mut findings: Vec<Finding>,
-        may_repeat: impl Fn(Span, &SavedSession, bool) -> bool,
+        repeat_of: impl Fn(Span, &SavedSession, &Finding) -> Option<Repeat>,
     ) {
         debug_assert_eq!(findings.len(), self.lost.len());
         let stats = &plane.node.stats;
@@ -178,18 +178,14 @@ impl PendingReplies {
                     stats.peers.recovered.fetch_add(1, Relaxed);
                     *settled = Settled::Reply(reply.into());
                 }
-                Some(Finding::Untraced {
-                    has_crashed,
-                    repeat,
-                }) if is_first_run
-                    && keeps_order()
-                    && may_repeat(item.span, &item.asked, has_crashed) =>
-                {
-                    stats.peers.repeated.fetch_add(1, Relaxed);
-                    (item.asked.repeat, *settled) = (Some(Box::new(repeat)), Settled::Retry);
-                }
-                // The provisional error stands, and is counted now.
-                Some(_) => stats.unmet(&plane.unknown_outcome()),
+                Some(finding) => match repeat_of(item.span, &item.asked, &finding) {
+                    Some(repeat) if is_first_run && keeps_order() => {
+                        stats.peers.repeated.fetch_add(1, Relaxed);
+                        (item.asked.repeat, *settled) = (Some(Box::new(repeat)), Settled::Retry);
+                    }
+                    // The provisional error stands, and is counted now.
+                    _ => stats.unmet(&plane.unknown_outcome()),
+                },
                 None => {}
             }
             // A write without a reply may still have reached an owner, unless none has a trace of it or it runs again.

@@ -5,7 +5,8 @@
 //! merges that, and the command runs again.
 //!
 //! A *hedge* asks one more owner when a replica is late. The first request stays open, and the first answers count. If
-//! too few owners are reachable, the read asks the *fallbacks* that hold their hints.
+//! too few owners are reachable, the read asks the *fallbacks* that hold their hints. In a sloppy read, a fallback
+//! counts even without a hint, provided that an owner has answered for the key.
 //!
 //! A read ends with one of these values of `Settled`:
 //!
@@ -19,8 +20,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
+pub(crate) use crate::node::replication::key_quorums::ReadQuorum;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
-use crate::node::{Place, Policies, Policy};
+use crate::node::{Place, Policies};
 use crate::replication::codec::{Purpose, ReadItem};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::Status;
@@ -39,14 +41,6 @@ pub(in crate::replication) const SEAT_HEDGE_DELAY_US: u64 = 100_000;
 /// The number of answers that an error reports when requests have failed. It counts only this node's.
 const OWN_ANSWER: u8 = 1;
 
-/// What a read of one key needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ReadQuorum {
-    pub(crate) r: u8,
-    /// `READS AVAILABLE`.
-    pub(crate) is_available: bool,
-}
-
 impl ReadQuorum {
     #[inline]
     pub(crate) fn for_key(
@@ -55,16 +49,7 @@ impl ReadQuorum {
         policies: &Policies,
         key: &[u8],
     ) -> Self {
-        Self::for_policy(routing, session, policies.of(key))
-    }
-
-    /// The session's choice comes first, then the policy, then the cluster's default.
-    #[inline]
-    pub(crate) fn for_policy(routing: &RoutingTable, session: Quorum, policy: Policy) -> Self {
-        Self {
-            r: session.r.or(policy.r).unwrap_or(routing.r).min(routing.n),
-            is_available: session.reads.or(policy.reads) == Some(Reads::Available),
-        }
+        routing.quorums(session, policies.of(key)).read
     }
 }
 
@@ -102,6 +87,18 @@ pub(in crate::replication) fn best_owner(
     best.map(|(_, to)| to)
 }
 
+/// What a read does if fewer than R nodes have a copy or a hint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shortage {
+    Fails,
+    /// Fallbacks without a hint count too, once an owner has.
+    CountsFallbacks {
+        has_owner: bool,
+    },
+    /// `READS AVAILABLE`: fewer answers will do if there are no more.
+    Accepts,
+}
+
 /// One key of a read.
 #[derive(Debug)]
 struct Key {
@@ -122,8 +119,9 @@ struct Key {
     has_fallback: bool,
     /// A replica had a different copy or reported a lock.
     differs: bool,
-    /// `READS AVAILABLE`: fewer answers will do if there are no more.
-    is_available: bool,
+    shortage: Shortage,
+    /// The fallbacks that have answered without a hint.
+    empty_answers: u8,
     /// Whether the replicas are all owners, or those of this zone (`WRITES LOCAL`).
     writes: Writes,
 }
@@ -142,7 +140,8 @@ impl Key {
             needed: 0,
             has_fallback: false,
             differs: false,
-            is_available: false,
+            shortage: Shortage::Fails,
+            empty_answers: 0,
             writes,
         }
     }
@@ -177,7 +176,41 @@ impl Key {
     /// Whether the open requests are too few to complete the quorum.
     #[inline]
     fn is_short(&self) -> bool {
-        self.open.len() < usize::from(self.needed)
+        // Empty answers never complete a quorum before an owner has answered.
+        let open = self.open.len();
+        open + usize::from(self.empty_answers) < usize::from(self.needed)
+            || open == 0 && self.needed > 0
+    }
+
+    #[inline]
+    fn is_available(&self) -> bool {
+        self.shortage == Shortage::Accepts
+    }
+
+    /// Takes an answer into account for a sloppy quorum. `counts`: the node has a copy or a hint, or knows that there
+    /// is none.
+    fn count_sloppily(&mut self, plane: &mut DataPlane, from: NodeIndex, counts: bool) {
+        let Shortage::CountsFallbacks { has_owner } = self.shortage else {
+            return;
+        };
+        let is_owner = plane
+            .view
+            .route_for(self.writes, self.place.partition)
+            .owners
+            .contains(&from);
+        let has_owner = has_owner || is_owner && counts;
+        self.shortage = Shortage::CountsFallbacks { has_owner };
+        if !counts && !is_owner && self.has_fallback {
+            self.empty_answers += 1;
+        } else if !counts && self.next_owner(plane).is_none() {
+            // The last reachable owner has lost its data.
+            self.ask_fallbacks(plane);
+            plane.wants_group = true;
+        }
+        if has_owner && (1..=self.empty_answers).contains(&self.needed) {
+            self.needed = 0;
+            plane.node.stats.sloppy_reads.fetch_add(1, Relaxed);
+        }
     }
 
     /// Asks owners until enough requests are open or none is left. An available read then lowers its quorum.
@@ -188,7 +221,7 @@ impl Key {
         {
             self.ask(plane, to);
         }
-        if self.is_available && self.is_short() {
+        if self.is_available() && self.is_short() {
             self.needed = self.open.len() as u8;
         }
     }
@@ -199,7 +232,7 @@ impl Key {
         let routing = Arc::clone(&plane.view);
         let route = routing.route_for(self.writes, self.place.partition);
         for fallback in route.targets.iter().filter(|it| it.stands_for.is_some()) {
-            if self.is_short() && plane.is_up(fallback.to) {
+            if self.is_short() && plane.is_up(fallback.to) && !self.asked.contains(&fallback.to) {
                 self.has_fallback = true;
                 self.ask(plane, fallback.to);
             }
@@ -275,15 +308,23 @@ impl Read {
         quorum: ReadQuorum,
         counts_own: bool,
     ) {
-        let ReadQuorum { r, is_available } = quorum;
+        let r = quorum.r;
+        let shortage = match quorum.reads {
+            None => Shortage::CountsFallbacks { has_owner: false },
+            Some(Reads::Strict) => Shortage::Fails,
+            Some(Reads::Available) => Shortage::Accepts,
+        };
         let mut key = Key {
             needed: r.saturating_sub(u8::from(counts_own)),
-            is_available,
+            shortage,
             ..Key::new(item, self.writes)
         };
         key.ask_owners(plane);
         let routing = &plane.view;
         let route = routing.route_for(self.writes, item.place.partition);
+        if let Shortage::CountsFallbacks { has_owner } = &mut key.shortage {
+            *has_owner = counts_own && route.mine;
+        }
         key.seat = route.seat.filter(|seat| key.asked.contains(seat));
         // The seat will not see this read, which client-side caching must know.
         if key.seat.is_none() && route.seat != Some(NodeIndex::ME) {
@@ -478,7 +519,7 @@ impl Read {
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         if !self.ahead.is_empty() {
             // `READS AVAILABLE` prefers a possibly stale reply to an error.
-            if timed_out && self.keys.iter().all(|key| key.is_available) {
+            if timed_out && self.keys.iter().all(|key| key.is_available()) {
                 return Some(Settled::Final);
             }
             return timed_out.then(|| self.unmet(OWN_ANSWER));
@@ -495,8 +536,9 @@ impl Read {
 
     /// Counts the answers that have arrived. Returns whether some key lacks an answer that no reachable node has.
     fn take_answers(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
-        let mut is_hopeless = false;
+        let mut is_any_hopeless = false;
         for key in &mut self.keys {
+            let mut is_hopeless = key.empty_answers > 0;
             for (to, number) in std::mem::take(&mut key.open) {
                 match plane.take_read_answer(to, number, timed_out) {
                     Status::Waiting => key.open.push((to, number)),
@@ -506,29 +548,38 @@ impl Read {
                         key.differs |= matches!(answer.compared, Compared::Grown | Compared::Known);
                         self.has_grown |= answer.compared == Compared::Grown;
                         self.ahead.extend(answer.ahead.map(|ahead| *ahead));
+                        key.count_sloppily(plane, to, true);
                     }
-                    // The node holds nothing of the key, and there is no other node to ask.
-                    Status::Answered(_) if key.has_fallback => is_hopeless = true,
-                    Status::Answered(_) => {
-                        // The replica has lost data. A retry asks another owner first.
-                        let now_us = plane.node.mono_us();
-                        plane.link(to).note_data_loss(now_us);
+                    Status::Answered(answer) => {
+                        if key.has_fallback {
+                            // The node holds nothing of the key, and there is no other owner to ask.
+                            is_hopeless = true;
+                        } else {
+                            // The replica has lost data. A retry asks another owner first.
+                            let now_us = plane.node.mono_us();
+                            plane.link(to).note_data_loss(now_us);
+                        }
+                        // A withdrawn promise means that the replica has a value for which this node has no room.
+                        if answer.promised.is_none() {
+                            key.count_sloppily(plane, to, false);
+                        }
                     }
                     Status::Lost | Status::Unsent => {}
                 }
             }
             // An available read replaces a failed request at once, and makes do with its answers at the timeout.
-            if key.is_available && timed_out {
+            if key.is_available() && timed_out {
                 key.needed = 0;
-            } else if key.is_available && key.is_short() {
+            } else if key.is_available() && key.is_short() {
                 key.ask_owners(plane);
                 plane.wants_group = true;
             }
             if key.needed == 0 {
                 plane.forget_reads(&mut key.open);
             }
+            is_any_hopeless |= is_hopeless && key.is_short();
         }
-        is_hopeless
+        is_any_hopeless
     }
 }
 

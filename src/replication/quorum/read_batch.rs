@@ -31,12 +31,13 @@ use crate::replication::link::in_flight::Status;
 use crate::replication::pipeline::{Item, SavedSession, Span, Waits};
 use crate::session::Quorum;
 use crate::types::threshold::Threshold;
-use crate::types::{Database, PartitionId, Token, Writes};
+use crate::types::{Database, PartitionId, Reads, Token, Writes};
 
 /// The only quorum that a batch serves: this node and one other owner.
 pub(in crate::replication) const BATCH_QUORUM: ReadQuorum = ReadQuorum {
     r: 2,
-    is_available: false,
+    // A key that is not confirmed has a second owner. If that fails, the retry has the key's own quorum.
+    reads: Some(Reads::Strict),
 };
 
 /// Stands for the digest of a copy that may have changed since it was read. It equals no replica's digest.

@@ -297,7 +297,7 @@ impl Chooser<'_> {
             && seats().all(|seat| seat.is_some_and(answers))
             && keys.all(|key| {
                 let quorum = ReadQuorum::for_key(&plane.view, quorum, &plane.policies, key);
-                quorum.r > 1 && !quorum.is_available
+                quorum.r > 1 && !quorum.is_available()
             })
     }
 

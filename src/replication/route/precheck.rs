@@ -12,7 +12,7 @@ use super::{Request, Routed, Router};
 use crate::commands::{CommandError, is_to_write, queued};
 use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::codec::transaction::quorum_of;
-use crate::session::Session;
+use crate::session::{Quorum, Session};
 use crate::types::PartitionId;
 
 impl Router<'_> {
@@ -106,10 +106,14 @@ impl Router<'_> {
         Some(error.into())
     }
 
-    /// The W for a key: the client's choice, else the key's policy, else the cluster's default.
+    /// The W for a key, if the client has `asked` for this one.
     pub(super) fn w_of(&self, asked: Option<u8>, key: &[u8]) -> u8 {
-        let of_key = || self.plane.node.keyspace.policies.load().of(key).w;
-        asked.or_else(of_key).unwrap_or(self.plane.view.w)
+        let session = Quorum {
+            w: asked,
+            ..Quorum::default()
+        };
+        let policy = self.plane.node.keyspace.policies.load().of(key);
+        self.plane.view.quorums(session, policy).w
     }
 
     /// Whether the link to some replica has reached its limit of unacknowledged bytes.

@@ -87,8 +87,8 @@ impl Router<'_> {
         if !policies.is_empty() {
             // The strictest key counts, even if it has no policy.
             for key in read {
-                w = w.max(Some(self.w_of(None, key)));
-                dw = dw.max(policies.of(key).dw.or(Some(self.plane.view.dw)));
+                let of_key = self.plane.view.quorums(quorum, policies.of(key));
+                (w, dw) = (w.max(Some(of_key.w)), dw.max(Some(of_key.dw)));
             }
         }
         self.await_copies(keys, quorum.w.or(w), quorum.dw.or(dw));

@@ -121,7 +121,8 @@ fn add_key(
     name: &[u8],
     quorum: Quorum,
 ) -> Option<Leaf> {
-    if ReadQuorum::for_key(&plane.view, quorum, &plane.policies, name) != BATCH_QUORUM {
+    let quorum = ReadQuorum::for_key(&plane.view, quorum, &plane.policies, name);
+    if quorum.r != BATCH_QUORUM.r || quorum.is_available() {
         return None;
     }
     let place = keys.place(name);

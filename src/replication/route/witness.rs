@@ -19,7 +19,7 @@ use crate::types::PartitionId;
 /// moves to `coming` owners.
 fn needs_one_more(route: &Route, seat: NodeIndex, quorum: ReadQuorum) -> bool {
     quorum.r == 2
-        && !quorum.is_available
+        && !quorum.is_available()
         && route.seat == Some(seat)
         && route.owners.contains(&seat)
         && route.coming.is_empty()

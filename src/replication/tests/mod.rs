@@ -428,6 +428,7 @@ impl World {
             w: 2,
             dw: 0,
             request_timeout_ms: 1_000,
+            has_fallbacks: true,
             alone: false,
             unseated: false,
             seats: Arc::default(),

@@ -11,6 +11,7 @@
 //! seat of each partition that it covers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::in_sync::InSync;
@@ -228,11 +229,19 @@ async fn try_step(
         } else {
             read_quorum(sub, partition, options)
         };
-        let left = r.saturating_sub(pages.len());
         let mut nodes = sources(sub, listing, partition);
+        let is_sloppy = nodes.len() < r && reads_fewer_owners(sub, partition, r, options);
+        let left = if is_sloppy { nodes.len().max(1) } else { r }.saturating_sub(pages.len());
         nodes.retain(|owner| !asked.contains(owner));
         if left > 0 {
             nodes.truncate(left);
+        } else if is_sloppy {
+            // The next partition may have more owners to ask.
+            for page in &mut pages {
+                end_before(sub, page, PartitionId(partition.0 + 1));
+            }
+            sub.worker.node.stats.sloppy_reads.fetch_add(1, Relaxed);
+            break;
         } else {
             let seats = if listing == Listing::Keys && r > 1 {
                 unasked_seats(sub, partition, &pages, &asked)
@@ -301,11 +310,32 @@ async fn own_step(
         return None;
     };
     let mut page = parse_page(both).filter(|page| page.cursor != cursor)?;
+    end_before(sub, &mut page, partition);
+    Some(join(sub, Listing::Keys, vec![page]).await)
+}
+
+/// Leaves the keys from `partition` on to the next step.
+fn end_before(sub: &Subrequests<'_>, page: &mut OwnerPage, partition: PartitionId) {
     let has_overrun = page.cursor == 0 || partition_of(page.cursor) >= partition;
     if has_overrun && partition.0 < partition_count(sub) {
         page.cursor = start_of(partition);
     }
-    Some(join(sub, Listing::Keys, vec![page]).await)
+}
+
+/// Whether every key that a scan can list may be read from fewer than `r` owners.
+fn reads_fewer_owners(
+    sub: &Subrequests<'_>,
+    partition: PartitionId,
+    r: usize,
+    options: &[&[u8]],
+) -> bool {
+    let (node, mut chosen) = (&sub.worker.node, sub.session.quorum);
+    chosen.r = Some(r as u8);
+    let (routing, policies) = (node.routing(), node.keyspace.policies.load());
+    let mut quorums = policies
+        .under(prefix_of(options))
+        .map(|it| routing.quorums(chosen, it).read);
+    quorums.all(|it| routing.reads_fewer_owners(routing.route(partition), it))
 }
 
 /// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.

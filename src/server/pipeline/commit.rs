@@ -7,6 +7,8 @@ use super::{Pipeline, Step, parse_first};
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::commands::{Plan, is_script, resolve};
 use crate::node::storage::LoadBatch;
+use crate::protocol::receipts::Repeat;
+use crate::replication::Finding;
 use crate::replication::{
     PendingReplies, RetryState, Router, SavedSession, Span, Split, TOO_LATE, travel_ms,
 };
@@ -288,8 +290,8 @@ impl Retryable for Subrequests<'_> {
         }
     }
 
-    fn may_repeat(&self, span: Span, asked: &SavedSession, has_crashed: bool) -> bool {
-        self.parent.may_repeat(span, asked, has_crashed)
+    fn repeat_of(&self, span: Span, asked: &SavedSession, finding: &Finding) -> Option<Repeat> {
+        self.parent.repeat_of(span, asked, finding)
     }
 
     fn retry(

@@ -1,13 +1,39 @@
 //! Decides whether a client's pipeline repeats a write of unknown outcome.
 
 use super::{Pipeline, first_request};
-use crate::commands::repeat::Repeatable;
+use crate::commands::repeat::{Repeatable, adds_sibling};
 use crate::config::RepeatWrites;
+use crate::protocol::receipts::Repeat;
+use crate::replication::Finding;
 use crate::replication::{SavedSession, Span};
 
 impl Pipeline {
+    /// The mark for the second run of a lost write, if it may have one.
+    pub(super) fn repeat_of(
+        &self,
+        span: Span,
+        asked: &SavedSession,
+        finding: &Finding,
+    ) -> Option<Repeat> {
+        let request = self
+            .input
+            .get(span.asked_from..span.asked_to)
+            .and_then(first_request);
+        if request.is_some_and(|(it, _)| adds_sibling(&self.worker.node, it.argv())) {
+            return Some(Repeat::AS_SIBLING);
+        }
+        let Finding::Untraced {
+            has_crashed,
+            repeat,
+        } = *finding
+        else {
+            return None;
+        };
+        self.may_repeat(span, asked, has_crashed).then_some(repeat)
+    }
+
     /// Whether `cluster.repeat_writes` lets this request run again, if no owner has a trace of it.
-    pub(super) fn may_repeat(&self, span: Span, asked: &SavedSession, has_crashed: bool) -> bool {
+    fn may_repeat(&self, span: Span, asked: &SavedSession, has_crashed: bool) -> bool {
         let class = if let Some((queue, watched)) = asked.unit.as_deref() {
             let mut commands = queue.iter().flat_map(|queue| &queue.commands);
             let worst = commands.try_fold(Repeatable::Removal, |worst, command| {

@@ -17,6 +17,7 @@ mod retention;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 pub(super) use self::guesses::Approach;
@@ -42,7 +43,7 @@ use crate::protocol::transaction::message::{
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
 use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
-use crate::session::ClientHandle;
+use crate::session::{ClientHandle, Quorum};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, NodeId, PartitionId};
 use crate::worker::Worker;
@@ -225,6 +226,10 @@ impl Attempt {
         let (results, effects) = (complete.results, complete.effects);
         let has_guessed = !unlocked.is_empty();
         let plan = Plan {
+            sloppy_reads: match jobs.first() {
+                Some(first) if effects.is_empty() => self.sloppy_reads(first, &workspace),
+                _ => Vec::new(),
+            },
             denyoom: complete.denyoom,
             is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
             wants_intents: jobs
@@ -258,6 +263,36 @@ impl Attempt {
             );
         }
         outcome
+    }
+
+    /// Finds and counts the partitions that lack R owners, and in which every key that was read can do without them.
+    fn sloppy_reads(&self, job: &Queued, workspace: &Workspace) -> Vec<PartitionId> {
+        let node = &self.worker.node;
+        let (routing, policies) = (node.routing(), node.keyspace.policies.load());
+        if self.terms.is_strong || routing.nodes.iter().all(|it| it.reachable || it.gone) {
+            return Vec::new();
+        }
+        let chosen = Quorum {
+            r: Some(self.terms.r),
+            reads: job.quorums.reads,
+            ..Quorum::default()
+        };
+        let mut partitions = BTreeMap::new();
+        for key in workspace
+            .snapshots
+            .keys()
+            .filter(|it| !it.is_whole_partition())
+        {
+            let at = node.keyspace.partition_of(&key.name);
+            let read = routing.quorums(chosen, policies.of(&key.name)).read;
+            *partitions.entry(at).or_insert(true) &=
+                routing.reads_fewer_owners(routing.route(at), read);
+        }
+        partitions.retain(|_, is_sloppy| *is_sloppy);
+        node.stats
+            .sloppy_reads
+            .fetch_add(partitions.len() as u64, Relaxed);
+        partitions.into_keys().collect()
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.

@@ -25,7 +25,7 @@ use crate::protocol::transaction::{Key, LockId};
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, TOO_LATE};
 use crate::resp::ErrorCode;
 use crate::server::retry::{RETRY, pause_before_retry};
-use crate::session::{Quorum, Reads};
+use crate::session::Quorum;
 use crate::types::{Hlc, PartitionId};
 use crate::worker::Worker;
 use crate::worker::transactions::{Class, Finish, Lister, Queued, Quorums};
@@ -140,15 +140,16 @@ fn quorums_of(worker: &Worker, keys: &[Key], chosen: Quorum) -> Quorums {
     let (mut r, mut w, mut dw) = (None, None, None);
     let (mut is_strong, mut is_available) = (false, true);
     for key in keys {
-        let policy = policies.of(&key.name);
-        let is_key_strong = policies.is_strong(&key.name);
-        // A strong key needs a majority instead of `cluster.w`.
-        let default_w = if is_key_strong { 1 } else { routing.w };
-        r = r.max(policy.r.or(Some(routing.r)));
-        w = w.max(policy.w.or(Some(default_w)));
-        dw = dw.max(policy.dw.or(Some(routing.dw)));
-        is_strong |= is_key_strong;
-        is_available &= chosen.reads.or(policy.reads) == Some(Reads::Available);
+        let mut policy = policies.of(&key.name);
+        if policies.is_strong(&key.name) {
+            // A strong key needs a majority instead of `cluster.w`.
+            (is_strong, policy.w) = (true, policy.w.or(Some(1)));
+        }
+        let of_key = routing.quorums(chosen, policy);
+        r = r.max(Some(of_key.read.r));
+        w = w.max(Some(of_key.w));
+        dw = dw.max(Some(of_key.dw));
+        is_available &= of_key.read.is_available();
     }
     let mut r = chosen.r.or(r).unwrap_or(routing.r);
     // If all keys allow available reads, R is at most the reachable owners of each.
@@ -160,6 +161,7 @@ fn quorums_of(worker: &Worker, keys: &[Key], chosen: Quorum) -> Quorums {
     }
     Quorums {
         r,
+        reads: chosen.reads,
         w: chosen.w.or(w).unwrap_or(routing.w),
         dw: chosen.dw.or(dw).unwrap_or(routing.dw),
         request_timeout_ms: chosen.timeout_ms.unwrap_or(routing.request_timeout_ms),

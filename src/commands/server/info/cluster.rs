@@ -37,6 +37,7 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "quorum_failures_busy" => counts.busy.load(Relaxed),
         "read_repairs" => node.stats.read_repairs.load(Relaxed),
         "hedged_reads" => node.stats.hedged_reads.load(Relaxed),
+        "sloppy_reads" => node.stats.sloppy_reads.load(Relaxed),
         "hidden_writes" => node.stats.hidden_writes.load(Relaxed),
         "partitions_lacking_data" => report.lacking,
         "aae_comparisons" => node.repairs.comparisons.load(Relaxed),

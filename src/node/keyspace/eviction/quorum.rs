@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Keyspace, Node};
+use crate::session::Quorum;
 use crate::types::planted::{Wrong, inject};
 
 /// A round of pings counts for this long, plus a round trip. That is well below the time that the peers need to mark
@@ -133,8 +134,8 @@ impl RemovalQuorum {
         }
         let routing = &self.routing;
         let policy = keyspace.policies.load().of(key);
-        let mut r = policy.r.unwrap_or(routing.r);
-        let mut w = policy.w.unwrap_or(routing.w);
+        let own = routing.quorums(Quorum::default(), policy);
+        let (mut r, mut w) = (own.read.r, own.w);
         if let Some(lent) = self.lent {
             // Lent quorums can only lower the key's own.
             (r, w) = (r.min(lent.r.unwrap_or(r)), w.min(lent.w));

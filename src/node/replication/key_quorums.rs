@@ -1,0 +1,58 @@
+//! Resolves the quorums of a key: the session's choice comes first, then the key's policy, then the cluster's setting.
+//!
+//! Unless `READS` is chosen, a read is *sloppy* where fewer than R owners are reachable. Fallbacks then count towards
+//! R, as they do towards W, but one of the R nodes must be an owner that has its data.
+
+use super::routing_table::{Route, RoutingTable};
+use crate::node::Policy;
+use crate::session::Quorum;
+use crate::types::Reads;
+
+/// What a request on one key needs. Each number is at most the number of replicas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyQuorums {
+    pub(crate) read: ReadQuorum,
+    pub(crate) w: u8,
+    pub(crate) dw: u8,
+}
+
+/// What a read of one key needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReadQuorum {
+    pub(crate) r: u8,
+    /// `None`: the read may be sloppy.
+    pub(crate) reads: Option<Reads>,
+}
+
+impl ReadQuorum {
+    #[inline]
+    pub(crate) fn is_available(self) -> bool {
+        self.reads == Some(Reads::Available)
+    }
+}
+
+impl RoutingTable {
+    #[inline]
+    pub(crate) fn quorums(&self, session: Quorum, policy: Policy) -> KeyQuorums {
+        let reads = if policy.strong {
+            Some(Reads::Strict)
+        } else {
+            session.reads.or(policy.reads)
+        };
+        let r = session.r.or(policy.r).unwrap_or(self.r).min(self.n);
+        KeyQuorums {
+            read: ReadQuorum { r, reads },
+            w: session.w.or(policy.w).unwrap_or(self.w).min(self.widest),
+            dw: session.dw.or(policy.dw).unwrap_or(self.dw).min(self.widest),
+        }
+    }
+
+    /// Whether a read makes do with the reachable owners, although they are fewer than R.
+    pub(crate) fn reads_fewer_owners(&self, route: &Route, quorum: ReadQuorum) -> bool {
+        (1..usize::from(quorum.r)).contains(&self.owners_up(route))
+            && match quorum.reads {
+                None => self.has_fallbacks && route.short_of(quorum.r).is_none(),
+                Some(reads) => reads == Reads::Available,
+            }
+    }
+}
