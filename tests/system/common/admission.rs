@@ -63,7 +63,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("hostile::", MEDIUM),
     ("redis_rs::long_scripts::", BUSY),
     ("release::the_rust_api_", TIMED),
-    ("release::upgrade::", TIMED),
+    ("release::upgrade", TIMED),
     ("release::", BUSY),
 ];
 

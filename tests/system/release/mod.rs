@@ -22,6 +22,7 @@ mod streams;
 mod transactions;
 mod tree;
 mod upgrade;
+mod upgrade_recipe;
 mod users;
 
 use std::fs;
