@@ -1,9 +1,10 @@
-"""Runs the compose file and the rendered chart: the same user, arguments, environment, names and files."""
+"""Runs the compose file with the same user, arguments, environment, names and files, and renders the chart.
 
-import base64
+compat/platforms/kubernetes runs the chart's pods.
+"""
+
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,7 +12,6 @@ from sandbox import BASE_ENVIRONMENT, Host, run, until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 CHART = DEPLOY / "helm" / "dynamo"
-POLICIES = {"": "STRONG", "ann's $cache:": "LWW TTL 86400"}
 
 
 class Container(Host):
@@ -119,23 +119,6 @@ def start_haproxy(host: Host, tools: Path, path: str, text: str, names: str) -> 
     host.start(str(tools / "haproxy"), "-f", path)
 
 
-def check_chart_balancer(directory: Path, tools: Path, names: str, client: Container) -> None:
-    """Runs Debian's HAProxy with the file and the environment of the chart's DaemonSet."""
-    objects, host = render(directory, tools, ["--set", "haproxy.enabled=true"]), Host(directory)
-    template = objects["DaemonSet", "shop-dynamo-haproxy"]["spec"]["template"]
-    service, labels = objects["Service", "shop-dynamo"]["spec"], template["metadata"]["labels"]
-    assert service["internalTrafficPolicy"] == "Local" and service["selector"] == labels
-    assert not objects["Service", "shop-dynamo-nodes"]["spec"]["selector"].items() <= labels.items()
-    (container,), (volume,) = template["spec"]["containers"], template["spec"]["volumes"]
-    for variable in container["env"]:
-        host.environment[variable["name"]] = variable.get("value", "").replace("$(POD_IP)", host.address)
-    ((name, text),) = objects["ConfigMap", volume["configMap"]["name"]]["data"].items()
-    start_haproxy(host, tools, f"{container['volumeMounts'][0]['mountPath']}/{name}", text, names)
-    admin = ["dynamo", "admin", "--addr", f"{host.address}:6379"]
-    until("a read through HAProxy", lambda: "written" in client.attempt(*admin, "get", "key").stdout)
-    host.stop()
-
-
 def render(directory: Path, tools: Path, values: list[str]) -> dict[tuple[str, str], dict]:
     """The objects of the chart, by kind and name. A second chart converts them to JSON, which Python can read."""
     helm = {"env": BASE_ENVIRONMENT | {"HOME": str(directory)}}
@@ -151,81 +134,6 @@ def render(directory: Path, tools: Path, values: list[str]) -> dict[tuple[str, s
     return {(it["kind"], it["metadata"]["name"]): it for it in objects if it}
 
 
-def tls_secret(directory: Path, names: list[str]) -> dict:
-    """A Secret as values.yaml describes it."""
-    key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-    (directory / "extensions").write_text("subjectAltName=" + ",".join(f"DNS:{name}" for name in names))
-    for words in (
-        f"req -x509 {key} -keyout ca.key -out ca.crt -days 365 -subj /CN=ca",
-        f"req -new {key} -keyout tls.key -out request -subj /CN=dynamo",
-        "x509 -req -in request -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -extfile extensions -out tls.crt",
-    ):
-        run("openssl", *words.split(), cwd=directory)
-    files = "ca.crt", "tls.crt", "tls.key"
-    return {"data": {name: base64.b64encode((directory / name).read_bytes()) for name in files}}
-
-
-def make_pod(node: Container, name: str, zone: str, objects: dict, pod: dict) -> None:
-    """Does what the kubelet does with the pod's environment, arguments and Secret volumes."""
-    (container,) = pod["containers"]
-    security = pod["securityContext"]
-    assert node.user == f"{security['runAsUser']}:{security['runAsGroup']}"
-    variables: dict[str, str] = {}
-
-    def expand(text: str) -> str:
-        return re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)
-
-    for variable in container["env"]:
-        match variable:
-            case {"value": str(value)}:
-                value = expand(value)
-            case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
-                value = name
-            case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}}:
-                value = zone
-            case {"valueFrom": {"configMapKeyRef": source}}:
-                value = objects["ConfigMap", source["name"]]["data"][source["key"]]
-            case {"valueFrom": {"secretKeyRef": source}}:
-                value = base64.b64decode(objects["Secret", source["name"]]["data"][source["key"]]).decode()
-            case _:
-                raise AssertionError(variable)
-        variables[variable["name"]] = value
-    node.environment |= variables
-    node.arguments = [expand(argument) for argument in container["args"]]
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"] or []}
-    for volume in pod["volumes"] or []:
-        if "configMap" in volume:
-            for key, content in objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
-                node.write(f"{mounts[volume['name']]}/{key}", content)
-            continue
-        for key, content in objects["Secret", volume["secret"]["secretName"]]["data"].items():
-            file = node.write(f"{mounts[volume['name']]}/{key}", base64.b64decode(content))
-            file.chmod(volume["secret"]["defaultMode"])
-            shutil.chown(file, 0, security["fsGroup"])
-    node.volume = mounts.get("data")
-
-
-def check_cron_job(job: Container, objects: dict, names: str) -> None:
-    pod = objects["CronJob", "shop-dynamo-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
-    claim, *secrets = pod["volumes"]
-    assert ("PersistentVolumeClaim", claim["persistentVolumeClaim"]["claimName"]) in objects
-    make_pod(job, "backup", "", objects, pod | {"volumes": secrets})
-    job.seal(job.volume, names)
-    assert "has passed its check" in job.run(*pod["containers"][0]["command"], *job.arguments)
-    assert len(list(job.path(job.volume).glob("dynamo-*/backup.dyn"))) == 1 and job.arguments[2] == "--incremental"
-    restore = objects["CronJob", "shop-dynamo-restore"]["spec"]
-    pod = restore["jobTemplate"]["spec"]["template"]["spec"]
-    assert restore["schedule"] == "0 0 31 2 *"
-    assert restore["suspend"] and pod["volumes"] == [claim, *secrets]
-    admin = ["dynamo", "admin", *job.arguments[3:]]
-    job.run(*admin, "DEL", "saved")
-    assert "Restored" in job.run(*pod["containers"][0]["command"], *pod["containers"][0]["args"])
-    assert "value" in job.run(*admin, "GET", "saved")
-    (binder,) = (it["spec"]["template"]["spec"] for (kind, _), it in objects.items() if kind == "Job")
-    assert claim in binder["volumes"]
-    job.run(*binder["containers"][0]["command"], *binder["containers"][0]["args"])
-
-
 def check_s3_jobs(directory: Path, tools: Path) -> None:
     """With S3, both jobs get its URL and credentials, and nothing waits for a volume."""
     values = "backup.enabled=true,backup.s3.url=s3://bucket/shop,backup.s3.existingSecret=aws,backup.s3.caSecret=ca"
@@ -238,89 +146,3 @@ def check_s3_jobs(directory: Path, tools: Path) -> None:
         (mount,) = container["volumeMounts"]
         assert {"name": "AWS_CA_BUNDLE", "value": f"{mount['mountPath']}/ca.crt"} in container["env"]
         assert (volume["name"], volume["secret"]["secretName"]) == (mount["name"], "ca")
-
-
-def check_policy_job(job: Container, objects: dict, names: str) -> None:
-    pod = objects["Job", "shop-dynamo-policies"]["spec"]["template"]["spec"]
-    make_pod(job, "policies", "", objects, pod)
-    job.seal("/data", names)
-    for _ in "install", "upgrade":
-        until("the policies", lambda: job.attempt(*pod["containers"][0]["command"], *job.arguments).returncode == 0)
-    for prefix, policy in POLICIES.items():
-        assert policy.split()[-1].lower() in job.run("dynamo", "admin", *job.arguments, "POLICY", "GET", prefix)
-
-
-def chart(directory: Path, binary: Path, tools: Path, uses_tls: bool) -> None:
-    """The run without TLS has the purpose `replace-redis`, and names with only IPv6 addresses."""
-    tls = ["--set", "tls.enabled=true,tls.existingSecret=certificate"] if uses_tls else []
-    values = ["--set-json", 'settings={"storage.cache_bytes": 100000000}', "--set", "preStopSeconds=0"]
-    if uses_tls:
-        values += ["--set-string", r"settings.tls\.auth_clients=yes"]
-    else:
-        values += ["--set", "purpose=replace-redis"]
-    objects = render(directory, tools, [*values, *tls])
-    # A Secret that was made from a file ends with a line break.
-    secret = objects["Secret", "shop-dynamo"]["data"]
-    secret["password"] = base64.b64encode(base64.b64decode(secret["password"]) + b"\n")
-    stateful_set = objects["StatefulSet", "shop-dynamo"]["spec"]
-    headless = objects["Service", stateful_set["serviceName"]]["spec"]
-    assert stateful_set["podManagementPolicy"] == "Parallel" and headless["publishNotReadyAddresses"]
-    labels = stateful_set["template"]["metadata"]["labels"].items()
-    budget = objects["PodDisruptionBudget", "shop-dynamo"]["spec"]["selector"]["matchLabels"]
-    for selector in budget, headless["selector"], objects["Service", "shop-dynamo"]["spec"]["selector"]:
-        assert selector and selector.items() <= labels
-    domain = f"{stateful_set['serviceName']}.web.svc.cluster.local"
-    objects["Secret", "certificate"] = tls_secret(directory, ["shop-dynamo.web.svc", f"*.{domain}"])
-
-    pod = stateful_set["template"]["spec"]
-    pods = {f"shop-dynamo-{n}": Container(directory, binary) for n in range(stateful_set["replicas"])}
-    addresses = {name: node.address if uses_tls else node.ipv6_address for name, node in pods.items()}
-    names = "".join(f"{address} {name}.{domain} {domain}\n" for name, address in addresses.items())
-    for (name, node), zone in zip(pods.items(), ("east", "west", ""), strict=True):
-        make_pod(node, name, zone, objects, pod)
-        node.seal(node.volume, names)
-    (container,) = pod["containers"]
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-
-    def probe(node: Container, kind: str) -> int:
-        request = container[kind]["httpGet"]
-        return node.page(request["path"], ports[request["port"]])[0]
-
-    nodes = list(pods.values())
-    nodes[2].launch()
-    until("the liveness probe of a waiting pod", lambda: probe(nodes[2], "livenessProbe") == 200)
-    assert probe(nodes[2], "readinessProbe") == 503
-    for node in nodes[:2]:
-        node.launch()
-    address = ["--addr", f"rediss://shop-dynamo-0.{domain}:6379", "--cacert", "/etc/dynamo/tls/ca.crt"]
-    address += ["--cert", "/etc/dynamo/tls/tls.crt", "--key", "/etc/dynamo/tls/tls.key"]
-    admin = ["dynamo", "admin", *(address if uses_tls else [])]
-    until_one_cluster(nodes, admin)
-    until("the readiness probes", lambda: all(probe(node, "readinessProbe") == 200 for node in nodes))
-    if not uses_tls:
-        check_chart_balancer(directory, tools, names, nodes[0])
-    nodes[0].run(*admin, "SET", "saved", "value")
-    assert ("strong" in nodes[0].run(*admin, "POLICY", "LIST")) != uses_tls
-    assert json.loads(nodes[0].run(*admin, "--json", "status"))["partitions"] == (256 if uses_tls else 1)
-    backup = "backup.enabled=true,backup.restoreOptions={--replace}"
-    if uses_tls:
-        nodes[0].run(*admin, "ACL", "SETUSER", "operator", "on", ">its-own", "~*", "+@all")
-        objects["Secret", "operator"] = {"data": {"password": base64.b64encode(b"its-own")}}
-        backup += ",backup.user=operator,backup.passwordSecret=operator,backup.certificateSecret=certificate"
-    objects = render(directory, tools, ["--set", backup, *tls]) | objects
-    check_cron_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
-    check_s3_jobs(directory, tools)
-    policies = f"policies={json.dumps(POLICIES)}"
-    objects = render(directory, tools, ["--set", backup, "--set-json", policies, *tls]) | objects
-    check_policy_job(Container(directory, binary), objects, f"{nodes[0].address} shop-dynamo.web.svc\n")
-    status = json.loads(nodes[0].attempt(*admin, "--json", "status").stdout)
-    assert sorted(node["zone"] for node in status["nodes"]) == ["default", "east", "west"], status
-    pre_stop = tuple(container["lifecycle"]["preStop"]["exec"]["command"])
-    nodes[0].run(*admin, "drain", "shop-dynamo-1")
-    until("one unready pod", lambda: [probe(node, "readinessProbe") for node in nodes] == [200, 503, 200])
-    nodes[1].run("timeout", "120", *pre_stop)
-    until("a second pod waits", lambda: nodes[0].attempt("timeout", "2", *pre_stop).returncode == 124)
-    nodes[0].run(*admin, "undrain", "shop-dynamo-1")
-    nodes[0].run("timeout", "120", *pre_stop)
-    assert [node.stop() for node in nodes] == [0, 0, 0]
-    assert all(json.loads(line)["message"] for node in nodes for line in node.log.read_text().splitlines())

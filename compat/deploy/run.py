@@ -47,9 +47,8 @@ def run_all(directory: Path, binary: Path, tools: Path, scenario: str | None) ->
         print("ok      deploy/compose", flush=True)
         monitoring.check(directory, tools, nodes)
         print("ok      deploy/dashboard and alerts", flush=True)
-        for uses_tls in False, True:
-            containers.chart(directory, binary, tools, uses_tls)
-            print(f"ok      deploy/chart{' with TLS' * uses_tls}", flush=True)
+        containers.check_s3_jobs(directory, tools)
+        print("ok      deploy/chart", flush=True)
     except BaseException:
         for host in sandbox.Host.everyone[-3:]:
             if host.log.exists():

@@ -13,6 +13,10 @@ purpose: sharded
 # The cluster forms when this many pods run. To scale down, first remove the last nodes with `dynamo admin stage leave`.
 replicas: 3
 
+# For a restore after the loss of all volumes, as in docs/reference/kubernetes.md. It closes the clients' Service, and
+# suspends the backups.
+recovering: false
+
 auth:
   # A Secret with the keys `password` and `peer-secret`. If empty, the chart generates both and keeps them on upgrades.
   # Set it if you render with `helm template` or Argo CD, which would generate new ones each time.

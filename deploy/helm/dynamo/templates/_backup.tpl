@@ -2,14 +2,7 @@
 {{ include "dynamo.name" . | trunc 45 | trimSuffix "-" }}-backup
 {{- end }}
 
-{{/*
-The pod of a job. It runs `script` with `args`, followed by the options that connect to the cluster.
-It has the backups' volume, unless `withoutVolume` is set, and the credentials of `s3`. It lacks the nodes' labels, so
-that no Service selects it.
-*/}}
-{{- define "dynamo.jobPod" -}}
-{{- $s3 := .s3 | default dict -}}
-{{- with .chart -}}
+{{- define "dynamo.jobSettings" -}}
 restartPolicy: Never
 automountServiceAccountToken: false
 enableServiceLinks: false
@@ -23,16 +16,42 @@ securityContext:
   fsGroup: 10001
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{- define "dynamo.jobContainer" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+resources: {{- toYaml .Values.backup.resources | nindent 2 }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/*
+The pod of a job. It runs `script` with `args`, followed by the options that connect to the cluster.
+It has the backups' volume, unless `withoutVolume` is set, and the credentials of `s3`. It lacks the nodes' labels, so
+that no Service selects it. With `recovers`, it connects to the first pod as the default user, because the Service is
+closed and the new cluster has no other user.
+*/}}
+{{- define "dynamo.jobPod" -}}
+{{- $s3 := .s3 | default dict -}}
+{{- $login := .recovers | empty | ternary .chart.Values.backup dict -}}
+{{- with .chart -}}
+{{ include "dynamo.jobSettings" . }}
 containers:
   - name: {{ $.name | default "backup" }}
-    image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-    imagePullPolicy: {{ .Values.image.pullPolicy }}
+    {{- include "dynamo.jobContainer" . | nindent 4 }}
     command: [sh, -c, {{ $.script | quote }}, dynamo-backup]
     args:
       {{- range $.args }}
       - {{ . | quote }}
       {{- end }}
+      {{- if $.recovers }}
+      - --host={{ include "dynamo.name" . }}-0.{{ include "dynamo.nodes" . }}
+      {{- else }}
       - --host={{ include "dynamo.name" . }}.{{ .Release.Namespace }}.svc
+      {{- end }}
       {{- if .Values.tls.enabled }}
       - --tls
       - --cacert=/etc/dynamo/tls/ca.crt
@@ -41,13 +60,13 @@ containers:
       - --cert=/etc/dynamo/client/tls.crt
       - --key=/etc/dynamo/client/tls.key
       {{- end }}
-      {{- with .Values.backup.user }}
+      {{- with $login.user }}
       - {{ printf "--user=%s" . | quote }}
       {{- end }}
     env:
       - name: REDISCLI_AUTH
         valueFrom:
-          secretKeyRef: {name: {{ .Values.backup.passwordSecret | default (include "dynamo.secret" .) }}, key: password}
+          secretKeyRef: {name: {{ $login.passwordSecret | default (include "dynamo.secret" .) }}, key: password}
       {{- if $s3.caSecret }}
       - {name: AWS_CA_BUNDLE, value: /etc/dynamo/s3/ca.crt}
       {{- end }}
@@ -55,11 +74,6 @@ containers:
     envFrom:
       - secretRef: {name: {{ required "backup.s3.url needs backup.s3.existingSecret" $s3.existingSecret }}}
     {{- end }}
-    resources: {{- toYaml .Values.backup.resources | nindent 6 }}
-    securityContext:
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities: {drop: [ALL]}
     volumeMounts:
       {{- if not $.withoutVolume }}
       - {name: data, mountPath: /data}

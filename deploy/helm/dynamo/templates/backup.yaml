@@ -30,6 +30,9 @@ metadata:
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.backup.schedule | quote }}
+  {{- if .Values.recovering }}
+  suspend: true
+  {{- end }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -43,7 +46,8 @@ spec:
           - {action: FailJob, onExitCodes: {operator: In, values: [2]}}
       template:
         {{- $script := .Files.Get "files/dynamo-backup" }}
-        {{- $args := list $location .Values.backup.keep (.Values.backup.incremental | empty | ternary "" "--incremental") | compact }}
+        {{- /* With --shared, an empty cluster does not continue the series of another. */}}
+        {{- $args := list $location .Values.backup.keep (.Values.backup.incremental | empty | ternary "" "--incremental") "--shared" | compact }}
         spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args) $job) | nindent 10 }}
 ---
 # This never runs by itself. It is the template for `kubectl create job --from`.
@@ -59,12 +63,20 @@ spec:
   startingDeadlineSeconds: 1
   suspend: true
   jobTemplate:
+    {{- $options := .Values.backup.restoreOptions | default list }}
+    {{- if and .Values.recovering (not (has "--apply-config" $options)) }}
+    {{- $options = append $options "--apply-config" }}
+    {{- end }}
+    {{- if not (has "--dry-run" $options) }}
+    metadata:
+      labels: {dynamo/restores: {{ .Release.Name | quote }}}
+    {{- end }}
     spec:
       backoffLimit: 0
       template:
         {{- $script = .Files.Get "files/dynamo-restore" }}
-        {{- $args = concat (list $location (.Values.backup.restoreFrom | default "newest")) (.Values.backup.restoreOptions | default list) }}
-        spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args) $job) | nindent 10 }}
+        {{- $args = concat (list $location (.Values.backup.restoreFrom | default "newest")) $options }}
+        spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args "recovers" .Values.recovering) $job) | nindent 10 }}
 {{- if not $s3.url }}
 ---
 # Some storage binds a claim only when a pod uses it, and `helm --wait` waits for that.

@@ -9,7 +9,6 @@
 {{- fail (printf "this cluster was created with purpose=%s, which cannot change; see docs/sizing.md" $installed) }}
 {{- end }}
 {{- end }}
-# Not part of the pod template, so that a change of `replicas` restarts no pod.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -17,6 +16,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 data:
+  # The pods of release 0.7.0 and earlier read this, until the upgrade has replaced them.
   bootstrap-expect: {{ .Values.replicas | quote }}
   purpose: {{ $purpose }}
   {{- if eq $purpose "replace-redis" }}

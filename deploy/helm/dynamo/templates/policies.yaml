@@ -7,7 +7,7 @@ dynamo admin "$@" POLICY SET {{ $prefix | replace "'" "'\\''" | squote }} {{ get
 {{- end }}
 {{- end }}
 
-{{- if and .Values.policies (int .Values.replicas) }}
+{{- if and .Values.policies (int .Values.replicas) (not .Values.recovering) }}
 # Policies belong to the cluster. In a node's file, they would apply only when the cluster is created.
 apiVersion: batch/v1
 kind: Job

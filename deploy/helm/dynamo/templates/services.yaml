@@ -6,7 +6,10 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
-  {{- if (.Values.haproxy).enabled }}
+  {{- if .Values.recovering }}
+  # No pod has this name, so connections are refused.
+  selector: {app.kubernetes.io/name: dynamo-recovering}
+  {{- else if (.Values.haproxy).enabled }}
   internalTrafficPolicy: Local
   selector: {{- include "dynamo.haproxySelector" . | nindent 4 }}
   {{- else }}

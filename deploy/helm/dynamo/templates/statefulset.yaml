@@ -62,10 +62,11 @@ spec:
             {{- range $name, $value := .Values.settings }}
             - {{ printf "--set=%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
+          # Both set BOOTSTRAP_EXPECT, and the last one wins. See bootstrap.yaml.
+          envFrom:
+            - configMapRef: {name: {{ include "dynamo.name" . }}-bootstrap}
+            - configMapRef: {name: {{ include "dynamo.name" . }}-formed, optional: true}
           env:
-            - name: BOOTSTRAP_EXPECT
-              valueFrom:
-                configMapKeyRef: {name: {{ include "dynamo.name" . }}, key: bootstrap-expect}
             - name: DYNAMO_NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
@@ -102,6 +103,8 @@ spec:
             httpGet: {path: /healthz, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
+            # A hung node ignores SIGTERM, and the pod's own grace period includes `peerWaitSeconds`.
+            terminationGracePeriodSeconds: 10
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 1
