@@ -3,7 +3,7 @@
 //!
 //! A constant stays beside its use, and passes through its [`Threshold`] there. Without the feature `simulation`, that
 //! compiles to the constant. Every guarantee must hold for every low value, so a bound that a safety argument assumes
-//! has no row here.
+//! has no low values here.
 
 macro_rules! thresholds {
     ($($name:ident $low:tt $text:literal)*) => {
@@ -21,7 +21,7 @@ macro_rules! thresholds {
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// The values from which a seed draws.
-            pub(crate) const fn low_values(self) -> &'static [usize] {
+            pub const fn low_values(self) -> &'static [usize] {
                 match self {
                     $(Self::$name => &$low,)*
                 }
@@ -75,6 +75,7 @@ thresholds! {
     CatchUpUs [0, 5_000] "A read stops waiting for writes in flight, and repairs a collection."
 
     // Expiry and garbage collection
+    SplitMs [] "A split frees dead records. A promise ends there, so only a script lowers it."
     HistoryIntervals [0, 1, 2] "A write trims its key's history."
     StrongExpiryKeys [1, 2] "Expired strong keys take another transaction."
     ColdDeadlineBytes [0, 256] "The deadlines of cold keys are left to the sweep."

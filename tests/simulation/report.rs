@@ -37,7 +37,9 @@ pub(crate) fn tell_uncrossed(crossed: BTreeSet<Threshold>) {
     static SO_FAR: Mutex<BTreeSet<Threshold>> = Mutex::new(BTreeSet::new());
     let mut so_far = SO_FAR.lock();
     so_far.extend(crossed);
-    let uncrossed = Threshold::ALL.iter().filter(|it| !so_far.contains(it));
+    let uncrossed = Threshold::ALL
+        .iter()
+        .filter(|it| !so_far.contains(it) && !it.low_values().is_empty());
     say(&format!(
         "    thresholds that no seed has crossed so far: {:?}",
         uncrossed.collect::<Vec<_>>()

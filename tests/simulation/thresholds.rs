@@ -9,7 +9,10 @@ fn a_seed_prints_what_replays_its_thresholds() {
         assert_eq!(lowered.to_string().parse().as_ref(), Ok(lowered));
     }
     assert!(drawn.contains(&Lowered::default()));
-    for threshold in Threshold::ALL {
+    for threshold in Threshold::ALL
+        .iter()
+        .filter(|it| !it.low_values().is_empty())
+    {
         let name = format!(",{threshold:?}=");
         assert!(drawn.iter().any(|it| format!(",{it}").contains(&name)));
     }

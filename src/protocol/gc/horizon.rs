@@ -14,6 +14,7 @@
 
 use super::retirement::{Pair, Pass, Progress};
 use crate::types::planted::{Wrong, inject, is_planted};
+use crate::types::threshold::Threshold;
 use crate::types::{Hlc, NodeId, WallMs};
 
 /// How long a split keeps the dead records that were written during it.
@@ -182,7 +183,8 @@ impl Horizon {
     }
 
     fn retained_from(&self) -> WallMs {
-        WallMs(self.observed_wall.0.saturating_sub(RETENTION_MS))
+        let retention_ms = Threshold::SplitMs.limit(self.held_ms() as usize, RETENTION_MS as usize);
+        WallMs(self.observed_wall.0.saturating_sub(retention_ms as u64))
     }
 
     /// How long an expired collection must stay, because another member may have extended the TTL that was `written` at

@@ -1,10 +1,10 @@
 //! Chosen absences, and the races that a cut allows.
 
-use dynamo::sim::{Wrong, script};
+use dynamo::sim::{Cluster, Lowered, Wrong, script};
 use dynamo::types::planted::plant;
 
 use super::plan::{DAY_MS, Departure, Layout, Plan};
-use super::{COLLECTED_MS, KEPT, play};
+use super::{COLLECTED_MS, KEPT, LATER_WINS, play};
 use crate::scenarios::{HANDOVER_MS, NOTICED_MS};
 
 /// Node 1 is away for a week, and returns before its links do.
@@ -33,7 +33,7 @@ fn check(plan: &Plan, bug: Wrong, invariant: &str) {
 
 /// Regression: the node collected its expired copies, and its floor then set the live counters to 0.
 #[test]
-#[ignore = "CI: a few seconds"]
+#[ignore = "second tier: slow"]
 fn a_node_that_returns_after_a_week_ends_no_extended_key() {
     check(
         &week(Layout::OnePartition, Departure::Pause),
@@ -50,6 +50,56 @@ fn a_site_that_is_cut_off_for_a_week_ends_no_extended_key() {
         Wrong::AbsenceMovesHorizon,
         KEPT,
     );
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_site_that_starts_without_its_link_keeps_its_later_writes() {
+    check(
+        &week(Layout::Sites(2), Departure::Kill),
+        Wrong::RestartedWritesLag,
+        LATER_WINS,
+    );
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_split_beyond_the_limit_frees_only_the_keys_that_were_written_during_it() {
+    let body = async |cluster: Cluster| {
+        let run = async |node, lines: &str| {
+            cluster
+                .ask_all(node, &lines.split(';').collect::<Vec<_>>())
+                .await
+        };
+        assert_eq!(cluster.ask(0, "POLICY SET \"\" LWW R 1 W 1").await, "OK");
+        cluster.wait_ms(HANDOVER_MS).await;
+        run(
+            0,
+            "INCRBY n 7;EXPIRE n 14;SADD s a;EXPIRE s 14;SET x 1;DEL x",
+        )
+        .await;
+        cluster.wait_ms(COLLECTED_MS).await;
+        cluster.part(&[2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(run(2, "PERSIST n;PERSIST s").await, ["1", "1"]);
+        run(
+            0,
+            "INCR n2;EXPIRE n2 1;SADD s2 a;EXPIRE s2 1;SET x2 1;DEL x2",
+        )
+        .await;
+        let collected =
+            || ["n", "s", "n2", "s2", "x2"].map(|it| !cluster.collectors(it).is_empty());
+        cluster.wait_ms(COLLECTED_MS).await;
+        assert_eq!(collected(), [false; 5]);
+        // An expired collection also waits a minute while a member is absent.
+        cluster.wait_ms(80_000).await;
+        assert_eq!(collected(), [false, false, true, true, true]);
+        cluster.heal();
+        cluster.wait_ms(2 * COLLECTED_MS).await;
+        assert_eq!(run(0, "GET n;SCARD s").await, ["7", "1"]);
+    };
+    let lowered: Lowered = "SplitMs=10000".parse().unwrap();
+    lowered.apply(|| script(3, body));
 }
 
 /// Removes counters while a lone node changes their TTLs. Returns the keys that show a wrong number afterwards.
