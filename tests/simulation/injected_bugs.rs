@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use dynamo::sim::linearizability::{LINEARIZABLE, REFUSALS_WRITE_NOTHING};
 use dynamo::sim::{Variant, Workload, Wrong};
 use dynamo::types::planted::plant;
 use parking_lot::Mutex;
@@ -11,7 +10,6 @@ use parking_lot::Mutex;
 use crate::one_server::{SAME_REPLIES, candidates};
 use crate::random_runs::Kind;
 use crate::recorded_seeds::{Control, assert_all_caught};
-use crate::strong::player::play;
 use crate::{named, strong, transactions};
 
 const LOST: &str = "no acknowledged write is lost";
@@ -262,10 +260,7 @@ fn scenarios_catch_their_injected_bugs() {
                 bug => Variant::With(named(bug).expect("the name of an injected bug")),
             };
             let scenario = scenario.clone();
-            let catches = move |seed| {
-                let mut violations = play(&scenario, seed, variant).into_iter();
-                violations.any(|it| [LINEARIZABLE, REFUSALS_WRITE_NOTHING].contains(&it.invariant))
-            };
+            let catches = move |seed| strong::catches(&scenario, seed, variant);
             controls.push(Control::new(
                 format!("Scenario {name}: {bug}"),
                 0..=11,

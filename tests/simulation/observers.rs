@@ -1,9 +1,13 @@
 //! A transaction commits only its net effect, but its observers see each request: watchers, blocked clients and
 //! subscribers. A script sees one moment, also when it lists keys or finds them as it runs.
 
+use std::time::Duration;
+
 use dynamo::env::clock::simulated_ms;
+use dynamo::sim::operate::Change;
 use dynamo::sim::plan::Fault;
-use dynamo::sim::{Cluster, Subscription, script, with_one_partition};
+use dynamo::sim::{Cluster, Subscription, Wrong, script, with_one_partition};
+use dynamo::types::planted::plant;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::batches::{replies, under_recipe};
@@ -37,6 +41,58 @@ fn begin(cluster: &Cluster, node: u8, command: &str) -> JoinHandle<String> {
 
 fn eval(text: &str, arguments: &str) -> String {
     format!("EVAL {} {arguments}", text.replace(' ', "\t"))
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn these_tests_catch_their_injected_bugs() {
+    let controls: [(Wrong, fn()); _] = [
+        (
+            Wrong::WatchIsUnchecked,
+            watch_sees_writes_that_cancel_each_other,
+        ),
+        (Wrong::AnEffectIsMissed, a_script_lists_its_own_writes),
+        (
+            Wrong::NetEffectHidesWrites,
+            watch_sees_writes_that_cancel_each_other,
+        ),
+        (
+            Wrong::BlockedClientsMissRequests,
+            blocked_clients_are_served_after_each_request,
+        ),
+        (
+            Wrong::SubscribersChangeInCommit,
+            a_script_counts_exactly_the_subscribers_that_get_its_message,
+        ),
+        (
+            Wrong::MessagesOvertakeCommit,
+            messages_follow_the_clocks_of_their_requests,
+        ),
+        (
+            Wrong::EventsFollowRelease,
+            the_events_of_a_key_follow_its_writes_through_all_nodes,
+        ),
+        (
+            Wrong::OverwriteHidesExpiry,
+            an_expiry_is_published_once_before_the_write_that_follows_it,
+        ),
+        (
+            Wrong::ListingIsUnlocked,
+            a_script_that_lists_keys_is_isolated,
+        ),
+        (
+            Wrong::ClockPrecedesLocks,
+            a_write_shows_no_earlier_time_than_a_read_that_missed_it,
+        ),
+    ];
+    let missed = controls.into_iter().filter_map(|(bug, test)| {
+        let run = std::thread::spawn(move || {
+            plant(Some(bug));
+            test();
+        });
+        run.join().is_ok().then_some(bug)
+    });
+    assert_eq!(missed.collect::<Vec<_>>(), []);
 }
 
 #[test]
@@ -538,6 +594,78 @@ fn a_script_lists_its_own_writes() {
     });
 }
 
+/// Regression: it ran in place, where a script cannot list keys after its first write.
+#[test]
+fn a_script_takes_a_listing_from_its_arguments() {
+    script(3, async |cluster| {
+        cluster.ask(0, "CONFIG SET client.safe_writes none").await;
+        let list = "redis.call('SET',KEYS[1],1) return redis.call(ARGV[1],'*')";
+        assert_eq!(cluster.ask(0, &eval(list, "1 {t}k KEYS")).await, "[{t}k]");
+    });
+}
+
+/// Regression: a seat that listed no partition replied that there was no key.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn randomkey_finds_a_key_while_the_seat_is_replaced() {
+    under_recipe(async |cluster, seat| {
+        assert_eq!(cluster.ask(seat, "SET k v").await, "OK");
+        let change = cluster.operate(1, vec![(Duration::ZERO, Change::Replace(seat, 3))]);
+        tokio::join!(biased; change, async {
+            while cluster.members().contains(&seat) {
+                assert_ne!(cluster.ask((seat + 1) % 3, "RANDOMKEY").await, "(nil)");
+                cluster.wait_ms(10).await;
+            }
+        });
+    });
+}
+
+/// Regression: its entry stayed there, and took the next client's wake-up once the seat had returned.
+#[test]
+fn a_blocked_client_leaves_the_queue_of_a_former_seat() {
+    script(3, async |cluster| {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| owners[0] == 0);
+        let (mut first, pop) = (cluster.connect(1), format!("BLPOP {key} 2"));
+        tokio::join!(biased; async { first.ask_all(&[&pop]).await }, async {
+            cluster.wait_ms(100).await;
+            assert_eq!(cluster.ask(0, "RING DRAIN n0").await, "OK");
+        });
+        assert_eq!(cluster.ask(0, "RING UNDRAIN n0").await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster.slow(0, 1, 80);
+        let second = begin(&cluster, 0, &pop);
+        cluster.wait_ms(300).await;
+        let began_ms = simulated_ms();
+        cluster.ask(0, &format!("RPUSH {key} a")).await;
+        assert_eq!(second.await.unwrap(), format!("[{key}, a]"));
+        assert!(simulated_ms() - began_ms < 80);
+    });
+}
+
+/// Regression: the events of a transaction overtook the expiry that its seat had found at the merge.
+#[test]
+fn a_distant_subscriber_hears_an_expiry_before_the_next_write() {
+    under_recipe(async |cluster, seat| {
+        let (writer, listener) = ((seat + 1) % 3, (seat + 2) % 3);
+        cluster
+            .ask(seat, "CONFIG SET notify-keyspace-events K$x")
+            .await;
+        let subscription = Subscription::to(listener, "__keyspace@0__:k")
+            .await
+            .unwrap();
+        cluster.slow(seat, listener, 60);
+        for ttl_ms in (300..400).step_by(20) {
+            cluster.ask(seat, &format!("SET k v PX {ttl_ms}")).await;
+            let left_ms = cluster.ask(seat, "PTTL k").await.parse().unwrap();
+            cluster.wait_ms(left_ms).await;
+            cluster.ask(writer, "SET k v").await;
+            cluster.wait_ms(300).await;
+            assert_eq!(subscription.messages(), ["set", "expired", "set"]);
+        }
+    });
+}
+
 #[test]
 fn a_scan_takes_no_lock_but_needs_a_majority() {
     under_recipe(|cluster, seat| async move {
@@ -777,6 +905,21 @@ fn a_script_does_not_revive_a_field_that_has_expired_before_its_lock() {
             outcomes.insert(first);
         }
         assert_eq!(outcomes.len(), 2);
+    });
+}
+
+#[test]
+fn a_write_shows_no_earlier_time_than_a_read_that_missed_it() {
+    under_recipe(async |cluster, seat| {
+        let far = (seat + 1) % 3;
+        cluster.set_round_trip(seat, far, 80);
+        let time = "local t=redis.call('TIME') return t[1]*1e6+t[2]";
+        let write = eval(&format!("redis.call('INCR',KEYS[1]) {time}"), "1 k");
+        let write = begin(&cluster, far, &write);
+        cluster.wait_ms(10).await;
+        let before: u64 = cluster.ask(seat, &eval(time, "0")).await.parse().unwrap();
+        assert_eq!(cluster.ask(seat, "GET k").await, "(nil)");
+        assert!(before <= write.await.unwrap().parse().unwrap());
     });
 }
 

@@ -84,7 +84,7 @@ const BURST_MS: u64 = 300;
 /// Consumers begin a burst this much earlier, so that they are blocked when others write.
 const CONSUMER_LEAD_MS: u64 = 20;
 
-/// One seed in so many uses JSON documents. A draw would change the runs of all seeds that are kept as regressions.
+/// One seed in so many uses JSON documents. A draw would change the runs of all recorded seeds.
 const DOCUMENTS_EVERY: u64 = 16;
 
 /// Likewise, one seed in so many mixes strong and ordinary keys.

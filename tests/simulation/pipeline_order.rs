@@ -61,6 +61,9 @@ fn a_request_without_keys_shows_no_earlier_time_than_its_pipeline() {
             let times = cluster.ask_all(node, &pipeline).await;
             let times: Vec<u64> = times.iter().map(|it| it.parse().unwrap()).collect();
             assert!(times.is_sorted(), "{times:?}");
+            let said = cluster.ask_all(node, &[pipeline[0], "TIME"]).await;
+            let (seconds, micros) = said[1].trim_matches(['[', ']']).split_once(", ").unwrap();
+            assert!(said[0] <= format!("{seconds}{micros:0>6}"), "{said:?}");
         }
     });
 }
@@ -227,5 +230,55 @@ fn a_write_does_not_overtake_a_read_of_its_hash_tag() {
         let pipeline = pipeline.each_ref().map(String::as_str);
         let (replies, ()) = tokio::join!(cluster.ask_all(1, &pipeline), other);
         assert_eq!(replies, ["before", "OK"]);
+    });
+}
+
+/// Regression: the same at the seat, if the write's reply waited for no replica or for its events.
+#[test]
+fn a_seat_repeats_no_read_behind_a_write() {
+    for setting in ["cluster.w 1", "notify-keyspace-events KA"] {
+        script(3, async move |cluster| {
+            let [data, ready] = far_from_the_seat(&cluster, "LWW").await;
+            assert_eq!(cluster.ask(0, &format!("CONFIG SET {setting}")).await, "OK");
+            // Whichever replica is asked first, the other one gets its request after the later writes.
+            for (slow, quick) in [(1, 2), (2, 1), (1, 2)] {
+                cluster.slow(slow, 0, 90);
+                cluster.slow(quick, 0, 1);
+                cluster.ask(0, &format!("SET {data} before")).await;
+                cluster.wait_ms(300).await;
+                let pipeline = [format!("GET {data}"), format!("SET {ready} 1")];
+                let pipeline = pipeline.each_ref().map(String::as_str);
+                let other = async {
+                    cluster.wait_ms(3).await;
+                    cluster.ask(0, &format!("SET {data} after")).await;
+                };
+                let (replies, ()) = tokio::join!(cluster.ask_all(0, &pipeline), other);
+                assert_eq!(replies, ["before", "OK"], "{setting}");
+            }
+        });
+    }
+}
+
+/// Regression: the read kept its older reply because a write followed, although the seat had handed that back too.
+#[test]
+fn a_read_runs_again_after_a_script_that_its_seat_hands_back() {
+    script(3, async |cluster| {
+        let [data, ready] = far_from_the_seat(&cluster, "LWW").await;
+        let foreign = key_of(&cluster, |owners| owners[0] == 2);
+        let strays = "redis.call('GET',ARGV[1]);return(redis.call('GET',KEYS[1]))";
+        let pipeline = [
+            // The reads follow this write to the seat.
+            format!("SET {ready} 1"),
+            format!("EVAL_RO {strays} 1 {data} {foreign}"),
+            format!("GET {data}"),
+            format!("SET {ready} 2"),
+        ];
+        let pipeline = pipeline.each_ref().map(String::as_str);
+        let other = async {
+            cluster.wait_ms(55).await;
+            cluster.ask(0, &format!("SET {data} 2")).await;
+        };
+        let (replies, ()) = tokio::join!(cluster.ask_all(1, &pipeline), other);
+        assert_eq!(replies, ["OK", "2", "2", "OK"]);
     });
 }

@@ -54,6 +54,61 @@ fn a_node_that_was_marked_down_gets_its_messages_late() {
     });
 }
 
+/// Regression: a message that waited for a peer's counted a subscriber, which then left without it.
+#[test]
+fn unsubscribe_waits_for_a_message_that_has_counted_the_client() {
+    script(3, async |cluster| {
+        let _relay = Subscription::to(2, "other").await.unwrap();
+        let mut leaver = cluster.connect(0);
+        leaver.ask_all(&["SUBSCRIBE news"]).await;
+        cluster.wait_ms(1_000).await;
+        cluster.slow(1, 0, 80);
+        // Each message follows the one before it, and the first reaches node 0 late.
+        let publish = async |delay_ms, node, command| {
+            cluster.wait_ms(delay_ms).await;
+            cluster.ask(node, command).await
+        };
+        let leave = async {
+            cluster.wait_ms(45).await;
+            leaver.ask_all(&["UNSUBSCRIBE"]).await
+        };
+        let (_, _, count, heard) = tokio::join!(
+            publish(0, 1, "PUBLISH other a"),
+            publish(15, 2, "PUBLISH other b"),
+            publish(30, 0, "PUBLISH news c"),
+            leave
+        );
+        assert_eq!([&count, &heard[0]], ["1", "[message, news, c]"]);
+    });
+}
+
+/// Regression: the peer was marked down for so long that its subscribers closed, although it answered every poll.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_link_that_suddenly_becomes_slow_closes_no_subscriber() {
+    script(3, async |cluster| {
+        // After each relapse, a peer stays marked down for longer.
+        for _ in 0..3 {
+            cluster.cut(0, 1);
+            cluster.wait_ms(1_500).await;
+            cluster.heal();
+            cluster.wait_ms(4_000).await;
+        }
+        let subscription = Subscription::to(1, "news").await.unwrap();
+        cluster.set_round_trip(0, 1, 830);
+        let mut seconds_down = 0;
+        for _ in 0..15 {
+            seconds_down += crate::transactions::info(&cluster, 1, "peers_believed_down").await;
+            cluster.ask(0, "PUBLISH news m").await;
+            cluster.wait_ms(1_000).await;
+        }
+        cluster.wait_ms(2_000).await;
+        assert!(seconds_down > 6, "{seconds_down}");
+        assert!(!subscription.is_closed());
+        assert_eq!(subscription.messages().len(), 15);
+    });
+}
+
 #[test]
 #[ignore = "second tier: a long fault test"]
 fn the_messages_of_a_stall_arrive_late() {

@@ -1,6 +1,6 @@
-//! Replays the seeds of `recorded_seeds.txt`. With `BLESS=1`, replaces those that no longer catch their injected bugs.
+//! Replays the seeds of `recorded_seeds.txt`, and searches for another where one misses its injected bug.
 //!
-//! A change in the timing of any message alters every run. A test then fails, so a slow search never goes unnoticed.
+//! A change in the timing of any message alters every run, so the file only saves time. `BLESS=1` updates it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use crate::{each, report};
+use crate::each;
 
 const HEADER: &str =
     "# The seed that catches each injected bug. `cargo record-seeds` writes this file.\n";
@@ -55,22 +55,28 @@ impl Control {
 pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded_seeds.txt");
     let controls: Vec<_> = controls.into_iter().collect();
-    let mut missed = stale(&file, &controls);
-    let mut problem =
-        "The recorded seeds miss these bugs. Run `cargo record-seeds`, and commit its changes";
-    if std::env::var_os("BLESS").is_some() {
-        for control in &missed {
-            report::say(&format!("{}: stale", control.name));
+    let missed = uncaught(&file, &controls, std::env::var_os("BLESS").is_some());
+    assert!(
+        missed.is_empty(),
+        "No seed catches these bugs, so a checker or a workload has become too weak:\n{}",
+        missed.join("\n")
+    );
+}
+
+/// The controls that neither their recorded seed nor a search catches. `saves`: the file gets the seeds found.
+fn uncaught<'a>(file: &Path, controls: &'a [Control], saves: bool) -> Vec<&'a str> {
+    let mut missed = Vec::new();
+    for control in stale(file, controls) {
+        let name = control.name.as_str();
+        match control.search() {
+            Some(seed) if saves => record(file, name, seed),
+            Some(seed) => {
+                println!("{name}: found seed {seed}, which `cargo record-seeds` would keep")
+            }
+            None => missed.push(name),
         }
-        missed.retain(|control| {
-            let seed = record(&file, control);
-            report::say(&format!("{}: {seed:?}", control.name));
-            seed.is_none()
-        });
-        problem = "No seed catches these bugs, so a checker or a workload has become too weak";
     }
-    let names: Vec<_> = missed.iter().map(|it| it.name.as_str()).collect();
-    assert!(names.is_empty(), "{problem}:\n{}", names.join("\n"));
+    missed
 }
 
 fn read(file: &Path) -> BTreeMap<String, u64> {
@@ -103,12 +109,11 @@ fn stale<'a>(file: &Path, controls: &'a [Control]) -> Vec<&'a Control> {
     stale.into_inner().into_values().collect()
 }
 
-/// Searches for a seed and saves it at once, so an interrupted command keeps its progress.
-fn record(file: &Path, control: &Control) -> Option<u64> {
-    let seed = control.search()?;
+/// Saves a seed at once, so an interrupted command keeps its progress.
+fn record(file: &Path, name: &str, seed: u64) {
     let _lock = FILE_LOCK.lock();
     let mut recorded = read(file);
-    recorded.insert(control.name.clone(), seed);
+    recorded.insert(name.to_owned(), seed);
     let mut text = HEADER.to_owned();
     text.extend(
         recorded
@@ -116,7 +121,6 @@ fn record(file: &Path, control: &Control) -> Option<u64> {
             .map(|(name, seed)| format!("{name} = {seed}\n")),
     );
     fs::write(file, text).unwrap();
-    Some(seed)
 }
 
 #[test]
@@ -126,10 +130,9 @@ fn only_stale_seeds_are_replaced() {
     fs::write(&file, "current = 9\nstale = 2\nweak = 1\n").unwrap();
     let controls = [("current", 3), ("new", 4), ("stale", 5), ("weak", 99)]
         .map(|(name, first)| Control::new(name.to_owned(), 1..=20, move |seed| seed >= first));
-    let found = stale(&file, &controls)
-        .into_iter()
-        .map(|it| record(&file, it));
-    assert_eq!(found.collect::<Vec<_>>(), [Some(4), Some(5), None]);
+    assert_eq!(uncaught(&file, &controls, false), ["weak"]);
+    assert_eq!(stale(&file, &controls).len(), 3);
+    assert_eq!(uncaught(&file, &controls, true), ["weak"]);
     let expected = format!("{HEADER}current = 9\nnew = 4\nstale = 5\nweak = 1\n");
     assert_eq!(fs::read_to_string(&file).unwrap(), expected);
     assert_eq!(stale(&file, &controls).len(), 1);

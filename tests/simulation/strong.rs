@@ -8,7 +8,8 @@ pub(super) mod player;
 use std::fs;
 use std::path::Path;
 
-use dynamo::sim::{Variant, Violation};
+use dynamo::sim::linearizability::{LINEARIZABLE, REFUSALS_WRITE_NOTHING};
+use dynamo::sim::{Variant, Violation, Wrong};
 
 use self::player::{Scenario, play};
 use crate::{number, show_logs};
@@ -30,6 +31,39 @@ pub(super) fn scenarios() -> Vec<(String, Scenario)> {
     assert!(!all.is_empty(), "no scenario matches {wanted:?}");
     all.sort_by(|one, other| one.0.cmp(&other.0));
     all
+}
+
+pub(super) fn catches(scenario: &Scenario, seed: u64, variant: Variant) -> bool {
+    let mut violations = play(scenario, seed, variant).into_iter();
+    violations.any(|it| [LINEARIZABLE, REFUSALS_WRITE_NOTHING].contains(&it.invariant))
+}
+
+/// `replication/tests/strong.rs` catches the other injected bugs of the scenarios.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn scenarios_catch_what_no_unit_test_does() {
+    for (text, bug) in [
+        (
+            include_str!("strong/failed_write.txt"),
+            Wrong::StrongCommitsInOnePhase,
+        ),
+        (
+            include_str!("strong/minority_with_fallback.txt"),
+            Wrong::StrongCountsFallbacks,
+        ),
+        (
+            include_str!("strong/power_loss.txt"),
+            Wrong::StrongSkipsFsync,
+        ),
+        (
+            include_str!("strong/stale_expiry.txt"),
+            Wrong::StrongExpiresInPlace,
+        ),
+    ] {
+        let scenario = Scenario::parse(text);
+        let is_caught = |seed| catches(&scenario, seed, Variant::With(bug));
+        assert!((0..12).any(is_caught), "{bug:?}");
+    }
 }
 
 #[test]
