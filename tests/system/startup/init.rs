@@ -290,6 +290,27 @@ fn node_accepts(node: &Server, command: &str) -> bool {
     reply.is_ok_and(|it| it == Reply::ok())
 }
 
+#[test]
+fn a_later_version_is_carried_over_as_far_as_its_commands_exist() {
+    let data = directory();
+    let old = Launch::memory(data.path()).start();
+    let setting = dynamo::config::settings::find("client.redis_version").unwrap();
+    for (version, carried) in [
+        ("6.2.14", "7.4.0"),
+        ("8.2.1", "8.2.1"),
+        ("8.8.3", "8.8.3"),
+        ("8.10.0", "8.8.0"),
+    ] {
+        let set = format!("CONFIG SET client.redis_version {version}");
+        assert_eq!(old.connect().ask(&set).unwrap(), Reply::ok());
+        let root = directory();
+        let from = format!("{REPLACE} --from redis://127.0.0.1:{}", old.port);
+        let report = init(root.path(), &from).unwrap();
+        assert_eq!(setting.get(&config_in(root.path(), "a")), carried);
+        assert_eq!(report.contains(version), version != "6.2.14", "{report}");
+    }
+}
+
 /// A managed server refuses CONFIG and ACL. An import once said nothing of the users and settings that it omits.
 #[test]
 fn what_a_running_server_withholds_or_an_import_omits_is_named() {
