@@ -3,6 +3,8 @@
 use dynamo::sim::plan::Fault;
 use dynamo::sim::{Incident, Subscription, Variant, Wrong, play_pubsub, script};
 
+use crate::transactions::info;
+
 const HEARS: &str = "a subscriber hears every";
 
 fn passes(nodes: u8, incident: Incident) {
@@ -87,6 +89,10 @@ fn unsubscribe_waits_for_a_message_that_has_counted_the_client() {
 #[ignore = "CI: a few seconds"]
 fn a_link_that_suddenly_becomes_slow_closes_no_subscriber() {
     script(3, async |cluster| {
+        let marks = async |field: &'static str| info(&cluster, 1, field).await as i64;
+        let peers_down =
+            async || marks("peers_believed_down").await - marks("peers_believed_up").await;
+        let down_at_first = peers_down().await;
         // After each relapse, a peer stays marked down for longer.
         for _ in 0..3 {
             cluster.cut(0, 1);
@@ -98,7 +104,7 @@ fn a_link_that_suddenly_becomes_slow_closes_no_subscriber() {
         cluster.set_round_trip(0, 1, 830);
         let mut seconds_down = 0;
         for _ in 0..15 {
-            seconds_down += crate::transactions::info(&cluster, 1, "peers_believed_down").await;
+            seconds_down += peers_down().await - down_at_first;
             cluster.ask(0, "PUBLISH news m").await;
             cluster.wait_ms(1_000).await;
         }
