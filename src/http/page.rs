@@ -159,6 +159,14 @@ fn transactions(node: &Node, page: &mut Page) {
         &["failed"],
         stats.failed.load(Relaxed),
     );
+    page.head(catalog::RESTART_REASONS);
+    for (reason, count) in stats.restarts() {
+        page.sample(catalog::RESTART_REASONS, &[reason], count);
+    }
+    page.head(catalog::RERUN_REASONS);
+    for (reason, count) in stats.reruns() {
+        page.sample(catalog::RERUN_REASONS, &[reason], count);
+    }
     page.put(
         catalog::LOCK_WAIT,
         stats.lock_wait_us.load(Relaxed) as f64 / 1e6,
@@ -166,7 +174,8 @@ fn transactions(node: &Node, page: &mut Page) {
     all(
         page,
         &[
-            (catalog::TRANSACTION_RESTARTS, stats.restarts.load(Relaxed)),
+            (catalog::TRANSACTION_RESTARTS, stats.all_restarts()),
+            (catalog::TRANSACTION_BATCHES, stats.batches.load(Relaxed)),
             (catalog::LOCK_WAITS, stats.lock_waits.load(Relaxed)),
             (catalog::INTENTS, stats.intents.load(Relaxed)),
             (catalog::INTENTS_RECOVERED, stats.recovered.load(Relaxed)),

@@ -108,6 +108,8 @@ pub(crate) enum Capability {
     JoinedAcks = 62,
     /// Epochs whose time is ahead of hybrid time.
     EpochClock = 42,
+    /// Executors that judge the TTLs of locked keys by their own clock reading, so that seats need not.
+    LockedExpiry = 61,
 }
 
 impl Capability {
@@ -157,6 +159,7 @@ impl Capability {
         Self::JoinedAcks,
         Self::ExactReplies,
         Self::EpochClock,
+        Self::LockedExpiry,
     ];
 
     /// The name that operators see.
@@ -206,6 +209,7 @@ impl Capability {
             Self::Documents => "documents",
             Self::ExactCommits => "exact-commits",
             Self::EpochClock => "epoch-clock",
+            Self::LockedExpiry => "locked-expiry",
         }
     }
 

@@ -40,7 +40,7 @@ use crate::commands::unread::NO_OWNER;
 use crate::commands::{Command, ReplayRoom};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Ledger, Ticket, select};
+use crate::node::transaction::{Ledger, Ticket, own_actor, select};
 use crate::node::{Locked, Node, Refusal, WriteBatch};
 use crate::protocol::codec;
 use crate::protocol::seat::{Epoch, Standing};
@@ -238,6 +238,8 @@ impl Participant {
             let mut room = ReplayRoom::default();
             // The database is a placeholder: `select` sets it for each key.
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
+            // An executor on this node notes the uses of its keys itself.
+            keys.no_touch = terms.owner.id.actor == own_actor(&node.keyspace);
             self.lock_mutex(&node, &mut keys)?;
             let intent = match self.intent_to_apply(&mut keys, terms) {
                 Ok(intent) => intent,

@@ -43,6 +43,7 @@ impl Connection {
             stream,
             backlog: connection_state.ahead,
             is_gone: false,
+            awaits_element: false,
             departure: None,
             closes_after: None,
         };
@@ -94,7 +95,11 @@ impl Connection {
             }
             pipeline.borrow_output();
             loop {
-                let step = migrate::run_movable(worker, session, pipeline);
+                let step = if session.handle.is_cancelled() {
+                    Step::Close
+                } else {
+                    migrate::run_movable(worker, session, pipeline)
+                };
                 let waits_since = (!pipeline.pending.is_empty()).then(|| worker.node.clock.now());
                 pipeline.commit(session).await;
                 let may_fail = !pipeline.pending.is_empty();

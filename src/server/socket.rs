@@ -3,7 +3,7 @@
 //! Every reply leaves through [`Socket::reply`], so no path can skip the rules for replies.
 
 use std::io::{self, ErrorKind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -47,6 +47,8 @@ pub(super) struct Socket {
     pub(super) backlog: Ahead,
     /// The client left while its command was waiting.
     pub(super) is_gone: bool,
+    /// Its blocking command has found nothing, and must take no later element once the client has closed.
+    pub(super) awaits_element: bool,
     /// The client closed at least its sending side while writes were held.
     pub(super) departure: Option<Departure>,
     /// No further request runs. The connection ends this long after its last reply.
@@ -334,6 +336,28 @@ impl Socket {
             return Err(report_slow_client(session, TOO_MANY_REQUESTS));
         }
         Ok(true)
+    }
+
+    /// Awaits `work`. If a client that awaits an element closes meanwhile, this cancels its request at once, because
+    /// another client's transaction could serve it.
+    pub(super) async fn watch<T>(
+        &mut self,
+        session: &Session,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        std::future::poll_fn(|context| {
+            while self.awaits_element
+                && !self.is_gone
+                && self.stream.poll_read_ready(context).is_ready()
+            {
+                if !matches!(self.read_ahead(session), Ok(true)) {
+                    self.is_gone = true;
+                    session.handle.cancel();
+                }
+            }
+            work.as_mut().poll(context)
+        })
+        .await
     }
 
     /// Blocks the client until it is woken, the deadline passes or `due` elapses. Meanwhile it writes pushed frames,

@@ -4,6 +4,7 @@
 //! session for a scope.
 
 use std::mem::swap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -235,7 +236,13 @@ impl<'a> Subrequests<'a> {
         for request in requests.iter().filter(|one| one.to == NodeIndex::ME) {
             local.push(scope.ask_locally(request).await);
         }
-        scope.worker.settle(&mut pending, deadline).await;
+        scope
+            .socket
+            .watch(
+                scope.session,
+                pin!(scope.worker.settle(&mut pending, deadline)),
+            )
+            .await;
         let (mut local, mut remote) = (local.into_iter(), pending.take_answers().into_iter());
         let reply = |request: &NodeRequest| match request.to {
             NodeIndex::ME => local.next(),

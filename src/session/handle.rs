@@ -106,6 +106,8 @@ pub struct ClientHandle {
     pub killed: AtomicBool,
     /// Its running scan stops too.
     pub(crate) stops_scan: AtomicBool,
+    /// See [`Self::cancel`].
+    is_cancelled: AtomicBool,
     /// A pending CLIENT UNBLOCK: 1 ends the wait like a timeout, and 2 ends it with an error. 0 means none.
     pub unblock: AtomicU8,
     /// Whether the client is blocked on a key, and whether it has been woken.
@@ -151,6 +153,7 @@ impl ClientHandle {
             tracker: Mutex::default(),
             lease_generation: AtomicU64::new(0),
             killed: AtomicBool::new(false),
+            is_cancelled: AtomicBool::new(false),
             stops_scan: AtomicBool::new(false),
             unblock: AtomicU8::new(0),
             invitation: Mutex::default(),
@@ -267,6 +270,18 @@ impl ClientHandle {
     pub fn kill(&self) {
         self.stops_scan.store(true, Ordering::Release);
         self.dismiss();
+    }
+
+    /// Ends the connection, and drops its requests that have not begun to commit. After a plain [`Self::kill`], as at a
+    /// shutdown, the connection still answers those that it has read.
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Release);
+        self.kill();
+    }
+
+    #[inline]
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Acquire)
     }
 
     /// Ends the connection so that its client moves to another node. A running scan still gets its reply.

@@ -42,6 +42,7 @@ mod verdict;
 mod world;
 
 pub use crate::types::planted::Wrong;
+pub use crate::types::steps::search_steps;
 pub use crate::types::threshold::Threshold;
 pub use application::{
     Failure, Incident, Trial, Variant, Workload, play_one_address, play_pubsub,

@@ -15,6 +15,7 @@ pub mod planted;
 mod printable;
 mod reads;
 mod shell_word;
+pub(crate) mod steps;
 pub(crate) mod threshold;
 mod time;
 mod writes;

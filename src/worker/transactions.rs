@@ -15,7 +15,7 @@ use crate::node::clients::channel_pins::ChannelPin;
 use crate::node::clients::message_order::MessageOrder;
 use crate::node::transaction::{Query, Writers};
 use crate::protocol::seat::Epoch;
-use crate::protocol::transaction::batches::Batches;
+use crate::protocol::transaction::batches::{self, Batches};
 use crate::protocol::transaction::{Branch, Key, LockId};
 use crate::replication::transaction::term::MergedEntry;
 use crate::types::{MonoMs, NodeId, PartitionId, Reads};
@@ -41,7 +41,7 @@ pub(crate) struct Quorums {
     pub(crate) is_strong: bool,
 }
 
-/// Jobs share a batch only if their classes are equal.
+/// Jobs of equal classes cost each other no rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Class {
     pub(crate) quorums: Quorums,
@@ -50,6 +50,12 @@ pub(crate) struct Class {
     pub(crate) pops_at: Option<PartitionId>,
     /// Keeps the jobs that can commit in one round apart from those that would prevent it.
     pub(crate) footprint: Footprint,
+}
+
+impl batches::Class for Class {
+    fn is_compatible(self, other: Self) -> bool {
+        self.quorums == other.quorums
+    }
 }
 
 /// How a job leaves the executor.
@@ -89,6 +95,8 @@ pub(crate) struct Queued {
     /// The keys that it declares.
     pub(crate) keys: Vec<Key>,
     pub(crate) footprint: Footprint,
+    /// It is a blocking pop.
+    pub(crate) is_pop: bool,
     /// Its first run may use this node's replica without locks.
     pub(crate) may_skip_locks: bool,
     pub(crate) quorums: Quorums,

@@ -3,12 +3,14 @@
 //! The sweep runs each line of `costs.txt` on small keys, and on keys a thousand times larger. It counts the bytes that
 //! all nodes allocate and send. So it sees every copy, log entry and message, but no scan that allocates nothing.
 //! [`paths`] counts what one request costs on each path, and [`rounds`] what requests cost that arrive together.
+//! [`scale`] varies the clients and the requests instead of the keys, and also counts the steps of searches.
 
 mod idle_consumers;
 mod idle_workers;
 mod mixed_keys;
 mod paths;
 mod rounds;
+mod scale;
 mod strong_commits;
 mod strong_reads;
 mod whole_collections;

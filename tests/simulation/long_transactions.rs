@@ -9,6 +9,7 @@ use dynamo::env::clock::simulated_ms;
 use dynamo::sim::{Cluster, script};
 
 use super::scenarios::key_of;
+use super::transactions::info;
 
 const CHASE: &str = "local\tk=ARGV[1]while\tk\tdo\tk=redis.call('GET',k)end\t\
     return{redis.call('INCR',KEYS[1]),redis.call('DEL',KEYS[2])}";
@@ -102,7 +103,9 @@ fn the_expiry_of_a_key_that_a_transaction_deletes_does_not_restart_it() {
     script(5, |cluster| async move {
         let chase = Chase::new(cluster).await;
         assert_eq!(chase.cluster.ask(1, "SET entry x PX 1500").await, "OK");
-        assert_eq!(chase.run().await, "[1, 1]");
+        // The script takes effect with its last lock, when the entry has expired.
+        assert_eq!(chase.run().await, "[1, 0]");
+        assert_eq!(info(&chase.cluster, 0, "transaction_restarts").await, 0);
         assert_eq!(chase.cluster.ask(1, "EXISTS entry").await, "0");
     });
 }

@@ -14,14 +14,16 @@ use super::batches::{replies, under_recipe};
 use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 /// Runs a test under the recipe, at the seat and at another node.
-fn at_each_position<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
+pub(super) fn at_each_position<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
     for offset in [0, 1] {
         under_recipe(move |cluster, seat| body(cluster, (seat + offset) % 3));
     }
 }
 
 /// Also runs it with safe writes in many partitions.
-fn wherever_commits_are_shared<F: Future<Output = ()> + 'static>(body: fn(Cluster, u8) -> F) {
+pub(super) fn wherever_commits_are_shared<F: Future<Output = ()> + 'static>(
+    body: fn(Cluster, u8) -> F,
+) {
     at_each_position(body);
     script(3, move |cluster| async move {
         assert_eq!(
@@ -34,12 +36,12 @@ fn wherever_commits_are_shared<F: Future<Output = ()> + 'static>(body: fn(Cluste
 }
 
 /// Sends a command on a connection of its own.
-fn begin(cluster: &Cluster, node: u8, command: &str) -> JoinHandle<String> {
+pub(super) fn begin(cluster: &Cluster, node: u8, command: &str) -> JoinHandle<String> {
     let (mut client, command) = (cluster.connect(node), command.to_owned());
     spawn_local(async move { client.ask_all(&[&command]).await.remove(0) })
 }
 
-fn eval(text: &str, arguments: &str) -> String {
+pub(super) fn eval(text: &str, arguments: &str) -> String {
     format!("EVAL {} {arguments}", text.replace(' ', "\t"))
 }
 

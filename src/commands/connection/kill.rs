@@ -27,7 +27,7 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         if handle.id == me {
             return Ok(Flow::Close);
         }
-        handle.kill();
+        handle.cancel();
         return Ok(Flow::Done);
     }
     publish_database(context);
@@ -41,7 +41,7 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         if handle.id == me {
             myself = true;
         } else {
-            handle.kill();
+            handle.cancel();
         }
     }
     context.reply.integer(killed);

@@ -18,8 +18,11 @@ use crate::node::Node;
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{Quorum, ReplyMode, Session};
 
-/// Most requests with keys in a batch. A conflict repeats all of them.
+/// Most requests with keys in a batch, unless they are small. A conflict repeats all of them.
 const KEYED_REQUESTS_MAX: usize = 64;
+
+/// A batch may have more requests with keys while its input is at most this long. It then fits into a commit record.
+const SMALL_BYTES_MAX: usize = 32 * 1024;
 
 /// Most commands after the first request. It bounds the time for which a batch keeps its worker busy.
 const COMMANDS_MAX: usize = 1_024;
@@ -107,6 +110,7 @@ pub(crate) fn find_followers(
     let mut trailing = None;
     let (mut keyed_requests, mut waits) = (usize::from(kind.is_some()), Vec::new());
     let (has_commit, mut in_place) = (kind.is_some(), 0);
+    let mut bytes = 0;
     while let Some(request) = next_request(session, &mut input) {
         let commands: Vec<_> = request.commands.iter().map(OwnedArgv::argv).collect();
         let Some(class) = rule.classify(&commands, request.exec.is_some(), carrier) else {
@@ -118,15 +122,17 @@ pub(crate) fn find_followers(
             wait = Wait::Commit;
         }
         keyed_requests += usize::from(keys.is_some());
+        bytes += request.bytes;
         in_place = match wait {
             Wait::Nothing => in_place,
             Wait::Quorum => in_place + 1,
             Wait::Peers | Wait::Commit => 0,
         };
-        // Quorums that a client has chosen may be meant to spare it the seats.
-        let must_stay_in_place = wait == Wait::Quorum && session.quorum != Quorum::default();
+        // Quorums that a client has chosen may be meant to spare it the seats. A transaction ignores NOLOOP.
+        let must_stay_in_place = wait == Wait::Quorum
+            && (session.quorum != Quorum::default() || session.writer.is_some());
         if keys.is_some_and(|keys| keys != Keys::Carried && *kind.get_or_insert(keys) != keys)
-            || keyed_requests > KEYED_REQUESTS_MAX
+            || keyed_requests > KEYED_REQUESTS_MAX && bytes > SMALL_BYTES_MAX
             || in_place > IN_PLACE_MAX
             || must_stay_in_place
         {
@@ -184,7 +190,7 @@ pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &Batch
 fn may_batch(node: &Node, session: &Session) -> bool {
     session.quorum_once.is_none()
         && session.reply_mode == ReplyMode::On
-        && !session.is_tracking
+        && !(session.is_tracking && session.handle.with_tracker(|it| it.has_caching) == Some(true))
         && !session.is_reported
         && !session.handle.is_cluster_client
         && (session.queue.is_none() || session.watched.is_empty())
@@ -376,6 +382,7 @@ impl Rule<'_> {
             || writes
                 && keys == Keys::Ordinary
                 && self.session.quorum == Quorum::default()
+                && self.session.writer.is_none()
                 && (node.has_only_safe_writes() || is_compound())
     }
 }

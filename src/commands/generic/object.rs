@@ -3,6 +3,7 @@
 use crate::commands::{Asking, CommandError, Context, Flow, Outcome};
 use crate::datatypes::encoding::{INTEGERS_MAX, PACKED_FIELDS_MAX};
 use crate::node::Refusal;
+use crate::node::transaction::stored_usage;
 use crate::record::collection::Reach;
 use crate::resp::Argv;
 use crate::resp::number::parse_i64;
@@ -75,7 +76,11 @@ fn usage(
 ) -> Outcome {
     let key = argv.get(2).unwrap_or_default();
     let exists = context.keys.exists(key)?;
-    match context.keys.usage(key).filter(|_| exists) {
+    let stored = stored_usage(&context.node.keyspace, &context.keys, key);
+    match stored
+        .or_else(|| context.keys.usage(key))
+        .filter(|_| exists)
+    {
         None => context.reply.null(),
         Some(usage) => context.reply.integer(i64::from(which(usage))),
     }

@@ -88,7 +88,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns a key's TTL in seconds.",
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::LooksUp, Trait::KeepsIdleTime],
         run: expiry::ttl,
         ..CommandSpec::read(Group::Generic, "1.0.0")
     },
@@ -101,7 +101,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         summary: "Returns a key's TTL in milliseconds.",
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::LooksUp, Trait::KeepsIdleTime],
         run: expiry::pttl,
         ..CommandSpec::read(Group::Generic, "2.6.0")
     },
@@ -113,7 +113,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::None,
         summary: "Returns the Unix time in seconds at which a key expires.",
         args: &[Arg::key("key")],
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::LooksUp, Trait::KeepsIdleTime],
         run: expiry::expiretime,
         ..CommandSpec::read(Group::Generic, "7.0.0")
     },
@@ -125,7 +125,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::None,
         summary: "Returns the Unix time in milliseconds at which a key expires.",
         args: &[Arg::key("key")],
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::LooksUp, Trait::KeepsIdleTime],
         run: expiry::pexpiretime,
         ..CommandSpec::read(Group::Generic, "7.0.0")
     },

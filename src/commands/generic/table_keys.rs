@@ -48,6 +48,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         args: &[Arg::key("key").many()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         plan: Plan::PerKey(Join::Sum),
+        traits: &[Trait::KeepsIdleTime],
         run: existing::exists,
         ..CommandSpec::read(Group::Generic, "1.0.0")
     },
@@ -59,7 +60,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         cells: Cells::None,
         summary: "Returns the type of the value.",
         args: &[Arg::key("key")],
-        traits: &[Trait::LooksUp],
+        traits: &[Trait::LooksUp, Trait::KeepsIdleTime],
         run: existing::type_of,
         ..CommandSpec::read(Group::Generic, "1.0.0")
     },

@@ -9,6 +9,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         arity: -2,
         summary: "Commands that inspect a value.",
         complexity: "By subcommand",
+        traits: &[Trait::KeepsIdleTime],
         subcommands: &[
             CommandSpec {
                 name: "encoding",

@@ -207,7 +207,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
                     Arg::integer("count").with("SAMPLES").maybe(),
                 ],
                 cells: Cells::Reach(memory::reach_of_usage),
-                traits: &[Trait::ShowsGroups],
+                traits: &[Trait::ShowsGroups, Trait::KeepsIdleTime],
                 run: memory::memory_usage,
                 ..CommandSpec::read(Group::Server, "4.0.0")
             },

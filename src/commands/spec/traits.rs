@@ -118,4 +118,6 @@ pub enum Trait {
     CountsSubscribers,
     /// It counts those of shard channels.
     CountsShardSubscribers,
+    /// Does not count as a use of its keys.
+    KeepsIdleTime,
 }

@@ -184,6 +184,8 @@ pub(crate) struct Complete {
     /// By job. `None`: a watched key has changed.
     pub(crate) results: Vec<Option<Vec<Executed>>>,
     pub(crate) effects: Vec<Effect>,
+    /// The keys that it has used and not written.
+    pub(crate) read: Vec<Key>,
     /// Some command may add data, so a seat that is out of memory refuses the effects.
     pub(crate) denyoom: bool,
     /// The subscribers that it has counted on this node.
@@ -257,6 +259,8 @@ pub(crate) struct Workspace {
     /// The parts of long strings that earlier runs lacked.
     ranges: BTreeMap<Key, LackedRanges>,
     pub(crate) clock: ClockReading,
+    /// The count of arrivals of blocked clients at the clock reading.
+    pub(crate) arrivals: u64,
     /// The commit is safe enough to take elements for blocked clients.
     pub(crate) serves_blocked: bool,
 }
@@ -284,6 +288,7 @@ impl Workspace {
             replica,
             guesses: BTreeMap::new(),
             audiences: BTreeMap::new(),
+            arrivals: node.observers.blocked.arrivals(),
             again: Again::for_transaction(node),
             ranges: BTreeMap::new(),
             clock: ClockReading::default(),
@@ -293,6 +298,7 @@ impl Workspace {
 
     /// Reads the clock again, because the executor has locked more keys.
     pub(crate) fn read_clock(&mut self, node: &Node) {
+        self.arrivals = node.observers.blocked.arrivals();
         self.again.since_us = node.clock.wall_micros();
         self.clock
             .note_reading(|key| self.snapshots.contains_key(key));
@@ -397,6 +403,7 @@ impl Workspace {
             None => RunResult::Complete(Complete {
                 results,
                 effects,
+                read: std::mem::take(&mut draft.read),
                 denyoom: draft.denyoom,
                 subscribers: std::mem::take(&mut draft.subscribers),
                 has_deferred: servings.has_deferred,
@@ -469,9 +476,16 @@ impl Workspace {
 fn has_watch_failed(keys: &mut Locked<'_>, snapshots: &BTreeMap<Key, Snapshot>, job: &Job) -> bool {
     job.watched.iter().any(|watched| {
         let key = Key::new(watched.database, &watched.key);
-        let now = snapshots.get(&key).map(|one| one.fingerprint);
-        !now.is_some_and(|now| is_as_it_was(watched.fingerprint, now))
-            || Copies(keys).is_changed(&key)
+        let snapshot = snapshots.get(&key);
+        let Some(snapshot) =
+            snapshot.filter(|it| is_as_it_was(watched.fingerprint, it.fingerprint))
+        else {
+            return true;
+        };
+        let mut copies = Copies(keys);
+        copies.peeks(key.clone());
+        // The key may have expired between its lock and the clock reading.
+        copies.is_changed(&key) || snapshot.exists() && !copies.exists(&key)
     })
 }
 

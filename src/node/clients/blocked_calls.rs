@@ -20,6 +20,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -34,6 +35,7 @@ use crate::record::Kind;
 use crate::resp::{OwnedArgv, Protocol};
 use crate::session::{ClientHandle, Turn};
 use crate::types::Database;
+use crate::types::steps::visit;
 
 /// Who waits, and for what.
 #[derive(Debug)]
@@ -50,6 +52,10 @@ pub(crate) struct BlockedClient {
 }
 
 impl BlockedClient {
+    fn line(&self) -> (Database, Kind, Option<Text>) {
+        (self.database, self.kind, self.group.clone())
+    }
+
     /// Whether its command is XREAD, which takes nothing from other clients.
     pub(crate) fn only_reads(&self) -> bool {
         self.kind == Kind::Stream && self.group.is_none()
@@ -272,8 +278,14 @@ impl Drop for Claim {
     }
 }
 
-/// The calls that wait for one name, by database and order of arrival.
-type Queue = BTreeMap<(Database, u64), Arc<BlockedCall>>;
+/// The calls that wait for the same thing, in their order of arrival. It is never empty.
+type Line = BTreeMap<u64, Arc<BlockedCall>>;
+
+/// The lines of one name, by database, type and consumer group.
+type Queue = BTreeMap<(Database, Kind, Option<Text>), Line>;
+
+/// A new call looks for a blocked one among this many at each end of its line. In a burst, all may be new.
+const NEIGHBOURS_MAX: usize = 4;
 
 /// All blocked calls of a node of a cluster.
 #[derive(Debug, Default)]
@@ -309,7 +321,10 @@ impl BlockedCalls {
         let mut queues = self.queues.lock();
         for key in &call.client.keys {
             let queue = queues.entry(key.clone()).or_default();
-            queue.insert((call.client.database, call.number), Arc::clone(&call));
+            queue
+                .entry(call.client.line())
+                .or_default()
+                .insert(call.number, Arc::clone(&call));
         }
         call
     }
@@ -328,7 +343,12 @@ impl BlockedCalls {
     /// Offers the deferred calls that had arrived when [`Self::arrivals`] had this value.
     pub(crate) fn offer_deferred(&self, arrivals: u64) {
         let queues = self.queues.lock();
-        for call in queues.values().flat_map(Queue::values) {
+        for call in queues
+            .values()
+            .flat_map(Queue::values)
+            .flat_map(Line::values)
+            .inspect(visit)
+        {
             if call.number <= arrivals && call.access() == Access::Deferred {
                 self.set_access(call, Access::Offered);
             }
@@ -338,7 +358,11 @@ impl BlockedCalls {
     /// Whether any call may still take an element.
     pub(crate) fn has_consumers(&self, node: &Node) -> bool {
         let queues = self.queues.lock();
-        let mut calls = queues.values().flat_map(Queue::values);
+        let mut calls = queues
+            .values()
+            .flat_map(Queue::values)
+            .flat_map(Line::values)
+            .inspect(visit);
         calls.any(|it| !(it.client.only_reads() || it.is_served() || it.client.may_have_left(node)))
     }
 
@@ -346,8 +370,13 @@ impl BlockedCalls {
     pub(crate) async fn remove(&self, call: &BlockedCall) -> Option<Result<Served, String>> {
         for key in &call.client.keys {
             let mut queues = self.queues.lock();
-            if let Some(queue) = queues.get_mut(key) {
-                queue.remove(&(call.client.database, call.number));
+            if let Some(queue) = queues.get_mut(key)
+                && let Entry::Occupied(mut line) = queue.entry(call.client.line())
+            {
+                line.get_mut().remove(&call.number);
+                if line.get().is_empty() {
+                    line.remove();
+                }
                 if queue.is_empty() {
                     queues.remove(key);
                 }
@@ -378,7 +407,7 @@ impl BlockedCalls {
 
     /// Whether any call waits for this key. Call numbers begin at 1.
     pub(crate) fn is_awaited(&self, database: Database, name: &[u8]) -> bool {
-        self.next(database, name, 0).is_some()
+        self.next(database, name, 0, |_, _| true).is_some()
     }
 
     /// Whether a new call has to run its command before it may count as blocked. That is needless behind clients that
@@ -386,16 +415,20 @@ impl BlockedCalls {
     pub(crate) fn needs_attempt(&self, call: &BlockedCall) -> bool {
         let client = &call.client;
         let is_blocked = |other: &Arc<BlockedCall>| {
-            other.client.kind == client.kind
-                && other.client.handle.blocked.load(SeqCst)
+            other.client.handle.blocked.load(SeqCst)
                 && matches!(other.state.lock().stage, Stage::Waiting)
         };
         let queues = self.queues.lock();
         let is_behind = |key: &Text| {
-            let earlier = (client.database, 0)..(client.database, call.number);
-            queues
-                .get(key)
-                .is_some_and(|it| it.range(earlier).any(|(_, other)| is_blocked(other)))
+            let line = queues.get(key).and_then(|it| it.get(&client.line()));
+            line.is_some_and(|line| {
+                let earlier = || line.range(..call.number).inspect(visit);
+                let last = earlier().rev().take(NEIGHBOURS_MAX);
+                earlier()
+                    .take(NEIGHBOURS_MAX)
+                    .chain(last)
+                    .any(|(_, other)| is_blocked(other))
+            })
         };
         // The run after a cutoff locks `queues` too. So either it sees this call, or this call sees the cutoff.
         let may_be_missed = Arc::strong_count(&self.cutoffs) > 1;
@@ -403,18 +436,22 @@ impl BlockedCalls {
         (may_be_missed || !client.keys.iter().all(is_behind)) && call.access() == Access::Offered
     }
 
-    /// The first call that waits for a key and has arrived after the call with this number.
+    /// The first call that waits for a key and has arrived after the call with this number. `is_due` selects the
+    /// types and consumer groups.
     pub(crate) fn next(
         &self,
         database: Database,
         name: &[u8],
         after: u64,
+        is_due: impl Fn(Kind, &Option<Text>) -> bool,
     ) -> Option<Arc<BlockedCall>> {
         let queues = self.queues.lock();
-        let mut later = queues
-            .get(name)?
-            .range((database, after + 1)..=(database, u64::MAX));
-        later.next().map(|(_, call)| Arc::clone(call))
+        let lines = queues.get(name)?.iter().inspect(visit);
+        let due = lines.filter(|((of, kind, group), _)| *of == database && is_due(*kind, group));
+        let firsts = due.filter_map(|(_, line)| line.range(after + 1..).next());
+        firsts
+            .min_by_key(|(number, _)| **number)
+            .map(|(_, call)| Arc::clone(call))
     }
 }
 

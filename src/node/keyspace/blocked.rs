@@ -15,8 +15,8 @@
 //! `Queue` holds the clients of one key, and `Waiting` the queues of one database in a partition. Writes call the
 //! `wake_*` functions. Blocking commands use `WaitQueue`, which can also read the key.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -24,6 +24,7 @@ use super::Keyspace;
 use super::locked::Locked;
 use crate::record::stream::Stream;
 use crate::record::{Collection, Kind};
+use crate::types::steps::visit;
 use crate::types::{Database, NodeId, WallMs};
 
 /// A wake-up expires after this long without a reaction, since the client's node or link has probably failed.
@@ -65,14 +66,43 @@ pub(crate) enum Wake {
     InCohort,
 }
 
-/// One client's entry in a queue.
-#[derive(Debug)]
-struct QueueEntry {
-    waiter: Waiter,
+/// A client's place in a queue. Those of one type and consumer group compete with each other, and form a *line*.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
     /// The type that it waits for.
     kind: Kind,
     /// The consumer group of an XREADGROUP.
     group: Option<Bytes>,
+    /// Its number in the order of arrival. It is above 0.
+    number: u64,
+}
+
+impl Position {
+    /// The position before all clients of a line.
+    fn front(kind: Kind, group: Option<Bytes>) -> Self {
+        Self {
+            kind,
+            group,
+            number: 0,
+        }
+    }
+
+    fn with_number(&self, number: u64) -> Self {
+        Self {
+            number,
+            ..self.clone()
+        }
+    }
+
+    fn line(&self) -> RangeInclusive<Self> {
+        self.with_number(0)..=self.with_number(u64::MAX)
+    }
+}
+
+/// One client's entry in a queue.
+#[derive(Debug)]
+struct QueueEntry {
+    waiter: Waiter,
     /// When the client was woken. Joining the queue again clears it.
     woken_at: Option<WallMs>,
     /// Its last renewal. `None` for a local client, which always removes itself.
@@ -120,10 +150,10 @@ impl Cohort {
 /// The wait queue of one key. It may hold tens of thousands of clients, so joining, renewing and leaving use an index.
 #[derive(Debug, Default)]
 struct Queue {
-    /// By position, which is the order of arrival.
-    entries: BTreeMap<u64, QueueEntry>,
+    entries: BTreeMap<Position, QueueEntry>,
+    arrivals: u64,
     /// The position of each client. It has exactly the clients of `entries`.
-    positions: BTreeMap<(Waiter, Kind), u64>,
+    positions: BTreeMap<(Waiter, Kind), Position>,
     /// The stream's *signal* when its readers were last woken. That number changes whenever a reader may get a reply.
     signal: Option<u64>,
     /// A stream reader has joined this queue. While this is false, a write skips the search for readers.
@@ -132,68 +162,84 @@ struct Queue {
 
 impl Queue {
     /// Adds a client at the end, or renews its position.
-    /// Either way the entry is new, so the client no longer counts as woken. The caller sets its `group` and `wake`.
-    fn join(&mut self, kind: Kind, waiter: Waiter, renewed_at: Option<WallMs>) -> &mut QueueEntry {
-        let next = self.entries.last_key_value();
-        let next = next.map_or(0, |(last, _)| last + 1);
-        let position = *self.positions.entry((waiter, kind)).or_insert(next);
+    /// Either way the entry is new, so the client no longer counts as woken. The caller sets its `wake`.
+    fn join(
+        &mut self,
+        line: &Position,
+        waiter: Waiter,
+        renewed_at: Option<WallMs>,
+    ) -> &mut QueueEntry {
+        self.arrivals += 1;
+        let last = || line.with_number(self.arrivals);
+        let position = self
+            .positions
+            .entry((waiter, line.kind))
+            .or_insert_with(last);
+        if position.group != line.group {
+            // The request to leave after the client's previous command was lost.
+            self.entries.remove(&std::mem::replace(position, last()));
+        }
         let entry = QueueEntry {
             waiter,
-            kind,
-            group: None,
             woken_at: None,
             renewed_at,
             wake: Wake::Alone,
         };
-        self.has_readers |= kind == Kind::Stream;
-        self.entries.entry(position).insert_entry(entry).into_mut()
+        self.has_readers |= line.kind == Kind::Stream;
+        self.entries
+            .entry(position.clone())
+            .insert_entry(entry)
+            .into_mut()
     }
 
     /// Wakes the plain readers of a stream, and the first cohort of each group. `None`: the stream is gone.
     fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, woken: &mut Vec<Waiter>) {
-        // By consumer group: its first cohort, and whether one of its clients has ignored a wake-up.
-        let mut cohorts = BTreeMap::<_, Cohort>::new();
-        let mut stalled = BTreeSet::new();
-        let entries = self.entries.values_mut();
-        for entry in entries.filter(|it| it.kind == Kind::Stream) {
-            if let Some(group) = entry.group.as_deref() {
+        let mut from = Position::front(Kind::Stream, None);
+        while let Some((position, first)) = self.entries.range(from.clone()..).next()
+            && position.kind == Kind::Stream
+        {
+            from = position.with_number(u64::MAX);
+            let undelivered = |group: &[u8]| stream.map_or(0, |it| it.undelivered(group));
+            let mut cohort = from
+                .group
+                .as_deref()
+                .map(|group| Cohort::led_by(first, || undelivered(group)));
+            let line = self.entries.range_mut(from.line()).inspect(visit);
+            for (index, (_, entry)) in line.enumerate() {
                 // The clients behind one that does not react may be unreachable too, so the whole group is woken.
-                if entry.is_unresponsive(now) {
-                    stalled.insert(group);
+                cohort.take_if(|_| entry.is_unresponsive(now));
+                if index > 0 && cohort.as_mut().is_some_and(|it| !it.try_admit(entry)) {
+                    break;
                 }
-                let is_in_cohort = match cohorts.entry(group) {
-                    Entry::Occupied(mut cohort) => cohort.get_mut().try_admit(entry),
-                    Entry::Vacant(first) => {
-                        let undelivered = || stream.map_or(0, |it| it.undelivered(group));
-                        first.insert(Cohort::led_by(entry, undelivered));
-                        true
-                    }
-                };
-                let is_due = is_in_cohort || stalled.contains(group);
-                if !is_due {
-                    continue;
+                // A reader joins again before it reads, so one wake-up is enough until then.
+                if entry.woken_at.is_none() {
+                    entry.woken_at = Some(now);
+                    woken.push(entry.waiter);
                 }
-            }
-            // A reader joins again before it reads, so one wake-up is enough until then.
-            if entry.woken_at.is_none() {
-                entry.woken_at = Some(now);
-                woken.push(entry.waiter);
             }
         }
     }
 
-    /// Removes a client, and returns its entry.
-    fn leave(&mut self, waiter: Waiter) -> Option<QueueEntry> {
+    /// The clients that are ahead of `waiter` in its line.
+    fn ahead_of(&self, kind: Kind, waiter: Waiter) -> impl Iterator<Item = &QueueEntry> {
+        let own = self.positions.get(&(waiter, kind)).into_iter();
+        let ahead = own.flat_map(|it| self.entries.range(it.with_number(0)..it.clone()));
+        ahead.inspect(visit).map(|(_, entry)| entry)
+    }
+
+    /// Removes a client, and returns its position.
+    fn leave(&mut self, waiter: Waiter) -> Option<Position> {
         let mut kinds = POPPED_KINDS.into_iter().chain([Kind::Stream]);
         let position = kinds.find_map(|kind| self.positions.remove(&(waiter, kind)))?;
-        self.entries.remove(&position)
+        self.entries.remove(&position);
+        Some(position)
     }
 
     /// Removes the clients that have gone.
     fn remove_if(&mut self, is_gone: impl Fn(&QueueEntry) -> bool) {
         let gone = self.entries.extract_if(.., |_, entry| is_gone(entry));
-        for (_, entry) in gone {
-            self.positions.remove(&(entry.waiter, entry.kind));
+        for (position, entry) in gone {
+            self.positions.remove(&(entry.waiter, position.kind));
         }
     }
 }
@@ -218,7 +264,7 @@ impl Waiting {
         for kind in POPPED_KINDS {
             let elements = collection.count(kind);
             if elements > 0 {
-                self.wake_first(key, kind, None, elements, now, woken);
+                self.wake_first(key, &Position::front(kind, None), elements, now, woken);
             }
         }
         self.wake_on_signal(key, Some(Stream(collection)), now, woken);
@@ -262,16 +308,16 @@ impl Waiting {
     fn join(
         &mut self,
         key: &[u8],
-        kind: Kind,
+        line: &Position,
         waiter: Waiter,
         renewed_at: Option<WallMs>,
     ) -> &mut QueueEntry {
         let queue = self.0.entry(key.into()).or_default();
-        queue.join(kind, waiter, renewed_at)
+        queue.join(line, waiter, renewed_at)
     }
 
-    /// Removes a client. Returns its entry only if other clients remain, because the caller needs it only to wake them.
-    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<QueueEntry> {
+    /// Removes a client. Returns its position only if other clients remain, whom the caller may have to wake.
+    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Position> {
         let queue = self.0.get_mut(key)?;
         let left = queue.leave(waiter)?;
         if queue.entries.is_empty() {
@@ -281,21 +327,21 @@ impl Waiting {
         Some(left)
     }
 
-    /// Wakes the first cohort of this type and consumer group, except those who have been woken already.
+    /// Wakes the first cohort of a line, except those who have been woken already.
     fn wake_first(
         &mut self,
         key: &[u8],
-        kind: Kind,
-        group: Option<&[u8]>,
+        line: &Position,
         elements: usize,
         now: WallMs,
         woken: &mut Vec<Waiter>,
     ) {
         let queue = self.0.get_mut(key).into_iter();
-        let entries = queue.flat_map(|it| it.entries.values_mut());
+        let entries = queue.flat_map(|it| it.entries.range_mut(line.line()));
         // A client that has ignored its wake-up keeps its position, but no longer holds up those behind it.
         let mut candidates = entries
-            .filter(|entry| entry.kind == kind && entry.group.as_deref() == group)
+            .inspect(visit)
+            .map(|(_, entry)| entry)
             .filter(|entry| !entry.is_unresponsive(now));
         let Some(first) = candidates.next() else {
             return;
@@ -370,8 +416,9 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         // The first client of a new queue tries its command once more, and then joins again. Until then it is woken
         // alone, because the other clients of a cohort could overtake that attempt.
         let is_attempting = kind != Kind::Stream && !self.waiting().has_waiters(key);
-        let entry = self.waiting().join(key, kind, waiter, renewed_at);
-        entry.group = group;
+        let entry = self
+            .waiting()
+            .join(key, &Position::front(kind, group), waiter, renewed_at);
         entry.wake = if is_attempting { Wake::Alone } else { wake };
     }
 
@@ -383,20 +430,17 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         };
         let now = self.locked.now;
         let queue = self.queue().into_iter();
-        let entries = queue.flat_map(|it| it.entries.values());
-        let mut ahead = entries
-            .filter(|entry| entry.kind == kind)
-            .take_while(|entry| entry.waiter != waiter);
+        let mut ahead = queue.flat_map(|it| it.ahead_of(kind, waiter));
         // Only a recent wake-up shows that the queue advances. Its first client may be on a node that has died.
         let is_awake = |it: &QueueEntry| it.woken_at.is_some() && !it.is_unresponsive(now);
         // The 1 counts that first client, and `take` bounds the walk through a long queue.
         ahead.next().is_some_and(is_awake) && 1 + ahead.take(count).count() >= count
     }
 
-    /// Whether another client is ahead of `waiter` in the queue.
-    pub(crate) fn has_earlier(&mut self, waiter: Waiter) -> bool {
-        let first = self.queue().and_then(|it| it.entries.values().next());
-        first.is_some_and(|first| first.waiter != waiter)
+    /// Whether another client is ahead of `waiter` in its line.
+    pub(crate) fn has_earlier(&mut self, kind: Kind, waiter: Waiter) -> bool {
+        self.queue()
+            .is_some_and(|it| it.ahead_of(kind, waiter).next().is_some())
     }
 
     /// Whether a client of another node is ahead of `waiter`, and competes with it.
@@ -410,12 +454,9 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         if ends.into_iter().flatten().all(|it| it == waiter.node) {
             return false;
         }
-        let position = queue.positions.get(&(waiter, kind));
-        let Some((position, own)) = position.and_then(|it| queue.entries.get_key_value(it)) else {
-            return false;
-        };
-        let mut ahead = queue.entries.range(..*position).map(|(_, it)| it);
-        ahead.any(|it| it.waiter.node != waiter.node && it.kind == kind && it.group == own.group)
+        queue
+            .ahead_of(kind, waiter)
+            .any(|it| it.waiter.node != waiter.node)
     }
 
     pub(crate) fn has_elements(&mut self, kind: Kind) -> bool {
@@ -427,8 +468,8 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         let key = self.key;
         let left = self.waiting().leave(key, waiter);
         // A plain XREAD takes nothing, so no other client was waiting for it to leave.
-        let takes_turns = |it: &QueueEntry| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
-        let Some(QueueEntry { kind, group, .. }) = left.filter(takes_turns) else {
+        let takes_turns = |it: &Position| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
+        let Some(Position { kind, group, .. }) = left.filter(takes_turns) else {
             return;
         };
         let collection = self.locked.collection(key, kind).ok().flatten();
@@ -445,7 +486,7 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             let elements = elements.unwrap_or(0);
             let mut next = Vec::new();
             self.waiting()
-                .wake_first(key, kind, group.as_deref(), elements, now, &mut next);
+                .wake_first(key, &Position::front(kind, group), elements, now, &mut next);
             self.locked.stage.invited.append(&mut next);
         }
     }
@@ -671,13 +712,14 @@ mod tests {
     fn a_long_wait_queue_keeps_its_order() {
         const MANY: u64 = 20_000;
         let mut waiting = Waiting::default();
+        let line = Position::front(Kind::List, None);
         let now = WallMs(1);
         for who in (0..MANY).chain((0..MANY).rev()) {
-            waiting.join(KEY, Kind::List, client(who), Some(now));
+            waiting.join(KEY, &line, client(who), Some(now));
         }
         for who in 0..MANY {
             let mut woken = Vec::new();
-            waiting.wake_first(KEY, Kind::List, None, 1, now, &mut woken);
+            waiting.wake_first(KEY, &line, 1, now, &mut woken);
             assert_eq!(woken, [client(who)]);
             let is_last = who == MANY - 1;
             assert_eq!(waiting.leave(KEY, client(who)).is_none(), is_last);

@@ -24,6 +24,7 @@ use super::lazy_free::free_collection;
 use super::partition::{Partition, Space};
 use super::write::unindex;
 use crate::env::rng::Sampler;
+use crate::node::Node;
 use crate::node::storage::wal::batch::WriteBatch;
 use crate::node::transaction::LedgerView;
 use crate::protocol::transaction::LockId;
@@ -213,6 +214,8 @@ struct Search<'k> {
     breadth: Breadth,
     /// The keys to skip, if this node lacks some quorums.
     withheld: Option<Withheld>,
+    /// On a cluster, the node whose transactions may have locked keys.
+    node: Option<&'k Node>,
     best: Option<Candidate>,
 }
 
@@ -222,6 +225,7 @@ impl<'k> Search<'k> {
             keyspace,
             breadth,
             withheld: None,
+            node: None,
             best: None,
         }
     }
@@ -243,13 +247,19 @@ impl<'k> Search<'k> {
         self.best
     }
 
+    /// Whether to spare a key because its eviction would restart a transaction. The last search spares none, because a
+    /// transaction may have locked all keys, and need room itself.
+    fn spares(&self, id: PartitionId, key: LockId) -> bool {
+        self.breadth == Breadth::Somewhere && self.node.is_some_and(|it| it.is_key_in_use(id, key))
+    }
+
     /// Samples keys of a partition, and keeps the best candidate. Skips the keys of prepared transactions.
     fn sample(&mut self, id: PartitionId, sampler: &mut Sampler) {
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;
         };
         let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
-        let spaces = partition.spaces();
+        let (keyspace, breadth, spaces) = (self.keyspace, self.breadth, partition.spaces());
         // The internal database holds the state of transactions, which is never evicted.
         for (database, space) in spaces.filter(|(it, _)| *it != Database::INTERNAL) {
             let mut offer = |idle, slot: &Slot| {
@@ -257,11 +267,15 @@ impl<'k> Search<'k> {
                 let token = slot.token;
                 let is_prepared = prepared.contains(&LockId { database, token });
                 let is_idlest = self.best.as_ref().is_none_or(|best| idle > best.idle);
-                if is_idlest && !is_prepared && !self.withheld.as_ref().is_some_and(withholds) {
+                if is_idlest
+                    && !is_prepared
+                    && !self.spares(id, LockId { database, token })
+                    && !self.withheld.as_ref().is_some_and(withholds)
+                {
                     self.best = Some(Candidate::of(idle, id, database, space, slot));
                 }
             };
-            sample_space(self.keyspace, space, sampler, self.breadth, &mut offer);
+            sample_space(keyspace, space, sampler, breadth, &mut offer);
         }
     }
 }

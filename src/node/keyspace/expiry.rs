@@ -18,7 +18,6 @@ pub(in crate::node) mod fields;
 pub(in crate::node) mod gc_rule;
 pub(super) mod index;
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use self::gc_rule::GcPass;
@@ -50,18 +49,21 @@ pub fn reap_due(
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
-    let postpone_none = |_: PartitionId| BTreeSet::new();
+    let postpone_none = |_: PartitionId, _: LockId, _: WallMs| false;
     reap_due_except(keyspace, write_batch, now, budget, overdue, &postpone_none)
 }
 
-/// Like [`reap_due`], but while notifications are on, it leaves the `postponed` keys of each partition to a later call.
+/// Says whether a transaction still needs a key that has expired at this time.
+type IsPostponed<'a> = &'a dyn Fn(PartitionId, LockId, WallMs) -> bool;
+
+/// Like [`reap_due`], but it leaves the postponed keys to a later call.
 pub(crate) fn reap_due_except(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     now: WallMs,
     budget: usize,
     overdue: &mut Vec<Overdue>,
-    postponed: &dyn Fn(PartitionId) -> BTreeSet<LockId>,
+    is_postponed: IsPostponed<'_>,
 ) -> usize {
     let partitions = from_random_start(keyspace, write_batch);
     let mut pass = ExpiryPass {
@@ -69,6 +71,7 @@ pub(crate) fn reap_due_except(
         write_batch,
         now,
         budget,
+        is_postponed,
         reaped: 0,
         overdue: Vec::new(),
     };
@@ -77,13 +80,7 @@ pub(crate) fn reap_due_except(
             continue;
         };
         // A prepared transaction may extend the TTL of its keys.
-        let mut prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
-        // Skip the postponed keys in the same way. Any other scope includes them already.
-        if let Scope::Keys(keys) = &mut prepared
-            && keyspace.events.is_on()
-        {
-            keys.append(&mut postponed(id));
-        }
+        let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces_mut() {
             pass.expire_keys(id, database, space, &prepared);
             pass.expire_fields(id, database, space, &prepared);
@@ -115,6 +112,7 @@ struct ExpiryPass<'a> {
     now: WallMs,
     /// The most keys to reap or to list as overdue.
     budget: usize,
+    is_postponed: IsPostponed<'a>,
     reaped: usize,
     overdue: Vec<Overdue>,
 }
@@ -136,7 +134,8 @@ impl ExpiryPass<'_> {
         while self.budget_left() > 0
             && let Some((due, token)) = space.expiring.pop_due(self.now)
         {
-            if prepared.contains(&LockId { database, token }) {
+            let lock = LockId { database, token };
+            if prepared.contains(&lock) || (self.is_postponed)(id, lock, due) {
                 skipped.push((due, token));
                 continue;
             }
@@ -196,7 +195,12 @@ impl ExpiryPass<'_> {
         space: &mut Space,
         prepared: &Scope,
     ) {
-        let is_held = |token| prepared.contains(&LockId { database, token });
+        // The removal of any field changes the hash, so it waits for every lock.
+        let is_postponed = self.is_postponed;
+        let is_held = |token| {
+            let lock = LockId { database, token };
+            prepared.contains(&lock) || is_postponed(id, lock, WallMs(u64::MAX))
+        };
         for (token, key) in space.check_fields(self.now, self.budget_left(), is_held) {
             space.hide_if_expired(self.keyspace, token, &key, self.now);
             // This replica hides the fields from now on, even if the seat removes them later.

@@ -41,11 +41,6 @@ pub(super) fn new_ticket(random: u64) -> u64 {
     random | LIVE
 }
 
-/// Whether two fingerprints show that the key has expired in between, and was not written.
-pub(crate) fn has_only_expired(then: u64, now: u64) -> bool {
-    is_live(then) && now != MISSING && now == then & !LIVE
-}
-
 /// Makes a fingerprint by replacing the lowest bits of a hash with the flags.
 fn with_flags(hash: u64, has_value: bool) -> u64 {
     let live = if has_value { LIVE } else { 0 };

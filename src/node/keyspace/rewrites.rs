@@ -25,7 +25,7 @@ use super::watch_notes::Note;
 use super::{Keyspace, Place};
 use crate::node::repair::collection_sync::SyncView;
 use crate::node::transaction::Copies;
-use crate::types::Hlc;
+use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
 /// The state of a key before a write that may change nothing.
@@ -49,6 +49,19 @@ impl Locked<'_> {
     /// and may have given the key a random fingerprint meanwhile.
     pub(crate) fn is_as_read(&mut self, key: &[u8], then: u64) -> bool {
         is_as_it_was(then, self.exact_fingerprint(key)) || then == self.fingerprint(key)
+    }
+
+    /// Whether a locked key that is not [as read](Self::is_as_read) has only met its expiry. Either it has expired since
+    /// and still has its data, or it was missing already and has lost what had expired.
+    pub(crate) fn has_only_expired(&mut self, key: &[u8], then: u64) -> bool {
+        if !is_live(then) {
+            return !is_live(self.exact_fingerprint(key));
+        }
+        let is_unreaped = self.is_unreaped(key);
+        let now = std::mem::replace(&mut self.now, WallMs(0));
+        let is_unwritten = self.is_as_read(key, then);
+        self.now = now;
+        is_unreaped && is_unwritten
     }
 
     /// WATCH: returns the key's fingerprint, and keeps it stable across repairs and writes that change nothing.

@@ -57,6 +57,16 @@ pub(crate) struct Call {
 /// A command about the whole keyspace or all nodes, which the connection runs for its transaction.
 pub(crate) type Query = (Database, Vec<Text>);
 
+/// The reply to one long step of a scan, from which a script takes its shorter pages.
+#[derive(Debug)]
+pub(crate) struct ScanStep {
+    pub(crate) from: u64,
+    /// The cursor after the step, which is 0 at the end of the scan.
+    pub(crate) next: u64,
+    /// The keys with their cursors, in that order.
+    pub(crate) keys: Vec<(u64, Text)>,
+}
+
 /// Subscribers that a command counts.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Audience {
@@ -118,6 +128,9 @@ struct Marks {
     /// The touched elements. An element that was only incremented maps to its earlier value, and any other to `None`. A
     /// string counter is the element "" of [`Kind::String`].
     elements: BTreeMap<(Kind, Text), Option<Text>>,
+    /// The elements that were incremented after a put, a removal or the key's replacement, each with its value in
+    /// between. The effect keeps such an increment apart, so that it adds up with concurrent ones.
+    bases: BTreeMap<(Kind, Text), Option<Text>>,
     /// Hash fields whose TTL has changed.
     retimed: BTreeSet<Text>,
     /// An element was put, so a removed one may be unknown to the seat.
@@ -201,6 +214,12 @@ pub(crate) struct Draft {
     pub(crate) has_drawn: bool,
     /// The replies to queries.
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
+    /// The last step of each scan of a script, by its database and options.
+    pub(crate) scans: BTreeMap<Query, ScanStep>,
+    /// The keys that the run has only [looked at](Copies::peeks).
+    pub(crate) peeked: BTreeSet<Key>,
+    /// After the run, the other keys that it has found and not written.
+    pub(crate) read: Vec<Key>,
     /// The first query without a reply. The connection runs it, and the run is then repeated.
     pub(crate) unanswered: Option<Query>,
     pub(crate) calls: Vec<Call>,
@@ -213,13 +232,18 @@ pub(crate) struct Draft {
     /// TIME has run. With this and the next two fields, the executor decides whether a later clock reading could change
     /// the run's result.
     pub(crate) has_shown_time: bool,
-    /// The earliest deadline that a write has left on a key or a field.
+    /// The earliest deadline of a key that the run has found, or that a write has left on a key or a field.
     pub(crate) first_deadline: Option<WallMs>,
     /// The hashes that have come with field TTLs.
     pub(crate) expiring: BTreeSet<Key>,
 }
 
 impl Draft {
+    fn note_deadline(&mut self, deadline: WallMs) {
+        let first = self.first_deadline.get_or_insert(deadline);
+        *first = deadline.min(*first);
+    }
+
     fn note_field_ttls(&mut self, keys: &mut Locked<'_>, key: &Key) {
         let place = keys.place(&key.name);
         let hash = keys.tree_at(place, &key.name);
@@ -265,8 +289,10 @@ impl Draft {
     ) {
         let marks = self.marks(database, name);
         marks.has_put |= has_put;
-        let written = elements.map(|element| ((kind, Text::from(element)), None));
-        marks.elements.extend(written);
+        for element in elements.map(|name| (kind, Text::from(name))) {
+            marks.bases.remove(&element);
+            marks.elements.insert(element, None);
+        }
     }
 
     /// An element that has this value is about to be incremented.
@@ -279,15 +305,18 @@ impl Draft {
         element: &[u8],
         before: Option<&Value>,
     ) {
-        // A missing element counts from zero.
-        let before = match before {
-            Some(before) => encoded(before),
-            None if kind == Kind::SortedSet => encoded(&Value::Score(0.0)),
-            None => b"0"[..].into(),
-        };
-        let marks = &mut self.marks(database, name).elements;
-        // An earlier mark stays. It has the value before the first increment, or says that the element was put.
-        marks.entry((kind, element.into())).or_insert(Some(before));
+        let (marks, element) = (self.marks(database, name), (kind, Text::from(element)));
+        let before = before.map(encoded);
+        // An earlier mark stays, because it has the value before the first increment.
+        if marks.is_replaced || marks.elements.get(&element) == Some(&None) {
+            marks.bases.entry(element.clone()).or_insert(before);
+            marks.elements.insert(element, None);
+        } else {
+            marks
+                .elements
+                .entry(element)
+                .or_insert_with(|| before.or_else(|| Some(zero(kind))));
+        }
     }
 
     /// A hash field was removed, or put with a TTL.
@@ -318,6 +347,14 @@ fn encoded(value: &Value) -> Text {
     value.with_bytes(|bytes| bytes.into())
 }
 
+/// The value from which a missing element counts.
+fn zero(kind: Kind) -> Text {
+    match kind {
+        Kind::SortedSet => encoded(&Value::Score(0.0)),
+        _ => b"0"[..].into(),
+    }
+}
+
 /// The locked private keyspace that holds a run's copies. Its write batch (`WriteBatch`) holds the draft.
 pub(crate) struct Copies<'l, 'a>(pub(crate) &'l mut Locked<'a>);
 
@@ -327,8 +364,7 @@ impl Copies<'_, '_> {
         let place = self.0.place(name);
         let space = self.0.partition(place.partition).space(database);
         if let Some(deadline) = space.and_then(|it| next_deadline(it, place.token, name)) {
-            let first = self.0.stage.draft().first_deadline.get_or_insert(deadline);
-            *first = deadline.min(*first);
+            self.draft().note_deadline(deadline);
         }
     }
 
@@ -362,6 +398,18 @@ impl Copies<'_, '_> {
 
     /// Installs the copy of a key that a command is about to use. True: this is its first use.
     pub(crate) fn uses(&mut self, key: Key) -> bool {
+        self.draft().peeked.remove(&key);
+        self.install(key)
+    }
+
+    /// Like [`Self::uses`], but the key keeps its idle time.
+    pub(crate) fn peeks(&mut self, key: Key) {
+        if self.install(key.clone()) {
+            self.draft().peeked.insert(key);
+        }
+    }
+
+    fn install(&mut self, key: Key) -> bool {
         // Bytes that a string excerpt lacks read as zeroes, on which a script could loop. So check at every use.
         self.draft().sources.check_string(&key);
         let is_first = !self.draft().keys.contains_key(&key);
@@ -371,6 +419,9 @@ impl Copies<'_, '_> {
                 let name = select(keys, &key);
                 let loaded = State::of(keys, name);
                 draft.note_field_ttls(keys, &key);
+                if let Some(deadline) = loaded.expiry {
+                    draft.note_deadline(deadline);
+                }
                 let tracked = Tracked {
                     loaded: loaded.fingerprint,
                     unchanged: loaded.fingerprint,
@@ -462,16 +513,24 @@ impl Copies<'_, '_> {
 
     /// The keys of a database that the run has used, or would find missing.
     pub(crate) fn known(&mut self, database: Database) -> BTreeMap<Text, KnownKey> {
+        let draft = self.draft();
+        let all = draft.sources.missing_keys().chain(draft.keys.keys());
+        let keys: Vec<Key> = all.filter(|it| it.database == database).cloned().collect();
+        self.known_among(keys)
+    }
+
+    /// Like [`Self::known`], for only these keys.
+    pub(crate) fn known_among(&mut self, among: Vec<Key>) -> BTreeMap<Text, KnownKey> {
         self.unrecorded(|draft, keys| {
-            let missing = draft.sources.missing_keys();
-            let missing = missing.filter(|it| it.database == database);
-            let mut known: BTreeMap<_, _> = missing
-                .map(|it| (it.name.clone(), KnownKey::default()))
-                .collect();
-            for (key, tracked) in draft.keys.iter().filter(|(it, _)| it.database == database) {
-                let name = select(keys, key);
-                let (before, now) = (tracked.loaded_kind, kind_of(keys, name));
-                known.insert(name.into(), KnownKey { before, now });
+            let mut known = BTreeMap::new();
+            for key in among {
+                if let Some(tracked) = draft.keys.get(&key) {
+                    let name = select(keys, &key);
+                    let (before, now) = (tracked.loaded_kind, kind_of(keys, name));
+                    known.insert(key.name, KnownKey { before, now });
+                } else if draft.sources.is_missing(&key) {
+                    known.insert(key.name, KnownKey::default());
+                }
             }
             known
         })
@@ -516,10 +575,14 @@ impl Copies<'_, '_> {
     pub(crate) fn finish(self) -> (Box<Draft>, Vec<Effect>) {
         let mut draft = self.0.stage.command.draft.take().unwrap_or_default();
         let mut effects = std::mem::take(&mut draft.effects);
-        for (key, tracked) in &mut draft.keys {
-            draft.sources.check_string(key);
-            let excerpt = draft.sources.strings.get(key);
-            effects.extend(effect_of(self.0, key, tracked, excerpt, draft.may_touch));
+        for (key, mut tracked) in std::mem::take(&mut draft.keys) {
+            draft.sources.check_string(&key);
+            let excerpt = draft.sources.strings.get(&key);
+            if let Some(effect) = effect_of(self.0, &key, &mut tracked, excerpt, draft.may_touch) {
+                effects.push(effect);
+            } else if tracked.base.exists && !draft.peeked.contains(&key) {
+                draft.read.push(key);
+            }
         }
         (draft, effects)
     }
@@ -585,7 +648,7 @@ fn net_operations(
     name: &[u8],
     before: State,
     state: State,
-    marks: Marks,
+    mut marks: Marks,
     excerpt: Option<&StringExcerpt>,
 ) -> Vec<Operation> {
     if !state.exists && !before.exists {
@@ -595,10 +658,15 @@ fn net_operations(
         before.exists || marks.is_replaced || !marks.elements.is_empty(),
         "a command has created a copy without marking it, so the seat would lose the key"
     );
+    if !marks.bases.is_empty() && keys.keyspace().policies.load().is_strong(name) {
+        // No write of a strong key is concurrent with another, so its final values say everything.
+        marks.bases.clear();
+    }
+    let base = marks.bases.get(&(Kind::String, Text::default())).cloned();
     let shown = keys.peek(name).ok().flatten();
     let string: Option<Text> = shown.map(|shown| shown.value.into());
     match string {
-        Some(value) if marks.is_replaced => {
+        Some(value) if marks.is_replaced && base.is_none() => {
             let expiry = state.expiry;
             vec![Operation::Set { value, expiry }]
         }
@@ -615,7 +683,8 @@ fn net_operations(
         }
         // A collection or a string counter, which changes element by element.
         string => {
-            let deletes = marks.is_replaced && before.exists;
+            // A counter's new base replaces the key by itself.
+            let deletes = marks.is_replaced && before.exists && base.flatten().is_none();
             let mut operations: Vec<Operation> =
                 deletes.then_some(Operation::Delete).into_iter().collect();
             let counter = string.as_deref();

@@ -231,10 +231,6 @@ impl Locks {
         });
     }
 
-    pub(crate) fn retained_keys(&self, partition: PartitionId, now: MonoMs) -> BTreeSet<LockId> {
-        self.with(partition, |state| state.table.retained_keys(now))
-    }
-
     /// Drops a transaction's locks unless they are retained, and wakes the requests that wait.
     pub(crate) fn release(&self, Branch { partition, id }: Branch) {
         self.with(partition, |state| {
@@ -258,6 +254,28 @@ impl Locks {
 }
 
 impl Node {
+    /// Whether a transaction has locked a key here, under a lease that still runs. Eviction avoids such a key.
+    pub(crate) fn is_key_in_use(&self, partition: PartitionId, key: LockId) -> bool {
+        self.postpones_expiry(partition, key, WallMs(u64::MAX))
+    }
+
+    /// Whether a key must keep its data beyond this deadline. See [`LockTable::postpones_expiry`].
+    pub(crate) fn postpones_expiry(
+        &self,
+        partition: PartitionId,
+        key: LockId,
+        deadline: WallMs,
+    ) -> bool {
+        let locks = &self.transactions.locks;
+        locks.has_holders(partition) && {
+            let overdue_ms = self.clock.wall().0.saturating_sub(deadline.0);
+            let now = MonoMs(self.mono_ms());
+            locks.with(partition, |state| {
+                state.table.postpones_expiry(key, overdue_ms, now)
+            })
+        }
+    }
+
     /// The time by which deadlines are judged here while a transaction that lists keys holds the only partition.
     pub(crate) fn stopped_clock(&self) -> Option<WallMs> {
         let locks = &self.transactions.locks;

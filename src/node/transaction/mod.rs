@@ -19,6 +19,7 @@
 //! | `bases` | keeps those versions while an intent names them |
 //! | `term` | writes the terms and records of the commit in one round |
 //! | `undecided_expiry` | finds the transactions that may change a TTL which a scan must judge |
+//! | `usage` | keeps the idle times of a transaction's keys |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 //!
 //! The *executor* is the client's node. It runs the commands on copies, which yields an *effect* for each changed key.
@@ -41,6 +42,7 @@ mod sources;
 mod string_excerpt;
 mod term;
 mod undecided_expiry;
+mod usage;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -49,7 +51,7 @@ use tokio::sync::Notify;
 pub(crate) use self::apply::{Applier, Direct, renew};
 pub(crate) use self::bases::{BaseUpkeep, require_holders};
 pub(in crate::node) use self::bases::{holds_base, load_ledgers};
-pub(crate) use self::draft::{Audience, Call, Copies, Draft, KnownKey, Query, ReadyKeys};
+pub(crate) use self::draft::{Audience, Call, Copies, Draft, KnownKey, Query, ReadyKeys, ScanStep};
 pub(crate) use self::dry_run::DryRun;
 pub(in crate::node) use self::dry_run::{Captured, record_of};
 pub(crate) use self::ledger::{Ledger, LedgerView};
@@ -66,12 +68,14 @@ pub(crate) use self::sources::Sources;
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 pub(crate) use self::term::{Attempts, Term, is_fenced};
 pub(crate) use self::undecided_expiry::{EarlierWriter, UndecidedExpiry};
+pub(crate) use self::usage::{note_reads, stored_usage};
 use super::{Keyspace, Locked, Node};
 use crate::membership::Capability;
 // The data that this module's functions take and return.
 pub(crate) use crate::protocol::transaction::Key;
 pub(crate) use crate::protocol::transaction::effect::{Effect, Operation, Text};
 pub(crate) use crate::protocol::transaction::message::{Parts, Replies, Snapshot, Want};
+use crate::protocol::transaction::repeat::{Rerun, Restart};
 use crate::protocol::transaction::{LockId, Owner, TransactionId};
 use crate::types::{Actor, Database, Hlc, WallMs};
 
@@ -84,8 +88,11 @@ pub(crate) struct TransactionStats {
     pub(crate) one_round: AtomicU64,
     /// Those that were served as optimistic reads.
     pub(crate) optimistic_reads: AtomicU64,
-    /// Times that one of them started again.
-    pub(crate) restarts: AtomicU64,
+    /// The batches that they have formed. Each takes one commit, unless it splits.
+    pub(crate) batches: AtomicU64,
+    /// Times that one of them started again, and that its commands ran again within an attempt, by reason.
+    restarts: [AtomicU64; Restart::NAMES.len()],
+    reruns: [AtomicU64; Rerun::NAMES.len()],
     /// Those that ended with an error of the protocol.
     pub(crate) failed: AtomicU64,
     /// Requests that waited for a lock at this seat, and for how long in all.
@@ -100,6 +107,35 @@ pub(crate) struct TransactionStats {
     /// Those of them that have lost their executor, and how long the oldest has waited.
     pub(crate) orphans: AtomicU64,
     pub(crate) oldest_orphan_ms: AtomicU64,
+}
+
+impl TransactionStats {
+    pub(crate) fn count_restart(&self, reason: Restart, jobs: usize) {
+        let count = self.restarts.get(reason as usize).expect("each has a name");
+        count.fetch_add(jobs as u64, Relaxed);
+    }
+
+    pub(crate) fn count_rerun(&self, reason: Rerun, jobs: usize) {
+        let count = self.reruns.get(reason as usize).expect("each has a name");
+        count.fetch_add(jobs as u64, Relaxed);
+    }
+
+    /// Each reason with its count.
+    pub(crate) fn restarts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        Restart::NAMES
+            .into_iter()
+            .zip(self.restarts.iter().map(|it| it.load(Relaxed)))
+    }
+
+    pub(crate) fn reruns(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        Rerun::NAMES
+            .into_iter()
+            .zip(self.reruns.iter().map(|it| it.load(Relaxed)))
+    }
+
+    pub(crate) fn all_restarts(&self) -> u64 {
+        self.restarts().map(|(_, count)| count).sum()
+    }
 }
 
 /// After a client of another node has used that node's replica, a seat defers no deltas for at least this long.

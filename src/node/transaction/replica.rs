@@ -167,6 +167,13 @@ impl Replica {
         })
     }
 
+    /// The digest of a collection that has expired by `now`, but is not deleted yet.
+    pub(super) fn expired_digest(&self, key: &Key, now: WallMs) -> Option<u64> {
+        self.read(key, now, |keys| {
+            collection_digest(keys, &key.name).filter(|_| keys.exists(&key.name) == Ok(false))
+        })
+    }
+
     /// Encodes the part `lack` of a collection, for an excerpt that has `copied` elements so far. `None`: the
     /// collection no longer has this digest.
     pub(super) fn items(
@@ -230,6 +237,7 @@ impl Replica {
         // `Locked` needs a write batch, but nothing is written.
         let mut write_batch = WriteBatch::sampling(Sampler::seeded(0));
         let mut keys = Locked::new(&self.keyspace, key.database, now, &mut write_batch);
+        keys.no_touch = true;
         keys.try_lock_one(&key.name, Some(place)).ok()?;
         match keys.residency(place, &key.name) {
             Residency::Here(_) | Residency::Absent => read(&mut keys),

@@ -28,10 +28,14 @@ use crate::node::storage::wal::batch::Shape;
 use crate::node::{Locked, Refusal};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Snapshot};
-use crate::record::CodecError;
 use crate::record::collection::{Filling, Lack};
 use crate::record::stream::Writer;
+use crate::record::{CodecError, Kind};
 use crate::types::{ActorIndex, Hlc};
+
+/// A run that needs more elements of a list shares the replica's whole tree instead. Copying an element costs as much
+/// as searching dozens, whereas sharing copies only the nodes that are written.
+const COPIED_CELLS_MAX: usize = 256;
 
 /// A copy that came from the local replica.
 #[derive(Debug)]
@@ -89,6 +93,10 @@ impl Sources {
     pub(super) fn missing_keys(&self) -> impl Iterator<Item = &Key> {
         let all = self.snapshots.iter();
         all.filter_map(|(key, it)| (it.content == Content::Missing).then_some(key))
+    }
+
+    pub(super) fn is_missing(&self, key: &Key) -> bool {
+        self.snapshots.get(key).is_some_and(|it| !it.exists())
     }
 
     /// Counts memory that the run holds until its end. The run fails if there is no room.
@@ -168,8 +176,11 @@ impl Sources {
             self.local.insert(key.clone(), Local { digest, lacked });
         }
         // The seat's digest confirms or refutes the local copy. Without one, the copy is a guess.
+        let expired = || self.replica.as_ref()?.expired_digest(key, copies.now);
         match sent {
             Some(sent) if sent.digest() == digest => {}
+            // The key has expired between its lock and the clock reading.
+            Some(sent) if !seen.exists() && sent.digest() == expired() => {}
             Some(_) => drop(self.needed.insert(key.clone())),
             None => drop(self.guesses.insert(key.clone(), seen)),
         }
@@ -188,10 +199,15 @@ impl Sources {
         }
         let copied = copies.partly(name)?.len_here();
         let replica = self.replica.as_ref()?;
-        if lack == Lack::All {
-            let whole = replica.whole(key, local.digest?, copies.now)?;
+        let is_far = matches!(&lack, Lack::Stretch(it) if it.kind == Kind::List && copied + it.cells > COPIED_CELLS_MAX);
+        if (lack == Lack::All || is_far)
+            && let Some(whole) = replica.whole(key, local.digest?, copies.now)
+        {
             self.whole_copies += 1;
             return copies.complete_excerpt(name, whole).ok();
+        }
+        if lack == Lack::All {
+            return None;
         }
         let items = replica.items(key, local.digest?, lack, copied, copies.now)?;
         copies.extend_excerpt(name, &items).ok()

@@ -2,26 +2,23 @@
 //! *executor*, *intent*, *home* and *decision*.
 //!
 //! ```text
-//!   no written partition      Validate
-//!   one written partition     Validate the others, then Commit
-//!   a pop at another node     Validate the others, Pop, Revoke if that is not acknowledged, Forget
-//!   several                   Prepare them and Validate the others, Decide at the home, Resolve all, Forget
-//!   a flush                   the same, in all partitions
+//!   ReadOnly       Validate
+//!   OnePhase       Validate the partitions that were only read, then Commit
+//!   RevocablePop   Validate those, Pop, Revoke if that is not acknowledged, Forget
+//!   TwoPhases      Validate those and Prepare the others, Decide at the home, Resolve all, Forget
+//!   a flush        the same, in all partitions
 //! ```
-//!
-//! A Commit that gets no answer has an unknown outcome. So if other partitions need a round anyway, a single remote
-//! partition is prepared too. A strong transaction prepares every write.
 //!
 //! Invariants:
 //! - The executor proposes "commit" only after every written partition has stored its intent with W.
 //! - It aborts on its own only while no seat can have stored that proposal.
 //! - It reports a commit only after every written partition has applied its effects with W. The exception is a
-//!   decided blocking pop, whose elements would otherwise be lost, and a decided strong transaction, whose intents
-//!   lock their keys until they are applied.
+//!   decided strong transaction, whose intents lock their keys until they are applied.
 
 use std::collections::BTreeMap;
 
 use super::Verdict;
+use super::choice::CommitKind;
 use super::effect::Effect;
 use super::flush::Flush;
 use super::ledger::{Decision, Participants};
@@ -29,12 +26,7 @@ use super::message::{
     Answer, Answers, CONTENDED, Guesses, Reads, Replies, Step, Steps, Terms, UNANSWERED, Writes,
 };
 use crate::types::planted::{Wrong, inject};
-use crate::types::threshold::Threshold;
 use crate::types::{PartitionId, WallMs};
-
-/// A single written partition with more bytes of effects than this commits in one phase, because an intent would copy
-/// them.
-const OPTIONAL_INTENT_BYTES_MAX: usize = 64 * 1024;
 
 /// What a transaction has read and written, by partition.
 #[derive(Debug, Default)]
@@ -50,16 +42,8 @@ pub(crate) struct Plan {
     /// Unseated coordinators may prepare the transaction.
     pub(crate) is_sloppy: bool,
     pub(crate) is_strong: bool,
-    /// All members know [`Step::Pop`].
-    pub(crate) may_revoke: bool,
-    /// A single remote partition is prepared even if no other needs a round.
-    pub(crate) wants_intents: bool,
-    /// So is a local or a large one (`client.safe_writes = "all"`).
-    pub(crate) always_prepares: bool,
-    /// Several written keys are always prepared, so that a node that is cut off strands none of them.
-    pub(crate) is_compound: bool,
-    /// The batch consists of blocking pops.
-    pub(crate) is_blocking_pop: bool,
+    /// Any but `OneRound`, which has no phases.
+    pub(crate) kind: CommitKind,
 }
 
 /// How an attempt ended.
@@ -126,30 +110,15 @@ impl Commit {
             is_sloppy: plan.is_sloppy,
             is_strong: plan.is_strong,
         };
-        let decision_suffices = plan.is_blocking_pop
-            || plan.is_strong && !plan.effects.values().flatten().any(Effect::replays);
-        let only_pops = plan.effects.values().flatten().all(Effect::pops);
-        let is_revocable = only_pops && plan.may_revoke && !is_local(home);
-        let bytes = || {
-            plan.effects
-                .values()
-                .flatten()
-                .map(Effect::bytes)
-                .sum::<usize>()
-        };
-        let needs_intents = match plan.effects.len() {
-            0 => false,
-            1 if plan.is_strong => true,
-            1 if plan.is_compound && plan.effects.values().any(|it| it.len() > 1) => true,
-            1 if plan.always_prepares && !plan.is_sloppy => true,
-            1 if is_revocable || plan.is_sloppy || is_local(home) => false,
-            1 => {
-                (plan.wants_intents || plan.reads.len() > 1)
-                    && !Threshold::OptionalIntentBytes
-                        .is_exceeded(bytes(), OPTIONAL_INTENT_BYTES_MAX)
-            }
-            _ => true,
-        };
+        let decision_suffices =
+            plan.is_strong && !plan.effects.values().flatten().any(Effect::replays);
+        debug_assert!(plan.kind != CommitKind::OneRound);
+        let is_revocable = plan.kind == CommitKind::RevocablePop;
+        let needs_intents = plan.kind == CommitKind::TwoPhases;
+        assert!(
+            needs_intents || plan.effects.len() <= 1,
+            "one phase writes one partition"
+        );
         inject!(
             Wrong::StrongCommitsInOnePhase,
             needs_intents = needs_intents && !(plan.is_strong && plan.effects.len() == 1)

@@ -9,13 +9,13 @@
 //!
 //! Holders and waiters both have leases, so that a node that disappears blocks nothing for long.
 
+mod waiters;
+
 use std::collections::BTreeSet;
 
+use self::waiters::Waiters;
 use super::{LockId, Owner, TransactionId};
 use crate::types::MonoMs;
-
-/// A waiter that has not asked again for this long no longer holds its place.
-const WAITER_LEASE_MS: u64 = 100;
 
 /// A holder that has stopped the clock loses its locks this long after its lease, even without a rival. A failed
 /// executor would otherwise delay all expiry. A slower script restarts once, with a longer lease.
@@ -57,7 +57,8 @@ fn conflict(one: &BTreeSet<LockId>, other: &BTreeSet<LockId>) -> bool {
 struct Holder {
     owner: Owner,
     keys: BTreeSet<LockId>,
-    /// When it last took a lock.
+    /// When it took its first lock, and its last one.
+    first_locked_at: MonoMs,
     locked_at: MonoMs,
     until: MonoMs,
     /// The transaction has prepared or is committing, so an older request cannot take its locks.
@@ -82,26 +83,18 @@ enum Retention {
     Publishing,
 }
 
-#[derive(Debug)]
-struct Waiter<W> {
-    owner: Owner,
-    scope: Scope,
-    until: MonoMs,
-    wake: W,
-}
-
 /// The holders of one partition's locks, and the requests that wait. `W` is the driver's handle for waking a waiter.
 #[derive(Debug)]
 pub(crate) struct LockTable<W> {
     holders: Vec<Holder>,
-    waiters: Vec<Waiter<W>>,
+    waiters: Waiters<W>,
 }
 
 impl<W> Default for LockTable<W> {
     fn default() -> Self {
         Self {
             holders: Vec::new(),
-            waiters: Vec::new(),
+            waiters: Waiters::default(),
         }
     }
 }
@@ -128,17 +121,7 @@ impl<W: Clone> LockTable<W> {
 
     /// Queues a request, or renews its place, and wounds younger holders. True: no other transaction holds its locks.
     pub(crate) fn wait(&mut self, owner: Owner, scope: &Scope, wake: &W, now: MonoMs) -> bool {
-        let until = MonoMs(now.0 + WAITER_LEASE_MS);
-        match self.waiters.iter_mut().find(|waiter| waiter.owner == owner) {
-            Some(waiter) if waiter.scope == *scope => waiter.until = until,
-            Some(waiter) => (waiter.scope, waiter.until) = (scope.clone(), until),
-            None => self.waiters.push(Waiter {
-                owner,
-                scope: scope.clone(),
-                until,
-                wake: wake.clone(),
-            }),
-        }
+        self.waiters.join(owner, scope, wake, now);
         let conflicts = |holder: &Holder| holder.owner != owner && scope.overlaps(&holder.keys);
         self.evict(|holder| {
             let is_wounded = owner < holder.owner && !holder.is_pinned;
@@ -164,16 +147,16 @@ impl<W: Clone> LockTable<W> {
             Some(held) => keys.difference(held).copied().collect(),
             None => keys.clone(),
         };
-        let is_ahead = |waiter: &Waiter<W>| {
-            waiter.owner < owner && now < waiter.until && waiter.scope.overlaps(&new)
-        };
-        let must_yield = !holds_all && !new.is_empty() && self.waiters.iter().any(is_ahead);
+        let must_yield = !holds_all && self.waiters.has_older(owner, &new, now);
         let is_contended = self
             .holders
             .iter()
             .any(|holder| holder.owner != owner && conflict(&holder.keys, &new));
         if must_yield || is_contended {
             let is_free = self.wait(owner, &Scope::Keys(new.clone()), wake, now);
+            if must_yield {
+                self.waiters.note_yield(owner);
+            }
             if must_yield || !is_free {
                 return false;
             }
@@ -184,7 +167,7 @@ impl<W: Clone> LockTable<W> {
                 .all(|it| it.owner == owner || !conflict(&it.keys, &new)),
             "a lock has one holder"
         );
-        self.waiters.retain(|waiter| waiter.owner != owner);
+        self.waiters.remove(owner);
         match self.holder(owner.id) {
             Some(holder) => {
                 if !new.is_empty() {
@@ -196,6 +179,7 @@ impl<W: Clone> LockTable<W> {
             None => self.holders.push(Holder {
                 owner,
                 keys: new,
+                first_locked_at: now,
                 locked_at: now,
                 until,
                 is_pinned: false,
@@ -246,6 +230,7 @@ impl<W: Clone> LockTable<W> {
             None => self.holders.push(Holder {
                 owner,
                 keys: BTreeSet::new(),
+                first_locked_at: MonoMs(0),
                 locked_at: MonoMs(0),
                 until,
                 is_pinned: true,
@@ -262,13 +247,18 @@ impl<W: Clone> LockTable<W> {
         }
     }
 
-    /// The keys whose writes may have unpublished events.
-    pub(crate) fn retained_keys(&self, now: MonoMs) -> BTreeSet<LockId> {
-        let holders = self
+    /// Whether a key that expired this long ago must stay as it is. Its holder may have read it before then, or may have
+    /// events that must precede `expired`.
+    pub(crate) fn postpones_expiry(&self, key: LockId, overdue_ms: u64, now: MonoMs) -> bool {
+        let mut holders = self
             .holders
             .iter()
-            .filter(|it| it.retention != Retention::Off && now < it.until);
-        holders.flat_map(|it| &it.keys).copied().collect()
+            .filter(|it| now < it.until && it.keys.contains(&key));
+        // The wall clock and the monotonic clock do not tick together.
+        holders.any(|it| {
+            it.retention != Retention::Off
+                || overdue_ms <= now.0.saturating_sub(it.first_locked_at.0) + 1
+        })
     }
 
     /// Does this transaction hold locks for its commit, under a lease that still runs?
@@ -299,21 +289,22 @@ impl<W: Clone> LockTable<W> {
 
     /// Drops a transaction's locks, unless they are retained. Returns the waiters that should ask again.
     pub(crate) fn release(&mut self, id: TransactionId) -> impl Iterator<Item = &W> {
-        match self.holder(id).filter(|it| it.retention != Retention::Off) {
-            Some(holder) => holder.retention = Retention::Publishing,
-            None => self.evict(|holder| holder.owner.id == id),
-        }
-        self.waiters.iter().map(|waiter| &waiter.wake)
+        let woken = match self.holders.iter_mut().find(|it| it.owner.id == id) {
+            Some(holder) if holder.retention != Retention::Off => {
+                holder.retention = Retention::Publishing;
+                return Vec::new().into_iter();
+            }
+            Some(holder) => self.waiters.of(&holder.keys),
+            // Its intent may have locked any key.
+            None => self.waiters.of(&[LockId::PARTITION].into()),
+        };
+        self.holders.retain(|it| it.owner.id != id);
+        woken.into_iter()
     }
 
     /// Takes a request out of the queue. Returns the waiters that should ask again.
     pub(crate) fn leave(&mut self, owner: Owner) -> impl Iterator<Item = &W> {
-        let before = self.waiters.len();
-        self.waiters.retain(|waiter| waiter.owner != owner);
-        let has_left = self.waiters.len() < before;
-        let behind = self.waiters.iter();
-        let behind = behind.filter(move |waiter| has_left && owner < waiter.owner);
-        behind.map(|waiter| &waiter.wake)
+        self.waiters.leave(owner).into_iter()
     }
 
     /// Drops locks whose lease ended before `cutoff`. A lease is otherwise enforced only when another request needs

@@ -207,6 +207,10 @@ impl Snapshot {
         content: Content::Missing,
     };
 
+    pub(crate) fn exists(&self) -> bool {
+        self.content != Content::Missing
+    }
+
     /// Compares the answers of two nodes to [`Parts::Digest`]. In such an answer only a string comes as a record, and a
     /// string's fingerprint is a hash of its dots.
     pub(crate) fn has_same_versions(&self, other: &Self) -> bool {

@@ -10,12 +10,15 @@
 //! | `locks` | a partition's lock table, with wound-wait and leases |
 //! | `lease` | how long a lease an executor asks for, and when it renews it |
 //! | `batches` | which waiting transactions an executor runs together |
+//! | `choice` | which kind of commit a batch takes |
+//! | `repeat` | why an executor restarts a batch, or runs it again |
 //! | `commit` | the executor's side of the commit |
 //! | `one_round` | the commit of a transaction in one partition |
 //! | `recovery` | what a seat does with intents and decisions that an executor has left behind |
 //! | `effect`, `flush`, `ledger`, `message` | the data that is stored and sent |
 
 pub(crate) mod batches;
+pub(crate) mod choice;
 pub(crate) mod commit;
 pub(crate) mod deltas;
 pub(crate) mod effect;
@@ -26,6 +29,7 @@ pub(crate) mod locks;
 pub(crate) mod message;
 pub(crate) mod one_round;
 pub(crate) mod recovery;
+pub(crate) mod repeat;
 #[cfg(test)]
 mod tests;
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::batches::Batches;
+use super::batches::{Batches, Class, groups};
+use super::choice::{CommitKind, RECORD_BYTES_MAX};
 use super::codec::{Malformed, decode, encode};
 use super::commit::{Commit, Next, Outcome, Plan};
 use super::deltas::{Deltas, Write};
@@ -75,7 +76,7 @@ fn an_older_transaction_wounds_a_younger_one_unless_that_has_prepared() {
     assert!(!acquire(table, 3, &[2], 0));
     assert_eq!(
         table.release(owner(4).id).copied().collect::<Vec<_>>(),
-        [6, 3]
+        [3, 6]
     );
     assert!(!acquire(table, 6, &[2], 1), "the oldest waiter goes first");
     assert!(acquire(table, 3, &[2], 1));
@@ -90,7 +91,8 @@ fn retained_locks_outlast_the_commit_but_not_their_lease() {
         table.release(owner(age).id).for_each(drop);
         assert!(!table.is_active(owner(age).id, MonoMs(0)) && !pin(table, age, &[age]));
     }
-    assert_eq!(table.retained_keys(MonoMs(0)), locks(&[1, 2]));
+    let is_postponed = |key| table.postpones_expiry(lock(key), 1_000, MonoMs(0));
+    assert_eq!([1, 2, 3].map(is_postponed), [true, true, false]);
     assert!(!acquire(table, 3, &[1], 0));
     table.end_retention(owner(1).id);
     assert_eq!(table.release(owner(1).id).count(), 1);
@@ -131,16 +133,70 @@ fn leases_end_for_holders_and_waiters_but_only_under_contention() {
 }
 
 #[test]
+fn a_lock_postpones_only_a_later_expiry_and_only_during_its_lease() {
+    let table = &mut LockTable::default();
+    assert!(acquire(table, 1, &[1], 100) && acquire(table, 1, &[2], 200));
+    assert!(table.postpones_expiry(lock(1), 200, MonoMs(300)));
+    assert!(!table.postpones_expiry(lock(1), 210, MonoMs(300)));
+    assert!(!table.postpones_expiry(lock(1), 0, MonoMs(600)));
+}
+
+/// The tens stand for the quorums.
+impl Class for u8 {
+    fn is_compatible(self, other: Self) -> bool {
+        self / 10 == other / 10
+    }
+}
+
+#[test]
+fn classes_mix_only_on_a_shared_key() {
+    let mut batches: Batches<u8, u8> = Batches::default();
+    for (job, (key, class)) in (0..).zip([(1, 0), (2, 0), (1, 1), (1, 0), (1, 10), (1, 0)]) {
+        batches.push(job, vec![lock(key); 2], 0, Some(class));
+    }
+    let first = batches.start().unwrap();
+    assert_eq!(first.jobs, [0, 2, 3]);
+    assert_eq!(batches.start().unwrap().jobs, [1]);
+    batches.start_part(&[lock(1)]);
+    batches.finish(&first.keys);
+    assert!(batches.start().is_none(), "a part still has the key");
+    batches.finish(&[lock(1)]);
+    assert_eq!(batches.start().unwrap().jobs, [4]);
+}
+
+#[test]
+fn no_job_makes_a_batch_outgrow_its_commit_record() {
+    let mut batches: Batches<usize, u8> = Batches::default();
+    for (key, halves) in (0..).zip([1, 1, 1, 3, 4, 0]) {
+        batches.push(
+            halves,
+            vec![lock(key)],
+            halves * RECORD_BYTES_MAX / 2,
+            Some(0),
+        );
+    }
+    let started: Vec<_> = std::iter::from_fn(|| Some(batches.start()?.jobs)).collect();
+    assert_eq!(started, [vec![1, 1], vec![1], vec![3, 4], vec![0]]);
+}
+
+#[test]
+fn a_job_joins_the_groups_of_all_its_keys() {
+    let jobs: [&[u64]; 6] = [&[1], &[2], &[3, 3], &[], &[2, 1], &[3]];
+    let keys = jobs.into_iter().map(|it| Vec::from_iter(locks(it)));
+    assert_eq!(groups(keys), [0, 0, 2, 3, 0, 2]);
+}
+
+#[test]
 fn jobs_on_a_busy_key_gather_and_keep_their_order() {
     let mut batches: Batches<&str, u8> = Batches::default();
-    batches.push("first", vec![lock(1)], Some(0));
+    batches.push("first", vec![lock(1)], 0, Some(0));
     let first = batches.start().unwrap();
-    batches.push("both", vec![lock(1), lock(2)], Some(0));
-    batches.push("behind", vec![lock(2)], Some(0));
-    batches.push("free", vec![lock(3)], Some(0));
-    batches.push("other class", vec![lock(4)], Some(1));
-    batches.push("alone", vec![lock(5)], None);
-    batches.push("alone too", vec![lock(6)], None);
+    batches.push("both", vec![lock(1), lock(2)], 0, Some(0));
+    batches.push("behind", vec![lock(2)], 0, Some(0));
+    batches.push("free", vec![lock(3)], 0, Some(0));
+    batches.push("other class", vec![lock(4)], 0, Some(1));
+    batches.push("alone", vec![lock(5)], 0, None);
+    batches.push("alone too", vec![lock(6)], 0, None);
     let started: Vec<_> = std::iter::from_fn(|| batches.start().map(|batch| batch.jobs)).collect();
     assert_eq!(
         started,
@@ -154,12 +210,12 @@ fn jobs_on_a_busy_key_gather_and_keep_their_order() {
 fn jobs_gather_only_while_several_batches_run() {
     let mut batches: Batches<(), u8> = Batches::default();
     for key in 0..4 {
-        batches.push((), vec![lock(key)], Some(0));
+        batches.push((), vec![lock(key)], 0, Some(0));
         assert!(!batches.should_gather(256));
         assert_eq!(batches.should_gather(1), key >= 2);
         batches.start().unwrap();
     }
-    batches.push((), vec![lock(4)], Some(0));
+    batches.push((), vec![lock(4)], 0, Some(0));
     assert!(batches.should_gather(256));
     batches.finish(&[lock(0)]);
     assert!(!batches.should_gather(256));
@@ -176,6 +232,11 @@ fn effect(operations: Vec<Operation>) -> Effect {
 /// A transaction that has read A, B and C, and written these. B's seat is local.
 fn begin(written: &[PartitionId]) -> (Commit, Next) {
     let plan = Plan {
+        kind: if written == [B] {
+            CommitKind::OnePhase
+        } else {
+            CommitKind::TwoPhases
+        },
         reads: [A, B, C].map(|at| (at, Vec::new())).into(),
         effects: written
             .iter()
@@ -276,7 +337,7 @@ fn the_executor_aborts_only_while_no_seat_can_have_stored_its_proposal() {
 }
 
 #[test]
-fn one_written_partition_needs_an_intent_only_at_another_node() {
+fn one_phase_writes_after_the_other_partitions_have_validated() {
     assert_eq!(show(&begin(&[A]).1), "Validate 2, Validate 3, Prepare 1");
     let validated = [(A, Answer::DONE), (C, Answer::DONE)];
     for (last, end) in [
@@ -312,7 +373,6 @@ fn a_strong_write_is_always_prepared_and_trusts_only_a_certain_verdict() {
     let proposed = || {
         let plan = Plan {
             effects: [(B, vec![pop()])].into(),
-            may_revoke: true,
             is_strong: true,
             ..Plan::default()
         };
@@ -370,11 +430,10 @@ fn the_encoding_of_exact_commits_is_frozen() {
     assert_eq!(decode(&bytes), Ok(value));
 }
 
-fn begin_pop(written: &[PartitionId], may_revoke: bool) -> (Commit, Next) {
+fn begin_pop(written: &[PartitionId], kind: CommitKind) -> (Commit, Next) {
     let plan = Plan {
         effects: written.iter().map(|at| (*at, vec![pop()])).collect(),
-        may_revoke,
-        is_blocking_pop: true,
+        kind,
         ..Plan::default()
     };
     Commit::begin(plan, |at| at == B)
@@ -382,8 +441,6 @@ fn begin_pop(written: &[PartitionId], may_revoke: bool) -> (Commit, Next) {
 
 #[test]
 fn a_pop_that_is_not_acknowledged_is_confirmed_or_revoked() {
-    assert_eq!(show(&begin_pop(&[A], false).1), "Commit 1");
-    assert_eq!(show(&begin_pop(&[B], true).1), "Commit 2");
     let aborted = Answer::Decided {
         verdict: Verdict::Abort,
     };
@@ -395,7 +452,7 @@ fn a_pop_that_is_not_acknowledged_is_confirmed_or_revoked() {
         (vec![Answer::Lost, COMMITTED], "Committed: Forget 1"),
         (vec![Answer::Lost, aborted], "Restart: Forget 1"),
     ] {
-        let (mut commit, mut next) = begin_pop(&[A], true);
+        let (mut commit, mut next) = begin_pop(&[A], CommitKind::RevocablePop);
         assert_eq!(show(&next), "Pop 1");
         for answer in answers {
             next = commit.answered(vec![(A, answer)]);
@@ -405,12 +462,13 @@ fn a_pop_that_is_not_acknowledged_is_confirmed_or_revoked() {
 }
 
 #[test]
-fn a_decided_pop_returns_its_elements_even_if_a_seat_cannot_apply_it() {
-    let commit = &mut begin_pop(&[A, B], true).0;
+fn a_pop_counts_as_decided_even_if_a_seat_cannot_apply_it() {
+    let commit = &mut begin_pop(&[A, B], CommitKind::TwoPhases).0;
     answer(commit, &[(A, PREPARED), (B, PREPARED)]);
     answer(commit, &[(B, COMMITTED)]);
     let answers = [(A, Answer::Unreplicated), (B, Answer::DONE)];
-    assert_eq!(answer(commit, &answers), "Committed: ");
+    assert_eq!(answer(commit, &answers), "InDoubt: ");
+    assert!(commit.is_decided());
 }
 
 #[test]
@@ -802,7 +860,7 @@ fn the_lock_of_a_partition_conflicts_with_every_key() {
     assert!(!table.acquire(owner(2), &all, &2, now, until));
     // A younger request does not overtake the flush.
     assert!(!table.acquire(owner(3), &locks(&[3]), &3, now, until));
-    assert_eq!(table.release(owner(1).id).count(), 2);
+    assert_eq!(table.release(owner(1).id).collect::<Vec<_>>(), [&2]);
     assert!(table.acquire(owner(2), &all, &2, now, until));
     assert!(!table.acquire(owner(3), &locks(&[3]), &3, now, until));
     assert!(table.is_locked(&Scope::Keys(locks(&[4])), now));

@@ -18,8 +18,6 @@ pub(super) mod legacy;
 pub(super) mod one_round;
 mod survey;
 
-use std::cell::LazyCell;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -34,8 +32,8 @@ use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
     CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot, versions_of,
 };
-use crate::node::{Locked, Node, Refusal, has_only_expired};
-use crate::protocol::transaction::effect::{Effect, Operation};
+use crate::node::{Locked, Node, Refusal};
+use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
@@ -51,6 +49,15 @@ use crate::types::{Database, MonoMs, PartitionId};
 
 /// A step's provisional answer, or what it must wait for before it is tried again.
 type Tried = Result<Answer, Wait>;
+
+/// When a transaction takes effect, which is a moment at which it has all of its locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Moment {
+    /// At its clock reading. Its keys may expire afterwards, and among many keys some always do.
+    ClockReading,
+    /// Now, because this step takes further locks.
+    ThisStep,
+}
 
 /// The node that carries a step out.
 pub(super) struct Seat<'a> {
@@ -98,8 +105,7 @@ impl<'a> Seat<'a> {
             }
             Step::Validate { reads, confirms } => {
                 state.releases = true;
-                // The transaction has no effects in this partition.
-                if !self.validate(&mut keys, partition, reads, &[]) {
+                if !self.validate(&mut keys, partition, reads, Moment::ClockReading) {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
@@ -311,30 +317,22 @@ impl<'a> Seat<'a> {
     }
 
     /// Does the transaction still hold its locks, and are its keys as it read them? The locks keep out commands. The
-    /// fingerprints catch what the locks cannot: repairs, expiry, eviction, flushes and another seat's writes.
-    ///
-    /// An ordinary key that the transaction deletes may have expired. In a large cache, some key always has.
+    /// fingerprints catch what the locks cannot: repairs, flushes and another seat's writes.
     fn validate(
         &self,
         keys: &mut Locked<'_>,
         partition: PartitionId,
         reads: &Reads,
-        effects: &[Effect],
+        moment: Moment,
     ) -> bool {
-        let deleted = LazyCell::new(|| {
-            let deletes = effects
-                .iter()
-                .filter(|it| it.operations == [Operation::Delete]);
-            deletes.map(|it| &it.key).collect::<BTreeSet<_>>()
-        });
+        // The clock reading of an older executor can precede its last lock.
+        let may_expire = moment == Moment::ClockReading
+            && (!self.terms.is_strong || self.routing.supports(Capability::LockedExpiry));
         let wall = keys.now;
         keys.now = self.node.stopped_clock().unwrap_or(wall);
         let is_unchanged = reads.iter().all(|(key, then)| {
             let name = select(keys, key);
-            keys.is_as_read(name, *then)
-                || has_only_expired(*then, keys.fingerprint(name))
-                    && !self.terms.is_strong
-                    && deleted.contains(key)
+            keys.is_as_read(name, *then) || may_expire && keys.has_only_expired(name, *then)
         });
         keys.now = wall;
         let is_valid =
@@ -352,9 +350,12 @@ impl<'a> Seat<'a> {
         writes: &Writes,
         guesses: &Guesses,
     ) -> Result<bool, Wait> {
-        if !writes.reads.is_empty()
-            && !self.validate(keys, partition, &writes.reads, &writes.effects)
-        {
+        let moment = if guesses.is_empty() {
+            Moment::ClockReading
+        } else {
+            Moment::ThisStep
+        };
+        if !writes.reads.is_empty() && !self.validate(keys, partition, &writes.reads, moment) {
             return Ok(false);
         }
         for (want, guess) in guesses {
@@ -405,7 +406,7 @@ impl<'a> Seat<'a> {
         writes: &Writes,
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
-        if !self.validate(&mut keys, partition, &writes.reads, &writes.effects) {
+        if !self.validate(&mut keys, partition, &writes.reads, Moment::ClockReading) {
             return Ok(Answer::retry(CONTENDED));
         }
         if !is_planted(Wrong::StrongCommitsInOnePhase) {

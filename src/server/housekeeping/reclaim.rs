@@ -9,7 +9,7 @@ use crate::node::keyspace::eviction::Room;
 use crate::node::keyspace::expiry::{count_dead, forget, reap_due_except};
 use crate::protocol::transaction::Key;
 use crate::replication::transaction::ColdKeys;
-use crate::types::{MonoMs, WallMs};
+use crate::types::WallMs;
 use crate::worker::Worker;
 
 /// Whether a step looks for tombstones to collect.
@@ -80,21 +80,13 @@ async fn expire_chunk(worker: &Worker, now: WallMs) -> usize {
         // The routing table decides which replica reports an expiry.
         drop(worker.refreshed());
     }
-    // `expired` must follow the events of the write that has set the TTL.
-    let unpublished = |at| {
-        worker
-            .node
-            .transactions
-            .locks
-            .retained_keys(at, MonoMs(worker.node.mono_ms()))
-    };
     let reaped = reap_due_except(
         keyspace,
         &mut worker.write_batch.borrow_mut(),
         worker.node.expiry_limit(now),
         CHUNK_KEYS,
         &mut overdue,
-        &unpublished,
+        &|at, key, deadline| worker.node.postpones_expiry(at, key, deadline),
     );
     // Every replica expires its own strings. An `overdue` collection needs a replicated delete from its seat.
     let mut ended = 0;

@@ -198,7 +198,9 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: 
     let requests = std::iter::once(first).chain(followers);
     let mut requests: VecDeque<Request> = requests.map(Request::new).collect();
     let (mut requests_max, mut timeouts, mut patience) = (requests.len(), 0, Patience::Full);
-    let mut partitions = group_by_partition(&worker.node, &requests);
+    // An invalidation leaves with the next replies, so a tracked read must not commit ahead of earlier requests.
+    let mut partitions =
+        group_by_partition(&worker.node, &requests).filter(|_| !sub.session.is_tracking);
     while reply_to_finished(sub, &mut requests).await && !requests.is_empty() {
         // Replies of an earlier commit may be large.
         let output = &mut sub.parent.output;
@@ -377,7 +379,8 @@ async fn run_apart(
         };
         has_failed |= !result.as_ref().is_ok_and(|it| !it.is_empty());
         let all = requests.iter_mut().enumerate();
-        let own = all.filter_map(|(position, it)| positions.contains(&position).then_some(it));
+        let own = all
+            .filter_map(|(position, it)| positions.binary_search(&position).is_ok().then_some(it));
         record_results(&worker.node, own, result);
     }
     let nanos = (sub.now() - began).as_nanos() as u64 / requests.len() as u64;

@@ -87,6 +87,7 @@ pub(super) async fn run(
         let reply = wait_in_queues(sub, &awaited, &offer, deadline, argv).await;
         offer.end(sub, &awaited, reply).await
     };
+    sub.socket.awaits_element = false;
     wait_for_scripts(sub, &awaited).await;
     leave(sub, &awaited);
     handle.blocked.store(false, Ordering::Release);
@@ -140,7 +141,9 @@ fn refusal(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Option<Vec<u8>> {
     }
     // A load balancer drops the connections of a stalled node, which finds their requests when it resumes.
     let (node, handle) = (&sub.worker.node, &sub.session.handle);
-    let has_left = closing_fault(node, handle).is_some() && has_ended(&sub.socket.stream)
+    let needs_client = sub.socket.awaits_element || closing_fault(node, handle).is_some();
+    let has_left = needs_client && has_ended(&sub.socket.stream)
+        || handle.is_cancelled()
         || !ClientLease(node).covers(handle);
     has_left.then(|| give_up(sub, &Woken::Gone))
 }
@@ -176,6 +179,8 @@ async fn wait_in_queues(
             found => found,
         };
         let has_element = found == Found::Something;
+        // As in Redis, a client that has closed its sending half still gets an element that was there already.
+        sub.socket.awaits_element = !(is_first && has_element);
         is_first &= found != Found::Queued;
         if found == Found::Promised || !is_first && (!has_element || refused) {
             // The wait may be long, so unpin the cache.

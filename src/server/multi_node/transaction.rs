@@ -5,6 +5,7 @@
 //! back here, and is queued again with the answer.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -213,10 +214,12 @@ pub(super) async fn run_job(
         let finished = if lists && seat_listing::applies(sub) {
             Box::pin(seat_listing::run(sub, job, quorum)).await
         } else {
-            execute(&worker, job, quorum, None).await
+            let finished = pin!(execute(&worker, job, quorum, None));
+            sub.socket.watch(sub.session, finished).await
         };
         let finish;
         (job, finish) = finished.ok_or(STOPPING)?;
+        sub.socket.is_gone |= job.handle.is_cancelled() && matches!(finish, Finish::Failed(_));
         let (database, words) = match finish {
             Finish::Committed(executed) => {
                 let all = executed.as_deref().unwrap_or_default();

@@ -7,6 +7,7 @@
 //!
 //! An attempt that fails before its commit has written nothing, so the executor may start another.
 
+mod choice;
 mod draft;
 mod flush;
 mod guesses;
@@ -32,7 +33,9 @@ use crate::node::clients::blocked_calls::Claim;
 use crate::node::clients::lease::ClientLease;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::note_reads;
 use crate::protocol::transaction::Key;
+use crate::protocol::transaction::choice::CommitKind;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::lease::Lease;
@@ -83,12 +86,6 @@ struct Drafted {
     commit: CommitKind,
 }
 
-enum CommitKind {
-    OneRound,
-    /// As [`Commit`] decides.
-    Stepwise,
-}
-
 /// One attempt to run and commit a batch.
 pub(super) struct Attempt {
     worker: Rc<Worker>,
@@ -108,7 +105,6 @@ pub(super) struct Attempt {
     /// It has sent a [`Step::Pop`].
     has_popped: bool,
     approach: Approach,
-    allows_one_round: bool,
     /// The clients of the jobs that need the client lease.
     leased: Vec<Arc<ClientHandle>>,
     observers: Observers,
@@ -135,7 +131,6 @@ impl Attempt {
             running: Duration::ZERO,
             has_popped: false,
             approach: Approach::TwoPhases,
-            allows_one_round: false,
             leased: Vec::new(),
             observers: Observers::default(),
             surveyed: None,
@@ -149,9 +144,22 @@ impl Attempt {
     ///
     /// It changes `approach` to that of the next attempt.
     pub(super) async fn run(&mut self, jobs: &mut Vec<Queued>, approach: &mut Approach) -> Outcome {
-        (self.approach, self.allows_one_round) = (*approach, self.needs_one_round(jobs));
+        self.approach = *approach;
         let began = self.worker.node.clock.now();
-        let outcome = self.draft_and_commit(jobs).await;
+        let outcome = match self.draft(jobs).await {
+            Ok((workspace, mut drafted)) => {
+                let read = std::mem::take(&mut drafted.complete.read);
+                let outcome = self.commit_and_retain(jobs, workspace, drafted).await;
+                if let Outcome::Committed(_) = outcome {
+                    note_reads(&self.worker.node.keyspace, &read);
+                }
+                outcome
+            }
+            Err(outcome) => {
+                self.release();
+                outcome
+            }
+        };
         self.observers.end_commit();
         self.observers.unpin(jobs);
         if outcome != Outcome::InDoubt {
@@ -172,14 +180,13 @@ impl Attempt {
         self.setback == Setback::Harmless
     }
 
-    async fn draft_and_commit(&mut self, jobs: &mut Vec<Queued>) -> Outcome {
-        let (workspace, drafted) = match self.draft(jobs).await {
-            Ok(drafted) => drafted,
-            Err(outcome) => {
-                self.release();
-                return outcome;
-            }
-        };
+    /// Commits a draft, and keeps its locks for as long as its messages need them.
+    async fn commit_and_retain(
+        &mut self,
+        jobs: &mut Vec<Queued>,
+        workspace: Workspace,
+        drafted: Drafted,
+    ) -> Outcome {
         let (worker, terms) = (Rc::clone(&self.worker), self.terms);
         let has_messages = jobs.iter().any(|it| it.pin.is_some());
         let is_ordered = self.observers.has_place() && !self.locked.is_empty();
@@ -214,7 +221,7 @@ impl Attempt {
         }
         let served = jobs.iter().flat_map(|it| &it.claims).map(Claim::handle);
         self.run_for(jobs.iter().map(|it| &it.job.handle).chain(served));
-        if self.has_lapsed() {
+        if self.has_lapsed() || jobs.iter().any(|it| it.job.handle.is_cancelled()) {
             self.release();
             return Outcome::Restart(CONTENDED.to_owned());
         }
@@ -231,12 +238,7 @@ impl Attempt {
                 _ => Vec::new(),
             },
             denyoom: complete.denyoom,
-            is_blocking_pop: jobs.iter().all(|queued| queued.job.is_blocking_pop()),
-            wants_intents: jobs
-                .iter()
-                .any(|it| it.job.wants_intents || !it.claims.is_empty()),
-            is_compound: self.terms.w > 1 && jobs.iter().any(|it| it.job.is_compound),
-            always_prepares: self.worker.node.has_only_safe_writes(),
+            kind: drafted.commit,
             ..Plan::default()
         };
         let outcome = self.commit(workspace, unlocked, effects, plan).await;
@@ -248,12 +250,17 @@ impl Attempt {
                 queued.commit(&self.worker.node.observers.message_order, result);
             }
         } else if outcome == Outcome::InDoubt {
-            for (queued, result) in jobs.iter_mut().zip(&results) {
-                self.drop_messages(queued, result.as_deref());
-                // Recovery will remove the elements, so their clients must get them.
+            for (mut queued, result) in std::mem::take(jobs).into_iter().zip(results) {
+                // After the decision, recovery will remove the popped elements, so their clients must get them.
+                if self.is_decided && queued.is_pop {
+                    queued.commit(&self.worker.node.observers.message_order, result);
+                    continue;
+                }
+                self.drop_messages(&queued, result.as_deref());
                 if self.is_decided {
                     queued.claims.drain(..).for_each(Claim::commit);
                 }
+                jobs.push(queued);
             }
         } else if has_guessed {
             let keys = jobs.iter().flat_map(|queued| &queued.keys);
@@ -376,7 +383,6 @@ impl Attempt {
             now: workspace.now(),
             is_sloppy: self.terms.is_sloppy,
             is_strong: self.terms.is_strong,
-            may_revoke: worker.node.routing().supports(Capability::RevocablePops),
             ..plan
         };
         let at = |key: &Key| keyspace.partition_of(&key.name);
@@ -391,18 +397,27 @@ impl Attempt {
         self.drive(plan).await
     }
 
-    /// Locks the keys of a finished plan, and commits it if they still have its fingerprints.
-    pub(super) async fn run_plan(&mut self, plan: Plan) -> Outcome {
-        let reads = plan.reads.values().flatten();
-        let wanted = reads.map(|(key, _)| Want {
+    /// Locks keys, and then commits the plan for them, unless that writes nothing.
+    pub(super) async fn run_plan(&mut self, keys: &[Key], plan: impl FnOnce() -> Plan) -> Outcome {
+        let wanted = keys.iter().map(|key| Want {
             key: key.clone(),
             parts: Parts::Digest,
         });
-        if let Err(outcome) = self.lock(wanted.collect(), &BTreeMap::new()).await {
-            self.release();
-            return outcome;
-        }
-        self.drive(plan).await
+        let outcome = match self
+            .lock(wanted.collect(), &BTreeMap::new())
+            .await
+            .map(|_| plan())
+        {
+            Ok(plan) if plan.effects.is_empty() => Outcome::Committed(Vec::new()),
+            Ok(plan) => {
+                // The commit releases the other partitions.
+                self.locked.retain(|at| !plan.reads.contains_key(at));
+                self.drive(plan).await
+            }
+            Err(outcome) => outcome,
+        };
+        self.release();
+        outcome
     }
 
     /// Gives up the messages of a job whose outcome is unknown.

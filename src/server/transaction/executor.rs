@@ -4,11 +4,10 @@
 //! commit. `execute` queues a job, `schedule` starts the batches, and `run` makes [`Attempt`]s. After a failed attempt,
 //! a batch splits, so that one blocked or refused job does not hold up the others.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
@@ -19,8 +18,10 @@ use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::transaction::{age, lock_id};
+use crate::protocol::transaction::batches::groups;
 use crate::protocol::transaction::commit::Outcome;
-use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, STRONG_KEY, Terms, UNSEATED};
+use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, Terms};
+use crate::protocol::transaction::repeat::Restart;
 use crate::protocol::transaction::{Key, LockId};
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, TOO_LATE};
 use crate::resp::ErrorCode;
@@ -37,7 +38,7 @@ pub(super) const LEASE_MS: u64 = 400;
 /// The longest lease, unless a script has run for over half of it.
 pub(super) const LEASE_MAX_MS: u64 = 15_000;
 
-/// The first attempt of a batch waits this long for locks. Then the jobs that are not blocked go on without the others.
+/// A batch waits this long for locks. Then the jobs that are not blocked go on without the others.
 const BATCH_WAIT_MS: u64 = 100;
 
 /// A job that meets a failover gets this much more time. It may have to wait for the failure detector, for the new
@@ -53,6 +54,9 @@ const GATHER_MAX: Duration = Duration::from_millis(2);
 /// A batch gives up its age after this many lost conflicts at most. Then it keeps it, so that it cannot starve.
 const REQUEUES_MAX: u8 = 3;
 
+/// After this many conflicts, the jobs of a batch that share no key go on separately.
+const SHARED_CONFLICTS_MAX: u32 = 3;
+
 /// Queues a job at once. The future gives it back with its result.
 pub(in crate::server) fn execute(
     worker: &Rc<Worker>,
@@ -66,13 +70,9 @@ pub(in crate::server) fn execute(
     node.stats.untagged.note(names, || node.mono_ms());
     let mut quorums = quorums_of(worker, &keys, quorum);
     quorums.is_strong |= lister.is_some() && node.keyspace.policies.load().has_strong();
-    let locks = keys
-        .iter()
-        .map(|key| lock_id(&node.keyspace, key.database, &key.name))
-        .collect();
-    let popped = keys
-        .first()
-        .filter(|_| job.is_blocking_pop() && !quorums.is_strong);
+    let locks = locks_of(node, &keys);
+    let is_pop = job.is_blocking_pop();
+    let popped = keys.first().filter(|_| is_pop && !quorums.is_strong);
     let pops_at = popped.map(|key| node.keyspace.partition_of(&key.name));
     let footprint = if quorums.is_strong || job.is_safe() {
         job.footprint(node, &keys)
@@ -82,7 +82,12 @@ pub(in crate::server) fn execute(
     let class = (!job.must_run_alone() && lister.is_none()).then_some(Class {
         quorums,
         pops_at,
-        footprint,
+        // With one partition, no job can widen the commit of another.
+        footprint: if node.keyspace.partition_count() == 1 {
+            Footprint::Wide
+        } else {
+            footprint
+        },
     });
     // The wait for the verdict on a lost proposal could outlast the client's own timeout.
     let may_skip_locks =
@@ -93,8 +98,10 @@ pub(in crate::server) fn execute(
         (None, GRACE_FROM_MS..) => (FAILOVER_GRACE, OVERTIME_MAX),
         _ => (Duration::ZERO, Duration::ZERO),
     };
+    let bytes = job.bytes();
     let queued = Queued {
         footprint,
+        is_pop,
         may_skip_locks,
         job,
         keys,
@@ -111,9 +118,14 @@ pub(in crate::server) fn execute(
         .transactions
         .batches
         .borrow_mut()
-        .push(queued, locks, class);
+        .push(queued, locks, bytes, class);
     schedule(worker);
     count_result(node, finished)
+}
+
+fn locks_of<'k>(node: &Node, keys: impl IntoIterator<Item = &'k Key>) -> Vec<LockId> {
+    let lock_of = |key: &Key| lock_id(&node.keyspace, key.database, &key.name);
+    keys.into_iter().map(lock_of).collect()
 }
 
 async fn count_result(
@@ -188,95 +200,112 @@ fn schedule(worker: &Rc<Worker>) {
         }
         worker.transactions.is_scheduled.set(false);
         while let Some(batch) = worker.transactions.batches.borrow_mut().start() {
-            let running = Rc::new(Running {
+            worker.node.transactions.stats.batches.fetch_add(1, Relaxed);
+            let running = Running {
                 worker: Rc::clone(&worker),
                 keys: batch.keys,
-                since: Cell::new(age(&worker.node)),
-                requeues: Cell::new(0),
-            });
-            spawn(&running, batch.jobs, BATCH_WAIT_MS, Approach::Guess);
+                since: age(&worker.node),
+                requeues: 0,
+            };
+            running.spawn(batch.jobs, Approach::Guess);
         }
     });
 }
 
-/// A batch that has started. It may split, and ends with its last part.
+/// A batch that has started, or a part of one that has split.
 struct Running {
     worker: Rc<Worker>,
     keys: Vec<LockId>,
     /// When the batch started, which is its age in conflicts over locks. If it had the age of its oldest job, it would
     /// take the locks that another executor's batch has just been granted.
-    since: Cell<Hlc>,
-    requeues: Cell<u8>,
+    since: Hlc,
+    requeues: u8,
 }
 
 impl Running {
     /// Moves the batch behind its rivals. Its locks have passed to the next of them. With its old age it would take them
     /// back, and that rival would restart and do the same to the next.
-    fn requeue(&self) {
-        if self.requeues.get() < REQUEUES_MAX {
-            self.requeues.set(self.requeues.get() + 1);
-            self.since.set(age(&self.worker.node));
+    fn requeue(&mut self) {
+        if self.requeues < REQUEUES_MAX {
+            self.requeues += 1;
+            self.since = age(&self.worker.node);
         }
+    }
+
+    /// A batch of the same age, for some of this one's jobs.
+    fn part(&self, jobs: &[Queued]) -> Self {
+        let worker = Rc::clone(&self.worker);
+        let keys = locks_of(&worker.node, jobs.iter().flat_map(|it| &it.keys));
+        worker.transactions.batches.borrow_mut().start_part(&keys);
+        Self {
+            worker,
+            keys,
+            ..*self
+        }
+    }
+
+    /// Gives each group of jobs its own batch. `groups` has the group of each job, and the lowest stays in this batch.
+    fn split(&mut self, jobs: &mut Vec<Queued>, groups: Vec<usize>) {
+        let mut parts = BTreeMap::<usize, Vec<Queued>>::new();
+        for (queued, group) in jobs.drain(..).zip(groups) {
+            parts.entry(group).or_default().push(queued);
+        }
+        let mut parts = parts.into_values();
+        *jobs = parts.next().unwrap_or_default();
+        for part in parts {
+            // The failed attempt may still hold their locks.
+            self.part(&part).spawn(part, Approach::Lock);
+        }
+        // Later jobs must not wait for the keys of those that have left.
+        let rest = self.part(jobs);
+        std::mem::replace(self, rest).finish();
+    }
+
+    fn spawn(mut self, jobs: Vec<Queued>, approach: Approach) {
+        task::local("transaction", async move {
+            run(&mut self, jobs, approach).await;
+            self.worker.transactions.finished.notify_waiters();
+            self.finish();
+        });
+    }
+
+    fn finish(self) {
+        self.worker
+            .transactions
+            .batches
+            .borrow_mut()
+            .finish(&self.keys);
+        schedule(&self.worker);
     }
 }
 
-fn spawn(running: &Rc<Running>, jobs: Vec<Queued>, first_wait_ms: u64, approach: Approach) {
-    let running = Rc::clone(running);
-    task::local("transaction", async move {
-        run(&running, jobs, first_wait_ms, approach).await;
-        if let Some(Running { worker, keys, .. }) = Rc::into_inner(running) {
-            worker.transactions.batches.borrow_mut().finish(&keys);
-            worker.transactions.finished.notify_waiters();
-            schedule(&worker);
-        }
-    });
-}
-
-/// Makes attempts until each job has a result or has moved to another task. With several jobs, the first attempt waits
-/// at most `first_wait_ms` for locks.
-async fn run(
-    running: &Rc<Running>,
-    mut jobs: Vec<Queued>,
-    first_wait_ms: u64,
-    mut approach: Approach,
-) {
-    let (worker, node) = (&running.worker, &running.worker.node);
+/// Makes attempts until each job has a result or has moved to another task.
+async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approach) {
+    let worker = &Rc::clone(&running.worker);
+    let node = &worker.node;
     // A lock must last until the prepare arrives, which may be passed on.
     let mut lease_ms = LEASE_MS + 3 * node.routing().round_trip_ms();
     let (mut error, mut is_sloppy) = (CONTENDED.to_owned(), false);
-    let mut wait_max_ms = if jobs.len() > 1 {
-        first_wait_ms
-    } else {
-        u64::MAX
-    };
+    // Until it has split for a wait or met a fault, a batch waits only briefly for locks.
+    let (mut is_patient, mut conflicts) = (false, 0);
     let mut pause = RETRY;
     let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
-        if is_strong {
-            admit_strong(node, &mut jobs);
-        }
-        // Strong jobs always get their grace, because they cannot run while a partition has no seat.
-        if is_strong || is_in_failover(node) {
-            for queued in &mut jobs {
-                queued.deadline += std::mem::take(&mut queued.grace);
-            }
-        }
-        for lapsed in jobs.extract_if(.., |it| !ClientLease(node).covers(&it.job.handle)) {
-            lapsed.finish(Finish::Failed(TOO_LATE.to_owned()));
-        }
-        for late in jobs.extract_if(.., |queued| queued.deadline <= began) {
-            late.finish(Finish::Failed(error.clone()));
-        }
+        admit(node, &mut jobs, is_strong, began, &error);
         let Some(first) = jobs.iter().min_by_key(|queued| queued.deadline) else {
             return;
         };
         let Quorums { r, w, dw, .. } = first.quorums;
         let request_timeout_ms = first.quorums.request_timeout_ms;
         let left_ms = (first.deadline - began).as_millis() as u64 + 1;
-        let wait_ms = left_ms.min(std::mem::replace(&mut wait_max_ms, u64::MAX));
+        let wait_ms = if is_patient || jobs.len() == 1 {
+            left_ms
+        } else {
+            left_ms.min(BATCH_WAIT_MS)
+        };
         let terms = Terms {
-            owner: node.transactions.attempts.begin(node, running.since.get()),
+            owner: node.transactions.attempts.begin(node, running.since),
             r,
             w,
             dw,
@@ -313,10 +342,8 @@ async fn run(
             }
             Outcome::Refused(error) | Outcome::Restart(error) => error,
         };
-        node.transactions
-            .stats
-            .restarts
-            .fetch_add(jobs.len() as u64, Relaxed);
+        let reason = Restart::of(&error, !attempt.has_failed_harmlessly());
+        node.transactions.stats.count_restart(reason, jobs.len());
         let took_ms = (node.clock.now() - began).as_millis() as u64;
         let most_ms = LEASE_MAX_MS.max(2 * attempt.running.as_millis() as u64);
         lease_ms = (2 * took_ms).min(most_ms).max(lease_ms);
@@ -324,20 +351,51 @@ async fn run(
             .for_each(|queued| queued.deadline += attempt.running);
         // In a slow queue, further turns could outlast the jobs' timeout.
         let has_time = took_ms * u64::from(REQUEUES_MAX + 1) < request_timeout_ms;
-        if error == CONTENDED && attempt.has_failed_harmlessly() && has_time {
+        conflicts += u32::from(reason == Restart::Conflict);
+        if reason == Restart::Conflict && has_time {
             running.requeue();
         }
-        split(running, &mut jobs, failed);
-        // The reason for the failure decides how the next attempt differs. A *sloppy* one accepts coordinators that are
-        // not seated. A conflict needs no pause, because the next attempt waits for the locks.
-        if error == STRONG_KEY {
-            is_strong = true;
-        } else if error == UNSEATED && !awaits_seats(node, &jobs, failed) {
-            is_sloppy = true;
-        } else if error != CONTENDED {
-            back_off(worker, &mut jobs, pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
+        let is_stuck = reason == Restart::LockWait || conflicts >= SHARED_CONFLICTS_MAX;
+        is_patient |= is_stuck || !matches!(reason, Restart::Conflict | Restart::StrongKey);
+        let groups = regroup(node, &jobs, failed, is_stuck);
+        running.split(&mut jobs, groups);
+        match reason {
+            // These need no pause, because the next attempt waits for the locks.
+            Restart::Conflict | Restart::LockWait => {}
+            Restart::StrongKey => is_strong = true,
+            Restart::Unseated if !awaits_seats(node, &jobs, failed) => {
+                // A *sloppy* attempt accepts coordinators that are not seated. It can revoke pops only if it has no
+                // other writes.
+                is_sloppy = true;
+                let groups = jobs.iter().map(|it| usize::from(it.is_pop)).collect();
+                running.split(&mut jobs, groups);
+            }
+            Restart::Unseated | Restart::Unavailable => {
+                back_off(worker, &mut jobs, pause).await;
+                pause = PAUSE_MAX.min(2 * pause);
+            }
         }
+    }
+}
+
+/// Fails the jobs that may not begin another attempt. Those whose time is up get the last `error`.
+fn admit(node: &Node, jobs: &mut Vec<Queued>, is_strong: bool, now: Instant, error: &str) {
+    if is_strong {
+        admit_strong(node, jobs);
+    }
+    // Strong jobs always get their grace, because they cannot run while a partition has no seat.
+    if is_strong || is_in_failover(node) {
+        for queued in &mut *jobs {
+            queued.deadline += std::mem::take(&mut queued.grace);
+        }
+    }
+    for lapsed in jobs.extract_if(.., |it| {
+        it.job.handle.is_cancelled() || !ClientLease(node).covers(&it.job.handle)
+    }) {
+        lapsed.finish(Finish::Failed(TOO_LATE.to_owned()));
+    }
+    for late in jobs.extract_if(.., |queued| queued.deadline <= now) {
+        late.finish(Finish::Failed(error.to_owned()));
     }
 }
 
@@ -413,27 +471,44 @@ fn is_transient_refusal(
 }
 
 /// Fails a single job with `error`. Several jobs are retried separately, because only one may have caused the refusal.
-fn refuse(running: &Rc<Running>, jobs: Vec<Queued>, error: &str) {
+fn refuse(running: &Running, jobs: Vec<Queued>, error: &str) {
     let is_alone = jobs.len() == 1;
     for queued in jobs {
         if is_alone {
             queued.finish(Finish::Failed(error.to_owned()));
         } else {
-            spawn(running, vec![queued], u64::MAX, Approach::Lock);
+            let alone = vec![queued];
+            running.part(&alone).spawn(alone, Approach::Lock);
         }
     }
 }
 
-/// Moves the jobs that have declared no key in `failed_partitions` to their own task.
-fn split(running: &Rc<Running>, jobs: &mut Vec<Queued>, failed_partitions: &BTreeSet<PartitionId>) {
-    let keyspace = &running.worker.node.keyspace;
+/// The group of each job after a failed attempt. Those without a key in the `failed` partitions form the last one. The
+/// others stay together, unless the batch `is_stuck`: no seat says which key is the cause, so only jobs that share keys
+/// do then.
+fn regroup(
+    node: &Node,
+    jobs: &[Queued],
+    failed: &BTreeSet<PartitionId>,
+    is_stuck: bool,
+) -> Vec<usize> {
     let is_troubled = |queued: &Queued| {
         let mut keys = queued.keys.iter();
-        keys.any(|key| failed_partitions.contains(&keyspace.partition_of(&key.name)))
+        keys.any(|key| failed.contains(&node.keyspace.partition_of(&key.name)))
     };
-    if jobs.iter().any(is_troubled) && !jobs.iter().all(is_troubled) {
-        let others = jobs.extract_if(.., |queued| !is_troubled(queued));
-        // The failed attempt may still hold their locks.
-        spawn(running, others.collect(), BATCH_WAIT_MS, Approach::Lock);
+    let mut groups = if is_stuck {
+        groups(jobs.iter().map(|it| locks_of(node, &it.keys)))
+    } else {
+        vec![0; jobs.len()]
+    };
+    if jobs.iter().any(is_troubled) {
+        for (group, _) in groups
+            .iter_mut()
+            .zip(jobs)
+            .filter(|(_, it)| !is_troubled(it))
+        {
+            *group = usize::MAX;
+        }
     }
+    groups
 }

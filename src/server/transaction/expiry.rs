@@ -1,7 +1,8 @@
 //! Deletes expired strong collections and hash fields in transactions.
 //!
-//! A plain delete would be wrong at a replaced seat, which may have missed an extension of the TTL. If a transaction
-//! fails, active expiry reports its keys again later.
+//! A plain delete would be wrong at a replaced seat, which may have missed an extension of the TTL. A key that another
+//! transaction holds waits for its lock alone, so that it delays no other. After a fault, active expiry reports the
+//! keys again later.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,11 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::attempt::Attempt;
 use crate::env::task;
 use crate::node::Locked;
-use crate::node::keyspace::events::{DELETED, EXPIRED, FIELD_EXPIRED};
+use crate::node::keyspace::events::{DELETED, EXPIRED, EventKind, FIELD_EXPIRED};
 use crate::node::keyspace::expiry::Expired;
-use crate::node::transaction::{Effect, Key, Operation, age, new_owner};
+use crate::node::transaction::{Effect, Key, Operation, age, lock_id, new_owner};
 use crate::protocol::transaction::commit::{Outcome, Plan};
-use crate::protocol::transaction::message::Terms;
+use crate::protocol::transaction::message::{CONTENDED, Terms};
 use crate::types::threshold::Threshold;
 use crate::worker::Worker;
 
@@ -31,20 +32,32 @@ pub(in crate::server) fn expire_strong_keys(worker: &Rc<Worker>) {
     }
     let worker = Rc::clone(worker);
     task::local("strong expiry", async move {
+        let node = &worker.node;
+        let is_in_use = |key: &Key| {
+            let lock = lock_id(&node.keyspace, key.database, &key.name);
+            node.is_key_in_use(node.keyspace.partition_of(&key.name), lock)
+        };
         for keys in keys.chunks(Threshold::StrongExpiryKeys.limit(keys.len(), KEYS_MAX)) {
-            expire(&worker, keys).await;
+            let due = keys.iter().filter(|key| inspect(&worker, key, 1).is_some());
+            let (held, free): (Vec<Key>, Vec<Key>) = due.cloned().partition(is_in_use);
+            for key in held {
+                task::local("strong expiry", expire(Rc::clone(&worker), vec![key]));
+            }
+            if !free.is_empty() {
+                expire(Rc::clone(&worker), free).await;
+            }
         }
     });
 }
 
-async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
+/// The removals from these locked keys. Adds their events to `events`.
+fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k Key)>) -> Plan {
     let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     // The plan's time stays zero, so that its effects find the expired data.
     let mut plan = Plan {
         is_strong: true,
         ..Plan::default()
     };
-    let mut events = Vec::new();
     for key in keys {
         let Some((fingerprint, expired)) = inspect(worker, key, FIELDS_MAX / keys.len()) else {
             continue;
@@ -78,6 +91,11 @@ async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
             operations: vec![operation],
         });
     }
+    plan
+}
+
+async fn expire(worker: Rc<Worker>, keys: Vec<Key>) {
+    let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     let timeout_ms = node.routing().request_timeout_ms;
     let terms = Terms {
         owner: new_owner(node, age(node)),
@@ -90,10 +108,17 @@ async fn expire(worker: &Rc<Worker>, keys: &[Key]) {
         is_sloppy: false,
         is_strong: true,
     };
-    let outcome = Attempt::new(Rc::clone(worker), terms, timeout_ms)
-        .run_plan(plan)
+    let mut events = Vec::new();
+    let outcome = Attempt::new(Rc::clone(&worker), terms, timeout_ms)
+        .run_plan(&keys, || plan(&worker, &keys, &mut events))
         .await;
-    if let Outcome::Committed(_) = outcome {
+    if matches!(&outcome, Outcome::Restart(error) if error == CONTENDED) {
+        worker
+            .transactions
+            .expired
+            .borrow_mut()
+            .extend(keys.iter().cloned());
+    } else if let Outcome::Committed(_) = outcome {
         for (event, key) in events {
             keyspace
                 .sums

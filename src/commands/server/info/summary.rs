@@ -43,7 +43,10 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     lines!(out,
         "transactions_committed" => transactions.committed.load(Relaxed),
         "transactions_failed" => transactions.failed.load(Relaxed),
-        "transaction_restarts" => transactions.restarts.load(Relaxed),
+        "transaction_restarts" => transactions.all_restarts(),
+        "transaction_restart_reasons" => by_reason(transactions.restarts()),
+        "transaction_rerun_reasons" => by_reason(transactions.reruns()),
+        "transaction_batches" => transactions.batches.load(Relaxed),
         "transactions_one_round" => transactions.one_round.load(Relaxed),
         "transactions_optimistic_reads" => transactions.optimistic_reads.load(Relaxed),
         "transaction_lock_waits" => transactions.lock_waits.load(Relaxed),
@@ -72,6 +75,12 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
         "clock_skew_ms_max" => skews.map(i64::unsigned_abs).max().unwrap_or(0),
         "tombstones" => sums.dead.load(Relaxed),
     );
+}
+
+/// Formats counts as `conflict=3,lock_wait=0`.
+fn by_reason(counts: impl Iterator<Item = (&'static str, u64)>) -> String {
+    let pairs = counts.map(|(reason, count)| format!("{reason}={count}"));
+    pairs.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -3,15 +3,17 @@
 //! Their commands run on the same copies, and share the commit. The executor claims the calls before it commits
 //! (`node/clients/blocked_calls.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::run::Run;
 use super::{Executed, session_of};
 use crate::commands::blocking::{is_null, last_entry_request, last_id_in, last_id_positions};
 use crate::commands::{acl, resolve};
-use crate::node::clients::blocked_calls::{BlockedCall, BlockedClient, Offer, Served, Service};
-use crate::node::transaction::{Copies, Key, ReadyKeys, select};
+use crate::node::clients::blocked_calls::{
+    BlockedCall, BlockedCalls, BlockedClient, Offer, Served, Service,
+};
+use crate::node::transaction::{Copies, Key, ReadyKeys, Text, select};
 use crate::resp::{Argv, OwnedArgv, Protocol, Reply, Value};
 
 /// What a run has done for one call.
@@ -27,6 +29,8 @@ pub(crate) struct Serving {
 #[derive(Debug, Default)]
 pub(super) struct Servings {
     by_number: BTreeMap<u64, Serving>,
+    /// For each key, the number up to which all of its calls have their replies.
+    served_until: BTreeMap<Key, u64>,
     /// It has left a call unserved for the sake of another node's client.
     pub(super) has_deferred: bool,
 }
@@ -45,6 +49,19 @@ impl Servings {
         published
     }
 
+    /// Returns the number after which the unserved calls of a key begin. A call leaves its queue only after the commit,
+    /// so each request of a run would otherwise visit all that the earlier ones have served.
+    fn skip_served(&mut self, blocked: &BlockedCalls, key: &Key) -> u64 {
+        let mut until = self.served_until.get(key).copied().unwrap_or(0);
+        while let Some(call) = blocked.next(key.database, &key.name, until, |_, _| true)
+            && matches!(self.offer_of(&call), Offer::Served)
+        {
+            until = call.number;
+            self.served_until.insert(key.clone(), until);
+        }
+        until
+    }
+
     fn serve_key(
         &mut self,
         run: &mut Run<'_>,
@@ -53,7 +70,9 @@ impl Servings {
         published: &mut Vec<OwnedArgv>,
     ) {
         // The consumer groups that have nothing more to give. `None` stands for the key's list or sorted set.
-        let (mut exhausted, mut after) = (Vec::new(), 0);
+        let mut exhausted = BTreeSet::<Option<Text>>::new();
+        let blocked = &run.node.observers.blocked;
+        let mut after = self.skip_served(blocked, key);
         let kind_in = |run: &mut Run<'_>| {
             let keys = &mut run.lock();
             Copies(keys).uses(key.clone());
@@ -61,17 +80,13 @@ impl Servings {
             keys.kind(name)
         };
         let mut kind = kind_in(run);
-        while let Some(call) = run
-            .node
-            .observers
-            .blocked
-            .next(key.database, &key.name, after)
-        {
+        // XREADGROUP fails when its stream has gone. Other commands wait for a key of their type.
+        while let Some(call) = blocked.next(key.database, &key.name, after, |wanted, group| {
+            (kind == Ok(Some(wanted)) || group.is_some()) && !exhausted.contains(group)
+        }) {
             after = call.number;
             let client = &call.client;
-            // XREADGROUP fails when its stream has gone. Other commands wait for a key of their type.
-            let is_due = kind == Ok(Some(client.kind)) || client.group.is_some();
-            if !is_due || exhausted.contains(&client.group) || client.may_have_left(run.node) {
+            if client.may_have_left(run.node) {
                 continue;
             }
             let executed = match self.offer_of(&call) {
@@ -92,7 +107,7 @@ impl Servings {
                 }
             }
             if !client.only_reads() {
-                exhausted.push(client.group.clone());
+                exhausted.insert(client.group.clone());
             }
         }
     }
@@ -110,7 +125,10 @@ impl Servings {
         let (node, ready) = (run.node, run.draft().ready.as_mut());
         if let Some(ready) = ready.filter(|_| !client.only_reads()) {
             let is_behind = |name: &[u8]| {
-                let first = node.observers.blocked.next(client.database, name, 0);
+                let first = node
+                    .observers
+                    .blocked
+                    .next(client.database, name, 0, |_, _| true);
                 first.is_some_and(|it| it.number != call.number)
             };
             for name in client.keys.iter().filter(|it| is_behind(it)) {

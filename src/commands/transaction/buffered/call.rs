@@ -169,7 +169,11 @@ fn supply(
     let Context { node, keys, .. } = context;
     let database = keys.database;
     for (database, name) in named(node, command, argv, database) {
-        Copies(keys).uses(Key::new(database, name));
+        if command.is(Trait::KeepsIdleTime) {
+            Copies(keys).peeks(Key::new(database, name));
+        } else {
+            Copies(keys).uses(Key::new(database, name));
+        }
         if command.spec.group == Group::Dynamo {
             keys.stage
                 .draft()

@@ -20,9 +20,6 @@ const READINGS_MAX: u32 = 4;
 /// What an attempt knows about its clock reading.
 #[derive(Debug, Default)]
 pub(crate) struct ClockReading {
-    /// The transaction has strong keys, so it renews its reading whenever that has aged. Any other keeps it once it
-    /// holds locks: a purge may delete keys that expire meanwhile, but would have to restart if it found them expired.
-    pub(crate) is_strong: bool,
     /// The time at which the seat has stopped the clock of the only partition. No key is late under that lock.
     pub(crate) stopped_at: Option<WallMs>,
     /// The reading is that of a seat on another node.
@@ -33,7 +30,7 @@ pub(crate) struct ClockReading {
     has_late_keys: bool,
     /// The last run has called TIME.
     is_shown: bool,
-    /// The earliest deadline that its writes have left. With a later reading, they may delete the key instead.
+    /// The earliest deadline that it has found or left on a key. With a later reading, that key may be missing.
     pub(super) first_deadline: Option<WallMs>,
     /// The hashes with field TTLs that the runs have used. No fingerprint shows that a field has expired.
     expiring: BTreeSet<Key>,
@@ -70,7 +67,6 @@ impl ClockReading {
         if self.stopped_at.is_some() || is_planted(Wrong::ClockPrecedesLocks) {
             return true;
         }
-        let is_old = is_old && (self.is_strong || self.readings == 0);
         let is_due = self.first_deadline.is_some_and(|it| it <= locked_by);
         let could_show = self.expiring.len() > self.expiring_locked
             || (self.is_shown || is_old || is_due) && self.readings < READINGS_MAX;

@@ -25,6 +25,14 @@ impl Job {
         self.wants_intents || self.is_compound || self.is_blocking_pop()
     }
 
+    /// About how many bytes its effects have, if it writes its arguments.
+    pub(crate) fn bytes(&self) -> usize {
+        /// What an effect adds to the name or the value of an element.
+        const WORD_BYTES: usize = 32;
+        let words = self.commands.iter().flat_map(|it| it.argv().iter());
+        words.map(|it| it.len() + WORD_BYTES).sum()
+    }
+
     /// Classifies the job by the keys that it can use. `keys` are those that it names or watches ([`Self::keys`]).
     pub(crate) fn footprint(&self, node: &Node, keys: &[Key]) -> Footprint {
         let mut partitions = keys.iter().map(|key| node.keyspace.partition_of(&key.name));
@@ -40,10 +48,7 @@ impl Job {
             if command.spec.semantics == Semantics::Coverage || names_others(command, argv) {
                 return Footprint::Wide;
             }
-            // A blocking command shares the batches of the scripts that feed its queue.
-            if command.waits
-                || is_script(command) && placement(node, command, argv) != Placement::Declared
-            {
+            if is_script(command) && placement(node, command, argv) != Placement::Declared {
                 footprint = Footprint::Partition(only);
             }
         }

@@ -16,11 +16,15 @@ use crate::commands::{
 };
 use crate::glob;
 use crate::node::cursor_at;
-use crate::node::transaction::{Copies, KnownKey, Query, Text};
+use crate::node::transaction::{Copies, Key, KnownKey, Query, ScanStep, Text};
 use crate::resp::{Argv, Reply, line_number, split_line};
+use crate::types::ColdSort as _;
 
-/// Each step of a SCAN makes its script start again, so a step covers more keys than the script asks for.
+/// Each step of a SCAN makes its script start again, so one step supplies many of its pages.
 const SCRIPT_SCAN_COUNT: [&[u8]; 2] = [b"COUNT", b"10000"];
+
+/// The length of such a page if the script gives no COUNT, as outside a script.
+const PAGE_KEYS: usize = 50;
 
 const NO_FLUSH: &str = "ERR a script cannot flush a database on a cluster";
 const NO_POLICY_CHANGE: &str = "ERR a script that runs as a transaction cannot change a policy";
@@ -77,23 +81,20 @@ pub(super) fn answer(
         });
         return Some(Ended::Replied);
     }
-    let (database, plan) = (context.session.database, command.spec.plan);
-    let mut words: Vec<Text> = argv.iter().map(Text::from).collect();
-    if plan == Plan::Scan(Scan::Page) && is_from_script && words.len().is_multiple_of(2) {
-        words.extend(SCRIPT_SCAN_COUNT.map(Text::from));
-    }
+    let plan = command.spec.plan;
     let answers = Arc::clone(&context.keys.stage.draft().answers);
-    let answer = look_up(context, &answers, words)?;
-    let mut known = Copies(&mut context.keys).known(database);
-    // The copies include the keys of other clients' transactions in the same batch.
-    if let Some(user) =
-        key_filter(context.node, context.session).filter(|_| plan != Plan::Scan(Scan::Count))
+    if plan == Plan::Scan(Scan::Page)
+        && is_from_script
+        && argv.len().is_multiple_of(2)
+        && let Some(cursor) = argv.get(1).and_then(number)
     {
-        known.retain(|key, _| user.sees(key));
+        return scan_in_script(context, &answers, argv, cursor).map(|()| Ended::Replied);
     }
-    let created = match plan {
-        Plan::Scan(Scan::Page) => created_with_types(context, &known),
-        _ => Vec::new(),
+    let answer = look_up(context, &answers, argv.iter().map(Text::from).collect())?;
+    let known = match plan {
+        Plan::Scan(Scan::Count) => Copies(&mut context.keys).known(context.session.database),
+        Plan::Scan(Scan::Keys | Scan::Random) => visible_keys(context),
+        _ => KeyStates::new(),
     };
     let reply = &mut context.reply;
     match plan {
@@ -117,11 +118,23 @@ pub(super) fn answer(
             names.extend(unlisted);
             write_names(reply, &names);
         }
-        Plan::Scan(Scan::Page) => scan(reply, argv, answer, &known, &created),
+        Plan::Scan(Scan::Page) => {
+            let (next, names) = parse_page(answer);
+            write_page(context, argv, next, names);
+        }
         Plan::Scan(Scan::Random) => random_key(context, &answers, bulks(answer).pop(), &known)?,
         _ => reply.raw(answer),
     }
     Some(Ended::Replied)
+}
+
+/// The known keys that the client may see. The copies include those of other clients in the same batch.
+fn visible_keys(context: &mut Context<'_>) -> KeyStates {
+    let mut known = Copies(&mut context.keys).known(context.session.database);
+    if let Some(user) = key_filter(context.node, context.session) {
+        known.retain(|key, _| user.sees(key));
+    }
+    known
 }
 
 /// Writes the reply of RANDOMKEY. The key that the connection has `drawn` serves once. Later calls draw among the keys
@@ -177,44 +190,124 @@ fn created_with_types<'k>(
     with_type.collect()
 }
 
+fn number(digits: &[u8]) -> Option<u64> {
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
+/// The last value of an option of SCAN.
+fn option<'a>(argv: Argv<'a>, wanted: &[u8]) -> Option<&'a [u8]> {
+    let is_wanted = |at: &usize| {
+        argv.get(*at)
+            .is_some_and(|it| it.eq_ignore_ascii_case(wanted))
+    };
+    argv.get((2..argv.len()).step_by(2).rfind(is_wanted)? + 1)
+}
+
+/// The next cursor and the keys of a SCAN that has succeeded.
+fn parse_page(answer: &[u8]) -> (u64, Vec<&[u8]>) {
+    let mut words = bulks(answer).into_iter();
+    (words.next().and_then(number).unwrap_or(0), words.collect())
+}
+
+/// Writes COUNT keys of the step that covers the cursor. `None`: the connection has yet to run that step.
+fn scan_in_script(
+    context: &mut Context<'_>,
+    answers: &Answers,
+    argv: Argv<'_>,
+    cursor: u64,
+) -> Option<()> {
+    let scan: Query = (
+        context.session.database,
+        argv.from(2).iter().map(Text::from).collect(),
+    );
+    let count = option(argv, b"COUNT")
+        .and_then(number)
+        .map_or(PAGE_KEYS, |it| it as usize);
+    let covers = |it: &ScanStep| it.from <= cursor && (it.next == 0 || cursor < it.next);
+    let step = if let Some(step) = context
+        .keys
+        .stage
+        .draft()
+        .scans
+        .remove(&scan)
+        .filter(covers)
+    {
+        step
+    } else {
+        let is_short = number(SCRIPT_SCAN_COUNT[1]) > Some(count as u64);
+        let words = argv
+            .iter()
+            .chain(SCRIPT_SCAN_COUNT.into_iter().filter(|_| is_short));
+        let answer = look_up(context, answers, words.map(Text::from).collect())?;
+        if answer.starts_with(b"-") {
+            context.reply.raw(answer);
+            return Some(());
+        }
+        let (next, names) = parse_page(answer);
+        let placed = |name: &[u8]| {
+            (
+                cursor_at(context.node.keyspace.place(name)),
+                Text::from(name),
+            )
+        };
+        let mut keys: Vec<_> = names.into_iter().map(placed).collect();
+        keys.cold_sort();
+        ScanStep {
+            from: cursor,
+            next,
+            keys,
+        }
+    };
+    let (_, rest) = step
+        .keys
+        .split_at(step.keys.partition_point(|(at, _)| *at < cursor));
+    // Keys with the same cursor share a page.
+    let last = rest
+        .get(count.saturating_sub(1))
+        .map_or(u64::MAX, |(at, _)| *at);
+    let (page, later) = rest.split_at(rest.partition_point(|(at, _)| *at <= last));
+    let next = later.first().map_or(step.next, |(at, _)| *at);
+    write_page(
+        context,
+        argv,
+        next,
+        page.iter().map(|(_, name)| &**name).collect(),
+    );
+    context.keys.stage.draft().scans.insert(scan, step);
+    Some(())
+}
+
 /// Writes a SCAN page without the keys that the transaction has deleted. The last page also lists the keys that it has
 /// created.
-fn scan(
-    reply: &mut Reply<'_>,
-    argv: Argv<'_>,
-    answer: &[u8],
-    known: &KeyStates,
-    created: &[(&[u8], &str)],
-) {
-    let mut names = bulks(answer);
-    let cursor = if names.is_empty() {
-        b"0"
+fn write_page(context: &mut Context<'_>, argv: Argv<'_>, next: u64, listed: Vec<&[u8]>) {
+    let known = if next == 0 {
+        visible_keys(context)
     } else {
-        names.remove(0)
+        let keys = listed
+            .iter()
+            .map(|it| Key::new(context.session.database, it))
+            .collect();
+        Copies(&mut context.keys).known_among(keys)
     };
+    let mut names = listed;
     names.retain(|name| {
         known
             .get(*name)
             .is_none_or(|it| it.now.is_some() && it.now == it.before)
     });
-    let option = |wanted: &[u8]| {
-        let at = (2..argv.len()).step_by(2).rfind(|at| {
-            argv.get(*at)
-                .is_some_and(|word| word.eq_ignore_ascii_case(wanted))
-        });
-        argv.get(at? + 1)
-    };
-    let (pattern, kind) = (option(b"MATCH"), option(b"TYPE"));
-    for &(name, type_name) in created.iter().filter(|_| cursor == b"0") {
-        if kind.is_none_or(|kind| kind.eq_ignore_ascii_case(type_name.as_bytes()))
-            && pattern.is_none_or(|pattern| matches(pattern, name))
-        {
-            names.push(name);
+    if next == 0 {
+        let (pattern, kind) = (option(argv, b"MATCH"), option(argv, b"TYPE"));
+        for (name, type_name) in created_with_types(context, &known) {
+            if kind.is_none_or(|kind| kind.eq_ignore_ascii_case(type_name.as_bytes()))
+                && pattern.is_none_or(|pattern| matches(pattern, name))
+            {
+                names.push(name);
+            }
         }
     }
-    reply.array(2);
-    reply.bulk(cursor);
-    write_names(reply, &names);
+    context.reply.array(2);
+    context.reply.bulk(next.to_string().as_bytes());
+    write_names(&mut context.reply, &names);
 }
 
 /// In KEYS and SCAN, `*` also matches the empty key.

@@ -35,7 +35,7 @@ use crate::membership::Capability;
 use crate::node::keyspace::events::EVICTED;
 use crate::node::keyspace::expiry::{count_dead, forget_first};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::node::transaction::{Key, LedgerView};
+use crate::node::transaction::{Key, LedgerView, lock_id};
 use crate::node::{Keyspace, Locked, Node, Place, WriteBatch};
 use crate::protocol::gc::outage::Outages;
 use crate::protocol::seat::Standing;
@@ -349,6 +349,7 @@ impl<'a> Evictor<'a> {
         });
         Search {
             withheld: withheld.clone(),
+            node: Some(self.node),
             ..Search::new(&self.node.keyspace, breadth)
         }
     }
@@ -489,6 +490,7 @@ pub(crate) fn evict_stored(
     // removal: it only notes the key as missed by the other owners, and repair sends it later.
     let was_deferring = write_batch.set_deferring(!Role::Coordinator.may_evict(routing, id));
     let is_evicted = role.may_evict(routing, id)
+        && !node.is_key_in_use(id, lock_id(&node.keyspace, key.database, &key.name))
         && evict_everywhere(node, write_batch, routing, quorum, key.database, &key.name);
     write_batch.set_deferring(was_deferring);
     is_evicted
@@ -560,6 +562,13 @@ impl Search<'_> {
         }
         if let Some(idle) = super::rate(keyspace, space, slot, sampler)
             && self.best.as_ref().is_none_or(|best| idle >= best.idle)
+            && !self.spares(
+                id,
+                LockId {
+                    database: key.database,
+                    token,
+                },
+            )
         {
             self.best = Some(Candidate::of(idle, id, key.database, space, slot));
         }

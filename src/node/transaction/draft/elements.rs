@@ -22,7 +22,7 @@
 use std::collections::BTreeMap;
 
 use super::field_order::{FieldOrder, Write};
-use super::{Marks, encoded};
+use super::{Marks, encoded, zero};
 use crate::node::Locked;
 use crate::protocol::transaction::effect::{Operation, Text};
 use crate::record::collection::Element;
@@ -43,8 +43,8 @@ pub(super) fn element_operations(
     if let Some(all) = collection.filter(|_| marks.is_filled)
         && let Some(kind) = all.kinds().next()
     {
-        // Without a listing order or field TTLs, one put says everything.
-        if !all.keeps_order(kind) && all.field_deadlines().is_none() {
+        // Without a listing order, field TTLs or increments, one put says everything.
+        if !all.keeps_order(kind) && all.field_deadlines().is_none() && marks.bases.is_empty() {
             return vec![put_of_all(all, kind)];
         }
         let names = all.elements(kind, 0..usize::MAX).map(Element::element);
@@ -61,6 +61,7 @@ pub(super) fn element_operations(
         collection,
         string,
         is_replaced: marks.is_replaced,
+        bases: std::mem::take(&mut marks.bases),
     };
     let ttl_changes = copy.ttl_changes(&marks);
     let (removed, writes) = copy.removals_and_writes(in_write_order(marks, order));
@@ -106,6 +107,8 @@ struct FinalCopy<'c> {
     collection: Option<&'c Collection>,
     string: Option<&'c [u8]>,
     is_replaced: bool,
+    /// See [`Marks::bases`].
+    bases: BTreeMap<(Kind, Text), Option<Text>>,
 }
 
 impl FinalCopy<'_> {
@@ -140,7 +143,15 @@ impl FinalCopy<'_> {
                 }
                 continue;
             };
-            if let Some(from) = write.before.filter(|_| !self.is_replaced) {
+            let element = (kind, name);
+            let base = self.bases.get(&element).filter(|_| !write.is_placeholder);
+            let (_, name) = element;
+            if let Some(base) = base {
+                if base.is_none() && !self.is_replaced && kind != Kind::String {
+                    removed.entry(kind).or_default().push(name.clone());
+                }
+                writes.extend(self.restarted_counter(kind, name, base.clone(), to));
+            } else if let Some(from) = write.before {
                 // The element was only incremented. As an increment, it adds up with concurrent ones.
                 writes.push(Operation::Increment {
                     kind,
@@ -164,6 +175,42 @@ impl FinalCopy<'_> {
             }
         }
         (removed, writes)
+    }
+
+    /// Puts the `base` of an element if it has one, and increments it. A TTL comes last, because it may have ended at the
+    /// seat, where the increment would then create an element without one.
+    fn restarted_counter(
+        &self,
+        kind: Kind,
+        name: Text,
+        base: Option<Text>,
+        to: Text,
+    ) -> impl Iterator<Item = Operation> {
+        let put = base.clone().map(|value| match kind {
+            Kind::String => Operation::Set {
+                value,
+                expiry: None,
+            },
+            _ => Operation::Put {
+                kind,
+                elements: vec![(name.clone(), value)],
+            },
+        });
+        let at = self.deadline(&name).filter(|_| kind == Kind::Hash);
+        let ttl = at.map(|_| Operation::ExpireField {
+            name: name.clone(),
+            value: None,
+            at,
+        });
+        let from = base.unwrap_or_else(|| zero(kind));
+        put.into_iter()
+            .chain([Operation::Increment {
+                kind,
+                name,
+                from,
+                to,
+            }])
+            .chain(ttl)
     }
 
     /// Group 4. It omits a field that is put, as all of a replaced key are, because that gets its TTL with its value.

@@ -19,7 +19,7 @@
 //! 3. Once they have W, `settle_awaited` moves the answer to `merged`, so that the step runs again.
 //! 4. `apply` removes the intent. In a busy partition, step 3 leaves that to the ledger's next write (`spend`).
 
-use super::{Seat, Tried, load};
+use super::{Moment, Seat, Tried, load};
 use crate::commands::ReplayRoom;
 use crate::membership::Capability;
 use crate::node::transaction::{
@@ -63,7 +63,7 @@ impl<'a> Seat<'a> {
                 writes,
                 participants,
             } => {
-                let is_valid = self.validate(&mut keys, at, &writes.reads, &writes.effects);
+                let is_valid = self.validate(&mut keys, at, &writes.reads, Moment::ClockReading);
                 (is_valid, writes, participants)
             }
             Step::LockAndPrepare {

@@ -1,6 +1,7 @@
 //! A connection's side of a blocked command that this node's transactions may serve (`node/clients/blocked_calls.rs`).
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -167,7 +168,8 @@ impl Offer {
             let keys = client.keys.iter();
             let locks = keys.map(|key| lock_id(&node.keyspace, client.database, key));
             let guessed_writes = &node.observers.blocked.guessed_writes;
-            guessed_writes.await_current(locks).await;
+            let ended = pin!(guessed_writes.await_current(locks));
+            sub.socket.watch(sub.session, ended).await;
         }
         if self.sharing != Sharing::Always {
             call.withdraw().await;

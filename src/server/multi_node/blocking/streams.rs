@@ -84,6 +84,7 @@ async fn wait(
             return reply;
         }
         (is_first, sub.parent.held.turn) = (false, None);
+        sub.socket.awaits_element = true;
         sub.parent.held.release_cache();
         // After `TRYAGAIN`, the streams may have entries, so the client does not count as blocked yet.
         sub.session.handle.is_delayed.store(!was_empty, Relaxed);

@@ -10,12 +10,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::observers::{count_remote_subscribers, needs_place};
-use super::{Attempt, CommitKind, Drafted, Setback};
+use super::{Attempt, Drafted, Setback};
 use crate::commands::{Complete, RunResult, Trial, Workspace, is_listing};
 use crate::node::transaction::{Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Outcome, failure};
 use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Snapshot, Step, UNANSWERED};
+use crate::protocol::transaction::repeat::Rerun;
 use crate::types::planted::{Wrong, inject};
 use crate::types::{NodeId, PartitionId};
 use crate::worker::transactions::{Finish, Question, Queued};
@@ -48,15 +49,15 @@ impl Attempt {
         let replica = Replica::of(node).map(|it| it.with_writers(writers));
         self.observers.note_subscriptions(node);
         let mut workspace = Workspace::new(node, replica, BTreeMap::new());
-        workspace.clock.is_strong = self.terms.is_strong;
         workspace.serves_blocked =
             self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
         if let [only] = jobs.as_mut_slice() {
             self.survey(only, &mut workspace).await?;
         }
         if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
-            if let Some(drafted) = self.try_run(jobs, &mut workspace, Locks::NotTaken).await? {
-                return Ok((workspace, drafted));
+            match self.try_run(jobs, &mut workspace, Locks::NotTaken).await? {
+                Ok(drafted) => return Ok((workspace, drafted)),
+                Err(reason) => node.transactions.stats.count_rerun(reason, jobs.len()),
             }
             self.avoid_guesses(jobs.iter().flat_map(|queued| &queued.keys));
         }
@@ -82,8 +83,17 @@ impl Attempt {
             // The copies may have shown that the run needs a longer lease.
             self.lock(Vec::new(), &workspace.snapshots).await?;
             let stopped_before = stopped(jobs);
-            if let Some(drafted) = self.try_run(jobs, &mut workspace, Locks::Held).await? {
-                return Ok((workspace, drafted));
+            let count = jobs.len();
+            let reason = match self.try_run(jobs, &mut workspace, Locks::Held).await? {
+                Ok(drafted) => return Ok((workspace, drafted)),
+                Err(reason) => reason,
+            };
+            node.transactions.stats.count_rerun(reason, count);
+            if reason == Rerun::Clock
+                || reason == Rerun::Data && workspace.clock.is_worth_renewing()
+            {
+                jobs.iter_mut().for_each(forget_listings);
+                workspace.read_clock(node);
             }
             // A single listing of a large partition can take longer than all discovery.
             if stopped(jobs) > stopped_before || std::mem::take(&mut is_first_listing) {
@@ -93,14 +103,14 @@ impl Attempt {
         Err(Outcome::Refused(CONTENDED.to_owned()))
     }
 
-    /// Runs the jobs once, and locks the keys that the commit cannot lock. `None`: the run does not count, and another
-    /// must follow.
+    /// Runs the jobs once, and locks the keys that the commit cannot lock. The inner error says why another run must
+    /// follow.
     async fn try_run(
         &mut self,
         jobs: &mut Vec<Queued>,
         workspace: &mut Workspace,
         locks: Locks,
-    ) -> Result<Option<Drafted>, Outcome> {
+    ) -> Result<Result<Drafted, Rerun>, Outcome> {
         // Without locks, an error or a query may come from a stale copy, so only a run under locks reports one.
         let is_locked = matches!(locks, Locks::Held);
         let worker = Rc::clone(&self.worker);
@@ -120,21 +130,21 @@ impl Attempt {
                     }
                     _ => jobs.remove(index).finish(Finish::Asks(query)),
                 }
-                return Ok(None);
+                return Ok(Err(Rerun::Query));
             }
             Ok(Trial::NeedsIsolation(index)) if is_locked => {
                 jobs.remove(index).finish(Finish::NeedsIsolation);
-                return Ok(None);
+                return Ok(Err(Rerun::Script));
             }
             Ok(Trial::Killed(script)) => {
                 let queued = jobs
                     .get_mut(script.job)
                     .expect("the run has had these jobs");
                 script.record_in(&mut queued.job);
-                return Ok(None);
+                return Ok(Err(Rerun::Script));
             }
             Err(error) if is_locked => return Err(Outcome::Refused(error)),
-            _ => return Ok(None),
+            _ => return Ok(Err(Rerun::Data)),
         };
         // A replica may have reaped a listed key, so the commit must not depend on a guess.
         let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
@@ -172,54 +182,47 @@ impl Attempt {
                     workspace.learn(snapshots?) && counted.values().all(|it| *it == 0);
                 inject!(Wrong::UndeclaredKeysAreAssumed, guessed_right = true);
                 workspace.audiences.extend(counted);
-                let Some(complete) = self.accept(jobs, workspace, result.filter(|_| guessed_right))
-                else {
-                    return Ok(None);
+                let complete = match self.accept(jobs, workspace, result.filter(|_| guessed_right))
+                {
+                    Ok(complete) => complete,
+                    Err(reason) => return Ok(Err(reason)),
                 };
-                let commit = self.commit_with_guesses(jobs, workspace, &complete, &[]);
                 Drafted {
+                    commit: self.choose_commit(jobs, workspace, &complete, &[]),
                     complete,
                     unlocked: Vec::new(),
-                    commit: commit.unwrap_or(CommitKind::Stepwise),
                 }
             }
         };
         if workspace.clock.shows_peer_time() {
             // The client's other commands show this node's clock, so TIME could go back.
-            for queued in jobs.iter_mut() {
-                forget_listings(queued);
-            }
-            workspace.read_clock(node);
-            return Ok(None);
+            return Ok(Err(Rerun::Clock));
         }
-        let is_held = self
+        let held = self
             .observers
             .hold(&worker, jobs, workspace, &mut drafted)
             .await;
-        Ok(is_held.then_some(drafted))
+        Ok(held.map(|()| drafted))
     }
 
-    /// Takes the result of a run whose keys are locked now, if its guesses were right. `None`: another run must follow.
+    /// Takes the result of a run whose keys are locked now. It is `None` if a guess was wrong.
     fn accept(
         &self,
         jobs: &mut [Queued],
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         result: Option<RunResult>,
-    ) -> Option<Complete> {
-        match result {
-            Some(RunResult::Complete(complete)) if self.is_current(workspace) => {
-                return Some(complete);
-            }
-            Some(RunResult::Stopped(script)) => {
+    ) -> Result<Complete, Rerun> {
+        match result.ok_or(Rerun::Data)? {
+            RunResult::Complete(complete) if self.is_current(workspace) => Ok(complete),
+            RunResult::Complete(_) => Err(Rerun::Clock),
+            RunResult::Stopped(script) => {
                 let queued = jobs
                     .get_mut(script.job)
                     .expect("the run has had these jobs");
                 script.record_in(&mut queued.job);
+                Err(Rerun::Script)
             }
-            None if !workspace.clock.is_worth_renewing() => {}
-            Some(RunResult::Complete(_)) | None => workspace.read_clock(&self.worker.node),
         }
-        None
     }
 
     /// Prepares the seat of the only partition, if the job lists its keys there.
@@ -324,14 +327,16 @@ impl Attempt {
     }
 }
 
-/// Makes the next run of a job list its keys at the seat again. Returns whether it had listed any there.
-pub(super) fn forget_listings(queued: &mut Queued) -> bool {
-    let answers = &mut queued.job.answers;
-    let has_listed = queued.lister.is_some() && answers.keys().any(is_listing_query);
-    if has_listed {
-        Arc::make_mut(answers).retain(|query, _| !is_listing_query(query));
+/// Whether a job has listed keys at the seat.
+pub(super) fn has_listed(queued: &Queued) -> bool {
+    queued.lister.is_some() && queued.job.answers.keys().any(is_listing_query)
+}
+
+/// Makes the next run of a job list its keys at the seat again.
+fn forget_listings(queued: &mut Queued) {
+    if has_listed(queued) {
+        Arc::make_mut(&mut queued.job.answers).retain(|query, _| !is_listing_query(query));
     }
-    has_listed
 }
 
 /// Whether the seat has refused a listing because another transaction has yet to end.

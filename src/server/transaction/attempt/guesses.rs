@@ -6,12 +6,13 @@
 use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, CommitKind};
+use super::Attempt;
 use crate::commands::{Complete, Workspace};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Replica, lock_id};
 use crate::protocol::transaction::Key;
+use crate::protocol::transaction::choice::CommitKind;
 use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::message::{Content, Guesses, Want};
 use crate::types::threshold::Threshold;
@@ -51,7 +52,7 @@ impl Attempt {
         let fits = |keys| !Threshold::DeclaredKeys.is_exceeded(keys, DECLARED_MAX);
         let are_few =
             || fits(keys.clone().count()) || fits(keys.clone().collect::<BTreeSet<_>>().len());
-        (has_no_fallbacks || self.terms.is_strong && self.allows_one_round)
+        (has_no_fallbacks || self.terms.is_strong && self.choice(jobs).allows_one_round())
             && jobs.iter().all(|it| it.may_skip_locks)
             && self.may_guess(keys.clone(), replica)
             && are_few()
@@ -104,19 +105,10 @@ impl Attempt {
         complete: &Complete,
         unlocked: &[Want],
     ) -> Option<CommitKind> {
-        let commit = if complete
-            .effects
-            .iter()
-            .any(|it| it.replays() || it.patches())
-        {
+        let commit = self.choose_commit(jobs, workspace, complete, unlocked);
+        if commit != CommitKind::OneRound && !self.may_lock_in_prepare(complete, unlocked) {
             return None;
-        } else if self.fits_one_round(jobs, workspace, complete, unlocked) {
-            CommitKind::OneRound
-        } else if self.may_lock_in_prepare(complete, unlocked) {
-            CommitKind::Stepwise
-        } else {
-            return None;
-        };
+        }
         let guessed = unlocked.iter().map(|it| &it.key);
         let replica = workspace.replica.as_ref();
         // Only the seat knows which run of a stream it may continue.
@@ -144,6 +136,10 @@ impl Attempt {
         let written = complete.effects.iter().map(|it| &it.key);
         self.locked.is_empty()
             && !(self.terms.is_strong || self.terms.is_sloppy)
+            && !complete
+                .effects
+                .iter()
+                .any(|it| it.replays() || it.patches())
             && written.eq(unlocked.iter().map(|it| &it.key))
             && partitions
                 .next()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Drafted;
-use super::draft::forget_listings;
+use super::draft::has_listed;
 use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
 use crate::node::clients::blocked_calls::Cutoff;
@@ -14,6 +14,7 @@ use crate::node::clients::guessed_writes::GuessedWrite;
 use crate::node::clients::message_order::{Place, has_total_order};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Text, lock_id};
+use crate::protocol::transaction::repeat::Rerun;
 use crate::replication::rpc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::worker::Worker;
@@ -107,14 +108,14 @@ impl Observers {
         self.guessed_write = None;
     }
 
-    /// Pins the channels of a run, and claims the calls that it has served. False: the run must be repeated.
+    /// Pins the channels of a run, and claims the calls that it has served.
     pub(super) async fn hold(
         &mut self,
         worker: &Worker,
         jobs: &mut [Queued],
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         drafted: &mut Drafted,
-    ) -> bool {
+    ) -> Result<(), Rerun> {
         let (node, complete) = (&*worker.node, &mut drafted.complete);
         if complete.has_deferred && !self.has_remote_consumers && has_total_order(node) {
             // The clients that were ahead may have gone since the seat reported them.
@@ -123,26 +124,28 @@ impl Observers {
             if !self.has_remote_consumers {
                 node.observers.blocked.offer_deferred(arrivals);
             }
-            return false;
+            return Err(Rerun::BlockedClients);
         }
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
         if self.has_place() && !drafted.unlocked.is_empty() {
             // A first subscriber has arrived since the run. The next run takes its locks before its place.
             self.unpin(jobs);
-            return false;
+            return Err(Rerun::Subscribers);
         }
-        if self.is_pin_visible(node) && !self.has_renewed_clock && self.renewals < RENEWALS_MAX {
-            // The run takes effect at its pin, so it must not show a key or a time from before then.
-            let mut shows_time = workspace.clock.differs_from(node.clock.wall());
-            for queued in jobs.iter_mut() {
-                shows_time |= forget_listings(queued);
-            }
-            if shows_time {
-                self.has_renewed_clock = true;
-                self.renewals += 1;
-                workspace.read_clock(node);
-                return false;
-            }
+        // The run takes effect at its pin, and after the arrival of each client that it serves. So it must not show a
+        // key or a time from before then.
+        let is_newcomer = |it: &Serving| it.call.number > workspace.arrivals;
+        if (self.is_pin_visible(node) || complete.servings.iter().any(is_newcomer))
+            && !self.has_renewed_clock
+            && self.renewals < RENEWALS_MAX
+            && (workspace.clock.differs_from(node.clock.wall()) || jobs.iter().any(has_listed))
+        {
+            self.has_renewed_clock = true;
+            self.renewals += 1;
+            return Err(Rerun::Clock);
+        }
+        if !are_unchanged {
+            return Err(Rerun::Subscribers);
         }
         let is_guessed = !drafted.unlocked.is_empty() && !complete.effects.is_empty();
         let guessed_write = is_guessed.then(|| {
@@ -150,8 +153,8 @@ impl Observers {
             let locks = written.map(|key| lock_id(&node.keyspace, key.database, &key.name));
             node.observers.blocked.guessed_writes.add(locks)
         });
-        if !(are_unchanged && self.hold_blocked(node, jobs, complete).await) {
-            return false;
+        if !self.hold_blocked(node, jobs, complete).await {
+            return Err(Rerun::BlockedClients);
         }
         self.guessed_write = guessed_write;
         for (queued, result) in jobs.iter_mut().zip(&complete.results) {
@@ -159,7 +162,7 @@ impl Observers {
                 queued.pin.clone_from(&self.pin);
             }
         }
-        true
+        Ok(())
     }
 
     /// Takes the pin from the attempt and its remaining jobs. Those that have committed keep it until they have

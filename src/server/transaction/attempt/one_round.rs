@@ -9,12 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Approach, Attempt, COMMIT_RETRY_MIN};
-use crate::commands::{Complete, Executed, Footprint, Workspace};
+use crate::commands::{Complete, Executed, Workspace};
 use crate::env::clock::sleep;
-use crate::membership::Capability;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::commit::{Outcome, failure};
-use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::message::{
     Answer, Answers, CONTENDED, Step, UNANSWERED, UNSEATED, Want, Writes,
 };
@@ -24,13 +22,7 @@ use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
 use crate::server::transaction::executor::in_doubt;
 use crate::types::PartitionId;
-use crate::types::planted::{Wrong, is_planted};
-use crate::types::threshold::Threshold;
 use crate::worker::transactions::{Finish, Queued};
-
-/// A batch that writes more in a partition takes the two-phase commit. Its rounds cost little beside its bytes, and its
-/// intents leave the ledger sooner.
-const RECORD_BYTES_MAX: usize = 256 * 1024;
 
 /// A job that has run, and waits for the verdict of its partition.
 struct Proposed {
@@ -39,81 +31,6 @@ struct Proposed {
 }
 
 impl Attempt {
-    /// Whether the cluster and the quorums allow one round, and a job needs its guarantee.
-    pub(super) fn needs_one_round(&self, jobs: &[Queued]) -> bool {
-        // These are bugs of the other commits.
-        let bugs = [
-            Wrong::NoCommitTakesOneRound,
-            Wrong::StrongCommitsInOnePhase,
-            Wrong::RevokedPopRemoves,
-            Wrong::IntentsHoldEffects,
-            Wrong::LateApplyIsANewWrite,
-            Wrong::ReceiptsAreIgnored,
-        ];
-        if bugs.into_iter().any(is_planted) {
-            return false;
-        }
-        let (routing, terms) = (self.worker.node.routing(), &self.terms);
-        let majority = routing.widest / 2 + 1;
-        let fits = if terms.is_strong {
-            terms.w.max(terms.dw) <= majority
-        } else {
-            [terms.w, routing.w, terms.dw] == [majority, majority, 0]
-                && !terms.is_sloppy
-                && jobs.iter().any(|it| it.job.is_safe())
-        };
-        fits && !routing.alone && routing.supports(Capability::OneRound)
-    }
-
-    /// Whether a run can commit in one round. `unlocked` are the keys that it has guessed.
-    pub(super) fn fits_one_round(
-        &self,
-        jobs: &[Queued],
-        workspace: &Workspace,
-        complete: &Complete,
-        unlocked: &[Want],
-    ) -> bool {
-        if !self.allows_one_round
-            || self.approach == Approach::TwoPhases
-            || complete.effects.is_empty() && !self.locked.is_empty()
-        {
-            return false;
-        }
-        let node = &self.worker.node;
-        let mut partitions = self.locked.clone();
-        partitions.extend(
-            unlocked
-                .iter()
-                .map(|it| node.keyspace.partition_of(&it.key.name)),
-        );
-        let is_separate = |it: &Queued| it.footprint == Footprint::DeclaredKeys;
-        // A job gets the verdict of its first key's partition, even if it has not used that key.
-        let has_verdict = |it: &Queued| {
-            it.keys
-                .first()
-                .is_none_or(|key| partitions.contains(&node.keyspace.partition_of(&key.name)))
-        };
-        !partitions.is_empty()
-            && jobs.iter().all(has_verdict)
-            && (partitions.len() == 1 || jobs.iter().all(is_separate))
-            && self.has_small_records(workspace, &complete.effects)
-    }
-
-    fn has_small_records(&self, workspace: &Workspace, effects: &[Effect]) -> bool {
-        let mut sizes = BTreeMap::<PartitionId, usize>::new();
-        !Threshold::CommitRecordBytes.is_exceeded(workspace.intent_bytes(effects), RECORD_BYTES_MAX)
-            || effects
-                .chunks(1)
-                .zip(effects)
-                .all(|(one, Effect { key, .. })| {
-                    let bytes = sizes
-                        .entry(self.worker.node.keyspace.partition_of(&key.name))
-                        .or_default();
-                    *bytes += workspace.intent_bytes(one);
-                    !Threshold::CommitRecordBytes.is_exceeded(*bytes, RECORD_BYTES_MAX)
-                })
-    }
-
     /// Commits a run. The jobs that have certainly written nothing stay in `jobs`.
     pub(super) async fn commit_in_one_round(
         &mut self,

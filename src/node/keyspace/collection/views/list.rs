@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::record::{Collection, Kind};
+use crate::types::steps::visit;
 
 /// A list.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +60,9 @@ impl<'v> ListView<'v> {
                 elements.next()
             }
         });
-        in_search_order.filter_map(move |(index, element)| (element == wanted).then_some(index))
+        in_search_order
+            .inspect(visit)
+            .filter_map(move |(index, element)| (element == wanted).then_some(index))
     }
 
     /// All elements.
