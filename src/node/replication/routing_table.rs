@@ -273,6 +273,7 @@ impl RoutingTable {
             r: 1,
             w: 1,
             dw: 0,
+            has_fallbacks: false,
             request_timeout_ms: 1_000,
             alone: true,
             unseated: false,
