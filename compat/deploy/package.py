@@ -12,6 +12,12 @@ from sandbox import TIMEOUT_S, Host, run, until
 
 BACKUP = "/lib/systemd/system/dynamo-backup"
 
+FORMER_PACKAGE = """
+    mkdir -p /former/DEBIAN /former/etc/dynamo; echo '# Other defaults.' >/former/etc/dynamo/dynamo.toml
+    dpkg-deb --field /dynamo.deb | sed 's/^Version: .*/Version: 0.7.0/' >/former/DEBIAN/control
+    echo /etc/dynamo/dynamo.toml >/former/DEBIAN/conffiles
+    dpkg-deb --build /former; dpkg --force-confold --install /former.deb"""
+
 
 def check_backups(host: Host) -> None:
     """The timer's service keeps the newest backups, and deletes none after a failure."""
@@ -84,8 +90,9 @@ def check(directory: Path, binary: Path) -> None:
     assert host.stop() == 0
     notified("STOPPING=1\n")
 
-    # An upgrade keeps the edited file and the data.
-    assert "one node at a time" in host.run("dpkg", "--install", "/dynamo.deb")
+    # An upgrade keeps the edited file and the data, and asks nothing. Up to 0.7.0, that file was a conffile.
+    host.run("sh", "-ec", FORMER_PACKAGE)
+    assert "one node at a time" in host.run("sh", "-c", "dpkg --install /dynamo.deb </dev/null")
     start()
     notified("STATUS=ready\n")
     assert "kept" in host.run("dynamo", "admin", "get", "key")

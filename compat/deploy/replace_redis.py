@@ -22,7 +22,9 @@ MAXMEMORY_MB, ENTRY_BYTES = 6, 64_000
 
 STAND_INS = {
     "sudo": 'exec "$@"',
-    "ssh": 'host=$1; shift; exec nsenter --net=/hosts/$host.net chroot /hosts/$host env -i $BASE sh -c "$*"',
+    "ssh": """while [ "${1#-o}" != "$1" ]; do shift; done
+        host=$1; shift; [ ! -e /hosts/$host.dead ] || exit 255
+        exec nsenter --net=/hosts/$host.net chroot /hosts/$host env -i $BASE TOOLS=$TOOLS sh -c "$*" """,
     "apt-get": """test "$*" = "install haproxy"
         id haproxy || useradd --system haproxy
         mkdir -p /etc/haproxy /var/lib/haproxy; echo stock >/etc/haproxy/haproxy.cfg""",

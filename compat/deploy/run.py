@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 import containers
+import faults
 import monitoring
 import package
 import replace_redis
@@ -35,6 +36,9 @@ def run_all(directory: Path, binary: Path, tools: Path, scenario: str | None) ->
     os.umask(0o022)
     sandbox.prepare(directory)
     try:
+        if scenario is not None and scenario.startswith("faults"):
+            faults.check(directory, binary, tools, scenario.partition(":")[2])
+            return
         if scenario is not None:
             tasks.check(directory, binary, tools, scenario)
             return
@@ -60,7 +64,7 @@ def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--binary", type=Path, required=True, help="the dynamo binary")
     arguments.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="where setup.py installed")
-    arguments.add_argument("--tasks", nargs="?", const="", metavar="SCENARIO", help="run tasks.py instead")
+    arguments.add_argument("--tasks", nargs="?", const="", metavar="SCENARIO", help="run tasks.py, or `faults`")
     arguments.add_argument("--sandbox", type=Path, help=argparse.SUPPRESS)
     given = arguments.parse_args()
     tools = given.dir.resolve() / "bin"

@@ -16,14 +16,16 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 
 OLD_SERVER = 'requirepass secret\nrename-command CONFIG ""\nrename-command FLUSHALL ""\ntimeout 3\n'
+OLD_SERVER += "user former on >one ~* +get\nuser contractor on >two ~* +get\n"
 
 # Steps 4 to 7 of the recipe.
 INSTALL = """
-    for host in db1 db2 db3; do
+    for host in $(cd cluster; echo db?); do
         tar -cC cluster/$host --owner=dynamo . | ssh $host sudo tar -xC /etc/dynamo
         ssh $host sudo systemctl enable --now dynamo dynamo-backup.timer
     done
     until cluster/admin status; do sleep 1; done
+    [ ! -e cluster/ca.crt ] || install -D cluster/ca.crt /etc/haproxy/dynamo-ca.crt
     install -D cluster/haproxy.cfg /etc/haproxy/haproxy.cfg && systemctl restart haproxy"""
 
 OWN_CERTIFICATES = """
@@ -59,9 +61,9 @@ class Site:
             host.run("sh", "-c", (ROOT / "deploy/debian/postinst").read_text(), "postinst", "configure")
             run("mount", "--mkdir", "--bind", backups, host.path("/mnt/backups"))
             add_stand_ins(host, tools)
+            host.share(tools.parent)
         for name, node in self.nodes.items():
             add_ssh_target(self.home, name, node)
-        self.home.share(tools.parent)
         self.home.write("/root/application.py", (HERE / "application.py").read_text())
         self.acknowledged = self.home.write("/root/acknowledged", "")
         self.counted = 0
@@ -142,10 +144,17 @@ class Site:
         command = "".join(re.findall(r"^Run `(.*?)`", step))
         if " mirror " in command:
             self.start_mirror(command)
+            assert "bigger" not in command or "No restore or mirror" in self.refuses("bigger/apply")
         elif command:
             if " restore " in command:
                 self.expect_closed()
                 assert "no key yet" in self.refuses("cluster/apply")
+                self.type(f"cluster/admin set half done; {command} --dry-run")
+                assert "No restore or mirror" in self.refuses("cluster/apply")
+            elif "mv bigger" in command:
+                self.type("cluster/admin acl setuser late")
+                assert "user late" in self.refuses("bigger/apply")
+                self.type("cluster/admin acl deluser late")
             self.type(command)
         elif step.startswith("Give the application the URL"):
             self.start_application(self.url)
@@ -182,7 +191,10 @@ def follow_the_page(site: Site) -> None:
             site.type("sed -i /db3/d /etc/hosts; umount /hosts/db3.net")
         elif task == "Recover from losing all nodes":
             site.type("ssh db1 grep -qx \\'max_len = 77\\' /etc/dynamo/dynamo.toml")
+            site.type("cluster/admin acl deluser former")
             site.lose_all()
+        elif task == "Outgrow one partition":
+            site.type("cluster/admin acl deluser contractor; cluster/admin acl setuser default -keys '>second'")
         for step in steps:
             site.do(step)
         if task == "Change the password":
@@ -192,6 +204,8 @@ def follow_the_page(site: Site) -> None:
             assert site.refuses("grep -r optional cluster/db?") == ""
         elif task == "Outgrow one partition":
             assert "url-elsewhere" in site.refuses("retired/admin doctor")
+            assert not re.search("former|contractor", site.type("cluster/admin acl users"))
+            assert "NOPERM" in site.refuses("dynamo admin -p 6380 -a second keys x")
             site.shut_down(["db1", "db2", "db4"])
         site.verify(task)
     assert site.members() == ["db6", "db7", "db8"]
@@ -230,5 +244,5 @@ def check(directory: Path, binary: Path, tools: Path, only: str = "") -> None:
             site = Site(directory, binary, tools, machines)
             scenario(site)
             site.home.stop()
-            site.type("systemctl stop haproxy")
+            site.type("systemctl stop haproxy dynamo-balancer")
             site.shut_down(site.members())

@@ -14,6 +14,7 @@ mod export;
 mod functions;
 mod import;
 mod indexes;
+mod loaded;
 mod location;
 mod mirror;
 mod nodes;

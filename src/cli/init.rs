@@ -30,8 +30,8 @@ use clap::{Args, ValueEnum};
 
 use self::address::{Address, Machines};
 use self::folder::{
-    ADMIN, AUTHORITY, AUTHORITY_KEY, BACKUP, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY,
-    PASSWORDS, SETTINGS, URL,
+    ADMIN, AUTHORITY, AUTHORITY_KEY, BACKUP, BALANCER_IDENTITY, BALANCER_SCRIPT, BALANCERS, Files,
+    Folder, HAPROXY, PASSWORDS, SETTINGS, URL,
 };
 use self::jobs::BackupJob;
 use self::output::Output;
@@ -162,7 +162,7 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
         );
     }
     folder.put(HAPROXY, balancer::configuration(&listen, machines.all())?);
-    folder.put(BALANCERS, jobs::BALANCERS_TEXT.to_owned());
+    folder.add_balancer_files()?;
     folder.put(URL, jobs::url(&listen, &plan.config.client.password)?);
     folder.put(
         ADMIN,
@@ -250,6 +250,10 @@ fn report(
     let others = [
         (HAPROXY, "for each machine of the application"),
         (BALANCERS, "list those machines here"),
+        (
+            BALANCER_SCRIPT,
+            "keeps HAProxy on the nodes' present addresses",
+        ),
         (URL, "the application's new address, with the password"),
         (ADMIN, "runs `dynamo admin` on this cluster"),
         (PASSWORDS, "of the users that had none"),

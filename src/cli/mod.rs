@@ -199,8 +199,8 @@ pub fn run() -> anyhow::Result<ExitCode> {
     };
     cli.server.redis.directives = arranged.directives;
     match cli.verb {
-        None => serve::serve(&cli.server)?,
-        Some(Verb::Server(args)) => serve::serve(&serve::merged(cli.server, args))?,
+        None => return serve::serve(&cli.server),
+        Some(Verb::Server(args)) => return serve::serve(&serve::merged(cli.server, args)),
         Some(Verb::Check(args)) => {
             log::start(TOOL_LOG_LEVEL);
             files::create_privately();

@@ -1,6 +1,7 @@
 //! `dynamo server`: starts a node from its flags, and shuts it down gracefully.
 
 use std::net::{SocketAddr, TcpListener};
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
@@ -10,11 +11,11 @@ use super::signals::{self, Signals};
 use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
-use crate::env::{Clock, descriptors, files, huge_pages, log, net, task};
+use crate::env::{Clock, descriptors, files, huge_pages, log, net, service, task};
 use crate::http::{Connecting, Opening};
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::server::{Bound, Server, enter_or_rejoin, shutdown, take_part};
+use crate::server::{Bound, EnterError, Server, enter_or_rejoin, shutdown, take_part};
 use crate::types::ShellWord;
 
 /// Merges the flags before and after the subcommand, as in `dynamo --port 1 server --set a=b`.
@@ -85,7 +86,22 @@ fn environment() -> anyhow::Result<Vec<(String, String)>> {
     Ok(variables)
 }
 
-pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
+/// Runs a node. Under systemd, one that was removed exits with the code at which its unit does not restart it.
+pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<ExitCode> {
+    const EX_CONFIG: u8 = 78;
+    match run(args) {
+        Err(error)
+            if service::is_supervised()
+                && error.downcast_ref().is_some_and(EnterError::is_removal) =>
+        {
+            log::write_line(&format!("dynamo: {error}"));
+            Ok(ExitCode::from(EX_CONFIG))
+        }
+        done => done.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn run(args: &ServerArgs) -> anyhow::Result<()> {
     let Loaded {
         mut config,
         warnings,
@@ -175,7 +191,7 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<()> {
             () = signals.stop() => {}
             failed = server.accept() => failed.context("cannot accept connections")?,
         }
-        crate::env::service::stopping();
+        service::stopping();
         shutdown::stop(&node, signals.next()).await.map_err(anyhow::Error::msg)
     })
 }

@@ -230,6 +230,13 @@ impl Control {
             return;
         }
         let asking = entry.id;
+        for member in self.gossip.state().members().present() {
+            if member.id != asking && member.peer_address == entry.peer_address {
+                self.node
+                    .others
+                    .note_returned_empty(member.id, MonoMs(self.node.mono_ms()));
+            }
+        }
         let is_too_old = self.node.keyspace.partition_count() < CLASSIC_PARTITIONS_MIN
             && !Capabilities::of(&entry).contains(Capability::FewPartitions);
         let effects = if is_too_old {

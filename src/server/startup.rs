@@ -33,6 +33,13 @@ const AUTHENTICATED_QUEUE: usize = 256;
 #[error(transparent)]
 pub struct EnterError(#[from] JoinError);
 
+impl EnterError {
+    /// Whether the cluster has removed this node, so that no restart can help.
+    pub(crate) fn is_removal(&self) -> bool {
+        matches!(&self.0, JoinError::Refused(text) if *text == crate::membership::Refusal::Removed.text())
+    }
+}
+
 /// A node that knows its cluster, and has not opened its data yet.
 pub struct Entered {
     /// The node's identity.

@@ -210,6 +210,16 @@ impl Capacity {
         })
     }
 
+    /// What the cluster has evicted so far, if anything.
+    pub(super) fn eviction(
+        &self,
+        client: &mut Client,
+        access: &Access,
+    ) -> anyhow::Result<Option<Loss>> {
+        let loss = self.loss_until(&Self::read(client, access)?);
+        Ok((loss.evicted > 0 && loss.explanation.is_some()).then_some(loss))
+    }
+
     fn settle(&self, client: &mut Client, access: &Access) -> anyhow::Result<Loss> {
         if self.limits.iter().any(|it| it.is_on_disk) {
             // Small elements take more space in the LSM tree than in the commit log. If a node cannot be made to

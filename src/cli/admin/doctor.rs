@@ -1,6 +1,7 @@
 //! `dynamo admin doctor`: collects the findings of every reachable node, and reports each once, with advice.
 
 mod application;
+mod balancers;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -42,10 +43,9 @@ impl Diagnosis {
         access: &Access,
     ) -> anyhow::Result<()> {
         let nodes = self.asked.clone();
-        self.add(
-            "this machine".to_owned(),
-            application::examine(folder, client, access)?,
-        );
+        let mut found = application::examine(folder, client, access)?;
+        found.extend(balancers::examine(folder, client, access)?);
+        self.add("this machine".to_owned(), found);
         self.asked = nodes;
         Ok(())
     }

@@ -3,6 +3,7 @@
 //!
 //! - `endpoint`: connects to either side, through any of its nodes.
 //! - `feed`: the names of the keys that change, or a gap.
+//! - `watch`: the same for the target. `undone` tells which of its changes are those of another client.
 //! - `pass`: lists all keys of both sides, at the start and after a gap.
 //! - `keys`: makes a key of the target equal to that of the source. `content` compares them.
 //! - `definitions`: the same for libraries, policies, indexes and users.
@@ -15,6 +16,8 @@ mod endpoint;
 mod feed;
 mod keys;
 mod pass;
+mod undone;
+mod watch;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,30 +25,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use self::agreement::Agreement;
-use self::definitions::Definitions;
+use self::definitions::{Definitions, TargetKind};
 use self::endpoint::{Endpoint, Refused, used_databases};
-use self::feed::Feed;
-use self::keys::{Copier, Tally};
+use self::feed::{Changes, Feed};
+use self::keys::{Copier, Side, Tally};
 use self::pass::Pass;
+use self::watch::Watch;
 use super::Access;
-use super::capacity::Capacity;
+use super::capacity::{Capacity, Loss};
+use super::import::batch::quoted;
 use super::import::info_number;
+use super::loaded::Receipt;
 use super::old_server::Profile;
 use super::progress::{Progress, note, summary};
 use super::switch::watch_signals;
 use super::url::Url;
 use crate::cli::client::{Client, TlsArgs};
-use crate::cli::init::folder::{AUTHORITY, Folder};
+use crate::cli::init::folder::{AUTHORITY, Folder, PENDING};
 use crate::resp::{ErrorCode, Value};
 
 /// The pause while there is nothing to do, and that before a new connection.
 const POLL: Duration = Duration::from_millis(50);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often the mirror looks for what the feed does not report: definitions, and the first key of a database.
+/// How often the mirror looks for what the feed does not report: definitions, evictions, and a database's first key.
 const SURVEY_MS: u64 = 5_000;
 
 /// Copy this cluster into another cluster or into Redis, and follow its changes.
@@ -126,7 +132,7 @@ pub(super) fn mirror(
 ) -> anyhow::Result<(Value, bool)> {
     let (target_access, addresses) = args.target()?;
     let source = Endpoint::discover("source", access, vec![address.to_owned()])?;
-    let target = Endpoint::discover("target", &target_access, addresses)?;
+    let mut target = Endpoint::discover("target", &target_access, addresses)?;
     ensure!(
         source.is_dynamo(),
         "{address} is not a dynamo node; `dynamo admin import` copies a Redis"
@@ -136,8 +142,31 @@ pub(super) fn mirror(
         "the target is the cluster itself"
     );
     super::cluster_time::adopt(&mut access.connect_first(address)?)?;
+    let folder = Path::new(&args.target);
+    // `dynamo init --from` gives a successor the source's login, and its update waits for the mirror.
+    let kind = if !target.is_dynamo() {
+        TargetKind::Redis
+    } else if folder.join(PENDING).is_dir()
+        || folder.is_dir() && access.password == target_access.password
+    {
+        TargetKind::Successor
+    } else {
+        TargetKind::Cluster
+    };
+    let client = &mut target.connect()?;
+    ensure!(
+        args.overwrite
+            || used_databases(client, 0..target.databases)
+                .context("the target")?
+                .is_empty(),
+        "the target has keys; add --overwrite to replace them, and to delete those that this cluster lacks"
+    );
+    let receipt = Receipt::begin(folder, target.cluster.as_ref())?;
     let mut mirror = Mirror {
-        definitions: Definitions::new(target.is_dynamo()),
+        definitions: Definitions::new(kind, &target_access),
+        capacity: Capacity::read(client, &target_access)?,
+        eviction: None,
+        has_named_writer: false,
         source,
         target,
         databases: BTreeSet::from([0]),
@@ -148,12 +177,17 @@ pub(super) fn mirror(
         announced: "",
         last_error: String::new(),
     };
-    let capacity = mirror.prepare(args.overwrite)?;
+    mirror.prepare()?;
     let is_finishing =
         watch_signals("aborted: the target may differ; to continue, add --overwrite")?;
     let followed = mirror.run(&is_finishing);
-    followed.inspect_err(|error| capacity.explain_refusal(error, mirror.tally.copied))?;
-    let loss = capacity.loss(&target_access, mirror.target.address());
+    followed.inspect_err(|error| mirror.capacity.explain_refusal(error, mirror.tally.copied))?;
+    let mut loss = mirror
+        .capacity
+        .loss(&target_access, mirror.target.address());
+    if loss.explanation.is_none() {
+        loss = mirror.eviction.take().unwrap_or(loss);
+    }
     let skipped = mirror.skipped();
     note(match &loss.explanation {
         Some(explanation) => explanation,
@@ -168,7 +202,9 @@ pub(super) fn mirror(
         ("passes", mirror.agreement.passes),
         ("elapsed_ms", mirror.progress.elapsed_ms()),
     ]);
-    Ok((figures, skipped > 0 || loss.explanation.is_some()))
+    let is_incomplete = skipped > 0 || loss.explanation.is_some();
+    receipt.issue_unless(is_incomplete)?;
+    Ok((figures, is_incomplete))
 }
 
 struct Mirror<'a> {
@@ -177,6 +213,11 @@ struct Mirror<'a> {
     /// Those in which either side has had keys. The feed does not say in which of them a key has changed.
     databases: BTreeSet<u64>,
     definitions: Definitions,
+    /// The target's limits at the start.
+    capacity: Capacity,
+    /// Once the target has evicted keys, its changes stay: each key that returned would displace another.
+    eviction: Option<Loss>,
+    has_named_writer: bool,
     agreement: Agreement,
     pass: Option<Pass>,
     tally: Tally,
@@ -187,15 +228,9 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Checks the target, and names the settings that it lacks.
-    fn prepare(&mut self, may_overwrite: bool) -> anyhow::Result<Capacity> {
+    /// Copies the definitions, and names the settings that the target lacks.
+    fn prepare(&mut self) -> anyhow::Result<()> {
         let (source, target) = (&mut self.source.connect()?, &mut self.target.connect()?);
-        let used = used_databases(target, 0..self.target.databases).context("the target")?;
-        ensure!(
-            may_overwrite || used.is_empty(),
-            "the target has keys; add --overwrite to replace them, and to delete those that this cluster lacks"
-        );
-        self.databases.extend(used);
         // A strong policy can take a while to become active.
         while let Err(error) = self.survey(source, target) {
             ensure!(ErrorCode::of(error.to_string()).is_transient(), error);
@@ -205,11 +240,10 @@ impl Mirror<'_> {
         for difference in Profile::read(source)?.missing_from(&Profile::read(target)?, "target") {
             note(&format!("not copied: {difference}"));
         }
-        let capacity = Capacity::read(target, self.target.access)?;
         if let Some(bytes) = info_number(&source.call(&["INFO", "dynamo"])?, "stored_bytes") {
-            capacity.warn_unless_it_holds(bytes, 1);
+            self.capacity.warn_unless_it_holds(bytes, 1);
         }
-        Ok(capacity)
+        Ok(())
     }
 
     fn skipped(&self) -> u64 {
@@ -226,7 +260,6 @@ impl Mirror<'_> {
                         note(&text);
                     }
                     (self.last_error, self.announced) = (text, "");
-                    self.definitions.note_reconnection();
                     // A side may have restarted with other keys, so no earlier pass proves anything.
                     self.agreement.note_write(self.progress.elapsed_ms());
                     self.source.try_next_node();
@@ -242,6 +275,12 @@ impl Mirror<'_> {
     fn follow(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<()> {
         // The feed opens first, so that it reports every change that a read has missed.
         let mut feed = Feed::open(self.source.connect()?)?;
+        let mut watch = Watch::open(&mut self.target)?;
+        if watch.is_blind() {
+            note(
+                "the target refuses CLIENT TRACKING or INFO, so the switch will compare all keys again",
+            );
+        }
         self.agreement.note_gap();
         let copier = &mut Copier::connect(&mut self.source, &mut self.target)?;
         let mut surveyed_ms = 0;
@@ -255,20 +294,84 @@ impl Mirror<'_> {
             if may_finish || now_ms >= surveyed_ms + SURVEY_MS {
                 self.survey(&mut copier.source, &mut copier.target)?;
                 surveyed_ms = now_ms;
+                if watch.take_untracked(&mut copier.target)? {
+                    self.agreement.note_gap();
+                    self.agreement.note_write(now_ms);
+                    self.note_other_writer("a consumer group, or has run SWAPDB", now_ms)?;
+                }
             }
             let changes = feed.take(may_finish)?;
             if changes.has_gap {
                 self.agreement.note_gap();
             }
+            self.undo(copier, watch.take(may_finish)?, &changes, now_ms)?;
+            if may_finish && !self.agreement.is_following() && self.eviction.is_none() {
+                for database in &self.databases {
+                    copier.copy_sample(*database, &mut self.tally)?;
+                }
+            }
             self.copy(copier, &changes.keys)?;
             if may_finish && self.agreement.is_reached(now_ms) {
                 return Ok(());
             }
-            self.show(now_ms, is_last);
+            self.show(now_ms, is_last, &watch);
             if self.pass.is_none() && changes.keys.is_empty() {
                 sleep(POLL);
             }
         }
+    }
+
+    /// Compares the keys that have changed only on the target.
+    fn undo(
+        &mut self,
+        copier: &mut Copier,
+        mut of_target: Changes,
+        of_source: &Changes,
+        now_ms: u64,
+    ) -> anyhow::Result<()> {
+        if self.eviction.is_some() {
+            return Ok(());
+        }
+        if of_target.has_gap {
+            self.agreement.note_gap();
+        }
+        of_target.keys.retain(|it| !of_source.names(it));
+        for database in &self.databases {
+            copier.copy_after(Side::Target, *database, &of_target.keys, &mut self.tally)?;
+        }
+        let undone = &mut self.tally.undone;
+        let found = undone
+            .review(now_ms, |it| of_source.has_gap || of_source.names(it))
+            .map(quoted);
+        if std::mem::take(&mut undone.has_grown) {
+            self.look_for_eviction(&mut copier.target)?;
+        }
+        match found {
+            Some(key) if self.eviction.is_none() => {
+                self.note_other_writer(&format!("the key {key}"), now_ms)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn look_for_eviction(&mut self, target: &mut Client) -> anyhow::Result<()> {
+        if self.eviction.is_none() {
+            self.eviction = self.capacity.eviction(target, self.target.access)?;
+        }
+        Ok(())
+    }
+
+    /// Warns once. It ends the mirror if the other client would keep the sides from ever agreeing.
+    fn note_other_writer(&mut self, changed: &str, now_ms: u64) -> anyhow::Result<()> {
+        let text = format!("another client of the target has changed {changed}");
+        if !std::mem::replace(&mut self.has_named_writer, true) {
+            note(&format!("warning: {text}; the mirror undoes such writes"));
+        } else if self.agreement.is_overdue(now_ms) || self.tally.undone.is_full() {
+            bail!(Refused(format!(
+                "{text}; stop that client, and run the mirror again with --overwrite"
+            )));
+        }
+        Ok(())
     }
 
     /// Copies the changed keys, and the next page of a pass.
@@ -293,8 +396,10 @@ impl Mirror<'_> {
     }
 
     fn survey(&mut self, source: &mut Client, target: &mut Client) -> anyhow::Result<()> {
-        let unused = (0..self.source.databases).filter(|it| !self.databases.contains(it));
-        for database in used_databases(source, unused)? {
+        let unused = |count: u64| (0..count).filter(|it| !self.databases.contains(it));
+        let mut used = used_databases(source, unused(self.source.databases))?;
+        used.extend(used_databases(target, unused(self.target.databases))?);
+        for database in used {
             self.databases.insert(database);
             self.agreement.note_gap();
             self.agreement.note_write(self.progress.elapsed_ms());
@@ -309,13 +414,16 @@ impl Mirror<'_> {
                 ))
             );
         }
+        self.look_for_eviction(target)?;
         self.definitions.copy(source, target)
     }
 
     /// Shows the state after a round that has copied all changes up to `began_ms`.
-    fn show(&mut self, began_ms: u64, is_finishing: bool) {
-        let agrees = self.agreement.is_reached(began_ms);
-        let message = if agrees && self.skipped() > 0 {
+    fn show(&mut self, began_ms: u64, is_finishing: bool, watch: &Watch) {
+        let agrees = self.agreement.is_reached(began_ms) && !watch.is_blind();
+        let message = if self.eviction.is_some() && self.agreement.is_following() {
+            "following, but the target has evicted keys"
+        } else if agrees && self.skipped() > 0 {
             "following: both sides agree, except in what was skipped"
         } else if agrees {
             "following: both sides agree"

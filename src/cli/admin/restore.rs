@@ -20,6 +20,7 @@ use super::archive::{Chain, Found};
 use super::capacity::Capacity;
 use super::copies::{self, Copies};
 use super::documents::{has_json, warn_of_dapr};
+use super::loaded::Receipt;
 use super::location::Location;
 use super::progress::{Progress, note, size};
 use super::series::{self, Series};
@@ -137,6 +138,12 @@ pub(super) fn restore(
     } else {
         Differences::default()
     };
+    let is_whole = args.patterns.is_empty() && !args.dry_run;
+    let receipt = if is_whole {
+        Receipt::begin_here(access, address)?
+    } else {
+        Receipt::default()
+    };
     let has_strong = differences.0.iter().any(Difference::is_new_strong_policy);
     let mut apply = |client: &mut Client, is_due: fn(&Difference) -> bool| {
         differences.apply(access, client, |it| !args.dry_run && is_due(it))
@@ -188,6 +195,7 @@ pub(super) fn restore(
         bail!("the keys and users are restored, but not every STRONG policy is in effect: {error}");
     }
     outcome.elapsed_ms = progress.elapsed_ms();
+    receipt.issue_unless(outcome.is_incomplete())?;
     Ok(outcome)
 }
 

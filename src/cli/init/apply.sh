@@ -1,106 +1,370 @@
 #!/usr/bin/env bash
 # Takes the machines to the state of this folder, with ssh and sudo. `dynamo init` has written the steps at the end.
-# After a pause or a failure, run it again: it continues. Until it has changed a machine, --cancel undoes the update.
+# After a pause or a failure, run it again: it continues.
 # update/0 has the files as they were, and the higher numbers have the stages on the way.
 set -eu
 umask 077
+script=${APPLY_NAME:-$0}
+usage="usage: $script [FLAG...]
+  --cancel        Undo an update that has not changed the cluster.
+  --without HOST  Go on without a machine that is dead for good. The cluster declares its node lost.
+  --anyway        Stop a node although a dead machine leaves too few others.
+  --loaded        Admit the applications although this folder has seen no complete restore or mirror."
 cd "$(dirname "$0")"
-finished=$(cat update/finished 2>/dev/null || echo 0)
-number=0
+
+# The lines before the steps fill these in. `members` are the machines that remain, and `logins` the admin scripts.
+declare -A address name directory
+task='' machines=() members=() logins=() changed=()
+number=0 anyway='' loaded='' only_merge='' replaced='' unasked=0
+# The exit code of a check while the cluster moves data, which may take any time.
+BUSY=75
+
+# machine HOST ADDRESS NAME DIRECTORY
+machine() {
+    machines+=("$1")
+    address[$1]=$2 name[$1]=$3 directory[$1]=$4
+}
 
 fail() {
     echo "$*" >&2
     exit 1
 }
 
-# step COMMAND: runs it, unless an earlier run has.
-step() {
-    number=$((number + 1))
-    [ "$number" -gt "$finished" ] || return 0
-    [ "$1" = pause ] || echo "+ $*"
-    case $1 in check_* | wait_*) ;; *) touch update/begun ;; esac
-    "$@"
-    echo "$number" >update/finished
-}
-
-pause() {
-    echo "$number" >update/finished
-    printf '\nPaused. %s Then run %s again.\n' "$1" "$0"
-    exit 0
-}
-
 # on HOST COMMAND: runs it as root.
-on() (
-    host=$1
-    shift
-    if [ "$host" = localhost ]; then sudo "$@"; else ssh "$host" sudo "$@"; fi
+on() {
+    if [ "$1" = localhost ]; then
+        sudo "${@:2}"
+    else
+        ssh -oConnectTimeout=10 -oServerAliveInterval=5 "$1" sudo "${@:2}"
+    fi
+}
+
+is_lost() {
+    [ -e "update/lost-$1" ]
+}
+
+# living HOST...
+living() (
+    for host; do is_lost "$host" || echo "$host"; done
 )
 
-# patiently COMMAND: repeats it until it succeeds, and shows its output now and then.
+lost_machines() (
+    for host in "${machines[@]}"; do ! is_lost "$host" || echo "$host"; done
+)
+
+# patiently COMMAND: repeats it until it succeeds, or has failed for APPLY_PATIENCE_S seconds without being busy.
 patiently() {
-    attempts=0
+    local output since=$SECONDS shown=$SECONDS
     until output=$("$@" 2>&1); do
-        attempts=$((attempts + 1))
-        [ $((attempts % 15)) != 0 ] || echo "still waiting: $output"
+        [ $? != $BUSY ] || since=$SECONDS
+        ((SECONDS - since < ${APPLY_PATIENCE_S:-120})) || fail "$output"
+        ((SECONDS - shown < 15)) || { echo "still waiting: $output" && shown=$SECONDS; }
         sleep 1
     done
 }
 
-balancers() {
-    grep -v '^#' balancers
+### Running the steps
+
+begin() {
+    [ -d update ] || fail "There is no update to apply."
+    [ "$*" != --cancel ] || cancel
+    local host dead=()
+    while [ $# != 0 ]; do
+        case $1 in
+            --anyway) anyway=yes ;;
+            --loaded) loaded=yes ;;
+            --without) [ -n "${2:-}" ] || fail "$usage"; dead+=("$2"); shift ;;
+            *) fail "$usage" ;;
+        esac
+        shift
+    done
+    trap report EXIT
+    # Until a machine has changed, every run repeats the first checks.
+    [ -e update/begun ] || echo 0 >update/finished
+    finished=$(cat update/finished)
+    [ ! -e update/next ] || read_next
+    give_up "${dead[@]}"
+    start_stopped_node
 }
 
-check_machines() {
-    for host; do on "$host" test -d /etc/dynamo || fail "$host needs ssh, sudo and dynamo's package."; done
-    for host in $(balancers); do
-        on "$host" test -d /etc/haproxy || fail "$host needs ssh, sudo and HAProxy. Or correct the file balancers."
-    done
+# `dynamo init` has queued an update that replaces machines. This one goes on without them if they are dead.
+read_next() {
+    . update/next
+    if [ "$replaced" != '*' ]; then
+        login "$replaced" >/dev/null || give_up "$replaced"
+    elif any_member >/dev/null; then
+        fail "A recovery is queued, but a node answers. Stop and empty the nodes, or delete $PWD/update/next."
+    else
+        give_up "${machines[@]}"
+    fi
 }
+
+give_up() (
+    for host; do
+        [ -n "${name[$host]:-}" ] || fail "$host is not one of the machines ${machines[*]}."
+        is_lost "$host" || ! login "$host" >/dev/null || fail "The node on $host answers. To give it up, stop it."
+    done
+    for host; do touch update/begun "update/lost-$host"; done
+)
+
+# step COMMAND: runs it, unless an earlier run has, or its machine is lost.
+step() {
+    number=$((number + 1))
+    [ "$number" -gt "$finished" ] || return 0
+    case $1 in on | check_empty | *_node) ! is_lost "$2" || return 0 ;; esac
+    [ "$1" = pause ] || echo "+ $*"
+    case $1 in check_* | wait_*) ;; *) touch update/begun ;; esac
+    "$@"
+    record_step
+}
+
+record_step() {
+    echo "$number" >update/finished.new
+    mv update/finished.new update/finished
+}
+
+pause() {
+    # A restore or a mirror cannot set a strong policy while a member is down.
+    [ -z "$(lost_machines)" ] || wait_for "${members[@]}"
+    printf '\nPaused. %s Then run %s again.\n' "$1" "$script"
+    record_step
+    trap - EXIT
+    exit 0
+}
+
+# Says what a failure or a signal leaves behind.
+report() {
+    # The terminal may be gone.
+    set +e
+    trap '' PIPE
+    start_stopped_node
+    [ ! -e update/password ] || echo "The old password may still be valid."
+    [ "$task" != recovery ] || [ ! -e update/begun ] || echo "HAProxy may still refuse the applications."
+    echo "The update is not finished. Run $script again. If a node's machine is dead for good, add --without HOST."
+} >&2
+
+# Keeps the former files in history/.
+archive() {
+    trap - EXIT
+    mkdir -p history
+    kept=$(mktemp -d "history/$(date -u +%Y%m%dT%H%M%SZ)-XXX")
+    mv update "$kept"
+    mv "$kept/update/0" "$kept/files"
+    rm -rf "$kept/update" apply
+}
+
+finish() {
+    lost=$(lost_machines | xargs) left=$(living "${members[@]}" | wc -l)
+    [ ! -e update/next ] || . update/next
+    archive
+    echo "Finished${lost:+ without $lost, which must stay off}."
+    if [ -n "$replaced" ]; then
+        plan_next >/dev/null
+        APPLY_NAME=$script exec ./apply
+    fi
+    [ "$left" = ${#members[@]} ] || echo "Next, replace what is lost: see docs/operations.md."
+}
+
+cancel() {
+    if [ "$task" = successor ] && [ ! -e update/admitted ]; then
+        archive
+        echo "Cancelled. The applications keep the old cluster. Stop and empty the new nodes, and delete $PWD."
+        exit 0
+    fi
+    [ ! -e update/begun ] || fail "This update has changed a machine, so it must be finished. If a node's machine is" \
+        "dead for good, run $script --without HOST."
+    for file in "${changed[@]}"; do
+        mkdir -p "$(dirname "$file")"
+        if [ -e "update/0/$file" ]; then cp -p --backup=simple "update/0/$file" "$file"; else rm -f "$file"; fi
+        rmdir "$(dirname "$file")" 2>/dev/null || true
+    done
+    archive
+    echo Cancelled.
+    exit 0
+}
+
+### Looking at the cluster
+
+# login HOST: prints the admin script that this node accepts. An update can change its password, or its TLS.
+login() (
+    for admin in "${logins[@]}"; do
+        said=$(ADMIN_NODE=${address[$1]} "$admin" ping 2>&1 </dev/null) && echo "$admin" && exit
+    done
+    echo "The node on $1 does not answer: $said"
+    exit 1
+)
+
+# ask HOST WORD...
+ask() (
+    admin=$(login "$1") || fail "$admin"
+    ADMIN_NODE=${address[$1]} "$admin" "${@:2}"
+)
+
+any_member() (
+    for host in $(living "${members[@]}" "${machines[@]}" | awk '!seen[$0]++'); do
+        login "$host" >/dev/null && echo "$host" && exit
+    done
+    exit 1
+)
+
+is_all_lost() {
+    [ -z "$(living "${members[@]}")" ]
+}
+
+# admin WORD...
+admin() (
+    ! is_all_lost || exit 0
+    host=$(any_member) || fail "No node answers."
+    ask "$host" "$@"
+)
+
+# state_of HOST: as in `admin status`. It is empty if the cluster does not have that node.
+state_of() (
+    status=$(admin status --json) || [ $? = 2 ] || fail "$status"
+    grep -o "{\"name\":\"${name[$1]}\",[^}]*" <<<"$status" | sed 's/.*"status":"\([^"]*\).*/\1/; /^left/d'
+)
+
+# declare_lost HOST: the cluster refuses if that could lose a write.
+declare_lost() (
+    said=$(admin lost "${name[$1]}" 2>&1) && exit
+    [[ $said == *ANYWAY* ]] || fail "$said"
+    fail "$said. To accept it, run: $PWD/$(login "$(any_member)") lost ${name[$1]} anyway"
+)
+
+drop_lost_nodes() (
+    for host in $(lost_machines); do
+        state=$(state_of "$host") || exit
+        [ -z "$state" ] || declare_lost "$host" || exit
+    done
+)
+
+# is_healthy HOST...: these nodes are ready, and have moved their data. The cluster has `unasked` further members.
+is_healthy() (
+    drop_lost_nodes || exit
+    count=$(($(living "$@" | wc -l) + unasked)) code=0
+    for host in $(living "$@"); do
+        status=$(ask "$host" status --json) &&
+            [[ $status == *'"ready":"yes"'*'"change":"none"'*"\"members\":$count,"* ]] && continue
+        [ -n "$status" ] || exit 1
+        [ $code != 0 ] || echo "$host is not one of $count healthy members:"$'\n'"$(ask "$host" status)"
+        [[ $status == *'"change":"'* && $status != *'member, unreachable'* ]] || exit 1
+        if [[ $status != *'"change":"none"'* || $status == *repairing* ]]; then code=$BUSY; fi
+        [ $code != 0 ] || code=1
+    done
+    exit $code
+)
+
+wait_for() {
+    patiently is_healthy "$@"
+}
+
+balancers() (
+    sed 's/#.*//' balancers | tr '\r' ' ' | xargs -n 1 | while read -r host; do living "$host"; done
+)
+
+# balancer HOST WORD...
+balancer() {
+    on "$1" sh -s "${@:2}" <balancer.sh
+}
+
+# are_reached HOST...: by every balancer.
+are_reached() (
+    mapfile -t nodes < <(for host in $(living "$@"); do echo "$host:${address[$host]##*:}"; done)
+    for host in $(balancers); do
+        said=$(balancer "$host" check "${nodes[@]}" 2>&1) || fail_balancer "$host" "$said"
+    done
+)
+
+fail_balancer() {
+    fail "$1: $2"$'\n'"If $1 runs no HAProxy any more, remove it from $PWD/balancers."
+}
+
+### Checks
+
+check_machines() (
+    for host in $(living "$@"); do
+        on "$host" test -d /etc/dynamo || fail "$host needs ssh, sudo and dynamo's package."
+    done
+    check_balancers
+)
+
+check_balancers() (
+    for host in $(balancers); do
+        on "$host" test -d /etc/haproxy || fail_balancer "$host" "It needs ssh, sudo and HAProxy."
+    done
+)
 
 check_by_hand() {
+    trap - EXIT
     fail "Some nodes share a machine, so this script does not know their services. Do its steps by hand, and then" \
         "delete $PWD/update."
 }
 
 check_empty() {
-    for host; do
-        on "$host" test ! -e /var/lib/dynamo/node.toml ||
-            fail "$host has run a node. If you need none of its data, stop it and empty /var/lib/dynamo."
-    done
-}
-
-# has_keys STAGE
-has_keys() {
-    "$1/admin" status --json | grep -q '"keys":[1-9]'
+    on "$1" test ! -e /var/lib/dynamo/node.toml ||
+        fail "$1 has run a node. If you need none of its data, stop it and empty /var/lib/dynamo."
 }
 
 check_running() {
-    "$1/admin" ping >/dev/null || fail "The cluster does not answer. If all its data is lost, update with --recover."
+    admin ping >/dev/null || fail "The cluster does not answer. If all its data is lost, update with --recover."
 }
 
 check_lost() {
-    if has_keys "$1"; then fail "The cluster answers and has keys. To give them up, stop and empty its nodes."; fi
+    if update/0/admin status --json | grep -q '"keys":[1-9]'; then
+        fail "The cluster answers and has keys. To give them up, stop and empty its nodes."
+    fi
 }
 
-check_loaded() {
-    has_keys "$1" || fail "The cluster has no key yet. If it should start empty, set one."
-}
-
-is_healthy() {
-    status=$(ADMIN_NODE=$2 "$1/admin" status --json) && echo "$status" |
-        grep -q "\"ready\":\"yes\".*\"change\":\"none\".*\"members\":$3," && return
-    ADMIN_NODE=$2 "$1/admin" status
-    return 1
-}
-
-# wait_for STAGE MEMBERS ADDRESS...: until these nodes are ready, reach that many members, and have moved their data.
-wait_for() (
-    stage=$1 members=$2
-    shift 2
-    for address; do patiently is_healthy "$stage" "$address" "$members"; done
-    # HAProxy needs two checks to notice.
-    sleep 2
+check_loaded() (
+    status=$(admin status --json)
+    id=$(sed -n 's/.*"cluster":"\([^"]*\).*/\1/p' <<<"$status")
+    advice="If you have loaded it in another way, or accept what it lacks, run $script --loaded."
+    [[ $status == *'"keys":'[1-9]* ]] || fail "The cluster has no key yet. $advice"
+    [ -e "update/loaded-$id" ] || fail "No restore or mirror into this folder's cluster has ended with code 0. $advice"
+    [ "$task" = successor ] || exit 0
+    for list in acl policy; do
+        old=$(update/0/admin $list list) || fail "The old cluster does not show its users and policies. $advice"
+        new=$(admin $list list)
+        [ "$old" != "$new" ] || continue
+        diff <(echo "$old") <(echo "$new") | sed -E 's/(#[0-9a-f]{4})[0-9a-f]{60}/\1.../g' >&2
+        fail "The old cluster (<) and the new one (>) differ. Run the mirror again, with --overwrite. $advice"
+    done
 )
+
+# has_only_password RULE
+has_only_password() (
+    for host in $(living "${members[@]}"); do
+        users=$(ask "$host" --json acl list) || fail "$users"
+        if grep -o '"user default [^"]*' <<<"$users" | grep -Eo '#[0-9a-f]{64}| nopass' | grep -qvx "$1"; then
+            fail "$host accepts another password than the new one."
+        fi
+    done
+)
+
+check_password() {
+    patiently has_only_password "$1"
+    rm -f update/password
+}
+
+serves_certificate() (
+    served=$(timeout 10 openssl s_client -connect "${address[$1]}" </dev/null 2>/dev/null | openssl x509) &&
+        [ "$served" = "$(openssl x509 <"${directory[$1]}/node.crt")" ] ||
+        fail "$1 does not serve its new certificate. See its log, and reload dynamo there."
+)
+
+check_certificates() (
+    hash openssl || fail "This check needs openssl."
+    for host in $(living "${members[@]}"); do patiently serves_certificate "$host"; done
+)
+
+# Only the folder's own login counts here.
+check_result() (
+    logins=(./admin)
+    wait_for "${members[@]}"
+    patiently are_reached "${members[@]}"
+)
+
+### Changes
 
 # install_file HOST OWNER BEFORE AFTER PATH [CHECK]: keeps the machine's own edits, and its former file as PATH~.
 install_file() (
@@ -110,52 +374,119 @@ install_file() (
     if [ -f "$before" ] && ! grep -q -e '-----BEGIN' "$after"; then
         on "$host" cat "$path" >update/current
         dynamo init --merge "$before" "$after" <update/current >update/merged ||
-            fail "Make $path on $host agree with $PWD/$before in that line, and run this again."
+            fail "Make $path on $host agree with $PWD/$before in that line."
         after=update/merged
     fi
+    [ -z "$only_merge" ] || exit 0
     on "$host" install -o "$owner" -m 600 /dev/null "$path.new"
     on "$host" tee "$path.new" <"$after" >/dev/null
-    [ $# = 0 ] || output=$(on "$host" "$@" "$path.new" 2>&1) || fail "$host: $output"
+    [ $# = 0 ] || output=$(on "$host" "$@" "$path.new" 2>&1) ||
+        fail "$output"$'\n'"$host refuses $path.new. Correct those lines in $path there."
     on "$host" mv --backup=simple "$path.new" "$path"
 )
 
 # install_node HOST BEFORE AFTER: the settings come last, because they name the other files.
-install_node() {
+install_node() (
     for file in "$3"/*; do
-        name=${file##*/}
-        [ "$name" = dynamo.toml ] || install_file "$1" dynamo "$2/$name" "$file" "/etc/dynamo/$name"
+        base=${file##*/}
+        [ "$base" = dynamo.toml ] || install_file "$1" dynamo "$2/$base" "$file" "/etc/dynamo/$base"
     done
     install_file "$1" dynamo "$2/dynamo.toml" "$3/dynamo.toml" /etc/dynamo/dynamo.toml dynamo check --config
+)
+
+# has_reloaded HOST FORMER_PID: systemctl succeeds even if the new process cannot start.
+has_reloaded() {
+    balancer "$1" pid "$2" || fail_balancer "$1" "HAProxy has not loaded its new file. See its log."
 }
 
 # install_balancers BEFORE AFTER reload|restart
-install_balancers() {
+install_balancers() (
+    check_balancers
     for host in $(balancers); do
-        for name in ca.crt balancer.pem; do
-            install_file "$host" root "$1/$name" "$2/$name" "/etc/haproxy/dynamo-$name"
+        for file in ca.crt balancer.pem; do
+            install_file "$host" root "$1/$file" "$2/$file" "/etc/haproxy/dynamo-$file"
         done
         install_file "$host" root "$1/haproxy.cfg" "$2/haproxy.cfg" /etc/haproxy/haproxy.cfg haproxy -c -f
+        [ -z "$only_merge" ] || continue
+        pid=$(balancer "$host" pid 2>/dev/null) || true
         on "$host" systemctl "$3" haproxy
+        patiently has_reloaded "$host" "$pid"
     done
+)
+
+follow_names() (
+    check_balancers
+    for host in $(balancers); do
+        install_file "$host" root update/none balancer.sh /etc/haproxy/dynamo-balancer.sh
+        on "$host" sh /etc/haproxy/dynamo-balancer.sh install
+    done
+)
+
+# may_stop HOST: that node itself may be drained or failing.
+may_stop() (
+    mapfile -t others < <(printf '%s\n' "${members[@]}" | grep -Fvx "$1")
+    reached=$(are_reached "${others[@]}" 2>&1) || true
+    unasked=1 is_healthy "${others[@]}" || exit
+    [ -z "$reached" ] || fail "$reached"
+)
+
+# need_three CONSEQUENCE
+need_three() {
+    [ -n "$anyway" ] || [ "$(living "${members[@]}" | wc -l)" -ge 3 ] ||
+        fail "Without $(lost_machines | xargs), $1. To accept that, run $script --anyway."
 }
 
-# hand_over STAGE MEMBERS OLD_ADDRESS OLD NEW: a node that runs leaves once the new one has joined.
-hand_over() {
-    if ADMIN_NODE=$3 "$1/admin" ping >/dev/null 2>&1; then
-        wait_for "$1" $(($2 + 1)) "$3"
-        patiently "$1/admin" stage leave "$4" now
+start_stopped_node() (
+    host=$(cat update/stopped 2>/dev/null) || exit 0
+    if is_lost "$host" || on "$host" systemctl start dynamo; then
+        rm update/stopped
     else
-        patiently "$1/admin" stage replace "$4" "$5" now
+        echo "The node on $host is stopped, and did not start." >&2
     fi
+)
+
+# restart_node HOST [COMMAND]: the command installs files while the node is down.
+restart_node() {
+    need_three "the cluster serves nothing while $1 restarts"
+    [ $# = 1 ] || only_merge=yes "${@:2}"
+    patiently may_stop "$1"
+    echo "$1" >update/stopped
+    on "$1" systemctl stop dynamo
+    "${@:2}"
+    on "$1" systemctl start dynamo
+    rm update/stopped
 }
 
-# take_out STAGE ADDRESS NAME
+# is_out OLD [NEW]: takes the next step towards that. A node that runs leaves once all others have joined.
+is_out() {
+    drop_lost_nodes || exit
+    state=$(state_of "$1") || exit
+    [ -n "$state" ] || exit 0
+    if [[ $state != *unreachable ]] || login "$1" >/dev/null; then
+        may_stop "$1" && admin stage leave "${name[$1]}" now || exit
+    elif [ -z "${2:-}" ] || is_lost "$2" || [[ $(state_of "$2") == member* ]]; then
+        declare_lost "$1" || exit
+    else
+        admin stage replace "${name[$1]}" "${name[$2]}" now || exit
+    fi
+    exit $BUSY
+}
+
 take_out() {
-    if ADMIN_NODE=$2 "$1/admin" ping >/dev/null 2>&1; then
-        "$1/admin" stage leave "$3" now
-    else
-        "$1/admin" lost "$3"
-    fi
+    ! login "$1" >/dev/null || need_three "fewer than three copies remain once $1 has left"
+    patiently is_out "$@"
+}
+
+# has_rejoined HOST: an empty node takes its former place by itself, unless a second machine is lost.
+has_rejoined() {
+    login "$1" && exit
+    drop_lost_nodes || exit
+    [ -z "$(lost_machines)" ] || [[ $(state_of "$1") != *unreachable ]] || declare_lost "$1"
+    exit 1
+}
+
+rejoin_node() {
+    patiently has_rejoined "$1"
 }
 
 retire() {
@@ -163,30 +494,48 @@ retire() {
         echo "If $1 returns, disable dynamo and dynamo-backup.timer there."
 }
 
-# require_password STAGE
 require_password() {
-    "$1/admin" --all -x config set requirepass <update/password
+    wait_for "${members[@]}"
+    admin --all -x config set requirepass <update/password
 }
 
-# Keeps the former files in history/.
-finish() {
-    mkdir -p history
-    mv update/0 "$(mktemp -d "history/$(date -u +%Y%m%dT%H%M%SZ)-XXX")/files"
-    rm -r update apply
-    echo "$1"
+# reset_password RULE: the same without CONFIG.
+reset_password() {
+    wait_for "${members[@]}"
+    admin acl setuser default resetpass "$1"
 }
 
-# cancel FILE...
-cancel() {
-    [ ! -e update/begun ] || fail "This update has changed a machine, so it must be finished."
-    for file; do
-        mkdir -p "$(dirname "$file")"
-        if [ -e "update/0/$file" ]; then cp -p --backup=simple "update/0/$file" "$file"; else rm -f "$file"; fi
-        rmdir "$(dirname "$file")" 2>/dev/null || true
-    done
-    finish "Cancelled."
-    exit 0
+# form_cluster STAGE: new nodes wait for all their seeds, so they must forget the lost ones.
+form_cluster() (
+    hosts=$(living "${members[@]}")
+    if [ -n "$(lost_machines)" ] && ! any_member >/dev/null; then
+        edit="s/^bootstrap_expect = [0-9]+/bootstrap_expect = $(wc -l <<<"$hosts")/"
+        for host in $(lost_machines); do edit+="; s/\"\\[?${host//./\\.}]?:[0-9]+\",?//"; done
+        for host in $hosts; do
+            on "$host" systemctl stop dynamo
+            on "$host" rm -f /var/lib/dynamo/bootstrap.vote
+            sed -E "$edit" "$1/${directory[$host]}/dynamo.toml" >update/fewer
+            install_file "$host" dynamo update/none update/fewer /etc/dynamo/dynamo.toml
+        done
+    fi
+    for host in $hosts; do on "$host" systemctl enable --now dynamo; done
+    wait_for "${members[@]}"
+)
+
+# admit COMMAND: the command opens the balancers.
+admit() {
+    if [ ! -e update/admitted ]; then
+        if is_all_lost; then
+            [ "$task" = successor ] || return 0
+            fail "All new machines are lost. Run $script --cancel."
+        fi
+        wait_for "${members[@]}"
+        [ -n "$loaded" ] || check_loaded
+        only_merge=yes "$@"
+        touch update/admitted
+    fi
+    "$@"
 }
 
-[ -d update ] || fail "There is no update to apply."
-[ $# = 0 ] || [ "$*" = --cancel ] || fail "usage: $0 [--cancel]"
+### This update
+

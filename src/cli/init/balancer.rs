@@ -1,10 +1,15 @@
 //! Derives a cluster's balancer from `deploy/haproxy.cfg`, and edits it line by line, so that other lines stay.
 //!
-//! Each node has a number in the file. A line is about node 1 if it names the variable `NODE1` or the server `seat/n1`.
-//! The lines about one node are the template for a new one.
+//! Each node has a number in the file. A line is about node 1 if it names the variable `NODE1` or the server `n1` of one
+//! of the cluster's backends. A new node gets the lines that the others have in common.
 
-use anyhow::{Context as _, ensure};
+mod line;
 
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail, ensure};
+
+use self::line::{Line, parse};
 use super::address::Address;
 
 const SHIPPED: &str = include_str!("../../../deploy/haproxy.cfg");
@@ -13,22 +18,39 @@ const SHIPPED: &str = include_str!("../../../deploy/haproxy.cfg");
 const SERVER_TLS: &str = "ssl check-ssl verify required ca-file /etc/haproxy/dynamo-ca.crt";
 const LISTENER_TLS: &str = "ssl crt /etc/haproxy/dynamo-balancer.pem";
 
-const BIND: &str = "bind \"$LISTEN\"";
-const REJECT: &str = "tcp-request connection reject";
+/// The comment tells a merge that the same rule in another frontend is not this one.
+const REJECT: &str = "tcp-request connection reject # until dynamo is loaded";
+
+/// `balancer.sh` talks to these. Any user can read the first.
+const SOCKETS: [[&str; 2]; 2] = [
+    ["/run/haproxy-dynamo-status.sock", "mode 666 level user"],
+    ["/run/haproxy-dynamo-admin.sock", "mode 600 level admin"],
+];
+
+/// Each has a server for every node.
+const BACKENDS: [&str; 3] = ["seat", "fresh", "ready"];
+
+/// The sections that can have a server or a listener.
+const SECTIONS: [&str; 6] = [
+    "backend",
+    "frontend",
+    "listen",
+    "peers",
+    "ring",
+    "log-forward",
+];
 
 /// The configuration for these nodes. Unlike the shipped file, it takes no address from the environment, where a master
 /// process may still have those of an earlier file.
 pub(super) fn configuration(listen: &Address, nodes: &[Address]) -> anyhow::Result<String> {
     let shipped = SHIPPED.replace("USE_", "");
-    let mut text = map_lines(&shipped, |line| {
-        let is_dropped =
-            is_about(line, 2) || is_about(line, 3) || line.contains("in the environment");
-        (!is_dropped).then(|| line.to_owned())
-    });
-    text = with_listener(&text, listen);
+    let mut text = with_listener(&without_number(&without_number(&shipped, 2)?, 3)?, listen)?;
+    text = map_lines(&text, |line| {
+        (!line.rest.contains("in the environment")).then(|| line.unchanged())
+    })?;
     for (number, node) in (1..).zip(nodes) {
         text = match number {
-            1 => with_address(&text, 1, node, node.http_port()),
+            1 => with_address(&text, 1, node, node.http_port())?,
             _ => with_node(&text, node, node.http_port())?,
         };
     }
@@ -36,92 +58,260 @@ pub(super) fn configuration(listen: &Address, nodes: &[Address]) -> anyhow::Resu
 }
 
 /// Corrects the file of release 0.6.0. A reload ignored its edited addresses, and a name without an address stopped it.
-pub(super) fn modernised(text: &str) -> String {
+pub(super) fn modernised(text: &str) -> anyhow::Result<String> {
     map_lines(text, |line| {
         Some(match variable(line) {
-            Some([name, _]) if name == "LISTEN" || name.starts_with("NODE") => {
-                line.replacen("presetenv", "setenv", 1)
+            Some(name) if name == "LISTEN" || node_of_variable(name).is_some() => {
+                line.code.replacen("presetenv", "setenv", 1) + line.rest
             }
-            _ if line.trim_start().starts_with("default-server check")
-                && !line.contains("init-addr") =>
-            {
-                with_options(line, "init-addr libc,none")
+            _ if line.has(&["default-server", "check"]) && !line.has(&["init-addr"]) => {
+                line.with_options("init-addr libc,none")
             }
-            _ => line.replace("Edit these, or set them in the environment. ", ""),
+            _ => line
+                .unchanged()
+                .replace("Edit these, or set them in the environment. ", ""),
         })
     })
 }
 
-fn map_lines(text: &str, change: impl FnMut(&str) -> Option<String>) -> String {
-    text.lines()
+/// Adds the sockets beside the line that applies only if the balancer starts as root.
+pub(super) fn with_sockets(text: &str) -> anyhow::Result<String> {
+    let lines = parse(text)?;
+    let as_root = lines.iter().find(|it| it.has(&["gid", "$RUN_AS"]));
+    let place = as_root
+        .or_else(|| lines.iter().find(|it| it.word(0) == "global"))
+        .context("it has no global section")?;
+    let missing = SOCKETS
+        .iter()
+        .filter(|[path, _]| !lines.iter().any(|it| it.has(&[*path])));
+    let added = missing.map(|it| format!("    stats socket {}", it.join(" ")));
+    with_line(
+        text,
+        place,
+        &[place.unchanged()]
+            .into_iter()
+            .chain(added)
+            .collect::<Vec<_>>()
+            .join("\n"),
+    )
+}
+
+fn map_lines(
+    text: &str,
+    change: impl FnMut(&Line<'_>) -> Option<String>,
+) -> anyhow::Result<String> {
+    Ok(parse(text)?
+        .iter()
         .filter_map(change)
         .map(|line| line + "\n")
-        .collect()
+        .collect())
 }
 
-/// Appends to a line, before any comment.
-fn with_options(line: &str, options: &str) -> String {
-    let (code, comment) = line.split_at(line.find(" #").unwrap_or(line.len()));
-    format!("{code} {options}{comment}")
-}
-
-/// The name and the value of the variable that a line sets.
-fn variable(line: &str) -> Option<[&str; 2]> {
-    let mut words = line.split_whitespace();
-    words
-        .next()
-        .filter(|it| matches!(*it, "setenv" | "presetenv"))?;
-    Some([words.next()?, words.next()?])
-}
-
-fn with_variable(text: &str, name: &str, value: &str) -> String {
-    map_lines(text, |line| {
-        Some(match variable(line) {
-            Some([found, _]) if found == name => {
-                let comment = line.split_at(line.find(" #").unwrap_or(line.len())).1;
-                format!("    setenv {name} {value}{comment}")
-            }
-            _ => line.to_owned(),
+fn with_line(text: &str, old: &Line<'_>, new: &str) -> anyhow::Result<String> {
+    map_lines(text, |it| {
+        Some(if it.number == old.number {
+            new.to_owned()
+        } else {
+            it.unchanged()
         })
     })
 }
 
-/// The number and the address of each node.
-fn nodes(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let variables = text.lines().filter_map(variable);
-    variables.filter_map(|[name, value]| {
-        Some((
-            name.strip_prefix("NODE")?.parse().ok()?,
-            value.trim_matches('"'),
-        ))
+fn only_line<'t>(
+    text: &'t str,
+    what: &str,
+    selects: impl Fn(&Line<'_>) -> bool,
+) -> anyhow::Result<Line<'t>> {
+    let mut found = parse(text)?.into_iter().filter(|it| selects(it));
+    let first = found.next().with_context(|| format!("no line {what}"))?;
+    if let Some(second) = found.next() {
+        bail!(
+            "each of the lines {} and {} {what}; keep one",
+            first.number,
+            second.number
+        );
+    }
+    Ok(first)
+}
+
+/// The name of the variable that a line sets.
+fn variable<'l>(line: &'l Line<'_>) -> Option<&'l str> {
+    matches!(line.word(0), "setenv" | "presetenv").then(|| line.word(1))
+}
+
+fn assignment<'t>(text: &'t str, name: &str) -> anyhow::Result<Line<'t>> {
+    only_line(text, &format!("sets {name}"), |it| {
+        variable(it) == Some(name)
     })
+}
+
+fn with_variable(text: &str, name: &str, value: &str) -> anyhow::Result<String> {
+    let line = assignment(text, name)?;
+    with_line(
+        text,
+        &line,
+        &format!("    setenv {name} {value}{}", line.rest),
+    )
+}
+
+fn node_of_variable(name: &str) -> Option<usize> {
+    name.strip_prefix("NODE")?.split('_').next()?.parse().ok()
+}
+
+/// The number of each node, and its address if that is valid.
+fn nodes(text: &str) -> anyhow::Result<Vec<(usize, Option<Address>)>> {
+    let node = |line: &Line<'_>| {
+        let number: u16 = variable(line)?.strip_prefix("NODE")?.parse().ok()?;
+        Some((number.into(), Address::parse_machine(line.word(2)).ok()))
+    };
+    Ok(parse(text)?.iter().filter_map(node).collect())
 }
 
 fn number_of(text: &str, node: &Address) -> anyhow::Result<usize> {
-    let mut all = nodes(text);
-    let found = all.find(|it| Address::parse_machine(it.1).is_ok_and(|it| it == *node));
-    let advice = || {
-        format!(
-            "no line sets a NODE to {node}, which has a directory in the folder; correct one of them"
-        )
-    };
-    found.map(|it| it.0).with_context(advice)
+    let found = nodes(text)?
+        .into_iter()
+        .find(|it| it.1.as_ref() == Some(node));
+    found.map(|it| it.0).with_context(|| {
+        format!("no line sets a NODE to {node}, which has a directory in the folder; correct one of them")
+    })
 }
 
 /// Fails unless the file has exactly these nodes.
 pub(super) fn check(text: &str, addresses: &[Address]) -> anyhow::Result<()> {
-    addresses
-        .iter()
-        .try_for_each(|it| number_of(text, it).map(drop))?;
+    for address in addresses {
+        assignment(text, &format!("NODE{}", number_of(text, address)?))?;
+    }
     ensure!(
-        nodes(text).count() == addresses.len(),
+        nodes(text)?.len() == addresses.len(),
         "it has a node without a directory in the folder; copy that node's /etc/dynamo there"
     );
     Ok(())
 }
 
-fn with_address(text: &str, number: usize, node: &Address, http_port: u16) -> String {
-    let text = with_variable(text, &format!("NODE{number}"), &node.to_string());
+/// The numbers of the nodes that a line of this section names.
+fn named_in(line: &Line<'_>, section: &str) -> BTreeSet<usize> {
+    let is_in_name = |it: char| it.is_ascii_alphanumeric() || "/_-.".contains(it);
+    let names = line
+        .words
+        .iter()
+        .flat_map(|word| word.text.split(move |it| !is_in_name(it)));
+    let servers = names.filter_map(|name| {
+        let (backend, server) = name.split_once('/').unwrap_or((section, name));
+        server
+            .strip_prefix('n')
+            .filter(|_| BACKENDS.contains(&backend))?
+            .parse::<usize>()
+            .ok()
+    });
+    let variables = line.variables.iter().copied().chain(variable(line));
+    // The options of a server can name a host such as `n2`.
+    let count = match line.word(0) {
+        "server" => 1,
+        "setenv" | "presetenv" => 0,
+        _ => usize::MAX,
+    };
+    servers
+        .take(count)
+        .chain(variables.filter_map(node_of_variable))
+        .collect()
+}
+
+/// The lines about one node.
+struct NodeLines<'t> {
+    number: usize,
+    own: Vec<Line<'t>>,
+    /// The number of a line that names another node too.
+    shared: Option<usize>,
+}
+
+impl<'t> NodeLines<'t> {
+    fn of(text: &'t str, number: usize) -> anyhow::Result<Self> {
+        let (mut section, mut own, mut shared) = (String::new(), Vec::new(), None);
+        for line in parse(text)? {
+            if SECTIONS.contains(&line.word(0)) {
+                line.word(1).clone_into(&mut section);
+            }
+            let named = named_in(&line, &section);
+            match (named.contains(&number), named.len()) {
+                (true, 1) => own.push(line),
+                (true, _) => shared = Some(line.number),
+                (false, _) => {}
+            }
+        }
+        Ok(Self {
+            number,
+            own,
+            shared,
+        })
+    }
+
+    fn has(&self, line: &Line<'_>) -> bool {
+        self.own.iter().any(|it| it.number == line.number)
+    }
+
+    fn is_in_service(&self) -> bool {
+        let mut servers = self.own.iter().filter(|it| it.word(0) == "server");
+        servers.clone().count() >= BACKENDS.len()
+            && !servers.any(|it| it.has(&["disabled"]) || it.has(&["weight", "0"]))
+    }
+
+    /// The words of one of the lines, as another node needs them. The balancer cannot verify an IP address.
+    fn words_for(&self, line: &Line<'_>, number: usize, node: &Address) -> Vec<String> {
+        let (mut words, mut old) = (Vec::new(), line.words.iter());
+        while let Some(word) = old.next() {
+            if word.text == "verifyhost" {
+                old.next();
+            } else {
+                words.push(renumbered(word.raw, self.number, number));
+            }
+        }
+        if line.has(&["verifyhost"]) || line.has(&SERVER_TLS.split(' ').collect::<Vec<_>>()) {
+            words.extend(verification(node));
+        }
+        words
+    }
+}
+
+fn verification(node: &Address) -> Option<String> {
+    node.ip()
+        .is_none()
+        .then(|| format!("verifyhost {}", node.host.trim_end_matches('.')))
+}
+
+/// A node in service whose lines have no edit of their own: most have the same, or all others have more.
+fn template<'t>(text: &'t str, new: &Address) -> anyhow::Result<NodeLines<'t>> {
+    let mut candidates: Vec<NodeLines<'t>> = Vec::new();
+    for (number, _) in nodes(text)? {
+        candidates.extend(Some(NodeLines::of(text, number)?).filter(NodeLines::is_in_service));
+    }
+    let rules = |node: &NodeLines<'_>| -> Vec<String> {
+        let lines = node.own.iter().filter(|it| variable(it).is_none());
+        lines.flat_map(|it| node.words_for(it, 0, new)).collect()
+    };
+    let all: Vec<Vec<String>> = candidates.iter().map(rules).collect();
+    let is_within = |part: &[String], whole: &[String]| {
+        let mut whole = whole.iter();
+        part.iter().all(|word| whole.any(|it| it == word))
+    };
+    let usual = all
+        .iter()
+        .rposition(|one| 2 * all.iter().filter(|it| *it == one).count() > all.len());
+    let chosen = usual.or_else(|| {
+        all.iter()
+            .rposition(|one| all.iter().all(|it| is_within(one, it)))
+    });
+    chosen.map(|it| candidates.swap_remove(it)).context(
+        "the nodes' lines differ or are disabled, so those of a new node are unknown; make most of them alike",
+    )
+}
+
+fn with_address(
+    text: &str,
+    number: usize,
+    node: &Address,
+    http_port: u16,
+) -> anyhow::Result<String> {
+    let text = with_variable(text, &format!("NODE{number}"), &node.to_string())?;
     with_variable(
         &text,
         &format!("NODE{number}_HTTP_PORT"),
@@ -130,92 +320,115 @@ fn with_address(text: &str, number: usize, node: &Address, http_port: u16) -> St
 }
 
 pub(super) fn with_node(text: &str, node: &Address, http_port: u16) -> anyhow::Result<String> {
-    let last = nodes(text).map(|it| it.0).max().context("it has no node")?;
+    let number = nodes(text)?
+        .iter()
+        .map(|it| it.0)
+        .max()
+        .context("it has no node")?
+        + 1;
+    let template = template(text, node)?;
     let text = map_lines(text, |line| {
-        if !is_about(line, last) {
-            return Some(line.to_owned());
+        if !template.has(line) {
+            return Some(line.unchanged());
         }
         Some(format!(
-            "{line}\n{}",
-            verifying(&renumbered(line, last, last + 1), node)
+            "{}\n    {}",
+            line.unchanged(),
+            template.words_for(line, number, node).join(" ")
         ))
-    });
-    Ok(with_address(&text, last + 1, node, http_port))
+    })?;
+    with_address(&text, number, node, http_port)
+}
+
+fn without_number(text: &str, number: usize) -> anyhow::Result<String> {
+    let lines = NodeLines::of(text, number)?;
+    if let Some(shared) = lines.shared {
+        bail!("line {shared} names n{number} and another node; take n{number} out of it");
+    }
+    map_lines(text, |line| (!lines.has(line)).then(|| line.unchanged()))
 }
 
 pub(super) fn without_node(text: &str, node: &Address) -> anyhow::Result<String> {
-    let number = number_of(text, node)?;
-    Ok(map_lines(text, |line| {
-        (!is_about(line, number)).then(|| line.to_owned())
-    }))
+    without_number(text, number_of(text, node)?)
+}
+
+/// Fails if an edit keeps clients from this node.
+pub(super) fn check_in_service(text: &str, node: &Address) -> anyhow::Result<()> {
+    ensure!(
+        NodeLines::of(text, number_of(text, node)?)?.is_in_service(),
+        "a server of {node} is disabled or commented out; undo that here, and on each machine with HAProxy"
+    );
+    Ok(())
 }
 
 /// Makes the connections to a node and its health checks use TLS.
 pub(super) fn with_tls_to(text: &str, node: &Address) -> anyhow::Result<String> {
-    let number = number_of(text, node)?;
-    Ok(map_lines(text, |line| {
-        let is_server = is_about(line, number) && line.trim_start().starts_with("server ");
-        Some(if is_server {
-            verifying(&with_options(line, SERVER_TLS), node)
+    check_in_service(text, node)?;
+    let lines = NodeLines::of(text, number_of(text, node)?)?;
+    let options: Vec<String> = [SERVER_TLS.to_owned()]
+        .into_iter()
+        .chain(verification(node))
+        .collect();
+    map_lines(text, |line| {
+        Some(if lines.has(line) && line.word(0) == "server" {
+            line.with_options(&options.join(" "))
         } else {
-            line.to_owned()
+            line.unchanged()
         })
-    }))
-}
-
-/// Makes a server with TLS check this node's name. The balancer cannot check an IP address.
-fn verifying(line: &str, node: &Address) -> String {
-    let Some((before, mut after)) = line.split_once(SERVER_TLS) else {
-        return line.to_owned();
-    };
-    if let Some(rest) = after.strip_prefix(" verifyhost ") {
-        after = rest.trim_start_matches(|it| it != ' ');
-    }
-    match node.ip() {
-        Some(_) => format!("{before}{SERVER_TLS}{after}"),
-        None => format!(
-            "{before}{SERVER_TLS} verifyhost {}{after}",
-            node.host.trim_end_matches('.')
-        ),
-    }
+    })
 }
 
 pub(super) fn listener(text: &str) -> anyhow::Result<Address> {
-    let [_, value] = text
-        .lines()
-        .filter_map(variable)
-        .find(|[name, _]| *name == "LISTEN")
-        .context("no line sets LISTEN")?;
-    Address::parse_listener(value.trim_matches('"'))
+    Address::parse_listener(assignment(text, "LISTEN")?.word(2))
 }
 
-pub(super) fn with_listener(text: &str, listen: &Address) -> String {
+pub(super) fn with_listener(text: &str, listen: &Address) -> anyhow::Result<String> {
     with_variable(text, "LISTEN", &listen.to_string())
 }
 
-fn with_bind(text: &str, replacement: &str) -> anyhow::Result<String> {
-    ensure!(text.contains(BIND), "it lacks the line {BIND}");
-    Ok(text.replacen(BIND, replacement, 1))
+fn bind(text: &str) -> anyhow::Result<Line<'_>> {
+    only_line(text, "binds \"$LISTEN\"", |it| {
+        it.word(0) == "bind" && it.variables.contains(&"LISTEN")
+    })
 }
 
 pub(super) fn with_tls_listener(text: &str) -> anyhow::Result<String> {
-    with_bind(text, &format!("{BIND} {LISTENER_TLS}"))
+    let line = bind(text)?;
+    with_line(text, &line, &line.with_options(LISTENER_TLS))
 }
 
 pub(super) fn with_second_listener(text: &str, listen: &Address) -> anyhow::Result<String> {
-    with_bind(text, &format!("bind {listen} {LISTENER_TLS}\n    {BIND}"))
+    let line = bind(text)?;
+    let options: Vec<&str> = line
+        .words
+        .iter()
+        .skip(2)
+        .map(|it| it.raw)
+        .chain([LISTENER_TLS])
+        .collect();
+    with_line(
+        text,
+        &line,
+        &format!(
+            "    bind {listen} {}\n{}",
+            options.join(" "),
+            line.unchanged()
+        ),
+    )
 }
 
-/// Makes the balancer refuse the cluster's clients. It still serves whatever else its file has.
+/// Makes the balancer refuse the cluster's clients, with their frontend's first rule. It still serves whatever else its
+/// file has.
 pub(super) fn closed(text: &str) -> anyhow::Result<String> {
-    with_bind(text, &format!("{REJECT}\n    {BIND}"))
-}
-
-fn is_about(line: &str, number: usize) -> bool {
-    let code = line.split('#').next().unwrap_or_default();
-    let mut words = code.split(|it: char| !it.is_ascii_alphanumeric() && it != '/');
-    let names = [format!("NODE{number}"), format!("seat/n{number}")];
-    words.any(|word| names.iter().any(|name| name == word))
+    let mut before = parse(text)?.into_iter().take(bind(text)?.number);
+    let frontend = before
+        .rfind(|it| SECTIONS.contains(&it.word(0)))
+        .context("it has no frontend")?;
+    with_line(
+        text,
+        &frontend,
+        &format!("{}\n    {REJECT}", frontend.unchanged()),
+    )
 }
 
 /// Replaces the words that name one node with those of another.
@@ -251,7 +464,12 @@ mod tests {
     #[test]
     fn every_node_gets_every_line() {
         let text = derived(":7000", "a b:7001 c d fd00::5");
-        let count = |text: &str, number| text.lines().filter(|it| is_about(it, number)).count();
+        let count = |text: &str, number| {
+            NodeLines::of(&text.replace("USE_", ""), number)
+                .unwrap()
+                .own
+                .len()
+        };
         assert!(count(SHIPPED, 1) >= 3);
         assert!((1..=5).all(|number| count(&text, number) == count(SHIPPED, 1)));
         for line in [

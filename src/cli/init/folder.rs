@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Error, bail, ensure};
 
 use super::address::Address;
+use super::balancer;
 use super::jobs::{self, Login};
-use crate::config::{Config, parse_file, with_setting};
+use crate::config::{Config, parse_file, password_hash, with_setting};
 use crate::tls::host_of;
-use crate::types::ColdSort as _;
+use crate::types::{ColdSort as _, Printable};
 
 /// The `admin` script sets this variable to its folder.
 pub(in crate::cli) const FOLDER_VARIABLE: &str = "CLUSTER_FOLDER";
@@ -23,8 +24,14 @@ pub(super) const ADMIN: &str = "admin";
 pub(super) const APPLY: &str = "apply";
 pub(super) const HAPROXY: &str = "haproxy.cfg";
 pub(super) const BALANCERS: &str = "balancers";
+pub(super) const BALANCER_SCRIPT: &str = "balancer.sh";
 pub(super) const BALANCER_IDENTITY: &str = "balancer.pem";
 pub(super) const PASSWORDS: &str = "passwords";
+
+/// The directory of an update's stages. It exists until the script has finished.
+pub(in crate::cli) const PENDING: &str = "update";
+
+pub(in crate::cli) const BALANCER_SCRIPT_TEXT: &str = include_str!("balancer.sh");
 
 /// In each node's directory.
 pub(super) const SETTINGS: &str = "dynamo.toml";
@@ -79,6 +86,7 @@ impl Folder {
             ADMIN,
             HAPROXY,
             BALANCERS,
+            BALANCER_SCRIPT,
             BALANCER_IDENTITY,
             PASSWORDS,
         ];
@@ -209,12 +217,57 @@ impl Folder {
         jobs::login_of(self.text(ADMIN)?).with_context(|| self.shown(ADMIN))
     }
 
-    /// The machines that run the balancer.
-    pub(super) fn balancers(&self) -> anyhow::Result<Vec<&str>> {
+    /// The hashes of the passwords that the nodes' files give the default user.
+    pub(in crate::cli) fn default_passwords(&self) -> anyhow::Result<Vec<String>> {
+        let config = self.first_node()?.config;
+        let mut hashes = vec![password_hash(&config.client.password)];
+        let lines = config.client.users.lines();
+        for line in lines.filter(|it| it.split_whitespace().nth(1) == Some("default")) {
+            for rule in line.split_whitespace() {
+                hashes.extend(rule.strip_prefix('#').map(str::to_owned));
+                hashes.extend(rule.strip_prefix('>').map(password_hash));
+            }
+        }
+        Ok(hashes)
+    }
+
+    /// Whether the nodes run on this machine, without the package's services.
+    pub(in crate::cli) fn is_on_loopback(&self) -> anyhow::Result<bool> {
+        Ok(self.first_node()?.address.is_loopback())
+    }
+
+    /// Adds what the folder lacks of the files with which updates and the doctor reach the balancers.
+    pub(super) fn add_balancer_files(&mut self) -> anyhow::Result<()> {
+        self.files
+            .entry(BALANCERS.to_owned())
+            .or_insert_with(|| jobs::BALANCERS_TEXT.to_owned());
+        if self.is_on_loopback()? {
+            return Ok(());
+        }
+        self.files
+            .entry(BALANCER_SCRIPT.to_owned())
+            .or_insert_with(|| BALANCER_SCRIPT_TEXT.to_owned());
+        self.edit(HAPROXY, balancer::with_sockets)
+    }
+
+    /// The machines that run the balancer. `apply.sh` reads the file in the same way.
+    pub(in crate::cli) fn balancers(&self) -> anyhow::Result<Vec<String>> {
         let lines = self
             .text(BALANCERS)?
             .lines()
-            .filter(|it| !it.starts_with('#'));
-        Ok(lines.flat_map(str::split_whitespace).collect())
+            .filter_map(|it| it.split('#').next());
+        let checked = |host: &str| {
+            let is_plain = host
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || "-_.:/@%".contains(it));
+            ensure!(
+                is_plain && !host.starts_with('-'),
+                "{}: {} is not a host",
+                self.shown(BALANCERS),
+                Printable::new(host)
+            );
+            Ok(host.to_owned())
+        };
+        lines.flat_map(str::split_whitespace).map(checked).collect()
     }
 }

@@ -97,6 +97,10 @@ impl BackupJob {
                 "The backups stay on the cluster's machines. --backup s3://BUCKET/PATH sends them off-site.",
             ),
             (
+                self.location.as_ref().is_some_and(|it| it.starts_with('/')),
+                "The backup directory must belong to the user dynamo on each machine. A restore from it needs sudo.",
+            ),
+            (
                 has("AWS_SESSION_TOKEN"),
                 "The backups stop when AWS_SESSION_TOKEN expires. Put lasting credentials into each backup.env.",
             ),

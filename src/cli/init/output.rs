@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
-use super::folder::{ADMIN, APPLY, Files};
+use super::folder::{ADMIN, APPLY, BALANCER_SCRIPT, Files};
 
 /// A directory that files can be written to.
 #[derive(Debug)]
@@ -94,7 +94,9 @@ fn create(path: &Path, text: &str, created: &mut Vec<PathBuf>) -> io::Result<()>
         DirBuilder::new().mode(0o700).create(directory)?;
         created.push(directory.to_owned());
     }
-    let is_script = path.ends_with(ADMIN) || path.ends_with(APPLY);
+    let is_script = [ADMIN, APPLY, BALANCER_SCRIPT]
+        .iter()
+        .any(|it| path.ends_with(it));
     let mut options = OpenOptions::new();
     let mut opened = options
         .write(true)

@@ -5,13 +5,20 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::folder::{APPLY, AUTHORITY, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY, Node};
+use super::folder::{
+    ADMIN, APPLY, AUTHORITY, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY, Node, PENDING,
+};
 use crate::types::{ColdCollect as _, ShellWord};
 
 const FUNCTIONS: &str = include_str!("apply.sh");
 
-/// The directory of the stages. It exists until the script has finished.
-pub(super) const PENDING: &str = "update";
+/// What the script does as a whole.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Task {
+    Change,
+    Recovery,
+    Successor,
+}
 
 enum Line {
     Title(String),
@@ -25,6 +32,11 @@ pub(super) struct Procedure {
     installed: BTreeMap<String, usize>,
     balancer_stage: usize,
     lines: Vec<Line>,
+    /// The stage with the login from before a change of the password or of TLS.
+    former_login: Option<String>,
+    pub(super) task: Task,
+    /// The node that a change takes out of the folder.
+    pub(super) outgoing: Option<Node>,
     /// A secret for a command, which the script must not show.
     pub(super) password: Option<String>,
 }
@@ -48,6 +60,9 @@ impl Procedure {
                 .cold_collect(),
             balancer_stage: 0,
             lines: Vec::new(),
+            task: Task::Change,
+            outgoing: None,
+            former_login: None,
             password: None,
         })
     }
@@ -118,15 +133,21 @@ impl Procedure {
         self.run(&["install_node", &node.address.host, &before, &after]);
     }
 
-    /// `verb` is `reload`, or `restart` if no connection may stay with the former file.
+    /// Runs a function of the script, and gives it the command that installs the balancers' files. `verb` is `reload`,
+    /// or `restart` if no connection may stay with the former file.
+    pub(super) fn run_with_balancers(&mut self, words: &[&str], folder: &Folder, verb: &str) {
+        let before = format!("{PENDING}/{}", self.balancer_stage);
+        let after = self.stage(folder);
+        self.balancer_stage = self.stages.len() - 1;
+        self.run(&[words, &["install_balancers", &before, &after, verb]].concat());
+    }
+
+    /// Installs their files, if those have changed.
     pub(super) fn install_balancers(&mut self, folder: &Folder, verb: &str) {
         if self.differs(self.balancer_stage, folder, |it| {
             [HAPROXY, AUTHORITY, BALANCER_IDENTITY].contains(&it)
         }) {
-            let before = format!("{PENDING}/{}", self.balancer_stage);
-            let after = self.stage(folder);
-            self.balancer_stage = self.stages.len() - 1;
-            self.run(&["install_balancers", &before, &after, verb]);
+            self.run_with_balancers(&[], folder, verb);
         }
     }
 
@@ -142,20 +163,44 @@ impl Procedure {
         Ok(())
     }
 
-    /// Waits until these nodes are ready, and see the folder's nodes as the members.
-    pub(super) fn wait_for(&mut self, folder: &Folder, addresses: &[String]) -> anyhow::Result<()> {
-        let (stage, members) = (self.stage(folder), folder.nodes()?.len().to_string());
-        let start = ["wait_for", &stage, &members].into_iter();
-        self.run(
-            &start
-                .chain(addresses.iter().map(String::as_str))
-                .collect::<Vec<_>>(),
-        );
-        Ok(())
+    /// The lines that describe the cluster to the script's functions.
+    fn declarations(&self, folder: &Folder, changed: &[&str]) -> anyhow::Result<String> {
+        let nodes = folder.nodes()?;
+        let machines = nodes.iter().chain(&self.outgoing).map(|it| {
+            quoted(&[
+                "machine",
+                &it.address.host,
+                &it.address.to_string(),
+                it.name(),
+                &it.directory,
+            ]) + "\n"
+        });
+        let members: Vec<&str> = nodes.iter().map(|it| it.address.host.as_str()).collect();
+        let task = match self.task {
+            Task::Change => "change",
+            Task::Recovery => "recovery",
+            Task::Successor => "successor",
+        };
+        let former = self
+            .former_login
+            .as_ref()
+            .map(|it| format!(" {it}/{ADMIN}"));
+        Ok(format!(
+            "{}task={task}\nmembers=({})\nlogins=(./{ADMIN}{})\nchanged=({})\n",
+            machines.collect::<String>(),
+            quoted(&members),
+            former.unwrap_or_default(),
+            quoted(changed)
+        ))
+    }
+
+    /// Keeps the operator's present login for the nodes that do not accept the next one yet.
+    pub(super) fn keep_login(&mut self, folder: &Folder) {
+        self.former_login = Some(self.stage(folder));
     }
 
     /// The script and its stages. `changed` has the files that cancelling restores.
-    pub(super) fn files(&self, changed: &[&str]) -> Files {
+    pub(super) fn files(&self, folder: &Folder, changed: &[&str]) -> anyhow::Result<Files> {
         let mut files = Files::new();
         for (number, stage) in self.stages.iter().enumerate() {
             files.extend(
@@ -173,12 +218,15 @@ impl Procedure {
             Line::Title(text) => format!("\n# {text}"),
             Line::Command(command) => format!("step {command}"),
         });
-        let (steps, changed) = (steps.collect::<Vec<_>>().join("\n"), quoted(changed));
+        let (steps, declarations) = (
+            steps.collect::<Vec<_>>().join("\n"),
+            self.declarations(folder, changed)?,
+        );
         files.insert(
             APPLY.to_owned(),
-            format!("{FUNCTIONS}[ $# = 0 ] || cancel {changed}\n{steps}\n\nfinish Finished.\n"),
+            format!("{FUNCTIONS}{declarations}begin \"$@\"\n{steps}\n\nfinish\n"),
         );
-        files
+        Ok(files)
     }
 
     pub(super) fn print(&self, out: &mut impl io::Write, folder: &Folder) -> anyhow::Result<()> {

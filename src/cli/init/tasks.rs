@@ -3,8 +3,8 @@
 use anyhow::{Context as _, ensure};
 
 use super::address::{Address, MACHINES_MIN};
-use super::folder::{ADMIN, AUTHORITY, BACKUP, BALANCERS, Folder, HAPROXY, Node, URL};
-use super::procedure::Procedure;
+use super::folder::{ADMIN, AUTHORITY, BACKUP, Folder, HAPROXY, Node, URL};
+use super::procedure::{Procedure, Task};
 use super::tls::{self, Certificates};
 use super::{balancer, jobs, members};
 use crate::config::password_hash;
@@ -25,13 +25,12 @@ impl Tasks {
         let procedure = Procedure::new(&folder)?;
         let addresses: Vec<Address> = folder.nodes()?.into_iter().map(|it| it.address).collect();
         folder.edit(HAPROXY, |text| {
-            balancer::check(text, &addresses).map(|()| balancer::modernised(text))
+            balancer::check(text, &addresses).and_then(|()| balancer::modernised(text))
         })?;
         folder.edit(ADMIN, jobs::modernised_admin)?;
         folder.edit(URL, |text| Ok(text.replacen("://:", "://default:", 1)))?;
-        if !folder.has(BALANCERS) {
-            folder.put(BALANCERS, jobs::BALANCERS_TEXT.to_owned());
-        }
+        folder.add_balancer_files()?;
+        folder.balancers()?;
         // The cluster exists, so nodes that have all lost their data must not form an empty one.
         folder.set_on_all(BOOTSTRAP, "0")?;
         Ok(Self {
@@ -48,32 +47,27 @@ impl Tasks {
             "Install the other files. No node needs a restart for them.",
         )?;
         self.procedure
+            .title("Keep HAProxy on the nodes' addresses, and check that it reaches them all.");
+        self.procedure.run(&["follow_names"]);
+        self.procedure.run(&["check_result"]);
+        self.procedure
             .check_first(&self.folder.nodes()?, &self.new_hosts);
         Ok(())
     }
 
-    /// Runs a function of the script, whose first argument is the present stage.
-    pub(super) fn call(&mut self, function: &str, arguments: &[&str]) {
-        let stage = self.procedure.stage(&self.folder);
-        self.procedure
-            .run(&[&[function, &stage], arguments].concat());
-    }
-
-    fn admin(&mut self, words: &[&str]) {
-        let script = format!("{}/{ADMIN}", self.procedure.stage(&self.folder));
-        self.procedure.run(&[&[script.as_str()], words].concat());
-    }
-
+    /// Waits until the folder's nodes are ready, and are the members.
     fn wait_for_all(&mut self) -> anyhow::Result<()> {
+        let nodes = self.folder.nodes()?;
+        let hosts = nodes.iter().map(|it| it.address.host.as_str());
         self.procedure
-            .wait_for(&self.folder, &self.folder.addresses()?)
+            .run(&["wait_for"].into_iter().chain(hosts).collect::<Vec<_>>());
+        Ok(())
     }
 
     fn restart(&mut self, node: &Node) -> anyhow::Result<()> {
         self.procedure.install_node(&self.folder, node);
-        self.procedure.systemctl(node, "restart dynamo");
-        self.procedure
-            .wait_for(&self.folder, &[node.address.to_string()])
+        self.procedure.run(&["restart_node", &node.address.host]);
+        self.wait_for_all()
     }
 
     /// Adds a node to the files alone.
@@ -82,13 +76,14 @@ impl Tasks {
         members::add(&mut self.folder, template, address, &self.certificates)
     }
 
-    /// The balancer learns of a node before it starts, because it may become the seat.
+    /// The balancer learns of a node before it starts, because it may become the seat. An old name may have a new address.
     fn start(&mut self, node: &Node) {
         self.procedure
             .title(&format!("Start {} on {}.", node.name(), node.address.host));
         self.procedure.treat_as_new(node);
         self.procedure.install_node(&self.folder, node);
-        self.procedure.install_balancers(&self.folder, "reload");
+        self.procedure
+            .run_with_balancers(&[], &self.folder, "reload");
         self.procedure
             .systemctl(node, "enable --now dynamo dynamo-backup.timer");
     }
@@ -113,24 +108,28 @@ impl Tasks {
             self.folder.nodes()?.len() > least,
             "the cluster needs {least} machines; use --replace OLD=NEW"
         );
+        self.procedure.install_balancers(&self.folder, "reload");
         members::remove(&mut self.folder, node)?;
         self.procedure
             .title(&format!("Give the data of {} to the others.", node.name()));
-        self.call("take_out", &[&node.address.to_string(), node.name()]);
+        self.procedure.run(&["take_out", &node.address.host]);
         self.retire(node)
     }
 
     fn retire(&mut self, node: &Node) -> anyhow::Result<()> {
         self.wait_for_all()?;
+        self.procedure.outgoing = Some(node.clone());
         self.procedure.run(&["retire", &node.address.host]);
         Ok(())
     }
 
     pub(super) fn replace(&mut self, old: &Node, address: &Address) -> anyhow::Result<()> {
         if old.address == *address {
+            balancer::check_in_service(self.folder.text(HAPROXY)?, address).context(HAPROXY)?;
             // A node with the name and the address of a member takes its place.
             self.new_hosts.push(address.host.clone());
             self.start(old);
+            self.procedure.run(&["rejoin_node", &address.host]);
             return self.wait_for_all();
         }
         ensure!(
@@ -142,11 +141,8 @@ impl Tasks {
         members::remove(&mut self.folder, old)?;
         self.procedure
             .title(&format!("Give {} the place of {}.", new.name(), old.name()));
-        let count = self.folder.nodes()?.len().to_string();
-        self.call(
-            "hand_over",
-            &[&count, &old.address.to_string(), old.name(), new.name()],
-        );
+        self.procedure
+            .run(&["take_out", &old.address.host, &new.address.host]);
         self.retire(old)
     }
 
@@ -169,9 +165,12 @@ impl Tasks {
                 .all(|it| it.config.client.password_file.is_empty()),
             "the nodes have client.password_file; see docs/reference/secrets.md"
         );
+        self.procedure.keep_login(&self.folder);
+        self.procedure.password = Some(password.to_owned());
         self.procedure.title("Accept both passwords.");
         self.wait_for_all()?;
-        self.admin(&["acl", "setuser", "default", &rule]);
+        self.procedure
+            .run(&["admin", "acl", "setuser", "default", &rule]);
         for node in &nodes {
             self.folder.set(node, "client.password", password)?;
             self.folder.set(
@@ -193,18 +192,18 @@ impl Tasks {
         )?;
         self.pause_for_url();
         self.procedure.title("Withdraw the old one.");
-        self.wait_for_all()?;
         // Release 0.6.0 disabled the old server's commands for the operator too.
         if nodes
             .iter()
             .flat_map(|it| &it.config.client.disabled_commands)
             .any(|it| it == "config")
         {
-            self.admin(&["acl", "setuser", "default", "resetpass", &rule]);
-            return nodes.iter().try_for_each(|node| self.restart(node));
+            self.procedure.run(&["reset_password", &rule]);
+            nodes.iter().try_for_each(|node| self.restart(node))?;
+        } else {
+            self.procedure.run(&["require_password"]);
         }
-        self.procedure.password = Some(password.to_owned());
-        self.call("require_password", &[]);
+        self.procedure.run(&["check_password", &rule]);
         Ok(())
     }
 
@@ -219,6 +218,7 @@ impl Tasks {
             self.procedure.install_node(&self.folder, &node);
             self.procedure.systemctl(&node, "reload dynamo");
         }
+        self.procedure.run(&["check_certificates"]);
         self.certificates
             .give_to_balancer(&mut self.folder)
             .map(drop)
@@ -229,6 +229,8 @@ impl Tasks {
         self.procedure
             .title("Let each node accept TLS from its peers.");
         self.wait_for_all()?;
+        self.procedure.keep_login(&self.folder);
+        self.procedure.install_balancers(&self.folder, "reload");
         for node in &nodes {
             self.certificates.give_to_node(&mut self.folder, node)?;
             self.folder.set(node, "peer.tls", "optional")?;
@@ -242,9 +244,12 @@ impl Tasks {
             ));
             tls::secure_node(&mut self.folder, node)?;
             self.procedure.install_node(&self.folder, node);
-            self.procedure.systemctl(node, "stop dynamo");
-            self.procedure.install_balancers(&self.folder, "reload");
-            self.restart(node)?;
+            self.procedure.run_with_balancers(
+                &["restart_node", &node.address.host],
+                &self.folder,
+                "reload",
+            );
+            self.wait_for_all()?;
         }
         let Some(plain) = self.certificates.give_to_balancer(&mut self.folder)? else {
             return Ok(());
@@ -279,14 +284,21 @@ impl Tasks {
 
     /// Creates the cluster again, after the loss of all its data.
     pub(super) fn recover(&mut self) -> anyhow::Result<()> {
+        self.procedure.task = Task::Recovery;
         self.procedure.title("Keep the applications away.");
         self.install_interim_balancer("restart", balancer::closed)?;
         let variables = self.folder.text(&self.folder.first_node()?.file(BACKUP))?;
         let location =
             jobs::variable(variables, "LOCATION").unwrap_or_else(|| "LOCATION".to_owned());
         let admin = self.folder.root.join(ADMIN);
+        // Only the user of the backup job can read its directory.
+        let sudo = if location.starts_with("s3://") {
+            ""
+        } else {
+            "sudo "
+        };
         self.create(&format!(
-            "Run `{} restore {location} --at newest --apply-config`.",
+            "Run `{sudo}{} restore {location} --at newest --exact --apply-config`.",
             admin.display()
         ))
     }
@@ -304,19 +316,18 @@ impl Tasks {
             self.procedure.treat_as_new(node);
             self.procedure.install_node(&self.folder, node);
         }
-        nodes
-            .iter()
-            .for_each(|node| self.procedure.systemctl(node, "enable --now dynamo"));
-        self.wait_for_all()?;
+        let stage = self.procedure.stage(&self.folder);
+        self.procedure.run(&["form_cluster", &stage]);
         self.folder.set_on_all(BOOTSTRAP, "0")?;
-        nodes
-            .iter()
-            .for_each(|node| self.procedure.install_node(&self.folder, node));
+        for node in &nodes {
+            self.procedure.treat_as_new(node);
+            self.procedure.install_node(&self.folder, node);
+        }
         self.procedure.run(&["pause", how_to_load]);
         self.procedure
             .title("Admit the applications, and start the backups.");
-        self.call("check_loaded", &[]);
-        self.procedure.install_balancers(&self.folder, "restart");
+        self.procedure
+            .run_with_balancers(&["admit"], &self.folder, "restart");
         nodes.iter().for_each(|node| {
             self.procedure
                 .systemctl(node, "enable --now dynamo-backup.timer");

@@ -179,7 +179,7 @@ pub(super) fn secure_admin(folder: &mut Folder) -> anyhow::Result<()> {
 /// Makes the balancer accept only TLS, at this address.
 pub(super) fn secure_listener(folder: &mut Folder, listen: &Address) -> anyhow::Result<()> {
     folder.edit(HAPROXY, |text| {
-        balancer::with_tls_listener(&balancer::with_listener(text, listen))
+        balancer::with_tls_listener(&balancer::with_listener(text, listen)?)
     })?;
     folder.edit(URL, |text| jobs::url_with_tls(text, listen.port()))
 }

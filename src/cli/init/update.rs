@@ -8,16 +8,17 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 
 use super::address::{Address, Machines};
-use super::folder::{ADMIN, APPLY, BACKUP, Files, Folder, SETTINGS};
+use super::folder::{ADMIN, APPLY, BACKUP, Files, Folder, PENDING, SETTINGS};
 use super::jobs::{self, BackupJob};
 use super::output::Output;
 use super::plan::{self, fresh_secret};
-use super::procedure::PENDING;
+use super::procedure::Task;
 use super::tasks::Tasks;
 use super::tls::Certificates;
 use super::{InitArgs, Purpose, members};
 use crate::cli::client::TlsArgs;
 use crate::config::{Config, parse_file, problems, settings};
+use crate::types::ShellWord;
 
 /// The flags that change a running cluster.
 #[derive(Clone, Debug, Args)]
@@ -52,12 +53,54 @@ fn open(root: &Path) -> anyhow::Result<Folder> {
     let (pending, script) = (root.join(PENDING), root.join(APPLY));
     ensure!(
         !pending.exists(),
-        "the last update is not finished: run {}, or undo it with --cancel there. If you have done its steps \
-         yourself, delete {}",
+        "the last update is not finished: run {}, or undo it with --cancel there. Only if you have done all its \
+         steps yourself, delete {}",
         script.display(),
         pending.display()
     );
     Folder::read(root)
+}
+
+/// The file of a queued update, if this one is for dead machines and the last one can no longer be cancelled.
+fn queue_for(args: &InitArgs) -> Option<PathBuf> {
+    let (changes, next) = (&args.changes, format!("{PENDING}/next"));
+    let is_for_dead = changes.recover || changes.remove.is_some() || !changes.replace.is_empty();
+    // The script of release 0.7.0 has no queue.
+    let has_queue =
+        std::fs::read_to_string(args.out.join(APPLY)).is_ok_and(|it| it.contains(&next));
+    (is_for_dead && has_queue && args.out.join(PENDING).join("begun").exists())
+        .then(|| args.out.join(next))
+}
+
+/// Makes the script finish its update without the dead machines, and then repeat this command.
+fn enqueue(args: &InitArgs, file: &Path) -> anyhow::Result<()> {
+    let changes = &args.changes;
+    let mut old = changes
+        .replace
+        .iter()
+        .chain(&changes.remove)
+        .filter_map(|it| it.split('=').next());
+    let host = match old.next().filter(|_| !changes.recover) {
+        Some(old) => Folder::read(&args.out)?.find(old)?.address.host,
+        None => "*".to_owned(),
+    };
+    let words = std::env::args_os()
+        .skip(1)
+        .map(|it| ShellWord::new(it.as_encoded_bytes()).to_string());
+    let text = format!(
+        "replaced={}\nplan_next() (cd {} && dynamo {})\n",
+        ShellWord::new(&host),
+        ShellWord::new(std::env::current_dir()?.as_os_str().as_encoded_bytes()),
+        words.collect::<Vec<_>>().join(" ")
+    );
+    std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
+    Ok(writeln!(
+        io::stdout(),
+        "The last update is not finished, so this one is queued. To withdraw it, delete {}.\nThis finishes the last \
+         one without what is dead, and then runs the new one:\n  {}",
+        file.display(),
+        args.out.join(APPLY).display()
+    )?)
 }
 
 fn read_password(file: &Path) -> anyhow::Result<String> {
@@ -77,7 +120,12 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
         args.tls == TlsArgs::default(),
         "the TLS flags are for the old server; use --with-tls for the cluster"
     );
-    let folder = open(&args.out)?;
+    let queue = queue_for(args);
+    let folder = if queue.is_some() {
+        Folder::read(&args.out)?
+    } else {
+        open(&args.out)?
+    };
     let before = folder.files.clone();
     let mut tasks = Tasks::new(
         folder,
@@ -85,6 +133,9 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
     )?;
     plan_changes(&mut tasks, &args.changes, args.with_tls.is_some())
         .context("nothing was changed")?;
+    if let Some(file) = queue {
+        return enqueue(args, &file);
+    }
     let (after, out) = (&tasks.folder.files, &mut io::stdout().lock());
     let paths: BTreeSet<&str> = before
         .keys()
@@ -98,7 +149,12 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
     if changed.is_empty() && !args.changes.recover && args.changes.replace.is_empty() {
         return Ok(writeln!(out, "The files are up to date.")?);
     }
-    Output::update(&args.out, &tasks.procedure.files(&changed), &changed, after)?;
+    Output::update(
+        &args.out,
+        &tasks.procedure.files(&tasks.folder, &changed)?,
+        &changed,
+        after,
+    )?;
     writeln!(
         out,
         "Changed in {}:{}",
@@ -120,14 +176,11 @@ fn plan_changes(tasks: &mut Tasks, changes: &UpdateArgs, wants_tls: bool) -> any
         changes.recover || moves <= 1,
         "replace or remove one machine in each update"
     );
-    tasks.call(
-        if changes.recover {
-            "check_lost"
-        } else {
-            "check_running"
-        },
-        &[],
-    );
+    tasks.procedure.run(&[if changes.recover {
+        "check_lost"
+    } else {
+        "check_running"
+    }]);
     for words in &changes.replace {
         let (old, new) = words
             .split_once('=')
@@ -260,12 +313,13 @@ pub(super) fn successor(
         bail!("{problem}");
     }
     let (admin, shown) = (from.join(ADMIN), args.out.display());
+    tasks.procedure.task = Task::Successor;
     tasks.create(&format!(
         "Run `{} mirror {shown}`. Once it follows, stop the applications, and end it with Ctrl-C.",
         admin.display()
     ))?;
     tasks.finish()?;
-    let mut files = tasks.procedure.files(&[]);
+    let mut files = tasks.procedure.files(&tasks.folder, &[])?;
     files.extend(tasks.folder.files.clone());
     output.write(&files)?;
     let out = &mut io::stdout().lock();

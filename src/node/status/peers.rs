@@ -22,6 +22,12 @@ pub(super) const STEADY_MS: u64 = 2_000;
 /// The `Noticed::refusal` of a peer whose hybrid clock is too far ahead.
 pub(crate) const TOO_FAR_AHEAD: &str = "its clock is, or was, more than a day ahead of ours";
 
+/// The refusal of a member at whose address a new node asks to join.
+pub(crate) const RETURNED_EMPTY: &str = "it has returned with an empty data directory";
+
+/// A node that is not admitted asks again every ten seconds.
+const ASKS_AGAIN_MS: u64 = 25_000;
+
 /// The observed state of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Noticed {
@@ -39,11 +45,24 @@ pub struct Noticed {
     was_up: bool,
     /// It had been steadily up at some time before the last change.
     was_ever_up: bool,
+    /// When a new node last asked to join with its address.
+    returned_empty: Option<MonoMs>,
     /// The latest samples of its clock offset, the oldest first.
     ahead_ms: VecDeque<i64>,
 }
 
 impl Noticed {
+    /// Why it accepts no connection. A node without data closes them as one with another secret does.
+    pub(super) fn explain_refusal(&self, now: MonoMs) -> Option<String> {
+        let is_asking = self
+            .returned_empty
+            .is_some_and(|it| now.0 < it.0 + ASKS_AGAIN_MS);
+        if is_asking && self.reachable == Some(false) {
+            return Some(RETURNED_EMPTY.to_owned());
+        }
+        self.refusal.clone()
+    }
+
     /// Whether the peer is reachable, ignoring changes that have not lasted for [`STEADY_MS`].
     pub(super) fn is_steadily_up(&self, now: MonoMs) -> bool {
         let is_steady = now.0.saturating_sub(self.since.0) >= STEADY_MS;
@@ -130,6 +149,11 @@ impl Others {
     /// Records the result of a connection attempt: `None`, or the reason for a refusal.
     pub fn dialled(&self, to: NodeId, refusal: Option<String>) {
         self.all.lock().entry(to).or_default().refusal = refusal;
+    }
+
+    /// Records that a new node has asked to join with this member's address.
+    pub(crate) fn note_returned_empty(&self, member: NodeId, now: MonoMs) {
+        self.all.lock().entry(member).or_default().returned_empty = Some(now);
     }
 
     /// The observed state of one peer.

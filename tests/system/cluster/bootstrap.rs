@@ -176,3 +176,28 @@ fn readyz_names_an_unreachable_seed_and_a_wrong_secret() {
     let _seed = seed.start();
     name("secret");
 }
+
+/// It blamed their secrets or TLS, because they close its connections.
+#[test]
+#[ignore = "CI: a cluster that waits"]
+fn the_doctor_names_members_that_have_returned_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    let launches = launches(directory.path(), 3).into_iter().zip(1..);
+    let launches: Vec<Launch> = launches
+        .map(|(it, n)| it.set(&format!("node.name=n{n}")))
+        .collect();
+    let mut servers: Vec<Server> = launches.iter().map(Launch::spawn).collect();
+    until_owners(&servers.iter().collect::<Vec<_>>());
+    servers.drain(1..).for_each(Server::kill);
+    until("both are down", &[&servers[0]], |it| {
+        number(&it.connect().ask("RING STATUS").unwrap(), "reachable") == 1
+    });
+    for launch in &launches[1..] {
+        std::fs::remove_dir_all(&launch.data).unwrap();
+        servers.push(launch.spawn());
+    }
+    until("both are named", &[&servers[0]], |it| {
+        let found = super::backups::run(&mut it.connect(), "RING DOCTOR");
+        found.matches("node-empty").count() == 2 && !found.contains("secret")
+    });
+}

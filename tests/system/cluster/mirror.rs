@@ -181,6 +181,68 @@ fn another_cluster_gets_every_type_and_definition_and_siblings_are_named() {
     );
 }
 
+/// The mirror called a target complete that had been flushed, or had a worker.
+fn undo_other_writes(source: u16, target: u16) {
+    const ALL: &str = "MGET string counter stray; LRANGE list 0 -1; XPENDING stream group; SELECT 5; DBSIZE; SELECT 0";
+    let [from, to] = &mut [source, target].map(|port| Wire::connect(port).unwrap());
+    run(from, "FLUSHALL");
+    run(from, CREATE);
+    from.call(&[b"FUNCTION", b"LOAD", b"REPLACE", LIBRARY])
+        .unwrap();
+    let start = || {
+        let mut mirror = Job::mirror(source, target, &["--overwrite"]);
+        mirror.expect("following");
+        mirror
+    };
+    for change in [
+        "FLUSHALL; FUNCTION FLUSH",
+        "LPOP list; SET string other; DEL counter; SET stray v",
+        "XACK stream group 1-1",
+        "SELECT 5; SET stray v; SELECT 0",
+    ] {
+        let mirror = start();
+        run(to, change);
+        mirror.finish(0);
+        assert_eq!(run(to, ALL), run(from, ALL), "{change}");
+        assert_eq!(run(to, "FCALL one 0"), "1");
+    }
+    let mirror = start();
+    until("the mirror leaves the queue to the worker", || {
+        run(to, "LPOP list");
+        mirror.log().contains("skipped the key \"list\"")
+    });
+    mirror.finish(2);
+
+    let (mut mirror, mut count) = (start(), 0);
+    mirror.signal(Signal::INT);
+    until("the mirror gives up", || {
+        count += 1;
+        run(to, &format!("SET new:{count} v"));
+        mirror.child.try_wait().unwrap().is_some()
+    });
+    has(&mirror.ends_with(1), "stop that client");
+
+    let mut mirror = start();
+    run(
+        to,
+        "CONFIG SET maxmemory-policy allkeys-lru; CONFIG SET maxmemory 16mb",
+    );
+    for key in 0..200 {
+        run(from, &format!("SETRANGE large:{key} 100000 v"));
+    }
+    mirror.expect("the target has evicted keys");
+    has(&mirror.finish(2), "Eviction has removed");
+}
+
+#[test]
+#[ignore = "second tier: mirrors that wait"]
+fn other_writes_to_the_target_are_undone_or_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, target] =
+        ["source", "target"].map(|it| Launch::memory(&directory.path().join(it)).start());
+    undo_other_writes(source.port, target.port);
+}
+
 #[test]
 #[ignore = "second tier: outside programs"]
 fn redis_gets_every_type_and_what_it_lacks_is_named() {
@@ -210,6 +272,19 @@ fn redis_gets_every_type_and_what_it_lacks_is_named() {
     ] {
         has(log.split_once("following").unwrap().0, part);
     }
+    undo_other_writes(source.port, port);
+
+    // Without a feed of the target, the switch compares all keys.
+    let to = &mut Wire::connect(port).unwrap();
+    run(
+        to,
+        "CONFIG SET maxmemory 0; ACL SETUSER default -client|tracking",
+    );
+    let mut mirror = Job::mirror(source.port, port, &["--overwrite"]);
+    mirror.expect("following");
+    run(to, "DEL string");
+    has(&mirror.finish(0), "refuses CLIENT TRACKING");
+    assert_eq!(run(to, "GET string"), "v");
 }
 
 #[test]

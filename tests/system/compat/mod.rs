@@ -319,6 +319,14 @@ fn applications_lose_no_write_in_the_tasks_of_an_operator() {
     run_suites("deploy/run.py", "--tasks");
 }
 
+/// Each task is interrupted at every step, and loses a machine at one.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn applications_lose_no_write_when_an_update_meets_faults() {
+    require!(Part("haproxy"), Part("debian"));
+    run_suites("deploy/run.py", "--tasks faults");
+}
+
 /// The files and changes of real servers arrive whole, also through faults, and Redis loads the export.
 #[test]
 #[ignore = "second tier: outside programs"]

@@ -216,3 +216,71 @@ fn a_new_cluster_has_tls_and_the_old_restrictions_and_the_doctor_checks_its_fold
         "no problems found",
     );
 }
+
+/// Each row: a `sed` script, the flags, a line of some stage as `grep -E` finds it or `!` and the refusal.
+const BALANCER_EDITS: &str = r#"/server n3 /s/^/#/ | --replace c=d | ^ +use-server n4
+    / server n3 /s/^/#/ | --replace c=d | ^ +server n4 .*PORT"$
+    / server n3 /s/$/ "dis"\\x61bled/; / server n2 /s/$/ disabled/ | --replace c=d | ^ +server n4 .*PORT"$
+    / server n3 /s/$/ backup/ | --replace c=d | ^ +server n4 .*PORT"$
+    / server n/s/$/ maxconn 9 # rack/ | --replace c=d | ^ +server n4 .*PORT" maxconn 9$
+    / server n/s/$/\t# it's rack 4/ | --with-tls | ^[^#]*verifyhost c\s# it's rack 4$
+    / server n/s/$/ cookie "a #b"\\#c#d/ | --with-tls | #b"\\#c ssl .*#d$
+    s/^    bind .*/#&\n& backlog 9/ | --recover | ^ +tcp-request connection reject
+    s/bind "$LISTEN"/bind\t"${LISTEN}"/; s/$/\r/ | --recover | ^ +tcp-request connection reject
+    s/NODE3 c:6379/"NODE3" 'c:6379'#old/ | --replace c=d | setenv NODE4 d:6379$
+    $a\ description '$NODE3' "\\$NODE3" "$NODE1" | --replace c=d | setenv NODE4 d:6379$
+    / server n3 /s/$/ disabled/ | --replace c | !disabled or commented out
+    / server n3 /s/^/#/ | --with-tls | !disabled or commented out
+    s/ server n\(.\) .*/& id \1/ | --replace c=d | !lines differ
+    $a\ acl two srv_is_up(seat/n1) srv_is_up(seat/n3) | --replace c=d | !names n3 and another
+    /^    bind /p | --recover | !keep one
+    /^    bind /s/$/ 'open/ | --recover | !quote is not closed"#;
+
+#[test]
+#[ignore = "CI: many processes"]
+fn an_edit_of_the_balancer_is_kept_or_refused() {
+    for row in BALANCER_EDITS.lines() {
+        let [script, flags, expected] = row.trim().split(" | ").collect::<Vec<_>>()[..] else {
+            panic!("{row}")
+        };
+        let root = directory();
+        let root = root.path();
+        let succeeds = |program: &str, words: [&str; 3]| {
+            Command::new(program)
+                .args(words)
+                .current_dir(root)
+                .status()
+                .unwrap()
+                .success()
+        };
+        init(root, REPLACE).unwrap();
+        assert!(succeeds("sed", ["-i", script, "cluster/haproxy.cfg"]));
+        match (
+            init(root, &format!("--update {flags}")),
+            expected.strip_prefix('!'),
+        ) {
+            (Err(error), Some(reason)) => assert!(error.contains(reason), "{row}: {error}"),
+            (Ok(_), None) => assert!(
+                succeeds("grep", ["-rqE", expected, "cluster/update"]),
+                "{row}"
+            ),
+            (other, _) => panic!("{row}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn the_list_of_balancers_can_have_comments_and_any_line_ends() {
+    let root = directory();
+    let root = root.path();
+    init(root, REPLACE).unwrap();
+    edit(
+        root,
+        "balancers",
+        "\nlocalhost\n",
+        "\r\n  # old\r\nweb1 # shop\r\nops@web2;\r\n",
+    );
+    assert!(init(root, "--update").unwrap_err().contains("not a host"));
+    edit(root, "balancers", ";", "");
+    assert!(update(root, "").contains("HAProxy on web1, ops@web2. "));
+}

@@ -9,16 +9,16 @@ use super::word;
 use crate::cli::admin::Access;
 use crate::cli::admin::url::Url;
 use crate::cli::client::{Client, TlsArgs};
-use crate::cli::init::folder::{AUTHORITY, URL};
+use crate::cli::init::folder::{AUTHORITY, Folder, URL};
 use crate::commands::ring::report::Finding;
 use crate::node::control::last_backup::NO_JOB;
 use crate::node::status::doctor::{
-    Ailment, BACKUPS_NEVER_RAN, NO_PASSWORD, URL_ELSEWHERE, URL_FAILS,
+    Ailment, BACKUPS_NEVER_RAN, NO_PASSWORD, SEVERAL_PASSWORDS, URL_ELSEWHERE, URL_FAILS,
 };
 use crate::resp::{ErrorCode, Value};
 use crate::types::ShellWord;
 
-fn finding(kind: Ailment, about: &str, what: String) -> Finding {
+pub(super) fn finding(kind: Ailment, about: &str, what: String) -> Finding {
     Finding {
         severity: kind.severity.name().to_owned(),
         finding: kind.name.to_owned(),
@@ -36,6 +36,13 @@ pub(super) fn examine(
     access: &Access,
 ) -> anyhow::Result<Vec<Finding>> {
     let (mut found, mut is_default_on) = (Vec::new(), false);
+    // The check of the balancers reports a folder that cannot be read.
+    let known = Folder::read(folder).and_then(|it| it.default_passwords());
+    let is_unknown = |hash: &str| {
+        known
+            .as_ref()
+            .is_ok_and(|all| all.iter().all(|it| it != hash))
+    };
     let users = client.call(&["ACL", "LIST"])?;
     for line in users
         .as_array()
@@ -46,6 +53,16 @@ pub(super) fn examine(
         let name = line.split(' ').nth(1).unwrap_or_default();
         let has = |rule: &str| line.split(' ').skip(2).any(|it| it == rule);
         is_default_on |= name == "default" && has("on");
+        let hashes: Vec<&str> = line
+            .split(' ')
+            .filter_map(|it| it.strip_prefix('#'))
+            .collect();
+        if name == "default" && has("on") && hashes.len() > 1 && hashes.into_iter().any(is_unknown)
+        {
+            let what =
+                "The default user also has a password that the folder does not have.".to_owned();
+            found.push(finding(SEVERAL_PASSWORDS, name, what));
+        }
         if has("on") && has("nopass") {
             let what = format!("Anyone who reaches a node can log in as {name}.");
             found.push(finding(NO_PASSWORD, name, what));

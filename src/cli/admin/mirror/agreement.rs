@@ -1,7 +1,10 @@
 //! Decides when a mirror compares all keys, and when both sides agree. It does no I/O.
 
 /// The sides agree only after this long without a write. A node reads each peer's feed at least once a second.
-const QUIET_MS: u64 = 2_000;
+pub(super) const QUIET_MS: u64 = 2_000;
+
+/// By this long after the stop, the mirror has found every write to the target from before it.
+const OVERDUE_MS: u64 = 3 * QUIET_MS;
 
 /// What the mirror has seen. Times are milliseconds since its start.
 #[derive(Debug, Default)]
@@ -29,6 +32,10 @@ impl Agreement {
 
     pub(super) fn note_stop(&mut self, now_ms: u64) {
         self.stop_ms.get_or_insert(now_ms);
+    }
+
+    pub(super) fn is_overdue(&self, now_ms: u64) -> bool {
+        self.stop_ms.is_some_and(|it| now_ms >= it + OVERDUE_MS)
     }
 
     /// Returns whether a pass begins. A gap does not restart the running one, or frequent gaps would let none end.

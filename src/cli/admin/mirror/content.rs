@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::rdb::stream::Stream;
 use crate::rdb::{Restored, Value};
 
@@ -14,6 +16,10 @@ pub(super) struct Content {
 }
 
 impl Content {
+    pub(super) fn fingerprint(&self) -> u64 {
+        xxh3_64_with_seed(&self.payload, self.expiry_ms.unwrap_or(0))
+    }
+
     /// Whether the target's copy has all of this that its server can hold.
     pub(super) fn matches(&self, copy: &Self, is_in_redis: bool) -> bool {
         let means_the_same = || match [self, copy].map(|it| Value::of_payload(&it.payload)) {

@@ -1,4 +1,4 @@
-//! The names of the source's changed keys, from CLIENT TRACKING in its broadcast mode. A node sends every change of the
+//! The names of one side's changed keys, from CLIENT TRACKING in its broadcast mode. A node sends every change of the
 //! cluster, or else a null invalidation (`docs/internals/tracking.md`).
 
 use std::collections::BTreeSet;
@@ -13,10 +13,18 @@ use crate::resp::Value;
 const KEYS_MAX: usize = 1 << 20;
 
 pub(super) struct Changes {
-    /// Each has changed in some database.
+    /// Each has changed in some database. They are sorted.
     pub(super) keys: Vec<Vec<u8>>,
     /// Any other key may have changed too.
     pub(super) has_gap: bool,
+}
+
+impl Changes {
+    pub(super) fn names(&self, key: &[u8]) -> bool {
+        self.keys
+            .binary_search_by(|it| it.as_slice().cmp(key))
+            .is_ok()
+    }
 }
 
 pub(super) struct Feed(Client);
@@ -48,7 +56,7 @@ impl Feed {
                         keys.extend(names.iter().filter_map(Value::as_bulk).map(<[u8]>::to_vec));
                     }
                     [_, _] => has_gap = true,
-                    _ => bail!("unexpected message from the source"),
+                    _ => bail!("unexpected message in the feed"),
                 },
                 reply => break reply,
             }

@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 
 use super::content::Content;
 use super::endpoint::{Endpoint, accepted, run};
+use super::undone::Undone;
 use crate::cli::admin::import::batch::{Batch, quoted};
 use crate::cli::admin::progress::note;
 use crate::cli::client::Client;
@@ -48,6 +49,7 @@ pub(super) struct Tally {
     pub(super) deleted: u64,
     /// A key has differed for another reason than its expiry. The caller clears this.
     pub(super) has_seen_write: bool,
+    pub(super) undone: Undone,
     skipped: BTreeSet<Skipped>,
 }
 
@@ -84,6 +86,13 @@ impl Tally {
             ));
         }
     }
+}
+
+/// The side that may have changed a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Source,
+    Target,
 }
 
 /// A command in the batch for the target.
@@ -216,14 +225,35 @@ impl Copier {
         keys: &[Vec<u8>],
         tally: &mut Tally,
     ) -> anyhow::Result<()> {
+        self.copy_after(Side::Source, database, keys, tally)
+    }
+
+    /// Compares one key of the source. That finds a flush of the target while its feed has gaps anyway.
+    pub(super) fn copy_sample(&mut self, database: u64, tally: &mut Tally) -> anyhow::Result<()> {
+        match run(&mut self.source, &Batch::of(database, &[b"RANDOMKEY"]))?.pop() {
+            Some(Value::Bulk(key)) if !tally.skipped_in(database).contains(&key) => {
+                self.copy(database, &[key], tally)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn copy_after(
+        &mut self,
+        changed: Side,
+        database: u64,
+        keys: &[Vec<u8>],
+        tally: &mut Tally,
+    ) -> anyhow::Result<()> {
         let mut keys = keys.to_vec();
         keys.cold_sort_by_key(|key| slot_of(key).0);
         keys.chunks(KEYS_PER_READ)
-            .try_for_each(|keys| self.copy_some(database, keys, tally))
+            .try_for_each(|keys| self.copy_some(changed, database, keys, tally))
     }
 
     fn copy_some(
         &mut self,
+        changed: Side,
         database: u64,
         keys: &[Vec<u8>],
         tally: &mut Tally,
@@ -264,14 +294,28 @@ impl Copier {
                 continue;
             }
             let soon_ms = Clock::System.wall().0 + EXPIRY_SKEW_MS;
+            let is_expiry = lone
+                .and_then(|it| it.expiry_ms)
+                .is_some_and(|it| it <= soon_ms);
+            let fingerprint = || wanted.as_ref().map_or(0, Content::fingerprint);
+            if changed == Side::Target
+                && !is_expiry
+                && !tally.undone.try_repair(database, key, fingerprint())
+            {
+                tally.record(
+                    database,
+                    key,
+                    Part::Value,
+                    Some("it changes again and again on the target"),
+                );
+                continue;
+            }
             let range = usize::from(slot_of(key).partition(SLOT_RANGES).0);
             let Lane { batch, writes } = lanes.get_mut(range % WRITERS).context("no such lane")?;
             writes.push(Write {
                 key,
                 is_delete: wanted.is_none(),
-                is_expiry: lone
-                    .and_then(|it| it.expiry_ms)
-                    .is_some_and(|it| it <= soon_ms),
+                is_expiry,
             });
             batch.select(database);
             match wanted {

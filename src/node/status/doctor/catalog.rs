@@ -56,6 +56,8 @@ catalog! {
 
     URL_FAILS: Warning "url-fails", "Check that HAProxy runs, and that {} has its address and the current password. \
         A loopback address works only on the application's machines.";
+    BALANCER_MISSES: Warning "balancer-misses", "On {}, check that HAProxy runs with the folder's haproxy.cfg, that \
+        the node's name resolves, and that its HTTP port is open. Then reload HAProxy.";
     NO_PASSWORD: Warning "no-password", "Give the user {} a password with ACL SETUSER, or turn it off.";
     BACKUPS_NEVER_RAN: Warning "backups-never-ran", "Run `systemctl start dynamo-backup` on a node's machine, and \
         check `journalctl -u dynamo-backup`. If you want no backups, send RING LASTBACKUP UNSCHEDULED.";
@@ -78,6 +80,8 @@ catalog! {
         out of the data directory of {} instead. An import replaces keys of the same name.";
     SILENT: Warning "node-silent", "Restart {}, or repair its links. If it will never return, start a new node and run \
         `dynamo admin stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
+    EMPTY: Warning "node-empty", "Start the members that still have their data. If several have lost it, {} cannot \
+        take its place by itself: see \"Recover from losing most nodes\" in docs/deployment.md.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
         Its server log says why it refused.";
     SECOND_CLUSTER: Warning "second-cluster", "To make them one cluster, back up the node that should join (dynamo \
@@ -156,6 +160,10 @@ catalog! {
     SETTINGS_DIFFER: Note "settings-differ", "Unless this is intended, run `dynamo admin --all config set {} VALUE`. \
         If the nodes have configuration files, save it with `dynamo admin --all config rewrite`. If the setting is not \
         live, edit the files and restart the nodes.";
+    BALANCER_UNCHECKED: Note "balancer-unchecked", "Give this user ssh access to {}, or correct the file `balancers`. \
+        A folder of an earlier release needs an update first.";
+    SEVERAL_PASSWORDS: Note "several-passwords", "If a change of the password is unfinished, run the folder's `apply`. \
+        Otherwise, unless this is intended, change the password as in docs/operations.md.";
     DRAINED: Note "drained", "Run `dynamo admin undrain {}` when the maintenance is done.";
     OWNS_NOTHING: Note "owns-nothing", "Run `dynamo admin stage join {} now`, or set \
         cluster.auto_join = true.";

@@ -6,7 +6,7 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
-use crate::node::status::peers::TOO_FAR_AHEAD;
+use crate::node::status::peers::{RETURNED_EMPTY, TOO_FAR_AHEAD};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
 use crate::types::ShellWord;
@@ -54,6 +54,9 @@ pub(super) fn peers(facts: &Facts, found: &mut Findings) {
         let name = &other.name;
         if other.refusal.as_deref() == Some(TOO_FAR_AHEAD) {
             far_ahead(name, found);
+        } else if other.refusal.as_deref() == Some(RETURNED_EMPTY) {
+            let what = format!("{name} waits to join again: {RETURNED_EMPTY}.");
+            found.add(catalog::EMPTY, name, what);
         } else if let Some(reason) = &other.refusal {
             let what = format!("{name} refuses connections from {}: {reason}", facts.node);
             found.add(catalog::REFUSES, name, what);

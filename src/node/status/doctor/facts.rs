@@ -370,7 +370,7 @@ fn others(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<Other> {
                 ahead_ms: status.ahead_ms(),
                 layout,
                 differs_ms: ago(layout_since).min(ago(node.others.written_since())),
-                refusal: status.refusal,
+                refusal: status.explain_refusal(MonoMs(mono_ms)),
                 hints: kept.hints,
                 oldest_hint_ms: kept.oldest.map(age),
                 missed: kept.missed_keys + kept.missed_partitions,

@@ -17,8 +17,8 @@ pub(crate) mod words;
 use crate::types::{ColdSort as _, ShellWord};
 pub use catalog::{AILMENTS, Ailment};
 pub(crate) use catalog::{
-    BACKUPS_NEVER_RAN, NEEDS_STRONG, NO_PASSWORD, POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER,
-    URL_ELSEWHERE, URL_FAILS,
+    BACKUPS_NEVER_RAN, BALANCER_MISSES, BALANCER_UNCHECKED, NEEDS_STRONG, NO_PASSWORD,
+    POLICY_MISSES, SECOND_CLUSTER, SETTINGS_DIFFER, SEVERAL_PASSWORDS, URL_ELSEWHERE, URL_FAILS,
 };
 pub use facts::{Change, Facts, Machine, Other, Replicas, Ring, Storage};
 
