@@ -66,7 +66,11 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
             for (last, expected, heard) in [("PERSIST k", kept, 0), ("EXISTS k", "(nil)", 1)] {
                 cluster.set_round_trip(seat, (seat + 1) % 3, 2);
                 cluster.wait_ms(200).await;
-                replies(&cluster, seat, &format!("DEL k; {create}; PEXPIRE k 340")).await;
+                // Otherwise the executor would first spend a round on registering as a publisher.
+                cluster.ask((seat + 1) % 3, "PUBLISH c m").await;
+                replies(&cluster, seat, &format!("DEL k; {create}; PEXPIRE k 360")).await;
+                cluster.wait_ms(5).await;
+                events.messages();
                 let holder =
                     hold_lock(&cluster, seat, &format!("{write}; {last}; SET other v")).await;
                 assert_eq!(
@@ -79,7 +83,12 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
                     let shown = cluster.ask_all(node, &["QUORUM R 1", read]).await;
                     assert_eq!(shown[1], expected, "{create}; {write}; {last} on {node}");
                 }
-                assert!(events.messages().len() <= heard, "{write}; {last}");
+                // The event of an ordinary collection can come much later.
+                let least = if read == "GET k" { heard } else { 0 };
+                assert!(
+                    (least..=heard).contains(&events.messages().len()),
+                    "{write}; {last}"
+                );
             }
         }
         assert_eq!(
