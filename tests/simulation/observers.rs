@@ -916,12 +916,18 @@ fn a_write_shows_no_earlier_time_than_a_read_that_missed_it() {
         let far = (seat + 1) % 3;
         cluster.set_round_trip(seat, far, 80);
         let time = "local t=redis.call('TIME') return t[1]*1e6+t[2]";
-        let write = eval(&format!("redis.call('INCR',KEYS[1]) {time}"), "1 k");
-        let write = begin(&cluster, far, &write);
-        cluster.wait_ms(10).await;
-        let before: u64 = cluster.ask(seat, &eval(time, "0")).await.parse().unwrap();
-        assert_eq!(cluster.ask(seat, "GET k").await, "(nil)");
-        assert!(before <= write.await.unwrap().parse().unwrap());
+        let write = format!("redis.call('INCR',ARGV[1]) {time}");
+        for delay_ms in (10..200).step_by(30) {
+            for keys in ["0", "1 other"] {
+                let key = format!("k{}", simulated_ms());
+                let write = begin(&cluster, far, &eval(&write, &format!("{keys} {key}")));
+                cluster.wait_ms(delay_ms).await;
+                let read: u64 = cluster.ask(seat, &eval(time, "0")).await.parse().unwrap();
+                let is_seen = cluster.ask(seat, &format!("GET {key}")).await == "1";
+                let written: u64 = write.await.unwrap().parse().unwrap();
+                assert!(is_seen || read <= written, "{keys}, {delay_ms} ms");
+            }
+        }
     });
 }
 

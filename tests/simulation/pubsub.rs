@@ -86,7 +86,7 @@ fn unsubscribe_waits_for_a_message_that_has_counted_the_client() {
 
 /// Regression: the peer was marked down for so long that its subscribers closed, although it answered every poll.
 #[test]
-#[ignore = "CI: a few seconds"]
+#[ignore = "second tier: a long fault test"]
 fn a_link_that_suddenly_becomes_slow_closes_no_subscriber() {
     script(3, async |cluster| {
         let marks = async |field: &'static str| info(&cluster, 1, field).await as i64;
@@ -94,11 +94,11 @@ fn a_link_that_suddenly_becomes_slow_closes_no_subscriber() {
             async || marks("peers_believed_down").await - marks("peers_believed_up").await;
         let down_at_first = peers_down().await;
         // After each relapse, a peer stays marked down for longer.
-        for _ in 0..3 {
+        for relapses in 0..7 {
             cluster.cut(0, 1);
             cluster.wait_ms(1_500).await;
             cluster.heal();
-            cluster.wait_ms(4_000).await;
+            cluster.wait_ms(3_000 + (100 << relapses)).await;
         }
         let subscription = Subscription::to(1, "news").await.unwrap();
         cluster.set_round_trip(0, 1, 830);
