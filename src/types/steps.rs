@@ -1,5 +1,5 @@
-//! Counts the steps of searches through queues and lists, for the simulator's sweep of costs. Such a search may allocate
-//! and send nothing, and takes no simulated time. A server build counts nothing.
+//! Counts the steps of searches through queues and lists, for the simulator's sweep of costs. Such a search may
+//! allocate and send nothing, and takes no simulated time. A server build counts nothing.
 
 #[cfg(feature = "simulation")]
 thread_local! {

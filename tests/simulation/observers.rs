@@ -559,7 +559,7 @@ fn a_script_that_lists_keys_sees_one_moment_while_they_expire() {
         let check = format!(
             "{now} local keys,read=redis.call('KEYS','*'),0 \
              for _,k in ipairs(keys) do read=read+(redis.call('GET',k) or 0) redis.call('PERSIST',k) end \
-             local scanned,size=#redis.call('SCAN',0)[2],redis.call('DBSIZE') \
+             local scanned,size=#redis.call('SCAN',0,'COUNT',1000)[2],redis.call('DBSIZE') \
              if ARGV[2] then redis.call('PUBLISH',ARGV[2],1) end \
              return table.concat({{ARGV[1]-t,#keys,read,scanned,size}},',')"
         );

@@ -55,6 +55,9 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
         let events = Subscription::to(seat, "__keyevent@0__:expired")
             .await
             .unwrap();
+        // A commit misses its deadline on a link that has only just become slow.
+        cluster.set_round_trip(seat, (seat + 1) % 3, 300);
+        cluster.wait_ms(NOTICED_MS).await;
         for (create, write, reply, read, kept) in [
             ("SET k a", "APPEND k b", "2", "GET k", "ab"),
             ("SET k 0", "INCR k", "1", "GET k", "1"),
@@ -64,8 +67,6 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
             ("RPUSH k a", "RPUSH k b", "2", "LINDEX k 0", "a"),
         ] {
             for (last, expected, heard) in [("PERSIST k", kept, 0), ("EXISTS k", "(nil)", 1)] {
-                cluster.set_round_trip(seat, (seat + 1) % 3, 2);
-                cluster.wait_ms(200).await;
                 // Otherwise the executor would first spend a round on registering as a publisher.
                 cluster.ask((seat + 1) % 3, "PUBLISH c m").await;
                 replies(&cluster, seat, &format!("DEL k; {create}; PEXPIRE k 360")).await;
@@ -73,11 +74,13 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
                 events.messages();
                 let holder =
                     hold_lock(&cluster, seat, &format!("{write}; {last}; SET other v")).await;
-                assert_eq!(
-                    holder.await.unwrap(),
-                    format!("[{reply}, 1, OK]"),
-                    "{write}"
-                );
+                let answer = holder.await.unwrap();
+                let report = cluster.ask((seat + 1) % 3, "INFO dynamo").await;
+                let reasons: Vec<_> = report
+                    .lines()
+                    .filter(|it| it.contains("_reasons"))
+                    .collect();
+                assert_eq!(answer, format!("[{reply}, 1, OK]"), "{write}: {reasons:?}");
                 cluster.wait_ms(800).await;
                 for node in 0..3 {
                     let shown = cluster.ask_all(node, &["QUORUM R 1", read]).await;

@@ -51,8 +51,8 @@ impl Locked<'_> {
         is_as_it_was(then, self.exact_fingerprint(key)) || then == self.fingerprint(key)
     }
 
-    /// Whether a locked key that is not [as read](Self::is_as_read) has only met its expiry. Either it has expired since
-    /// and still has its data, or it was missing already and has lost what had expired.
+    /// Whether a locked key that is not [as read](Self::is_as_read) has only met its expiry. Either it has expired
+    /// since and still has its data, or it was missing already and has lost what had expired.
     pub(crate) fn has_only_expired(&mut self, key: &[u8], then: u64) -> bool {
         if !is_live(then) {
             return !is_live(self.exact_fingerprint(key));

@@ -199,7 +199,8 @@ impl Sources {
         }
         let copied = copies.partly(name)?.len_here();
         let replica = self.replica.as_ref()?;
-        let is_far = matches!(&lack, Lack::Stretch(it) if it.kind == Kind::List && copied + it.cells > COPIED_CELLS_MAX);
+        let is_far = matches!(&lack, Lack::Stretch(it)
+            if it.kind == Kind::List && copied + it.cells > COPIED_CELLS_MAX);
         if (lack == Lack::All || is_far)
             && let Some(whole) = replica.whole(key, local.digest?, copies.now)
         {

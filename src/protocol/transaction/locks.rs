@@ -247,8 +247,8 @@ impl<W: Clone> LockTable<W> {
         }
     }
 
-    /// Whether a key that expired this long ago must stay as it is. Its holder may have read it before then, or may have
-    /// events that must precede `expired`.
+    /// Whether a key that expired this long ago must stay as it is. Its holder may have read it before then, or may
+    /// have events that must precede `expired`.
     pub(crate) fn postpones_expiry(&self, key: LockId, overdue_ms: u64, now: MonoMs) -> bool {
         let mut holders = self
             .holders

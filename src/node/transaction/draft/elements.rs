@@ -177,8 +177,8 @@ impl FinalCopy<'_> {
         (removed, writes)
     }
 
-    /// Puts the `base` of an element if it has one, and increments it. A TTL comes last, because it may have ended at the
-    /// seat, where the increment would then create an element without one.
+    /// Puts the `base` of an element if it has one, and increments it. A TTL comes last, because it may have ended at
+    /// the seat, where the increment would then create an element without one.
     fn restarted_counter(
         &self,
         kind: Kind,
