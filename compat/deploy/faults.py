@@ -8,8 +8,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from sandbox import until
-from tasks import INSTALL, Site
+from sandbox import run, until
+from tasks import INSTALL, ROOT, Site
 
 # Calls `fault` once at each point: before the first step, before a step is recorded, and after some remote commands.
 HOOKS = """
@@ -231,6 +231,17 @@ def lose_all_during_an_update(site: Site) -> None:
     site.verify("all nodes die during an update")
 
 
+def update_released_folders(site: Site) -> None:
+    for archive in sorted(ROOT.glob("tests/fixtures/releases/*/init.tar.xz")):
+        reset(site)
+        run("tar", "-xJf", archive, "-C", site.home.path("/root"))
+        site.type(f"rm -f /etc/haproxy/dynamo-balancer.sh\n{INSTALL}")
+        site.start_application()
+        assert "balancer-unchecked" in site.type("cluster/admin doctor || true")
+        site.type("dynamo init --update --replace db3=db4; cluster/apply")
+        site.verify(f"the folder of {archive.parent.name}")
+
+
 def check(directory: Path, binary: Path, tools: Path, scenario: str) -> None:
     """`scenario` is `KIND[:TASK,...[:FIRST_POINT[:STRIDE]]]`. By default, each task has only one death."""
     kind, chosen, first, stride, *_ = f"{scenario}:::".split(":")
@@ -243,6 +254,6 @@ def check(directory: Path, binary: Path, tools: Path, scenario: str) -> None:
             kill_machines(site, name, int(first or 1), int(stride or 1))
         elif not kind:
             kill_machines(site, name, 7, 100)
-    for guard in stop_no_second_node, lose_all_during_an_update, follow_addresses:
+    for guard in stop_no_second_node, lose_all_during_an_update, update_released_folders, follow_addresses:
         if kind in ("", "guards") and chosen in guard.__name__:
             guard(site)

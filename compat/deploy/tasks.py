@@ -137,7 +137,11 @@ class Site:
         log = self.home.write("/root/mirror.log", "")
         words = self.home.inside(("sh", "-c", f"cd /root; exec {command} >mirror.log 2>&1"))
         self.mirror = subprocess.Popen(words, env=self.home.environment)
-        until("the mirror follows", lambda: "following" in log.read_text() or self.mirror.poll() is not None)
+        try:
+            until("the mirror follows", lambda: "following" in log.read_text() or self.mirror.poll() is not None)
+        except AssertionError as error:
+            error.add_note(log.read_text())
+            raise
         self.wait_for_writes()
 
     def do(self, step: str) -> None:

@@ -154,11 +154,11 @@ pub(super) fn mirror(
         TargetKind::Cluster
     };
     let client = &mut target.connect()?;
+    let mut databases: BTreeSet<u64> = BTreeSet::from([0]);
+    let used = used_databases(client, 0..target.databases).context("the target")?;
+    databases.extend(used.iter().copied());
     ensure!(
-        args.overwrite
-            || used_databases(client, 0..target.databases)
-                .context("the target")?
-                .is_empty(),
+        args.overwrite || used.is_empty(),
         "the target has keys; add --overwrite to replace them, and to delete those that this cluster lacks"
     );
     let receipt = Receipt::begin(folder, target.cluster.as_ref())?;
@@ -169,7 +169,7 @@ pub(super) fn mirror(
         has_named_writer: false,
         source,
         target,
-        databases: BTreeSet::from([0]),
+        databases,
         agreement: Agreement::default(),
         pass: None,
         tally: Tally::default(),
@@ -283,7 +283,7 @@ impl Mirror<'_> {
         }
         self.agreement.note_gap();
         let copier = &mut Copier::connect(&mut self.source, &mut self.target)?;
-        let mut surveyed_ms = 0;
+        let mut surveyed_ms = self.progress.elapsed_ms();
         loop {
             let now_ms = self.progress.elapsed_ms();
             let is_last = is_finishing.load(Ordering::Relaxed);
@@ -293,7 +293,7 @@ impl Mirror<'_> {
             let may_finish = is_last && self.agreement.is_reached(now_ms);
             if may_finish || now_ms >= surveyed_ms + SURVEY_MS {
                 self.survey(&mut copier.source, &mut copier.target)?;
-                surveyed_ms = now_ms;
+                surveyed_ms = self.progress.elapsed_ms();
                 if watch.take_untracked(&mut copier.target)? {
                     self.agreement.note_gap();
                     self.agreement.note_write(now_ms);
@@ -398,7 +398,10 @@ impl Mirror<'_> {
     fn survey(&mut self, source: &mut Client, target: &mut Client) -> anyhow::Result<()> {
         let unused = |count: u64| (0..count).filter(|it| !self.databases.contains(it));
         let mut used = used_databases(source, unused(self.source.databases))?;
-        used.extend(used_databases(target, unused(self.target.databases))?);
+        // The sides cannot agree before the first pass has ended, and the target is busy until then.
+        if self.agreement.passes > 0 {
+            used.extend(used_databases(target, unused(self.target.databases))?);
+        }
         for database in used {
             self.databases.insert(database);
             self.agreement.note_gap();
