@@ -79,7 +79,7 @@ fn one_owner_and_a_fallback_answer_every_kind_of_read() {
 }
 
 #[test]
-#[ignore = "CI: a few seconds"]
+#[ignore = "second tier: slow"]
 fn a_read_needs_an_owner_with_data_and_a_second_node() {
     const READS: [(&str, &str); 4] = [
         ("GET k@", "-"),
