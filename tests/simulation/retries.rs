@@ -79,7 +79,13 @@ fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
             let other = key_of(&cluster, |owners| owners[0] == 1);
             let spread = format!("MULTI; GET @; GET {other}; EXEC");
             let expect = async |node: u8, pipeline: &str, replies: &str| {
-                let found = send(&cluster, node, &key, &format!("QUORUM R 3; {pipeline}")).await;
+                let found = send(
+                    &cluster,
+                    node,
+                    &key,
+                    &format!("QUORUM R 3 READS STRICT; {pipeline}"),
+                )
+                .await;
                 assert_eq!(found, format!("OK; {replies}"), "{node}, {sloppy}");
             };
             cluster.kill(2);
@@ -97,7 +103,14 @@ fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
             cluster.kill(2);
             cluster.wait_ms(2_000).await;
             for node in [1, 3] {
-                fails_late_once(&cluster, node, &key, "QUORUM R 3; GET @", "-NOQUORUM R=3").await;
+                fails_late_once(
+                    &cluster,
+                    node,
+                    &key,
+                    "QUORUM R 3 READS STRICT; GET @",
+                    "-NOQUORUM R=3",
+                )
+                .await;
             }
         });
     }
@@ -109,6 +122,10 @@ fn a_read_waits_for_the_one_node_that_its_quorum_lacks() {
 fn a_read_leaves_an_owner_that_reaches_no_other() {
     script(4, |cluster| async move {
         let key = set_up(&cluster, "yes").await;
+        assert_eq!(
+            cluster.ask(3, "POLICY SET \"\" LWW READS STRICT").await,
+            "OK"
+        );
         let read_for = async |ms: u64| {
             let until = simulated_ms() + ms;
             while simulated_ms() < until {
