@@ -55,9 +55,9 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
         let events = Subscription::to(seat, "__keyevent@0__:expired")
             .await
             .unwrap();
-        // A commit misses its deadline on a link that has only just become slow.
-        cluster.set_round_trip(seat, (seat + 1) % 3, 300);
-        cluster.wait_ms(NOTICED_MS).await;
+        // This client keeps the executor registered as a publisher, which would otherwise take a round.
+        let mut publisher = cluster.connect((seat + 1) % 3);
+        publisher.ask_all(&["SET other v"]).await;
         for (create, write, reply, read, kept) in [
             ("SET k a", "APPEND k b", "2", "GET k", "ab"),
             ("SET k 0", "INCR k", "1", "GET k", "1"),
@@ -67,8 +67,8 @@ fn a_key_that_expires_after_the_clock_reading_is_written_as_it_was_read() {
             ("RPUSH k a", "RPUSH k b", "2", "LINDEX k 0", "a"),
         ] {
             for (last, expected, heard) in [("PERSIST k", kept, 0), ("EXISTS k", "(nil)", 1)] {
-                // Otherwise the executor would first spend a round on registering as a publisher.
-                cluster.ask((seat + 1) % 3, "PUBLISH c m").await;
+                cluster.set_round_trip(seat, (seat + 1) % 3, 2);
+                cluster.wait_ms(200).await;
                 replies(&cluster, seat, &format!("DEL k; {create}; PEXPIRE k 360")).await;
                 cluster.wait_ms(5).await;
                 events.messages();
