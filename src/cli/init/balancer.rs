@@ -1,7 +1,7 @@
 //! Derives a cluster's balancer from `deploy/haproxy.cfg`, and edits it line by line, so that other lines stay.
 //!
-//! Each node has a number in the file. A line is about node 1 if it names the variable `NODE1` or the server `n1` of one
-//! of the cluster's backends. A new node gets the lines that the others have in common.
+//! Each node has a number in the file. A line is about node 1 if it names the variable `NODE1` or the server `n1` of
+//! one of the cluster's backends. A new node gets the lines that the others have in common.
 
 mod line;
 

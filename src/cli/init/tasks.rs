@@ -76,7 +76,8 @@ impl Tasks {
         members::add(&mut self.folder, template, address, &self.certificates)
     }
 
-    /// The balancer learns of a node before it starts, because it may become the seat. An old name may have a new address.
+    /// The balancer learns of a node before it starts, because it may become the seat.
+    /// It reloads even an unchanged file, because an old name may have a new address.
     fn start(&mut self, node: &Node) {
         self.procedure
             .title(&format!("Start {} on {}.", node.name(), node.address.host));
