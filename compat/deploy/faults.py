@@ -237,7 +237,9 @@ def update_released_folders(site: Site) -> None:
         run("tar", "-xJf", archive, "-C", site.home.path("/root"))
         site.type(f"rm -f /etc/haproxy/dynamo-balancer.sh\n{INSTALL}")
         site.start_application()
-        assert "balancer-unchecked" in site.type("cluster/admin doctor || true")
+        # The script of 0.6.0 does not tell the doctor its folder.
+        if "CLUSTER_FOLDER" in site.type("cat cluster/admin"):
+            assert "balancer-unchecked" in site.type("cluster/admin doctor || true")
         site.type("dynamo init --update --replace db3=db4; cluster/apply")
         site.verify(f"the folder of {archive.parent.name}")
 
