@@ -107,7 +107,12 @@ fn a_request_costs_the_same_however_many_clients_wait() {
             for size in [30, 300] {
                 let block = |it: u64| begin(&cluster, node, &waiting.replace('#', &it.to_string()));
                 let clients: Vec<_> = (0..size).map(block).collect();
-                cluster.wait_ms(300).await;
+                for _ in 0..10 {
+                    cluster.wait_ms(300).await;
+                    if info(&cluster, node, "blocked_clients").await == size {
+                        break;
+                    }
+                }
                 assert_eq!(info(&cluster, node, "blocked_clients").await, size);
                 let load = async {
                     for _ in 0..20 {
