@@ -177,11 +177,19 @@ def expect_waiting_pods(application: Application) -> None:
     refuses("", lambda: application.ask("DBSIZE"))
 
 
+def policies_and_users() -> str:
+    """Waits for the strong policies, whose state is part of the list."""
+    if "pending" in admin("POLICY LIST"):
+        print("  a strong policy is still pending")
+        until("active policies", lambda: "pending" not in admin("POLICY LIST"))
+    return admin("POLICY LIST") + admin("ACL LIST")
+
+
 def lose_all_and_recover(application: Application) -> None:
     close, form, restore, admit = RECOVERY
     admin("ACL SETUSER ann on '>her-own' '~*' +@read")
     admin("POLICY SET by-hand: LWW TTL 500")
-    definitions = admin("POLICY LIST"), admin("ACL LIST")
+    definitions = policies_and_users()
     with application.during("lose all volumes, and restore", may_stop=True):
         saved = len(application.acknowledged)
         run_job("dynamo-backup")
@@ -201,7 +209,8 @@ def lose_all_and_recover(application: Application) -> None:
         assert "Restored" in log, log
         assert len(application.acknowledged) == saved, "the application was admitted too early"
         sh(admit)
-    assert (admin("POLICY LIST"), admin("ACL LIST")) == definitions
+    restored = policies_and_users()
+    assert restored == definitions, f"before:\n{definitions}after:\n{restored}"
     assert application.ask("AUTH", "ann", "her-own") == "OK"
     assert get("configmap dynamo-formed") and not get("cronjob dynamo-backup")["spec"]["suspend"]
     assert "has passed its check" in run_job("dynamo-backup")

@@ -80,6 +80,7 @@ backup:
   # The volume needs room for one more day than it keeps, with the increments. Degraded backups come on top.
   size: 150Gi
   storageClass: ""
+  # If empty, each job requests 100m of CPU. A pod without a request hardly runs on a busy machine.
   resources: {}
   # A job that takes longer is stopped, so that it cannot block the next ones.
   deadlineSeconds: 72000

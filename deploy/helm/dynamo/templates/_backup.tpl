@@ -21,7 +21,7 @@ securityContext:
 {{- define "dynamo.jobContainer" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-resources: {{- toYaml .Values.backup.resources | nindent 2 }}
+resources: {{- .Values.backup.resources | default (dict "requests" (dict "cpu" "100m")) | toYaml | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -7,7 +7,7 @@ metadata:
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
   {{- if .Values.recovering }}
-  # No pod has this name, so connections are refused.
+  # No pod has this name, so no connection succeeds.
   selector: {app.kubernetes.io/name: dynamo-recovering}
   {{- else if (.Values.haproxy).enabled }}
   internalTrafficPolicy: Local
