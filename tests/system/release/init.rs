@@ -1,16 +1,19 @@
-//! The folder that a release's `dynamo init` wrote works with this build. `init.tar.xz` holds it.
+//! The folder that a release's `dynamo init` wrote works with this build. `init.tar.xz` holds it, and
+//! `init-updated.tar.xz` holds it after `--update` has replaced a machine.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use super::cluster::wait_until;
-use super::{FIFTH_RELEASE, admin, archives_after, pack, run, unpack};
+use super::{FIFTH_RELEASE, SIXTH_RELEASE, admin, archives_after, pack, run, unpack};
 use crate::common::server::{Launch, binary};
 
 pub(super) const ARCHIVE: &str = "init.tar.xz";
+pub(super) const UPDATED_ARCHIVE: &str = "init-updated.tar.xz";
 
 const HOSTS: [&str; 3] = ["db1", "db2", "db3"];
+const UPDATED_HOSTS: [&str; 3] = ["db1", "db2", "db4"];
 
 const OLD_SERVER: &str = "\
 requirepass old-password
@@ -24,20 +27,35 @@ user shop on >its-own ~shop:* +@all
 #[test]
 #[ignore = "CI: stored data of the releases"]
 fn a_cluster_starts_from_the_folder_of_each_release() {
-    for archive in archives_after(FIFTH_RELEASE, ARCHIVE) {
+    let new = archives_after(FIFTH_RELEASE, ARCHIVE)
+        .into_iter()
+        .map(|it| (it, HOSTS));
+    let updated = archives_after(SIXTH_RELEASE, UPDATED_ARCHIVE).into_iter();
+    for (archive, hosts) in new.chain(updated.map(|it| (it, UPDATED_HOSTS))) {
         let directory = unpack(&archive);
         let folder = directory.path().join("cluster");
         for name in ["admin", "url", "haproxy.cfg", "db1/backup.env"] {
             assert!(folder.join(name).is_file(), "{name}");
         }
-        let launches = HOSTS.map(|host| {
+        if hosts == UPDATED_HOSTS {
+            // This build can update it again.
+            fs::remove_dir_all(folder.join("update")).unwrap();
+            run(Command::new(binary())
+                .args(["init", "--update"])
+                .current_dir(&directory));
+        }
+        let launches = hosts.map(|host| {
             Launch::fjall(&directory.path().join(host), "everysec")
                 .flag(folder.join(host).join("dynamo.toml"))
         });
         let seeds = launches
             .each_ref()
             .map(|it| format!("127.0.0.1:{}", it.port + 10_000));
-        let nodes = launches.map(|launch| {
+        let nodes = launches.map(|mut launch| {
+            if hosts == UPDATED_HOSTS {
+                // The nodes of an updated folder form no new cluster by themselves.
+                launch = launch.set("cluster.bootstrap_expect=3");
+            }
             launch
                 .set(&format!("peer.seeds={}", seeds.join(",")))
                 .set("peer.advertise=127.0.0.1")
@@ -45,8 +63,19 @@ fn a_cluster_starts_from_the_folder_of_each_release() {
                 .set("client.bind=127.0.0.1")
                 .spawn()
         });
+        // The backup job has the operator's credentials. Since 0.7.0, the application may not run RING.
+        let job = fs::read_to_string(folder.join("db1/backup.env")).unwrap();
+        let status = match job.split_once("REDISCLI_AUTH=\"") {
+            Some((before, rest)) if before.contains("--user dynamo-admin") => {
+                format!(
+                    "--user dynamo-admin -a {} status",
+                    rest.split('"').next().unwrap()
+                )
+            }
+            _ => "-a old-password status".to_owned(),
+        };
         for (words, expected) in [
-            ("-a old-password status", r#""partitions":1,"members":3"#),
+            (status.as_str(), r#""partitions":1,"members":3"#),
             ("-a old-password policy list", "strong"),
             ("-a old-password policy list", "cache:"),
             ("-a old-password select 19", "OK"),
@@ -77,4 +106,17 @@ pub(super) fn record(program: &Path, release: &Path) {
         .args(HOSTS)
         .current_dir(&directory));
     pack(directory.path(), &["cluster"], &release.join(ARCHIVE));
+}
+
+/// Writes `init-updated.tar.xz` from the release's `init.tar.xz`.
+pub(super) fn record_updated(program: &Path, release: &Path) {
+    let directory = unpack(&release.join(ARCHIVE));
+    run(Command::new(program)
+        .args(["init", "--update", "--replace", "db3=db4"])
+        .current_dir(&directory));
+    pack(
+        directory.path(),
+        &["cluster"],
+        &release.join(UPDATED_ARCHIVE),
+    );
 }

@@ -16,6 +16,7 @@ mod one_partition;
 mod partitions;
 mod pubsub;
 mod restarts;
+mod scores_and_aliases;
 mod search;
 mod streams;
 mod transactions;
@@ -32,7 +33,10 @@ use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "e0440cff";
+const RELEASE: &str = "e9e9d991";
+
+/// The commit of 0.6.0, whose nodes run by their own clocks, and which has no `dynamo init --update`.
+const SIXTH_RELEASE: &str = "e0440cff";
 
 /// The commit of 0.5.0, which has no documents and no `dynamo init`, and whose flushes are not transactions.
 const FIFTH_RELEASE: &str = "750ea82a";
@@ -50,12 +54,13 @@ const SECOND_RELEASE: &str = "cbf02725";
 const FIRST_RELEASE: &str = "308fefee";
 
 /// Oldest first.
-const RELEASES: [&str; 6] = [
+const RELEASES: [&str; 7] = [
     FIRST_RELEASE,
     SECOND_RELEASE,
     THIRD_RELEASE,
     FOURTH_RELEASE,
     FIFTH_RELEASE,
+    SIXTH_RELEASE,
     RELEASE,
 ];
 
@@ -78,6 +83,8 @@ fn every_release_is_recorded() {
         record(flushes::ARCHIVE, flushes::record);
         record(search::ARCHIVE, search::record);
         record(init::ARCHIVE, init::record);
+        record(init::UPDATED_ARCHIVE, init::record_updated);
+        record(scores_and_aliases::ARCHIVE, scores_and_aliases::record);
         record("interface.txt", interface::record);
         record(restarts::ARCHIVE, restarts::record);
     }

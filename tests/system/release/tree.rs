@@ -24,6 +24,7 @@ pub(super) struct StoredTree {
     /// The keys whose value or element is in pieces, sorted.
     pub(super) keys_in_pieces: Vec<String>,
     pub(super) ledger_entries: Vec<Vec<u8>>,
+    pub(super) clock_mark: Option<Vec<u8>>,
 }
 
 impl StoredTree {
@@ -65,6 +66,8 @@ impl StoredTree {
                 tree.records.insert(key, value.to_vec());
             }
         }
+        let meta = database.keyspace("meta", fjall::KeyspaceCreateOptions::default);
+        tree.clock_mark = meta.unwrap().get("clock").unwrap().map(|it| it.to_vec());
         tree.keys_in_pieces.sort();
         tree
     }
