@@ -4,14 +4,30 @@
 //! acknowledged without this node's commit, and this node's copy is not counted.
 
 use std::pin::pin;
-use std::task::Poll;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 
 use super::Worker;
+use crate::node::status::stats::WorkerStats;
 use crate::node::{Committed, WriteBatch};
 use crate::replication::PendingReplies;
 
 /// The limit on bytes queued for the next commit. Above it, client writes and peers' operations wait for the disk.
 const AHEAD_BYTES_MAX: usize = 8 << 20;
+
+/// Stops a commit's timer when the disk wakes its worker. That may be busy with long work, which is no stalled disk.
+struct TimerStop {
+    stats: Arc<WorkerStats>,
+    began_us: u64,
+    task: Waker,
+}
+
+impl Wake for TimerStop {
+    fn wake(self: Arc<Self>) {
+        self.stats.disk_answered(self.began_us);
+        self.task.wake_by_ref();
+    }
+}
 
 impl Worker {
     /// Whether the last commit was slow, and there is room to go on during the current one.
@@ -27,11 +43,10 @@ impl Worker {
             return self.node.commit(group).await;
         }
         let (began_us, has_writes) = (self.node.mono_us(), !group.is_empty());
-        self.stats.commits(began_us);
         let committed = if self.disk_lags.get() {
-            self.commit_while_sending(group).await
+            self.commit_while_sending(group, began_us).await
         } else {
-            self.node.commit(group).await
+            self.commit_with_timer(group, began_us).await
         };
         self.stats.committed();
         if has_writes {
@@ -42,8 +57,26 @@ impl Worker {
         committed
     }
 
-    async fn commit_while_sending(&self, group: &mut WriteBatch) -> Committed {
+    async fn commit_with_timer(&self, group: &mut WriteBatch, began_us: u64) -> Committed {
         let mut commit = pin!(self.node.commit(group));
+        std::future::poll_fn(|context| {
+            self.stats.commits(began_us);
+            // Most commits end at once, and allocate no waker.
+            if let done @ Poll::Ready(_) = commit.as_mut().poll(context) {
+                return done;
+            }
+            let waker = Waker::from(Arc::new(TimerStop {
+                stats: Arc::clone(&self.stats),
+                began_us,
+                task: context.waker().clone(),
+            }));
+            commit.as_mut().poll(&mut Context::from_waker(&waker))
+        })
+        .await
+    }
+
+    async fn commit_while_sending(&self, group: &mut WriteBatch, began_us: u64) -> Committed {
+        let mut commit = pin!(self.commit_with_timer(group, began_us));
         let mut is_next_wanted = false;
         let committed = loop {
             tokio::select! {

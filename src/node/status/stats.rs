@@ -136,6 +136,12 @@ impl WorkerStats {
             .store(now_us + STALL_US, Ordering::Relaxed);
     }
 
+    /// Stops the timer of the commit that began at this time, unless a later one has followed.
+    pub(crate) fn disk_answered(&self, began_us: u64) {
+        let (timer, order) = (&self.commit_due_us, Ordering::Relaxed);
+        let _ = timer.compare_exchange(began_us + STALL_US, u64::MAX, order, order);
+    }
+
     /// Records the end of a group commit, successful or not.
     pub fn committed(&self) {
         self.commit_due_us.store(u64::MAX, Ordering::Relaxed);
@@ -383,5 +389,10 @@ mod tests {
         assert!(!stats.waits_for_disk(due_us - 1) && stats.waits_for_disk(due_us));
         worker.committed();
         assert!(!stats.waits_for_disk(due_us));
+        worker.commits(7);
+        for (began_us, waits) in [(6, true), (7, false)] {
+            worker.disk_answered(began_us);
+            assert_eq!(stats.waits_for_disk(due_us), waits);
+        }
     }
 }
