@@ -211,7 +211,8 @@ def follow_addresses(site: Site) -> None:
     finish(site, task)
     site.verify("a dead balancer")
     # The replaced machine returns. It learns of its removal, and at its next start tells systemd not to try again.
-    start = "NOTIFY_SOCKET=/run/none setpriv --reuid dynamo dynamo --config /etc/dynamo/dynamo.toml"
+    variable = site.type("grep -o 'REMOVED_EXIT_STATUS=.*' /lib/systemd/system/dynamo.service").strip()
+    start = f"{variable} setpriv --reuid dynamo dynamo --config /etc/dynamo/dynamo.toml"
     code = site.type(f"ssh db1 '{start} && {start}' >/dev/null || echo $?")
     assert f"RestartPreventExitStatus={code}" in site.type("cat /lib/systemd/system/dynamo.service") and code
 

@@ -86,18 +86,15 @@ fn environment() -> anyhow::Result<Vec<(String, String)>> {
     Ok(variables)
 }
 
-/// Runs a node. Under systemd, one that was removed exits with the code at which its unit does not restart it.
+/// Runs a node. One that was removed exits with `REMOVED_EXIT_STATUS`, if its unit sets that to prevent a restart.
 pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<ExitCode> {
-    const EX_CONFIG: u8 = 78;
-    match run(args) {
-        Err(error)
-            if service::is_supervised()
-                && error.downcast_ref().is_some_and(EnterError::is_removal) =>
-        {
+    match (run(args), std::env::var("REMOVED_EXIT_STATUS")) {
+        (Err(error), Ok(status)) if error.downcast_ref().is_some_and(EnterError::is_removal) => {
             log::write_line(&format!("dynamo: {error}"));
-            Ok(ExitCode::from(EX_CONFIG))
+            let status = status.parse::<u8>().map(ExitCode::from);
+            status.context("REMOVED_EXIT_STATUS must be a number from 0 to 255")
         }
-        done => done.map(|()| ExitCode::SUCCESS),
+        (done, _) => done.map(|()| ExitCode::SUCCESS),
     }
 }
 

@@ -137,8 +137,8 @@ catalog! {
 
     TRANSACTIONS: Counter "transactions_total" ["outcome"], "transactions", "Commands, scripts and EXECs that ran across partitions: committed or failed.";
     TRANSACTION_RESTARTS: Counter "transaction_restarts_total" [], "restarts", "Transactions that started again after a conflict or a failover.";
-    RESTART_REASONS: Counter "transaction_restart_reasons_total" ["reason"], "restarts", "The same restarts, by reason: conflict, lock_wait, strong_key, unseated or unavailable.";
-    RERUN_REASONS: Counter "transaction_rerun_reasons_total" ["reason"], "runs", "Transactions that kept their locks and ran again, by reason: data, query, script, clock, subscribers or blocked_clients.";
+    RESTART_REASONS: Counter "transaction_restart_reasons_total" ["reason"], "restarts", "The same restarts, by reason: `conflict`, `lock_wait`, `strong_key`, `unseated` or `unavailable`.";
+    RERUN_REASONS: Counter "transaction_rerun_reasons_total" ["reason"], "runs", "Transactions that kept their locks and ran again, by reason: `data`, `query`, `script`, `clock`, `subscribers` or `blocked_clients`.";
     TRANSACTION_BATCHES: Counter "transaction_batches_total" [], "batches", "Batches of transactions that started together to share a commit.";
     LOCK_WAITS: Counter "transaction_lock_waits_total" [], "requests", "Requests that waited for a locked key on this node.";
     LOCK_WAIT: Counter "transaction_lock_wait_seconds_total" [], "seconds", "Time that requests waited for locked keys.";

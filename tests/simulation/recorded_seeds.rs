@@ -71,7 +71,7 @@ fn uncaught<'a>(file: &Path, controls: &'a [Control], saves: bool) -> Vec<&'a st
         match control.search() {
             Some(seed) if saves => record(file, name, seed),
             Some(seed) => {
-                println!("{name}: found seed {seed}, which `cargo record-seeds` would keep")
+                println!("{name}: found seed {seed}, which `cargo record-seeds` would keep");
             }
             None => missed.push(name),
         }

@@ -519,7 +519,7 @@ impl Read {
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         if !self.ahead.is_empty() {
             // `READS AVAILABLE` prefers a possibly stale reply to an error.
-            if timed_out && self.keys.iter().all(|key| key.is_available()) {
+            if timed_out && self.keys.iter().all(Key::is_available) {
                 return Some(Settled::Final);
             }
             return timed_out.then(|| self.unmet(OWN_ANSWER));
