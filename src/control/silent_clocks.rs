@@ -10,6 +10,7 @@
 //!   running, so that the sides of a split still order their writes by time.
 
 use super::Control;
+use crate::node::Pace;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, WallMs};
 use crate::version::LEASE_MS;
@@ -29,12 +30,6 @@ const FOLLOW_MS: u64 = 60_000;
 /// A clock that is further ahead is broken, and is not followed.
 const LEAD_MAX_MS: u64 = 60 * 60 * 1_000;
 
-/// Hybrid time with a greater lead keeps running. A restart causes a lead of one lease at most.
-const PACED_LEAD_MS: u64 = 2 * LEASE_MS;
-
-/// It then advances by this much in a microsecond. That is half its usual rate, so that wall time catches up.
-const PACE: u64 = 32;
-
 impl Control {
     /// Advances a hybrid time that a wrong clock has left far ahead. Call it on every tick.
     pub(super) fn pace_hybrid_time(&mut self) {
@@ -42,12 +37,16 @@ impl Control {
             return;
         }
         let (node, last) = (&self.node, self.node.keyspace.clock.last());
-        if last.wall().0 > node.clock.wall().0 + PACED_LEAD_MS
+        if Pace::of(last, node.clock.wall()).is_some()
             && node.clock.is_steerable()
             && !self.links.is_empty()
         {
-            let run = node.mono_us() * PACE;
-            self.paced_from = self.paced_from.max(Hlc(last.0.saturating_sub(run)));
+            let run = node.mono_us() * Pace::PER_US;
+            let from = Hlc(last.0.saturating_sub(run));
+            if from.wall().0 > self.paced_from.wall().0 + LEASE_MS {
+                node.time().store_mark();
+            }
+            self.paced_from = self.paced_from.max(from);
             // If this fails, hybrid time only counts writes.
             let _ = node.observe(Hlc(self.paced_from.0.saturating_add(run)));
         }

@@ -341,7 +341,7 @@ fn in_memory(identity: &Identity, clock: &Clock, at_start: ClockAtStart) -> Arc<
         complete: true,
     });
     if at_start == ClockAtStart::Doubted {
-        keyspace.clock.begin_doubt(None);
+        keyspace.clock.begin_doubt(None, None);
     }
     keyspace
 }

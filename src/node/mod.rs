@@ -43,6 +43,7 @@ pub use keyspace::collection::views::{
 pub use keyspace::collection::write::Change;
 pub use keyspace::digest::digest_of;
 pub(crate) use keyspace::hlc::doubt::ClockAtStart;
+pub(crate) use keyspace::hlc::pace::Pace;
 pub use keyspace::inspect::is_as_it_was;
 pub use keyspace::large_values::AHEAD_BYTES;
 pub use keyspace::locked::{Locked, Refusal, Shown};

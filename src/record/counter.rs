@@ -321,6 +321,7 @@ pub(super) fn overwrite_notes(
     let is_permanent = |entry: &Annotation| entry.tag().is_some_and(|it| it.is_permanent);
     candidates.retain(|entry| {
         !entry.is_mark()
+            && !entry.marks_unset_base()
             && (is_permanent(entry) || !clock.spans(entry.dot, write))
             && !settled.covers(entry.dot)
     });

@@ -164,10 +164,11 @@ impl Record {
             }
             return true;
         };
+        if version.value.is_none() {
+            version.make_base();
+        }
         version.dot = mint.dot;
         version.expiry = expiry;
-        // The winner is a tombstone if a deleted counter was incremented concurrently.
-        version.value.get_or_insert(Bytes::from_static(b"0"));
         self.replace(shown, version);
         true
     }

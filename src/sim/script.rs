@@ -244,17 +244,17 @@ impl Cluster {
 
     /// Pauses a node for `ms`, as SIGSTOP does.
     pub async fn stand_still(&self, node: Host, ms: u64) {
-        self.at(node, |machine| machine.stopped = true);
+        self.pause(node);
         self.wait_ms(ms).await;
-        self.at(node, Machine::resume);
+        self.resume(node);
     }
 
     /// Pauses a node's machine for `ms`, and its monotonic and wall clocks with it. The wall clock then stays behind
     /// until [`Self::set_clock`].
     pub async fn freeze(&self, node: Host, ms: u64) {
-        self.at(node, Machine::freeze);
+        self.pause_with_clocks(node);
         self.wait_ms(ms).await;
-        self.at(node, Machine::resume);
+        self.resume(node);
     }
 
     /// Pauses a node until [`Self::resume`].
@@ -281,7 +281,7 @@ impl Cluster {
         awake.iter().for_each(|node| self.resume(*node));
     }
 
-    /// Suspends a node's machine for `ms`. Only its monotonic clock stands still.
+    /// Suspends a node's machine for `ms`. Only its monotonic clock stops.
     pub async fn suspend(&self, node: Host, ms: u64) {
         self.at(node, Machine::freeze);
         self.wait_ms(ms).await;

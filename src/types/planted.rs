@@ -209,7 +209,7 @@ wrong! {
     AbsenceMovesHorizon "a node collects what has been dead for four days, although it was absent"
     BaseOutlivesIncrements "a removal that races with EXPIRE leaves a counter's base value"
     RestartedWritesLag "until a restarted node's time is confirmed, its timestamps lag by its downtime"
-    SuspensionIsMissed "a node's time stands still while its machine is suspended"
+    SuspensionIsMissed "a node's time stops while its machine is suspended"
     TtlCountsFromSlowClock "while clocks disagree, a new TTL counts from the earliest"
 }
 

@@ -12,6 +12,7 @@
 
 pub(in crate::node) mod doubt;
 mod epochs;
+pub(crate) mod pace;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};

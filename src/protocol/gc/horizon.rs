@@ -10,7 +10,7 @@
 //! members only if those are too few to acknowledge a write.
 //!
 //! Time alone never moves the horizon, because an absent member may have extended any TTL. A long split frees only what
-//! this side has written during it, which no absent member holds. So it cannot fill the disk, and ends no value there.
+//! this side has written during it, which no absent member holds. So it ends no value there.
 
 use super::retirement::{Pair, Pass, Progress};
 use crate::types::planted::{Wrong, inject, is_planted};

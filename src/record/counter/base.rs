@@ -4,12 +4,40 @@
 //! removes only the runs. The counter would then show the number at which it began, which is usually 0. So whatever
 //! removes the last run also supersedes such a base, as it would have done after the EXPIRE.
 
-use super::Versions;
 use super::number::Number;
+use super::{Annotation, Versions};
 use crate::record::{Kind, Version};
+use crate::types::Hlc;
 use crate::types::planted::{Wrong, is_planted};
+use crate::version::Dot;
+
+/// The start time in a note on a run that cannot exist (as in `ttl.rs`). It marks a base that no client has set.
+const UNSET: Hlc = Hlc((1 << 62) + 3);
+
+impl Annotation {
+    pub(super) fn marks_unset_base(&self) -> bool {
+        self.began == UNSET
+    }
+}
 
 impl Version {
+    /// Turns the tombstone of a counter that was incremented concurrently into a base of 0, which can hold a TTL.
+    pub(in crate::record) fn make_base(&mut self) {
+        let mark = Annotation {
+            dot: Dot::new(self.dot.actor, Hlc(0)),
+            began: UNSET,
+            amount: 0,
+        };
+        let others = self
+            .counts
+            .seen
+            .iter()
+            .filter(|it| it.order() != mark.order());
+        self.counts.seen = others.copied().chain([mark]).collect();
+        self.counts.seen.sort_by_key(Annotation::order);
+        self.value = Some(Number::Integer(0).bytes());
+    }
+
     /// Whether this value has only had its TTL changed since `run` added to it. A value that was set concurrently with
     /// the run is a write of its own, and must survive the run's removal.
     pub(crate) fn is_retimed_base_of(&self, run: &Self) -> bool {
@@ -17,6 +45,9 @@ impl Version {
         else {
             return false;
         };
+        if self.counts.seen.iter().any(Annotation::marks_unset_base) {
+            return true;
+        }
         let is_start = |number| {
             // A run that has continued through an overwrite keeps its earlier start.
             let is_continued = self.counts.seen.iter().any(|it| it.is_note_on(run));
@@ -43,4 +74,45 @@ pub(in crate::record) fn stranded_bases(copy: &[Version], left: &[Version]) -> V
             && copy.iter().any(|run| base.is_retimed_base_of(run))
     };
     copy.iter().filter(is_stranded).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::record::{Payload, Record, merge};
+    use crate::types::{Actor, WallMs};
+    use crate::version::{ActorTable, Floor, mint};
+
+    #[test]
+    fn a_base_that_was_a_tombstone_ends_with_the_runs_but_a_value_of_zero_stays() {
+        let mut actors = ActorTable::default();
+        let [a, b] = [1, 2].map(|it| actors.intern(Actor(it)).0);
+        for (payload, stays) in [(Payload::tombstone(), false), (Payload::value("0"), true)] {
+            let (mut counted, mut written) = (Record::default(), Record::default());
+            counted.increment(
+                mint(counted.history(), a, Hlc(1), true),
+                7,
+                true,
+                Floor::NONE,
+                &actors,
+            );
+            written.overwrite(
+                mint(written.history(), b, Hlc(2), true),
+                Kind::String,
+                Bytes::new(),
+                payload,
+            );
+            let mut both = merge(counted, Floor::NONE, written, Floor::NONE);
+            assert!(both.expire(
+                mint(both.history(), b, Hlc(3), true),
+                Some(WallMs(9)),
+                WallMs(1),
+                &actors
+            ));
+            let left = both.unflushed(&Floor::from_iter([(a, Hlc(1))]));
+            assert_eq!(left.is_some_and(|it| it.has_value()), stays);
+        }
+    }
 }

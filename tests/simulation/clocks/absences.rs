@@ -81,11 +81,11 @@ fn the_later_write_wins_on_every_path_after_any_downtime() {
     plant(None);
 }
 
-/// The node cannot tell the first error from downtime. The second is too large for that.
+/// The node cannot tell an error of a year from downtime. A later split must keep its order, also with a restart.
 #[test]
 #[ignore = "second tier: slow"]
 fn a_node_that_has_written_alone_by_a_fast_clock_returns() {
-    for ahead_ms in [YEAR_MS, 30 * YEAR_MS] {
+    for (ahead_ms, down_ms) in [(YEAR_MS, 0), (YEAR_MS, 30_000), (30 * YEAR_MS, 0)] {
         script(3, move |cluster| async move {
             cluster.ask(0, "SET session v EX 600").await;
             cluster.part(&[1]);
@@ -97,6 +97,11 @@ fn a_node_that_has_written_alone_by_a_fast_clock_returns() {
             cluster.heal();
             cluster.wait_ms(NOTICED_MS).await;
             cluster.part(&[2]);
+            if down_ms > 0 {
+                cluster.kill(2);
+                cluster.wait_ms(down_ms).await;
+                cluster.start(2);
+            }
             cluster.wait_ms(NOTICED_MS).await;
             for (node, key) in [(0, "a"), (2, "a"), (2, "b"), (0, "b")] {
                 run(&cluster, node, &format!("{ALONE}; SET {key} {node}")).await;

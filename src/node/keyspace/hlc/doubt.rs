@@ -16,6 +16,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::pace::Pace;
 use super::{HybridClock, NodeTime};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
@@ -42,12 +43,19 @@ pub(crate) struct Doubt {
     pub(crate) passed: Option<WallMs>,
     /// The peers have shown their clocks, although that has not confirmed the time.
     has_heard_peers: bool,
+    /// Set if hybrid time was far ahead in the previous run. The peers have kept it running since.
+    pace: Option<Pace>,
 }
 
 impl Doubt {
     /// How far hybrid time follows the wall clock without a write. Without data, it only counts up.
     fn wall_max(self) -> WallMs {
         self.passed.unwrap_or_default()
+    }
+
+    /// The hybrid time that the peers have reached, if `wall` is right.
+    fn hybrid_at(self, wall: WallMs) -> Hlc {
+        Hlc::from_wall(wall).max(self.pace.map_or(Hlc(0), |it| it.at(wall)))
     }
 
     fn is_plausible(self, wall: WallMs) -> bool {
@@ -62,11 +70,12 @@ impl HybridClock {
         *self.doubt.lock()
     }
 
-    pub(in crate::node) fn begin_doubt(&self, passed: Option<WallMs>) {
+    pub(in crate::node) fn begin_doubt(&self, passed: Option<WallMs>, pace: Option<Pace>) {
         self.change_doubt(|_| {
             Some(Doubt {
                 passed,
                 has_heard_peers: false,
+                pace,
             })
         });
     }
@@ -74,9 +83,10 @@ impl HybridClock {
     /// Records what the node has learned since its start. A doubt that has ended does not return.
     pub(crate) fn narrow_doubt(&self, passed: Option<WallMs>, has_heard_peers: bool) {
         self.change_doubt(|doubt| {
-            doubt.map(|_| Doubt {
+            doubt.map(|old| Doubt {
                 passed,
                 has_heard_peers,
+                ..old
             })
         });
         if has_heard_peers {
@@ -100,10 +110,15 @@ impl HybridClock {
         if is_planted(Wrong::RestartedWritesLag) {
             return;
         }
-        let time = Hlc::from_wall(wall);
-        if time > self.last() && self.doubt().is_some_and(|it| it.is_plausible(wall)) {
-            self.reach(time);
+        if let Some(doubt) = self.doubt().filter(|it| it.is_plausible(wall)) {
+            self.reach(doubt.hybrid_at(wall));
         }
+    }
+
+    /// The course of hybrid time by the last confirmed clock, if it is far ahead.
+    pub(in crate::node) fn pace(&self, wall: WallMs) -> Option<Pace> {
+        self.doubt()
+            .map_or_else(|| Pace::of(self.last(), wall), |it| it.pace)
     }
 
     /// How much later than this node's time the true time may be, because the known clocks disagree.
@@ -143,12 +158,22 @@ impl NodeTime<'_> {
         let wall = self.0.clock.wall();
         let is_mark_old = clock.followed(wall).0 + LEASE_MS < wall.0;
         // Extend the lease first. Once the doubt has ended, a write does not wait for it.
-        clock.reach(Hlc::from_wall(wall));
+        clock.reach(
+            clock
+                .doubt()
+                .map_or(Hlc::from_wall(wall), |it| it.hybrid_at(wall)),
+        );
         clock.change_doubt(|_| None);
         clock.heard.notify_waiters();
-        if is_mark_old && let Some(durable) = &self.0.durable {
-            // This stores a clock mark, so that the next start knows that this time has passed.
-            durable.lease(clock.ceiling());
+        if is_mark_old {
+            self.store_mark();
+        }
+    }
+
+    /// Stores a clock mark, so that the next start knows the present times. It blocks on the disk.
+    pub(crate) fn store_mark(self) {
+        if let Some(durable) = &self.0.durable {
+            durable.lease(self.hybrid().ceiling());
         }
     }
 

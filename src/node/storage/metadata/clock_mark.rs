@@ -5,15 +5,14 @@
 //! after its last write instead.
 //!
 //! A release that writes marks also stamps each group in the commit log with its hybrid time. The last group thus
-//! bounds the writes that followed the mark. `tests/fixtures/clock_mark_v1.hex` freezes the encoding.
+//! bounds the writes that followed the mark. `tests/fixtures/clock_mark_v*.hex` freeze the encodings.
 
 use crate::node::Keyspace;
+use crate::node::keyspace::hlc::pace::Pace;
 use crate::store::log::EntryKind;
 use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
 use crate::version::LEASE_MS;
-
-const VERSION: u8 = 1;
 
 /// Later marks compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +23,8 @@ pub(in crate::node::storage) struct ClockMark {
     pub(in crate::node::storage) last: Hlc,
     /// A time that has certainly passed, or 0 if the node knows none.
     pub(in crate::node::storage) passed: WallMs,
+    /// Only a mark that has it takes version 2.
+    pub(in crate::node::storage) pace: Option<Pace>,
 }
 
 impl ClockMark {
@@ -34,6 +35,7 @@ impl ClockMark {
             last: clock.last(),
             // The wall clock may be wrong. Take only as much of it as has certainly passed and hybrid time may follow.
             passed: clock.followed(clock.certain(wall)),
+            pace: clock.pace(wall),
         }
     }
 
@@ -68,6 +70,7 @@ impl ClockMark {
                 last: ceiling,
                 // A lease is taken `LEASE_MS` ahead of the clock.
                 passed: WallMs(ceiling.wall().0.saturating_sub(LEASE_MS)),
+                pace: None,
             },
         }
     }
@@ -85,19 +88,28 @@ impl ClockMark {
 
     pub(in crate::node::storage) fn encode(self) -> Vec<u8> {
         let fields = [self.ceiling.0, self.last.0, self.passed.0].map(u64::to_le_bytes);
-        [&[VERSION][..], fields.as_flattened()].concat()
+        match self.pace {
+            None => [&[1][..], fields.as_flattened()].concat(),
+            Some(pace) => [&[2][..], fields.as_flattened(), &pace.0.to_le_bytes()].concat(),
+        }
     }
 
     /// `None` for another version. The node then resumes from the ceiling, which is always safe.
     pub(in crate::node::storage) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (&[ceiling, last, passed], []) = bytes.strip_prefix(&[VERSION])?.as_chunks::<8>()
-        else {
+        let (version, fields) = bytes.split_first()?;
+        let (&[ceiling, last, passed, ref more @ ..], []) = fields.as_chunks::<8>() else {
             return None;
+        };
+        let pace = match (version, more) {
+            (1, []) => None,
+            (2, [pace]) => Some(Pace(u64::from_le_bytes(*pace))),
+            _ => return None,
         };
         Some(Self {
             ceiling: Hlc(u64::from_le_bytes(ceiling)),
             last: Hlc(u64::from_le_bytes(last)),
             passed: WallMs(u64::from_le_bytes(passed)),
+            pace,
         })
     }
 }
@@ -111,6 +123,7 @@ mod tests {
         ceiling: Hlc(9 << 16),
         last: Hlc(3 << 16),
         passed: WallMs(2),
+        pace: None,
     };
 
     #[test]
@@ -118,6 +131,17 @@ mod tests {
         let frozen = include_str!("../../../../tests/fixtures/clock_mark_v1.hex");
         assert_eq!(hex(&MARK.encode()), frozen.trim());
         assert_eq!(ClockMark::decode(&MARK.encode()), Some(MARK));
+    }
+
+    #[test]
+    fn version_2_is_frozen() {
+        let frozen = include_str!("../../../../tests/fixtures/clock_mark_v2.hex");
+        let mark = ClockMark {
+            pace: Some(Pace(7)),
+            ..MARK
+        };
+        assert_eq!(hex(&mark.encode()), frozen.trim());
+        assert_eq!(ClockMark::decode(&mark.encode()), Some(mark));
     }
 
     #[test]

@@ -372,9 +372,11 @@ impl Start {
             floor,
             complete: !self.stored_any,
         });
-        if let Some(ClockMark { passed, .. }) = self.resumed {
+        if let Some(ClockMark { passed, pace, .. }) = self.resumed {
             // `passed` is a wall time that has surely passed, or 0 if none is known.
-            keyspace.clock.begin_doubt((passed.0 > 0).then_some(passed));
+            keyspace
+                .clock
+                .begin_doubt((passed.0 > 0).then_some(passed), pace);
         }
         let mut entries = vec![(EntryKind::ACTOR, meta::encode_actor(actor, actor_id))];
         entries.extend(ClockMark::now(&keyspace, next_ceiling, self.now).entries());
