@@ -201,16 +201,32 @@ fn a_locked_key_delays_the_removal_of_no_other() {
 fn a_client_that_has_closed_takes_no_later_element() {
     async fn check(cluster: Cluster, node: u8) {
         (0..3).for_each(|it| cluster.set_round_trip(it, (it + 1) % 3, 20));
-        for lifetime_ms in (0..70).step_by(7) {
-            let queue = format!("{{k}}{lifetime_ms}");
-            let worker = send_inline(node, &format!("BRPOP {queue} 0\r\n")).await;
-            cluster.wait_ms(lifetime_ms).await;
-            drop(worker);
-            cluster.wait_ms(2).await;
-            cluster.ask(node, &format!("LPUSH {queue} job")).await;
-            cluster.wait_ms(150).await;
-            let length = cluster.ask(node, &format!("LLEN {queue}")).await;
-            assert_eq!(length, "1", "{queue}");
+        for (create, take, add, count, expected) in [
+            ("DEL @", "BRPOP @ 0", "LPUSH @ job", "LLEN @", "1"),
+            (
+                "XGROUP CREATE @s g $ MKSTREAM",
+                "XREADGROUP GROUP g c BLOCK 0 STREAMS @s >",
+                "XADD @s 1-1 f v",
+                "XACK @s g 1-1",
+                "0",
+            ),
+        ] {
+            for lifetime_ms in (0..70).step_by(7) {
+                let named = |text: &str| text.replace('@', &format!("{{k}}{lifetime_ms}"));
+                cluster.ask(node, &named(create)).await;
+                let worker = send_inline(node, &(named(take) + "\r\n")).await;
+                cluster.wait_ms(lifetime_ms).await;
+                drop(worker);
+                cluster.wait_ms(2).await;
+                assert!(!cluster.ask(node, &named(add)).await.starts_with('-'));
+                cluster.wait_ms(150).await;
+                assert_eq!(
+                    cluster.ask(node, &named(count)).await,
+                    expected,
+                    "{}",
+                    named(take)
+                );
+            }
         }
     }
     at_each_position(check);

@@ -2,7 +2,7 @@
 //!
 //! A key's queue lives in its partition, under the lock that every write of the key already holds.
 //!
-//! Invariant: clients are woken oldest first, one at a time or as a [`Cohort`]. The next is woken when an
+//! Invariant: clients are woken oldest first, one at a time or as a *cohort* (`line`). The next is woken when an
 //! earlier one leaves the queue, if elements remain. A wake-up reserves nothing, and a client that finds no element
 //! keeps its position.
 //!
@@ -15,26 +15,21 @@
 //! `Queue` holds the clients of one key, and `Waiting` the queues of one database in a partition. Writes call the
 //! `wake_*` functions. Blocking commands use `WaitQueue`, which can also read the key.
 
+mod line;
+
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use self::line::{Entry, Line};
 use super::Keyspace;
 use super::locked::Locked;
 use crate::record::stream::Stream;
 use crate::record::{Collection, Kind};
-use crate::types::steps::visit;
 use crate::types::{Database, NodeId, WallMs};
-
-/// A wake-up expires after this long without a reaction, since the client's node or link has probably failed.
-const WAKE_TIMEOUT_MS: u64 = 1_000;
 
 /// Clients of other nodes renew their position every few seconds. They are removed after this long without a renewal.
 const SILENT_MS: u64 = 30_000;
-
-/// The most clients that are woken together. It is also the most transactions that their node commits in one batch.
-const COHORT_MAX: usize = 256;
 
 /// The types whose elements go to one client each.
 const POPPED_KINDS: [Kind; 2] = [Kind::List, Kind::SortedSet];
@@ -62,98 +57,33 @@ pub(crate) enum Stay {
 pub(crate) enum Wake {
     /// It takes its element and wakes the next client at once.
     Alone,
-    /// It could wake the next client only after a round trip or a commit, so it is woken in a [`Cohort`].
+    /// It could wake the next client only after a round trip or a commit, so it is woken in a cohort.
     InCohort,
 }
 
-/// A client's place in a queue. Those of one type and consumer group compete with each other, and form a *line*.
+/// What a client waits for. Those that want the same compete with each other, and form a [`Line`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
-    /// The type that it waits for.
+struct Wanted {
     kind: Kind,
     /// The consumer group of an XREADGROUP.
     group: Option<Bytes>,
-    /// Its number in the order of arrival. It is above 0.
+}
+
+/// A client's place in a queue.
+#[derive(Debug)]
+struct Position {
+    line: Wanted,
     number: u64,
 }
 
-impl Position {
-    /// The position before all clients of a line.
-    fn front(kind: Kind, group: Option<Bytes>) -> Self {
-        Self {
-            kind,
-            group,
-            number: 0,
-        }
-    }
-
-    fn with_number(&self, number: u64) -> Self {
-        Self {
-            number,
-            ..self.clone()
-        }
-    }
-
-    fn line(&self) -> RangeInclusive<Self> {
-        self.with_number(0)..=self.with_number(u64::MAX)
-    }
-}
-
-/// One client's entry in a queue.
-#[derive(Debug)]
-struct QueueEntry {
-    waiter: Waiter,
-    /// When the client was woken. Joining the queue again clears it.
-    woken_at: Option<WallMs>,
-    /// Its last renewal. `None` for a local client, which always removes itself.
-    renewed_at: Option<WallMs>,
-    wake: Wake,
-}
-
-impl QueueEntry {
-    /// Whether the client was woken, and has not reacted in time.
-    fn is_unresponsive(&self, now: WallMs) -> bool {
-        self.woken_at
-            .is_some_and(|at| now.0.saturating_sub(at.0) > WAKE_TIMEOUT_MS)
-    }
-}
-
-/// Consecutive clients of one node that are woken together, with an element for each. Their node's executor then runs
-/// their commands in this order, and commits them once.
-struct Cohort {
-    node: NodeId,
-    /// How many more clients may join.
-    room: usize,
-}
-
-impl Cohort {
-    /// Begins a cohort with `first`. `elements` counts what the key has to hand out, which limits the cohort's size.
-    fn led_by(first: &QueueEntry, elements: impl FnOnce() -> usize) -> Self {
-        let size = match first.wake {
-            Wake::Alone => 1,
-            Wake::InCohort => elements(),
-        };
-        Self {
-            node: first.waiter.node,
-            room: size.clamp(1, COHORT_MAX) - 1,
-        }
-    }
-
-    /// Adds the next client of the queue if it fits, and returns whether it did. One that does not closes the cohort.
-    fn try_admit(&mut self, next: &QueueEntry) -> bool {
-        let joins = self.room > 0 && next.wake == Wake::InCohort && next.waiter.node == self.node;
-        self.room = if joins { self.room - 1 } else { 0 };
-        joins
-    }
-}
-
-/// The wait queue of one key. It may hold tens of thousands of clients, so joining, renewing and leaving use an index.
+/// The wait queue of one key.
 #[derive(Debug, Default)]
 struct Queue {
-    entries: BTreeMap<Position, QueueEntry>,
+    /// No line is empty.
+    lines: BTreeMap<Wanted, Line>,
     arrivals: u64,
-    /// The position of each client. It has exactly the clients of `entries`.
-    positions: BTreeMap<(Waiter, Kind), Position>,
+    /// It has exactly the clients of `lines`.
+    positions: BTreeMap<Waiter, Position>,
     /// The stream's *signal* when its readers were last woken. That number changes whenever a reader may get a reply.
     signal: Option<u64>,
     /// A stream reader has joined this queue. While this is false, a write skips the search for readers.
@@ -162,84 +92,68 @@ struct Queue {
 
 impl Queue {
     /// Adds a client at the end, or renews its position.
-    /// Either way the entry is new, so the client no longer counts as woken. The caller sets its `wake`.
-    fn join(
-        &mut self,
-        line: &Position,
-        waiter: Waiter,
-        renewed_at: Option<WallMs>,
-    ) -> &mut QueueEntry {
-        self.arrivals += 1;
-        let last = || line.with_number(self.arrivals);
-        let position = self
+    fn join(&mut self, line: &Wanted, waiter: Waiter, renewed_at: Option<WallMs>) -> &mut Entry {
+        if self
             .positions
-            .entry((waiter, line.kind))
-            .or_insert_with(last);
-        if position.group != line.group {
+            .get(&waiter)
+            .is_some_and(|it| it.line != *line)
+        {
             // The request to leave after the client's previous command was lost.
-            self.entries.remove(&std::mem::replace(position, last()));
+            self.leave(waiter);
         }
-        let entry = QueueEntry {
-            waiter,
-            woken_at: None,
-            renewed_at,
-            wake: Wake::Alone,
-        };
+        self.arrivals += 1;
         self.has_readers |= line.kind == Kind::Stream;
-        self.entries
-            .entry(position.clone())
-            .insert_entry(entry)
-            .into_mut()
+        let last = || Position {
+            line: line.clone(),
+            number: self.arrivals,
+        };
+        let number = self.positions.entry(waiter).or_insert_with(last).number;
+        self.lines
+            .entry(line.clone())
+            .or_default()
+            .join(number, waiter, renewed_at)
     }
 
     /// Wakes the plain readers of a stream, and the first cohort of each group. `None`: the stream is gone.
     fn wake_readers(&mut self, stream: Option<Stream<'_>>, now: WallMs, woken: &mut Vec<Waiter>) {
-        let mut from = Position::front(Kind::Stream, None);
-        while let Some((position, first)) = self.entries.range(from.clone()..).next()
-            && position.kind == Kind::Stream
+        for (wanted, line) in self
+            .lines
+            .iter_mut()
+            .filter(|(it, _)| it.kind == Kind::Stream)
         {
-            from = position.with_number(u64::MAX);
-            let undelivered = |group: &[u8]| stream.map_or(0, |it| it.undelivered(group));
-            let mut cohort = from
-                .group
-                .as_deref()
-                .map(|group| Cohort::led_by(first, || undelivered(group)));
-            let line = self.entries.range_mut(from.line()).inspect(visit);
-            for (index, (_, entry)) in line.enumerate() {
-                // The clients behind one that does not react may be unreachable too, so the whole group is woken.
-                cohort.take_if(|_| entry.is_unresponsive(now));
-                if index > 0 && cohort.as_mut().is_some_and(|it| !it.try_admit(entry)) {
-                    break;
+            // The clients behind one that does not react may be unreachable too, so the whole group is woken.
+            match wanted.group.as_ref().filter(|_| !line.is_stuck(now)) {
+                Some(group) => {
+                    line.wake_first(|| stream.map_or(0, |it| it.undelivered(group)), now, woken)
                 }
-                // A reader joins again before it reads, so one wake-up is enough until then.
-                if entry.woken_at.is_none() {
-                    entry.woken_at = Some(now);
-                    woken.push(entry.waiter);
-                }
+                None => line.wake_all(now, woken),
             }
         }
     }
 
-    /// The clients that are ahead of `waiter` in its line.
-    fn ahead_of(&self, kind: Kind, waiter: Waiter) -> impl Iterator<Item = &QueueEntry> {
-        let own = self.positions.get(&(waiter, kind)).into_iter();
-        let ahead = own.flat_map(|it| self.entries.range(it.with_number(0)..it.clone()));
-        ahead.inspect(visit).map(|(_, entry)| entry)
-    }
-
-    /// Removes a client, and returns its position.
-    fn leave(&mut self, waiter: Waiter) -> Option<Position> {
-        let mut kinds = POPPED_KINDS.into_iter().chain([Kind::Stream]);
-        let position = kinds.find_map(|kind| self.positions.remove(&(waiter, kind)))?;
-        self.entries.remove(&position);
-        Some(position)
+    /// Removes a client, and returns what it has waited for.
+    fn leave(&mut self, waiter: Waiter) -> Option<Wanted> {
+        let position = self.positions.remove(&waiter)?;
+        let line = self
+            .lines
+            .get_mut(&position.line)
+            .expect("each position is in a line");
+        line.leave(position.number);
+        if line.entries().next().is_none() {
+            self.lines.remove(&position.line);
+        }
+        Some(position.line)
     }
 
     /// Removes the clients that have gone.
-    fn remove_if(&mut self, is_gone: impl Fn(&QueueEntry) -> bool) {
-        let gone = self.entries.extract_if(.., |_, entry| is_gone(entry));
-        for (position, entry) in gone {
-            self.positions.remove(&(entry.waiter, position.kind));
+    fn remove_if(&mut self, is_gone: impl Fn(&Entry) -> bool) {
+        let gone = self
+            .lines
+            .values()
+            .flat_map(Line::entries)
+            .filter(|it| is_gone(it));
+        for waiter in gone.map(|it| it.waiter).collect::<Vec<_>>() {
+            self.leave(waiter);
         }
     }
 }
@@ -264,7 +178,7 @@ impl Waiting {
         for kind in POPPED_KINDS {
             let elements = collection.count(kind);
             if elements > 0 {
-                self.wake_first(key, &Position::front(kind, None), elements, now, woken);
+                self.wake_first(key, &Wanted { kind, group: None }, elements, now, woken);
             }
         }
         self.wake_on_signal(key, Some(Stream(collection)), now, woken);
@@ -308,19 +222,19 @@ impl Waiting {
     fn join(
         &mut self,
         key: &[u8],
-        line: &Position,
+        line: &Wanted,
         waiter: Waiter,
         renewed_at: Option<WallMs>,
-    ) -> &mut QueueEntry {
+    ) -> &mut Entry {
         let queue = self.0.entry(key.into()).or_default();
         queue.join(line, waiter, renewed_at)
     }
 
-    /// Removes a client. Returns its position only if other clients remain, whom the caller may have to wake.
-    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Position> {
+    /// Removes a client. Returns its line only if other clients remain, whom the caller may have to wake.
+    fn leave(&mut self, key: &[u8], waiter: Waiter) -> Option<Wanted> {
         let queue = self.0.get_mut(key)?;
         let left = queue.leave(waiter)?;
-        if queue.entries.is_empty() {
+        if queue.lines.is_empty() {
             self.0.remove(key);
             return None;
         }
@@ -331,31 +245,13 @@ impl Waiting {
     fn wake_first(
         &mut self,
         key: &[u8],
-        line: &Position,
+        line: &Wanted,
         elements: usize,
         now: WallMs,
         woken: &mut Vec<Waiter>,
     ) {
-        let queue = self.0.get_mut(key).into_iter();
-        let entries = queue.flat_map(|it| it.entries.range_mut(line.line()));
-        // A client that has ignored its wake-up keeps its position, but no longer holds up those behind it.
-        let mut candidates = entries
-            .inspect(visit)
-            .map(|(_, entry)| entry)
-            .filter(|entry| !entry.is_unresponsive(now));
-        let Some(first) = candidates.next() else {
-            return;
-        };
-        let mut cohort = Cohort::led_by(first, || elements);
-        // `take` ends the search through a long queue as soon as the cohort is full.
-        let others = candidates
-            .take(cohort.room)
-            .take_while(|entry| cohort.try_admit(entry));
-        for entry in std::iter::once(first).chain(others) {
-            if entry.woken_at.is_none() {
-                entry.woken_at = Some(now);
-                woken.push(entry.waiter);
-            }
+        if let Some(line) = self.0.get_mut(key).and_then(|it| it.lines.get_mut(line)) {
+            line.wake_first(|| elements, now, woken);
         }
     }
 
@@ -366,7 +262,7 @@ impl Waiting {
             queue.remove_if(|entry| {
                 entry.renewed_at.is_some_and(is_silent) || down.contains(&entry.waiter.node)
             });
-            !queue.entries.is_empty()
+            !queue.lines.is_empty()
         });
     }
 }
@@ -418,7 +314,7 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         let is_attempting = kind != Kind::Stream && !self.waiting().has_waiters(key);
         let entry = self
             .waiting()
-            .join(key, &Position::front(kind, group), waiter, renewed_at);
+            .join(key, &Wanted { kind, group }, waiter, renewed_at);
         entry.wake = if is_attempting { Wake::Alone } else { wake };
     }
 
@@ -429,34 +325,21 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             _ => return false,
         };
         let now = self.locked.now;
-        let queue = self.queue().into_iter();
-        let mut ahead = queue.flat_map(|it| it.ahead_of(kind, waiter));
-        // Only a recent wake-up shows that the queue advances. Its first client may be on a node that has died.
-        let is_awake = |it: &QueueEntry| it.woken_at.is_some() && !it.is_unresponsive(now);
-        // The 1 counts that first client, and `take` bounds the walk through a long queue.
-        ahead.next().is_some_and(is_awake) && 1 + ahead.take(count).count() >= count
+        self.line_of(waiter).is_some_and(|(line, number)| {
+            line.advances(now) && line.has_ahead(number, count.max(1))
+        })
     }
 
     /// Whether another client is ahead of `waiter` in its line.
-    pub(crate) fn has_earlier(&mut self, kind: Kind, waiter: Waiter) -> bool {
-        self.queue()
-            .is_some_and(|it| it.ahead_of(kind, waiter).next().is_some())
+    pub(crate) fn has_earlier(&mut self, waiter: Waiter) -> bool {
+        self.line_of(waiter)
+            .is_some_and(|(line, number)| line.has_ahead(number, 1))
     }
 
     /// Whether a client of another node is ahead of `waiter`, and competes with it.
-    pub(crate) fn is_behind_other_node(&mut self, kind: Kind, waiter: Waiter) -> bool {
-        let Some(queue) = self.queue() else {
-            return false;
-        };
-        // The index is ordered by node. If both its ends are of the waiter's node, all are, and no search is needed.
-        let mut nodes = queue.positions.keys().map(|(it, _)| it.node);
-        let ends = [nodes.next(), nodes.next_back()];
-        if ends.into_iter().flatten().all(|it| it == waiter.node) {
-            return false;
-        }
-        queue
-            .ahead_of(kind, waiter)
-            .any(|it| it.waiter.node != waiter.node)
+    pub(crate) fn is_behind_other_node(&mut self, waiter: Waiter) -> bool {
+        self.line_of(waiter)
+            .is_some_and(|(line, number)| line.has_other_node_ahead(number, waiter.node))
     }
 
     pub(crate) fn has_elements(&mut self, kind: Kind) -> bool {
@@ -468,8 +351,8 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
         let key = self.key;
         let left = self.waiting().leave(key, waiter);
         // A plain XREAD takes nothing, so no other client was waiting for it to leave.
-        let takes_turns = |it: &Position| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
-        let Some(Position { kind, group, .. }) = left.filter(takes_turns) else {
+        let takes_turns = |it: &Wanted| POPPED_KINDS.contains(&it.kind) || it.group.is_some();
+        let Some(Wanted { kind, group }) = left.filter(takes_turns) else {
             return;
         };
         let collection = self.locked.collection(key, kind).ok().flatten();
@@ -486,14 +369,17 @@ impl<'l, 'a> WaitQueue<'l, 'a> {
             let elements = elements.unwrap_or(0);
             let mut next = Vec::new();
             self.waiting()
-                .wake_first(key, &Position::front(kind, group), elements, now, &mut next);
+                .wake_first(key, &Wanted { kind, group }, elements, now, &mut next);
             self.locked.stage.invited.append(&mut next);
         }
     }
 
-    fn queue(&mut self) -> Option<&Queue> {
+    /// A client's line, and its number there.
+    fn line_of(&mut self, waiter: Waiter) -> Option<(&Line, u64)> {
         let key = self.key;
-        self.waiting().0.get(key)
+        let queue = self.waiting().0.get(key)?;
+        let position = queue.positions.get(&waiter)?;
+        Some((queue.lines.get(&position.line)?, position.number))
     }
 
     fn waiting(&mut self) -> &mut Waiting {
@@ -518,6 +404,7 @@ pub(in crate::node) fn wake_flushed(locked: &mut Locked<'_>, database: Database)
 
 #[cfg(test)]
 mod tests {
+    use super::line::WAKE_TIMEOUT_MS;
     use super::*;
     use crate::node::keyspace::fixture::Fixture;
 
@@ -712,7 +599,10 @@ mod tests {
     fn a_long_wait_queue_keeps_its_order() {
         const MANY: u64 = 20_000;
         let mut waiting = Waiting::default();
-        let line = Position::front(Kind::List, None);
+        let line = Wanted {
+            kind: Kind::List,
+            group: None,
+        };
         let now = WallMs(1);
         for who in (0..MANY).chain((0..MANY).rev()) {
             waiting.join(KEY, &line, client(who), Some(now));
@@ -742,7 +632,7 @@ mod tests {
             WaitQueue::of(l, KEY).waiting().remove_silent(later, &[]);
             let mut queue = WaitQueue::of(l, KEY);
             let left = queue.waiting().0.values();
-            let left = left.flat_map(|queue| queue.entries.values());
+            let left = left.flat_map(|queue| queue.lines.values().flat_map(Line::entries));
             assert_eq!(
                 left.map(|entry| entry.waiter.client).collect::<Vec<_>>(),
                 [2]

@@ -120,8 +120,8 @@ impl WaitRequest {
                     ready += 1;
                 }
             }
-            has_earlier |= queue.has_earlier(kind, waiter);
-            is_behind_other_node |= queue.is_behind_other_node(kind, waiter);
+            has_earlier |= queue.has_earlier(waiter);
+            is_behind_other_node |= queue.is_behind_other_node(waiter);
             // A key that cannot be read counts as existing, which rules out `QUEUED`.
             exists |= locked.exists(key).unwrap_or(true);
         }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::{
     Found, Offer, RECHECK_INTERVAL, RENEW_INTERVAL, Sharing, Subrequests, With, Woken, enter,
-    give_up, is_null, time_out,
+    give_up, is_alone, is_null, time_out,
 };
 use crate::commands::blocking::{
     Awaited, claim_interval, consumer_group, last_entry_request, last_id_in, last_id_positions,
@@ -58,6 +58,8 @@ async fn wait(
     let interval = claim_interval(argv).unwrap_or(RENEW_INTERVAL);
     let is_plain = group.is_none();
     let (mut is_first, mut was_wrong_type, mut was_empty) = (true, false, false);
+    // In a cluster, even the first attempt can meet an entry that was added after the client had closed.
+    sub.socket.awaits_element = !is_plain && !is_alone(sub);
     while !offer.is_served() {
         let found = enter(sub, awaited, offer, group).await;
         let words = if was_empty { passive } else { argv };
