@@ -110,6 +110,8 @@ pub(crate) enum Capability {
     EpochClock = 42,
     /// Executors that judge the TTLs of locked keys by their own clock reading, so that seats need not.
     LockedExpiry = 61,
+    /// A slow node without subscribers can tell publishers not to wait for it.
+    Waivers = 52,
 }
 
 impl Capability {
@@ -160,6 +162,7 @@ impl Capability {
         Self::ExactReplies,
         Self::EpochClock,
         Self::LockedExpiry,
+        Self::Waivers,
     ];
 
     /// The name that operators see.
@@ -210,6 +213,7 @@ impl Capability {
             Self::ExactCommits => "exact-commits",
             Self::EpochClock => "epoch-clock",
             Self::LockedExpiry => "locked-expiry",
+            Self::Waivers => "waivers",
         }
     }
 

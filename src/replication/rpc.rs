@@ -107,6 +107,10 @@ fn serve(
         Request::FetchMessages(wanted) => FetchMessages::reply(&Bus(node).page(wanted), out),
         Request::PollMessages(poll) => PollMessages::reply(&Bus(node).answer(&poll), out),
         Request::OfferMessages(page) => OfferMessages::reply(&Bus(node).offered(&page), out),
+        Request::Waive((from, waives)) => {
+            Bus(node).waivers(|it, now_us| it.receive(from, waives, now_us));
+            Waive::reply(&(), out);
+        }
         Request::Changes(from) => Changes::reply(&from.read_feed(node), out),
         Request::Changed(owner) => {
             owner.wake_reader(node);

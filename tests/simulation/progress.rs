@@ -1,6 +1,7 @@
 //! What happens to a healthy cluster's transactions while they wait: keys expire, rivals hold locks, and clients leave.
 //! `costs/scale.rs` counts their work.
 
+use dynamo::env::clock::simulated_ms;
 use dynamo::env::net::Stream;
 use dynamo::sim::{Cache, Cluster, Subscription, script, script_in_memory};
 use tokio::io::AsyncWriteExt as _;
@@ -315,5 +316,46 @@ fn a_transaction_shows_idle_times_and_resets_only_those_of_the_keys_that_it_uses
             assert_eq!(reply, expected);
             cluster.wait_ms(20).await;
         }
+    });
+}
+
+/// Regression: each message waited for the count of every peer, and so did each write with a notification.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_slow_node_delays_messages_only_while_it_has_subscribers() {
+    async fn check(cluster: Cluster, seat: u8) {
+        let slow = (seat + 1) % 3;
+        cluster.set_round_trip(slow, seat, 200);
+        cluster.set_round_trip(slow, (seat + 2) % 3, 200);
+        replies(
+            &cluster,
+            seat,
+            "CONFIG SET notify-keyspace-events KA; PUBLISH news first",
+        )
+        .await;
+        let script = eval(
+            "redis.call('INCR',KEYS[1]) return redis.call('PUBLISH','news','m')",
+            "2 k {k}2",
+        );
+        // The second wait outlasts the quiet minute after the subscriber has left.
+        for wait_ms in [8_000, 62_000] {
+            cluster.wait_ms(wait_ms).await;
+            for (request, reply) in [("PUBLISH news m", "0"), (&script, "0"), ("SET k 1", "OK")] {
+                let began = simulated_ms();
+                assert_eq!(cluster.ask(seat, request).await, reply);
+                assert!(simulated_ms() - began < 100, "{request}");
+            }
+            let news = Subscription::to(slow, "news").await.unwrap();
+            assert_eq!(cluster.ask(seat, "PUBLISH news m").await, "1");
+            assert_eq!(cluster.ask(seat, &script).await, "1");
+            assert_eq!(news.messages().len(), 2);
+            cluster.ask(slow, "CLIENT KILL TYPE pubsub").await;
+        }
+    }
+    under_recipe(check);
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let seat = cluster.owners("k")[0];
+        check(cluster, seat).await;
     });
 }

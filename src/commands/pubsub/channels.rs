@@ -76,13 +76,16 @@ fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
 }
 
 /// Lets a command change its client's subscriptions. `None`: a message that has counted the client as a receiver, or
-/// a commit that has counted without it, must come first.
+/// a commit that has counted without it, must come first. So must the revocation of this node's waivers.
 #[cold]
 pub(in crate::commands) fn begin_change<'n>(
     node: &'n Node,
     session: &Session,
     argv: Argv<'_>,
 ) -> Option<SubscriptionChange<'n>> {
+    if Bus(node).must_revoke_waivers(argv.from(1)) {
+        return None;
+    }
     let names = if argv.len() > 1 {
         argv.from(1).iter().map(Box::from).collect()
     } else {

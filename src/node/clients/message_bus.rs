@@ -28,7 +28,7 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::protocol::pubsub::{
     Backlog, Debt, Gap, Inbox, Incarnation, Message, Page, Peer, Poll, Push, Registration, Report,
-    Subscribers, Wanted,
+    Subscribers, Waivers, Wanted,
 };
 use crate::resp::Argv;
 use crate::types::planted::{Wrong, is_planted};
@@ -42,6 +42,7 @@ struct State {
     backlog: Backlog,
     inbox: Inbox,
     registration: Registration,
+    waivers: Waivers,
 }
 
 /// The state behind [`Bus`]. Take `debt` before `state`, if both are needed.
@@ -51,6 +52,8 @@ pub(crate) struct MessageBus {
     debt: Mutex<Option<Debt>>,
     /// Wakes the driver at the first subscription.
     pub(crate) subscribed: Notify,
+    /// Wakes the task that announces this node's waivers.
+    pub(crate) waivers_due: Notify,
     /// Asks the driver to hand over the last messages, and reports that it has done so.
     pub(crate) sealed: Notify,
     pub(crate) handed_over: Notify,
@@ -71,9 +74,11 @@ impl MessageBus {
                 backlog: Backlog::new(unstarted),
                 inbox: Inbox::new(node),
                 registration: Registration::default(),
+                waivers: Waivers::default(),
             }),
             debt: Mutex::new(None),
             subscribed: Notify::new(),
+            waivers_due: Notify::new(),
             sealed: Notify::new(),
             handed_over: Notify::new(),
             closed_subscribers: AtomicU64::new(0),
@@ -306,8 +311,27 @@ impl Bus<'_> {
 
     /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later.
     pub(crate) fn pushed(self, push: &Push) -> usize {
-        self.with(|state, now_us, to| state.inbox.pushed(push, now_us, to))
-            .unwrap_or_else(|| self.receivers(push))
+        let delivered = self.with(|state, now_us, to| {
+            if state.waivers.note_push(push) {
+                self.0.messages.waivers_due.notify_one();
+            }
+            state.inbox.pushed(push, now_us, to)
+        });
+        delivered.unwrap_or_else(|| self.receivers(push))
+    }
+
+    /// Calls `act` with the waivers and the time.
+    pub(crate) fn waivers<T>(self, act: impl FnOnce(&mut Waivers, u64) -> T) -> T {
+        self.with(|state, now_us, _| act(&mut state.waivers, now_us))
+    }
+
+    /// Whether a client must wait before it subscribes to these channels, until the publishers count this node again.
+    pub(crate) fn must_revoke_waivers(self, channels: Argv<'_>) -> bool {
+        let must = !channels.iter().all(is_node_local) && self.waivers(Waivers::note_subscriber);
+        if must {
+            self.0.messages.waivers_due.notify_one();
+        }
+        must
     }
 
     fn receivers(self, push: &Push) -> usize {
@@ -336,10 +360,13 @@ impl Bus<'_> {
 
     /// Checks the time limits. Returns the peers to poll, or `None` if there is no subscriber.
     pub(crate) fn tick(self) -> Option<Vec<NodeId>> {
-        self.with(|State { inbox, .. }, now_us, to| {
+        self.with(|State { inbox, waivers, .. }, now_us, to| {
             if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
                 inbox.rest();
                 return None;
+            }
+            if waivers.note_subscriber(now_us) {
+                self.0.messages.waivers_due.notify_one();
             }
             let peers = self.peers();
             inbox.tick(&peers, now_us, to);

@@ -11,6 +11,7 @@ mod registration;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod waiver;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ pub(crate) use self::backlog::Backlog;
 pub(crate) use self::debt::Debt;
 pub(crate) use self::inbox::{Gap, Inbox, Peer, Subscribers};
 pub(crate) use self::registration::{Poll, Registration, Report};
+pub(crate) use self::waiver::Waivers;
 use super::codec::wire_struct;
 use crate::types::{Actor, NodeId};
 

@@ -102,6 +102,8 @@ rpcs! {
     PollMessages "poll": pubsub::Poll => (pubsub::Page, pubsub::Report), Batch, Registration;
     /// Offers a page of the sender's backlog. The reply says what the receiver still lacks.
     OfferMessages "offer": pubsub::Page => Option<pubsub::Wanted>, Batch, MessageBacklog;
+    /// Says whether the receiver's messages need not wait for this node, which is the sender.
+    Waive "waive": (NodeId, bool) => (), Batch, Waivers;
 
     /// Adds a client to wait queues, and counts the keys that have data for it.
     Enter "enter": WaitRequest => i64, Batch;

@@ -3,6 +3,8 @@
 //! A message is *registered* once a quorum of the members knows of it, so that its loss is noticed even if this node
 //! fails (`protocol/pubsub/registration.rs`).
 
+use std::cmp::Reverse;
+
 use smallvec::SmallVec;
 
 use super::{OfferMessages, PushMessage};
@@ -26,6 +28,7 @@ impl DataPlane {
         mut awaits: impl FnMut(NodeIndex, u64),
     ) {
         let (call, message) = (PushMessage::call(push), &push.entry.message);
+        let unawaited = self.unawaited_peers();
         // Index 0 is this node. `is_linked` says that a connection is up, and `linked` that the peer is in a layout.
         for to in (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16)) {
             let has_room = self.is_linked(to) && !self.is_congested(to);
@@ -33,7 +36,8 @@ impl DataPlane {
                 continue;
             };
             let is_remote = writes == Some(Writes::Local) && peer.condition.is_in_other_zone;
-            let is_awaited = writes.is_some() && peer.reachable && !is_remote;
+            let is_awaited =
+                writes.is_some() && peer.reachable && !is_remote && !unawaited.contains(&to);
             // A peer of an older release does not know the RPC, and gets the plain command.
             let number = if push.entry.older_peers.contains(&peer.id) {
                 let name: &[u8] = if message.is_sharded {
@@ -52,6 +56,34 @@ impl DataPlane {
                 self.link(to).commands.forget(number);
             }
         }
+    }
+
+    /// The slow peers that have no subscribers (`protocol/pubsub/waiver.rs`).
+    pub(crate) fn waiving_peers(&self) -> SmallVec<[NodeIndex; 4]> {
+        Bus(&self.node).waivers(|it, now_us| {
+            it.waiving(now_us)
+                .filter_map(|id| self.view.index_of(id))
+                .collect()
+        })
+    }
+
+    /// The waiving peers, except the nearest ones if the registration needs them.
+    fn unawaited_peers(&self) -> SmallVec<[NodeIndex; 4]> {
+        let mut waiving = self.waiving_peers();
+        // A member that misses a message learns its order only from the later messages of peers that have it.
+        if waiving.is_empty() || self.view.absent_members().next().is_some() {
+            return SmallVec::new();
+        }
+        waiving.sort_by_key(|it| {
+            let condition = self.view.condition(*it);
+            Reverse((condition.impairment.is_some(), condition.timing.grace_ms()))
+        });
+        let peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
+        let members = peers.filter(|to| self.is_member(*to)).count();
+        waiving.truncate(
+            members.saturating_sub(Bus(&self.node).registration_quorum(&self.view).into()),
+        );
+        waiving
     }
 
     /// Like `push_message`. `pending` collects each peer's number of receivers.
@@ -101,12 +133,18 @@ impl DataPlane {
     /// Whether a message would skip a reachable peer for lack of room.
     pub(crate) fn has_congested_peer(&self) -> bool {
         let mut peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
-        peers.any(|to| self.is_congested(to) && self.is_up(to))
+        peers.any(|to| {
+            self.is_congested(to) && self.is_up(to) && !self.unawaited_peers().contains(&to)
+        })
     }
 
     /// Tells a peer that is back how many messages there are, so that its own do not overtake them.
     pub(in crate::replication) fn announce_messages(&mut self, to: NodeIndex) {
         let (bus, peer) = (Bus(&self.node), self.view.node(to));
+        if let Some(peer) = peer {
+            // Its revocation may have been lost, or it has restarted.
+            bus.waivers(|it, now_us| it.receive(peer.id, false, now_us));
+        }
         if peer.is_some_and(|it| it.capabilities.contains(Capability::MessageBacklog))
             && bus.has_published()
         {

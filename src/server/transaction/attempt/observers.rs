@@ -239,7 +239,11 @@ pub(super) async fn count_remote_subscribers(
     let call = rpc::Audience::call(&counts.keys().cloned().collect());
     let mut calls = Calls::new();
     let nodes = worker.plane.borrow().publish_targets();
-    for to in nodes.into_iter().filter(|to| *to != NodeIndex::ME) {
+    let waiving = worker.plane.borrow().waiving_peers();
+    for to in nodes
+        .into_iter()
+        .filter(|to| *to != NodeIndex::ME && !waiving.contains(to))
+    {
         calls.send(worker, to, &call);
     }
     let round_trip = Duration::from_millis(worker.node.routing().round_trip_ms());
