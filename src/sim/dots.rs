@@ -16,8 +16,9 @@ use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
 use crate::node::Node;
+use crate::node::keyspace::policy::Conflict;
 use crate::node::sim_hooks::observer::{Change, Happened, KeyCopy, Name, PreparedWrite, Stretch};
-use crate::record::Version;
+use crate::record::{Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
 type Key = (Database, Box<[u8]>);
@@ -38,10 +39,13 @@ struct Book {
 }
 
 impl Book {
-    fn note_bases(&mut self, node: &Node, key: &Key) {
+    fn note_siblings(&mut self, node: &Node, key: &Key) {
         let Some((record, _)) = node.keyspace.observed_record(key.0, &key.1) else {
             return;
         };
+        if record.sibling_count() > 1 {
+            self.note_losers(node, key, &record);
+        }
         let actors = node.keyspace.actors.lock();
         let name = |it: &Version| Some((actors.actor(it.dot.actor)?, it.dot.hlc));
         for base in record.siblings() {
@@ -50,6 +54,27 @@ impl Book {
                 .iter()
                 .rfind(|run| base.is_retimed_base_of(run));
             self.bases.extend(name(base).zip(run.and_then(name)));
+        }
+    }
+
+    /// Under last-writer-wins, a value may end with the delete or the TTL of a sibling that outranks it.
+    fn note_losers(&mut self, node: &Node, key: &Key, record: &Record) {
+        let policies = node.keyspace.policies.load();
+        if policies.of(&key.1).conflict != Conflict::Lww || policies.function_for(&key.1).is_some()
+        {
+            return;
+        }
+        let (read, actors) = (record.clone().into_read(), node.keyspace.actors.lock());
+        let end = read
+            .winner(&actors)
+            .and_then(|it| it.expiry.or(it.value.is_none().then_some(WallMs(0))));
+        for version in record.siblings() {
+            let name = actors
+                .actor(version.dot.actor)
+                .map(|it| (it, version.dot.hlc));
+            if let Some(known) = name.and_then(|it| self.owed.get_mut(&it)) {
+                *known = [*known, end].into_iter().flatten().min();
+            }
         }
     }
 
@@ -240,8 +265,8 @@ impl Dots {
             let copy = node.keyspace.witnessed(key.0, &key.1)?;
             if let Some(book) = self.books.get_mut(key) {
                 book.note_deadlines(&copy);
-                if copy.live.len() > 1 && copy.elements.1 == 0 {
-                    book.note_bases(&node, key);
+                if !copy.live.is_empty() && copy.elements.1 == 0 {
+                    book.note_siblings(&node, key);
                 }
             }
             // An expiry time that outlives the last element belongs to no key, and is collected like a tombstone.

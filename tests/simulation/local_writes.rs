@@ -757,3 +757,46 @@ fn a_site_that_has_lost_its_data_asks_the_other() {
         0
     );
 }
+
+/// Regression: the losing value and its key stayed for ever.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_value_that_has_lost_to_a_delete_or_an_expiry_goes_away() {
+    for restarts in [false, true] {
+        sites(PAIR, async move |cluster| {
+            cluster
+                .ask(0, "POLICY SET l:cart SIBLINGS R 1 W 1 WRITES LOCAL")
+                .await;
+            let ends = [
+                "DEL l:a",
+                "SET l:b later PX 3000",
+                "SET l:c later EX 900",
+                "DEL l:cart",
+            ];
+            cluster.ask(0, "MSET l:a 1 l:b 1 l:c 1 l:cart 1").await;
+            cluster.wait_ms(1_000).await;
+            cluster.part(&[0]);
+            cluster.ask(0, "MSET l:a 2 l:b 2 l:c 2 l:cart 2").await;
+            cluster.wait_ms(1_500).await;
+            cluster.ask_all(1, &ends).await;
+            cluster.heal();
+            cluster.wait_ms(2_000).await;
+            assert_eq!(cluster.versions(0, "l:a", true).await.0, ["2"]);
+            if restarts {
+                (0..2).for_each(|it| cluster.kill(it));
+                (0..2).for_each(|it| cluster.start(it));
+            }
+            cluster.wait_ms(25_000).await;
+            for node in 0..2 {
+                assert_eq!(cluster.ask(node, "DBSIZE").await, "2");
+                for (key, values) in [("l:a", 0), ("l:b", 0), ("l:c", 2), ("l:cart", 1)] {
+                    assert_eq!(
+                        cluster.versions(node, key, true).await.0.len(),
+                        values,
+                        "{key}"
+                    );
+                }
+            }
+        });
+    }
+}

@@ -40,6 +40,9 @@ use crate::types::{Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallM
 pub use collections::{Ended, Overdue};
 pub(crate) use fields::Expired;
 
+/// How often a key with losing values is checked until its delete or expiry is stable.
+const LOSERS_PERIOD_MS: u64 = 5_000;
+
 /// Reaps up to `budget` expired keys, and returns their number. Expired collections and hashes with expired fields are
 /// added to `overdue` instead, and checked again later.
 pub fn reap_due(
@@ -249,7 +252,8 @@ impl Locked<'_> {
     }
 }
 
-/// Drops the expired values of one key. Returns true if no value is left, so that the key leaves the key count.
+/// Drops the expired values of one key, and those that have lost to a stable delete or expiry. Returns true if the key
+/// leaves the key count because it has expired.
 fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -271,7 +275,28 @@ fn reap(
     let Ok(mut decoded) = record::decode(found.record()) else {
         return false;
     };
-    if !decoded.drop_expired_values(now) {
+    let mut has_changed = decoded.drop_expired_values(now);
+    let (mut next, mut was_deleted) = (decoded.last_expiry(), false);
+    if decoded.sibling_count() > 1 {
+        let pass = GcPass::new(keyspace, now);
+        match pass.hides_values_from(at.key, &decoded) {
+            Some(from) if from > now => next = Some(from),
+            Some(from) if pass.end_losers(&mut decoded, from) => {
+                (has_changed, next, was_deleted) = (true, None, from.0 == 0);
+            }
+            // Each key has its own moment in the period, so the checks spread out, and repeated ones coincide.
+            Some(_) => {
+                next = Some(WallMs(
+                    now.0 + LOSERS_PERIOD_MS - now.0.wrapping_add(at.token.0) % LOSERS_PERIOD_MS,
+                ))
+            }
+            None => {}
+        }
+    }
+    if let Some(next) = next.filter(|it| *it > now) {
+        space.expiring.insert((next, at.token));
+    }
+    if !has_changed {
         return false;
     }
     if is_planted(Wrong::ExpiryForgets) {
@@ -295,7 +320,9 @@ fn reap(
     let count_change = -i8::from(is_gone);
     write_batch.add_record(at, &encoded, count_change, keyspace.clock.last());
     if is_gone {
-        keyspace.events.note(EXPIRED, at.database, at.key);
+        if !was_deleted {
+            keyspace.events.note(EXPIRED, at.database, at.key);
+        }
         space.change_count(at.token, -1);
         let last = decoded.dots().map(|dot| dot.hlc).max().unwrap_or_default();
         // In a cluster, queue it by its expiry time, so that all owners drop it together. Those on which it was cold
@@ -308,11 +335,8 @@ fn reap(
             }
             _ => space.dead.push(last, at.token),
         }
-    } else if let Some(next) = decoded.last_expiry() {
-        // A sibling lives on, and expires later.
-        space.expiring.insert((next, at.token));
     }
-    is_gone
+    is_gone && !was_deleted
 }
 
 /// Updates the tombstone counts in the keyspace's totals. Unpins tombstones if their outage has ended.

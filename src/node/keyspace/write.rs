@@ -137,17 +137,7 @@ impl Locked<'_> {
     /// is extended, and so could siblings that currently merge to nil.
     fn has_hidden_data(&mut self, key: &[u8]) -> bool {
         let place = self.place(key);
-        self.collection_at(place, key).is_some()
-            || self.needs_merge(key)
-            || self.hides_local_value(key)
-    }
-
-    /// With `WRITES LOCAL`: whether a deleted key still has the value of a concurrent write, which keeps it from being
-    /// collected.
-    fn hides_local_value(&mut self, key: &[u8]) -> bool {
-        let now = self.now;
-        let has_value = |record: Record| record.live_siblings(now).count() > 0;
-        self.stage.has_local_keys() && self.record(key).is_ok_and(has_value)
+        self.collection_at(place, key).is_some() || self.needs_merge(key)
     }
 
     pub(super) fn note_received_sibling(&self, key: &[u8]) {
@@ -420,7 +410,7 @@ impl Locked<'_> {
             database: self.database,
             key,
             live: record.has_value(),
-            expiry: record.last_expiry(),
+            expiry: record.first_due(),
             hlc,
             used: self.used,
             author,

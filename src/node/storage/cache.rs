@@ -378,7 +378,7 @@ pub(super) fn index_expiry(space: &mut Space, token: Token, entry: &Entry) {
             let Ok(decoded) = record::decode(entry.record()) else {
                 return;
             };
-            if let Some(at) = decoded.last_expiry() {
+            if let Some(at) = decoded.first_due() {
                 space.expiring.insert((at, token));
             } else if !decoded.has_value() {
                 let last = decoded.dots().map(|dot| dot.hlc).max();

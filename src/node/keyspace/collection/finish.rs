@@ -334,7 +334,7 @@ impl<'k> CollectionWrite<'k> {
             let (plain, mut encoded) = (collection.into_plain(), Vec::new());
             record::encode(&plain, &mut encoded);
             space.hashes.toggle(token, &encoded);
-            (SmallVec::from_vec(encoded), plain.last_expiry())
+            (SmallVec::from_vec(encoded), plain.first_due())
         } else {
             write_batch.table_bytes += collection.settle_bytes() as isize - before as isize;
             space.hashes.enter(token, &mut collection);

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 
 use crate::node::keyspace::Keyspace;
 use crate::node::keyspace::partition::Partition;
+use crate::node::keyspace::policy::Conflict;
 use crate::node::sim_hooks::injected_bugs;
 use crate::protocol::gc::Floors;
 use crate::record::Record;
@@ -58,6 +59,31 @@ impl<'k> GcPass<'k> {
             everywhere: keyspace.everywhere(),
             replay_bounds: floors.replay_bound(),
         }
+    }
+
+    /// The time from which a key's values are all hidden for good. Only last-writer-wins gives them up.
+    pub(in crate::node) fn hides_values_from(&self, key: &[u8], record: &Record) -> Option<WallMs> {
+        let from = record.hides_values_from()?;
+        let policies = self.keyspace.policies.load();
+        (policies.of(key).conflict == Conflict::Lww && policies.function_for(key).is_none())
+            .then_some(from)
+    }
+
+    /// Ends those values, if the resulting tombstone is as old and as stable as one that may go. Returns whether it did.
+    pub(super) fn end_losers(&self, record: &mut Record, from: WallMs) -> bool {
+        let mut tombstone = record.clone();
+        tombstone.end_losers(from);
+        let is_due = self.has_ended_everywhere(&tombstone) && tombstone.last() <= self.old_until;
+        if is_due {
+            *record = tombstone;
+        }
+        is_due
+    }
+
+    /// Whether a tombstone has met all concurrent writes, and its TTL, if any, has ended on every node's clock.
+    pub(in crate::node) fn has_ended_everywhere(&self, tombstone: &Record) -> bool {
+        let floors = &self.keyspace.floors;
+        floors.is_stable(tombstone) && tombstone.last_deadline() <= Some(floors.passed_everywhere())
     }
 
     fn floor_of<'a>(&'a self, partition: &'a Partition) -> &'a Arc<Floor> {
@@ -104,12 +130,6 @@ impl GcRule<'_> {
         [&self.floor, self.replay_bound.unwrap_or(&self.floor)]
     }
 
-    /// Whether a tombstone has met all concurrent writes, and its TTL, if any, has ended on every node's clock.
-    pub(in crate::node) fn has_ended_everywhere(&self, tombstone: &Record) -> bool {
-        let floors = &self.pass.keyspace.floors;
-        floors.is_stable(tombstone) && tombstone.last_deadline() <= Some(floors.passed_everywhere())
-    }
-
     /// Whether this tombstone may go.
     pub(in crate::node) fn may_drop(&self, tombstone: &Record) -> bool {
         let GcPass {
@@ -129,7 +149,7 @@ impl GcRule<'_> {
         if injected_bugs::forgets(have_all_heard) {
             return true;
         }
-        let may_drop = is_covered && self.has_ended_everywhere(tombstone);
+        let may_drop = is_covered && self.pass.has_ended_everywhere(tombstone);
         assert!(
             !may_drop || tombstone.dots().all(|dot| self.floor.covers(dot)),
             "invariant 12: GC drops a tombstone only at or below the floor"

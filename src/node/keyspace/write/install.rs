@@ -111,7 +111,7 @@ pub(in crate::node) struct Write<'k> {
     pub(in crate::node) key: &'k [u8],
     /// Some version has a value, expired or not, so the key is included in the key count.
     pub(in crate::node) live: bool,
-    /// When the key's last version expires.
+    /// When active expiry must look at the key.
     pub(in crate::node) expiry: Option<WallMs>,
     /// The latest time in the record. A FLUSHDB marker at or above it covers the whole write.
     pub(in crate::node) hlc: Hlc,
@@ -281,7 +281,7 @@ fn remove_deadline(expiring: &mut Deadlines, entry: &Entry, token: Token) {
         Ok(Peek::Packed) => packed_deadline(bytes),
         Ok(Peek::General) => match record::plain(bytes) {
             Ok(Some(plain)) => plain.version.expiry,
-            _ => record::decode(bytes).ok().and_then(|it| it.last_expiry()),
+            _ => record::decode(bytes).ok().and_then(|it| it.first_due()),
         },
         // A tree-form collection has its deadline in the slab.
         Ok(Peek::Collection(_)) | Err(_) => None,

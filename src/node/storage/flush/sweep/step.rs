@@ -225,14 +225,14 @@ impl<'e> Step<'e> {
         let Ok(decoded) = record::decode(bytes) else {
             return;
         };
-        let now = self.engine.certain_time();
         if !decoded.has_value() {
-            self.visit_tombstone(key_ref, bytes, &decoded);
-        } else if decoded.is_dead(now) {
-            let expiry = Event::StringExpires(decoded.last_expiry().unwrap_or(now));
+            return self.visit_tombstone(key_ref, bytes, &decoded);
+        }
+        let hidden_from = self.pass.hides_values_from(key_ref.key, &decoded);
+        let expiry = Event::string_expires(hidden_from.or_else(|| decoded.last_expiry()));
+        if self.present.has_come(expiry, NO_FLOORS) {
             self.load_expired(key_ref, expiry);
         } else {
-            let expiry = Event::string_expires(decoded.last_expiry());
             self.note(key_ref, expiry);
         }
     }
@@ -263,7 +263,7 @@ impl<'e> Step<'e> {
             return;
         }
         // The tombstone stays. Note the writes that a floor has yet to cover, and the first event that it waits for.
-        if rule.has_ended_everywhere(decoded) {
+        if self.pass.has_ended_everywhere(decoded) {
             for (actor, span) in decoded.history().iter() {
                 self.uncovered.raise(actor, span.to);
             }
