@@ -18,6 +18,7 @@
 //!   starts a new run (counterexamples F1b, G3).
 //! - A removed element has no place for notes. So an actor starts a new run of an element when a network partition
 //!   begins, and a removal on the other side takes exactly the old one (decision 9). `OWN_RUNS_MAX` limits that.
+//!   Between connected sites, the remover writes its notes when the element returns (`removed.rs`).
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
@@ -27,6 +28,7 @@ mod fold;
 mod intent_tag;
 mod number;
 mod rebase;
+mod removed;
 mod strings;
 mod ttl;
 
@@ -44,6 +46,7 @@ pub(super) use exact_score::keep_score_exact;
 pub(super) use fold::fold_runs;
 pub(crate) use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
+pub(crate) use removed::RemovedCount;
 
 #[doc(hidden)]
 pub use crate::released_paths::counter::*;
@@ -263,7 +266,7 @@ fn without_shadowed_sums(
     versions: &[Version],
     actors: &ActorTable,
 ) -> Option<Versions> {
-    let is_retimed = |version: &Version| version.stamp != version.dot.hlc;
+    let is_retimed = |it: &Version| it.stamp != it.dot.hlc && !it.is_zero_base();
     if kind != Kind::Hash || !versions.iter().any(is_retimed) {
         return None;
     }

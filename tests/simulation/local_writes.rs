@@ -800,3 +800,57 @@ fn a_value_that_has_lost_to_a_delete_or_an_expiry_goes_away() {
         });
     }
 }
+
+/// Regression: an increment in flight brought its whole run back, so a busy counter was never reset.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_counter_that_one_site_collects_while_others_increment_is_counted_once() {
+    for layout in [PAIR, TWO_BY_TWO, THREE_ZONES] {
+        sites(layout, async move |cluster| {
+            let (field, member) = ("HINCRBY l:{v} n 1", "ZINCRBY l:{v} 1 n");
+            for (add, read, remove) in [
+                (field, "HGET l:{v} n", "DEL l:{v}"),
+                (field, "HGET l:{v} n", "HDEL l:{v} n"),
+                (field, "HGET l:{v} n", "RENAME l:{v} l:{v}old"),
+                (member, "ZSCORE l:{v} n", "UNLINK l:{v}"),
+                (member, "ZSCORE l:{v} n", "ZPOPMAX l:{v}"),
+                (member, "ZSCORE l:{v} n", "ZREMRANGEBYRANK l:{v} 0 -1"),
+            ] {
+                let mut clients: Vec<_> = (0..layout.1).map(|it| cluster.connect(it)).collect();
+                let mut collector = cluster.connect(0);
+                let mut collect = async || {
+                    let reply = collector
+                        .ask_all(&["MULTI", read, remove, "EXEC"])
+                        .await
+                        .remove(3);
+                    reply[1..]
+                        .split(',')
+                        .next()
+                        .unwrap()
+                        .replace("(nil)", "0")
+                        .parse::<usize>()
+                        .unwrap()
+                };
+                let mut taken = 0;
+                // Some removals follow each other within one round trip, and some meet an idle counter.
+                for turn in 0..40 {
+                    for client in &mut clients {
+                        client.ask_all(&[add]).await;
+                    }
+                    if [0, 7, 8, 9].contains(&(turn % 10)) {
+                        taken += collect().await;
+                    }
+                    cluster.wait_ms(if turn % 13 == 6 { 300 } else { 9 }).await;
+                }
+                cluster.wait_ms(300).await;
+                assert_eq!(
+                    taken + collect().await,
+                    40 * clients.len(),
+                    "{remove} on {layout:?}"
+                );
+                cluster.wait_ms(300).await;
+                assert_eq!(cluster.ask(1, read).await, "(nil)");
+            }
+        });
+    }
+}

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 
 use self::gc_rule::GcPass;
 use super::Keyspace;
+use super::collection::removed_counters::RemovedCounters;
 use super::events::EXPIRED;
 use super::locked::Locked;
 use super::partition::Space;
@@ -85,6 +86,7 @@ pub(crate) fn reap_due_except(
         // A prepared transaction may extend the TTL of its keys.
         let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces_mut() {
+            RemovedCounters::age(space, now);
             pass.expire_keys(id, database, space, &prepared);
             pass.expire_fields(id, database, space, &prepared);
         }

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::blocked::Waiting;
 use super::cold_filter::ColdFilter;
+use super::collection::removed_counters::RemovedCounters;
 use super::collection::slab::Collections;
 use super::eviction::pins::Pins;
 use super::expiry::fields::FieldChecks;
@@ -69,6 +70,8 @@ pub struct Space {
     pub collections: Collections,
     /// Pending load requests: the part of each key that a command needs.
     pub wanted: BTreeMap<Box<[u8]>, Lack>,
+    /// The counters of local keys that this node has just removed.
+    pub(in crate::node) removed_counters: Option<Box<RemovedCounters>>,
 
     // Pending cleanup.
     /// The LSM tree has elements of deleted collections. The next flush resets this, and schedules their removal.

@@ -35,6 +35,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Place;
+use super::collection::removed_counters::KeyRemovals;
 use super::events::SIBLINGS;
 use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
@@ -329,6 +330,9 @@ impl Locked<'_> {
     ) -> Result<(), Refusal> {
         let header = self.collection_header(place, key);
         let was_collection = header.is_some();
+        if was_collection && self.stage.has_local_keys() {
+            KeyRemovals::of(self, place, key).note_all();
+        }
         let mut record = header.map_or_else(|| self.record(key), Ok)?;
         let string_versions = record.sibling_count();
         let mint = self.mint_for(place, key, record.history());

@@ -29,6 +29,7 @@ mod stream;
 use smallvec::SmallVec;
 
 use super::finish::CollectionWrite;
+use super::removed_counters::KeyRemovals;
 use crate::datatypes::position::{self, Position};
 use crate::membership::Capability;
 use crate::node::keyspace::Place;
@@ -38,7 +39,7 @@ use crate::node::keyspace::write::Author;
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::delta::Written;
 use crate::record::collection::{Brief, Element, RunRules, Stood, Value};
-use crate::record::counter::{IntentTag, IntentTags};
+use crate::record::counter::{IntentTag, IntentTags, RemovedCount};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
 use crate::types::planted::{Wrong, inject, is_planted};
@@ -156,6 +157,32 @@ impl Change<'_, '_> {
     fn note(&mut self, element: &[u8]) {
         if self.has_consumer {
             self.changed.push(Brief::from(element));
+        }
+    }
+
+    #[inline]
+    fn note_removed(&mut self, removed: &Element) {
+        self.note(removed.element());
+        if removed.is_counted() && self.locked.stage.has_local_keys() {
+            KeyRemovals::of(self.locked, self.place, self.key).note(self.kind, removed);
+        }
+    }
+
+    /// Takes a count that this node has removed out of an element, if it has returned there.
+    pub(super) fn discount(&mut self, element: &[u8], count: &RemovedCount) {
+        let (kind, keyspace) = (self.kind, self.locked.keyspace);
+        let versions = self.collection().versions(kind, element);
+        if count.has_returned(&versions) {
+            let mint = self.mint();
+            self.adds_only = false;
+            self.parts()
+                .0
+                .discount(kind, element, count, mint, &keyspace.actors.read());
+            // The delta has the whole cell, so it must cover the versions that stay.
+            versions
+                .iter()
+                .for_each(|it| self.history.insert_dot(it.dot));
+            self.note(element);
         }
     }
 
@@ -285,7 +312,7 @@ impl Change<'_, '_> {
         let (kind, has_consumer) = (self.kind, self.has_consumer);
         let (collection, history) = self.parts();
         let removed = collection.take(kind, element, note_superseded(has_consumer, history))?;
-        self.note(element);
+        self.note_removed(&removed);
         if kind == Kind::Hash {
             // If a transaction puts the field again, it comes last in the insertion order.
             self.displace(element);
@@ -319,7 +346,7 @@ impl Change<'_, '_> {
         } else {
             collection.take_at(kind, rank, note_superseded)?
         };
-        self.note(removed.element());
+        self.note_removed(&removed);
         self.touch();
         Some(removed.into_parts())
     }

@@ -29,6 +29,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Absorbed, Incoming, NotAbsorbed, translated_delta};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::CollectionWrite;
+use crate::node::keyspace::collection::removed_counters::KeyRemovals;
 use crate::node::keyspace::lazy_free::is_large;
 use crate::node::keyspace::locked::{Locked, Readiness};
 use crate::node::keyspace::partition::Residency;
@@ -324,6 +325,7 @@ impl Locked<'_> {
             arrival.strip(marker);
         }
         let watched = BeforeMerge::of(self, place, key, &arrival.history);
+        let removed = KeyRemovals::of(self, place, key).among(&arrival.cells);
         // 2. Take out our collection, or make one from the key's record. A prepared patch may still need the old
         //    string.
         self.keep_base(place, key, |dot| arrival.history.covers(dot));
@@ -404,6 +406,9 @@ impl Locked<'_> {
             watched.merged(self, key);
         }
         self.detect_rollback(place, our_latest, their_latest);
+        if !removed.is_empty() {
+            KeyRemovals::of(self, place, key).remove_again(&removed);
+        }
         Ok(Absorbed::Changed { hidden: false })
     }
 }

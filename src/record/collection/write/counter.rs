@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use crate::record::collection::memory::order;
-use crate::record::collection::{Collection, Value};
-use crate::record::counter::{Increment, IntentTags, fold_runs, keep_score_exact, overwrite_notes};
+use crate::record::collection::{Collection, Element, Value};
+use crate::record::counter::{
+    Increment, IntentTags, RemovedCount, fold_runs, keep_score_exact, overwrite_notes,
+};
 use crate::record::{Kind, Version};
 use crate::types::Hlc;
 use crate::version::{ActorTable, Dot, Floor, Mint};
@@ -24,6 +26,37 @@ pub(crate) struct RunRules<'a> {
 }
 
 impl Collection {
+    /// The fields and members in memory that have counter state.
+    pub(crate) fn counters(&self) -> impl Iterator<Item = (Kind, &Element)> {
+        let parts = [Kind::Hash, Kind::SortedSet]
+            .into_iter()
+            .filter(|it| self.count(*it) > 0)
+            .filter_map(|it| self.part(it));
+        parts.flat_map(|part| {
+            part.elements
+                .iter()
+                .filter(|it| it.is_counted())
+                .map(|it| (part.kind, it))
+        })
+    }
+
+    /// Takes a removed count out of an element, and keeps all its versions.
+    pub(crate) fn discount(
+        &mut self,
+        kind: Kind,
+        name: &[u8],
+        count: &RemovedCount,
+        mint: Mint,
+        actors: &ActorTable,
+    ) {
+        self.cover(mint);
+        let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
+        let mut versions = self.versions(kind, name);
+        let index = versions.partition_point(|it| it.dot < mint.dot);
+        versions.insert(index, count.base(kind, mint.dot, deadline));
+        self.set_cell(kind, name, versions, actors);
+    }
+
     /// Adds notes on other actors' runs to a value that has just replaced a counter.
     pub(super) fn add_overwrite_notes(
         &mut self,
