@@ -1,7 +1,6 @@
 //! Classifies the writes that leave the same data if they run twice.
 
 use super::{Dependence, Registry, Trait};
-use crate::node::{Conflict, Node};
 use crate::resp::Argv;
 
 /// A kind of write that may be repeated. The kinds differ in what happens if the first run becomes visible later.
@@ -35,13 +34,10 @@ impl Repeatable {
     }
 }
 
-/// Whether a second run only adds an equal sibling, which the key's readers merge: PUTCTX or DELCTX, unless under LWW.
-pub(crate) fn adds_sibling(node: &Node, argv: Argv<'_>) -> bool {
+/// Whether a second run only adds an equal sibling: PUTCTX or DELCTX.
+pub(crate) fn adds_sibling(argv: Argv<'_>) -> bool {
     let command = argv.get(0).and_then(|name| Registry::get().find(name));
-    let keeps_siblings =
-        |key: &[u8]| node.keyspace.policies.load().of(key).conflict != Conflict::Lww;
     command.is_some_and(|it| it.is(Trait::WritesVersions))
-        && argv.get(1).is_some_and(keeps_siblings)
 }
 
 #[cfg(test)]

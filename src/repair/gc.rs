@@ -95,6 +95,8 @@ impl RepairDriver {
         gc.due_ms.set(now + period);
         if keyspace.floors.is_hurried(now) {
             gc.due_ms.set(now + period.min(HURRIED_PERIOD_MS));
+        } else if keyspace.floors.horizon.lock().holds_floors() {
+            return keyspace.floors.awaits_horizon.store(true, Relaxed);
         } else if keyspace.sums.dead.load(Relaxed) == 0 && gc.skipped_periods.get() < IDLE_PERIODS {
             return gc.skipped_periods.set(gc.skipped_periods.get() + 1);
         }

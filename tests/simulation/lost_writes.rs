@@ -197,15 +197,13 @@ fn writes_with_a_context_survive_their_seat() {
             for client in clients {
                 errors.extend(Some(client.await.unwrap()).filter(|it| !it.starts_with('[')));
             }
-            assert_eq!(
-                errors.is_empty(),
-                policy == "SIBLINGS",
-                "{fault:?}: {errors:?}"
-            );
+            assert!(errors.is_empty(), "{fault:?}, {policy}: {errors:?}");
+            // Under LWW, the values would end with a delete that has won.
+            run(&cluster, 1, "PUTCTX $ \"\" last", &key).await;
             cluster.wait_ms(3_000).await;
             let (found, _) = cluster.versions(SEAT, &key, false).await;
             let has_all = (0..=12_u8).all(|it| found.contains(&it.to_string()) == (it > 0));
-            assert!(has_all || policy == "LWW", "{found:?}");
+            assert!(has_all, "{found:?}");
         });
     }
 }
@@ -431,4 +429,36 @@ fn with_repeats_clients_of_four_nodes_rarely_notice_that_a_fifth_flaps() {
         println!("{seen}");
         assert!(seen.writes().availability() >= 99.9 && seen.reads().availability() >= 99.9);
     });
+}
+
+/// Regression: the next seat popped for its own client at once, and then adopted the former seat's pop of that element.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_stranded_blocking_pop_and_one_at_the_next_seat_take_different_elements() {
+    for cut_ms in (800..1_700).step_by(100) {
+        script(3, move |cluster| async move {
+            let [seat, next, entry] = cluster.owners("q")[..] else {
+                unreachable!()
+            };
+            cluster.set_round_trip(next, entry, 200);
+            cluster.wait_ms(5_000).await;
+            cluster
+                .ask_all(entry, &["RPUSH q a b c d", "BLPOP q 0"])
+                .await;
+            cluster.wait_ms(300).await;
+            [next, entry]
+                .into_iter()
+                .for_each(|it| cluster.deafen(seat, it));
+            let stranded = crate::observers::begin(&cluster, entry, "BLPOP q 0");
+            cluster.wait_ms(700).await;
+            let local = crate::observers::begin(&cluster, next, "BLPOP q 0");
+            cluster.wait_ms(cut_ms - 700).await;
+            [next, entry]
+                .into_iter()
+                .for_each(|it| cluster.heal_link(seat, it));
+            let mut popped = [stranded.await.unwrap(), local.await.unwrap()];
+            popped.sort();
+            assert_eq!(popped, ["[q, b]", "[q, c]"], "after {cut_ms} ms");
+        });
+    }
 }

@@ -183,3 +183,49 @@ fn watch_aborts_when_a_sibling_arrives_after_the_get() {
         });
     }
 }
+
+/// Regression: an owner that still had the tombstone kept it as a sibling of the key's next value.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_collected_delete_does_not_reach_the_function() {
+    script(3, |cluster| async move {
+        expect(&cluster, 0, &format!("FUNCTION LOAD {LIBRARY}"), "lib").await;
+        expect(&cluster, 0, "POLICY SET m: MERGE join", "OK").await;
+        let [seat, lagging, _] = cluster.owners("{k}")[..] else {
+            unreachable!()
+        };
+        cluster.wait_ms(NOTICED_MS).await;
+        // The deletes get another actor than the later writes.
+        cluster.kill(seat);
+        cluster.wait_ms(NOTICED_MS).await;
+        cluster
+            .ask_all(
+                lagging,
+                &[
+                    "MSET m:{k}1 1 m:{k}2 1 m:{k}3 1",
+                    "DEL m:{k}1 m:{k}2 m:{k}3",
+                ],
+            )
+            .await;
+        cluster.start(seat);
+        cluster.wait_ms(2_500).await;
+        cluster.kill(lagging);
+        cluster.wait_ms(CONVERGED_MS).await;
+        assert!(cluster.collectors("m:{k}1").contains(&seat));
+        cluster.start(lagging);
+        cluster.wait_ms(300).await;
+        cluster
+            .ask_all(
+                seat,
+                &["SET m:{k}1 7", "INCRBY m:{k}2 7", "PUTCTX m:{k}3 \"\" 7"],
+            )
+            .await;
+        cluster.wait_ms(20).await;
+        cluster.part(&[lagging]);
+        cluster.wait_ms(NOTICED_MS).await;
+        let read = cluster
+            .ask_all(lagging, &["QUORUM R 1", "MGET m:{k}1 m:{k}2 m:{k}3"])
+            .await;
+        assert_eq!(read[1], "[7, 7, 7]");
+    });
+}

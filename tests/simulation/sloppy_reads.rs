@@ -202,3 +202,25 @@ fn carts_stay_available_and_lose_no_item_without_any_two_nodes() {
         });
     }
 }
+
+/// The rebuild cannot end while the third owner is down.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn one_owner_answers_beside_another_that_has_lost_its_data() {
+    script(5, |cluster| async move {
+        let tag = fill(&cluster).await;
+        (0..2).for_each(|node| cluster.kill(node));
+        cluster.wipe(1);
+        cluster.start(1);
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        for node in 1..4 {
+            let cases = [
+                ("GET k@", "v"),
+                ("GET missing@", "(nil)"),
+                ("KEYS k*", "[k@]"),
+                ("KEYS strict:*", REFUSED),
+            ];
+            expect(&cluster, node, &tag, &cases).await;
+        }
+    });
+}

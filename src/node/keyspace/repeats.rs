@@ -21,11 +21,11 @@ impl Locked<'_> {
         if is_planted(Wrong::RepeatIsUnchecked) {
             return true;
         }
+        if repeat == Repeat::AS_SIBLING {
+            return true;
+        }
         let (keyspace, place) = (self.keyspace, self.place(key));
         let is_lww = keyspace.policies.load().of(key).conflict == Conflict::Lww;
-        if repeat == Repeat::AS_SIBLING {
-            return !is_lww;
-        }
         // Only the history matters, so a collection's header is enough. An unreadable record may hide a trace.
         let header = self.collection_header(place, key);
         let Some(record) = header.or_else(|| self.record(key).ok()) else {

@@ -44,7 +44,7 @@ use crate::node::transaction::ReservedDots;
 use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
 use crate::store::table::{Content, entry};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, PartitionId, WallMs};
+use crate::types::{Database, Hlc, PartitionId, WallMs};
 use crate::version::{Dot, History, Mint, may_extend, mint};
 
 /// The deadline of a new version.
@@ -302,13 +302,22 @@ impl Locked<'_> {
         let keyspace = self.keyspace;
         let found = self.entry_at(place, key);
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
-            return Ok(self.may_extend(place, key, Author::Others));
+            return Ok(self.may_extend(place, key, Author::Others) && !self.must_name_floor(key));
         };
         let Peek::Simple(Simple { dot, .. }) = record::peek(found.record())? else {
             return Ok(false);
         };
         let is_ours = dot.actor == keyspace.actor();
         Ok(is_ours && self.may_extend(place, key, Author::of(Some(found))))
+    }
+
+    /// Whether the first write of a key must supersede all that the floor covers. Another owner may still hold a
+    /// tombstone that this node has collected, which a merge function would take for a concurrent delete.
+    #[inline]
+    fn must_name_floor(&self, key: &[u8]) -> bool {
+        !self.is_alone()
+            && self.database != Database::INTERNAL
+            && self.keyspace.policies.load().function_for(key).is_some()
     }
 
     /// A collection's clock and string cell, without its elements. A write that supersedes them all needs no more.
@@ -387,6 +396,9 @@ impl Locked<'_> {
         // A record that replaces a collection must also cover what was trimmed from that collection's history.
         let untrimmed = self.untrimmed(place, key, record);
         let mut record = untrimmed.map_or(Cow::Borrowed(record), Cow::Owned);
+        if self.must_name_floor(key) && self.record_bytes_at(place, key).is_none() {
+            record.to_mut().know(&self.partition(place.partition).floor);
+        }
         // In a cache, the removal of a key with a TTL gets a mark, which has a later dot (`eviction/marks.rs`).
         let mark_time = self.update_mark(place, key, &mut record);
         let latest = mark_time.unwrap_or(hlc);

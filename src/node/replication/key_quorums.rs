@@ -50,6 +50,12 @@ impl RoutingTable {
     /// Whether a read makes do with the reachable owners, although they are fewer than R.
     pub(crate) fn reads_fewer_owners(&self, route: &Route, quorum: ReadQuorum) -> bool {
         (1..usize::from(quorum.r)).contains(&self.owners_up(route))
+            && self.is_one_owner_enough(route, quorum)
+    }
+
+    /// Whether one owner that has its data may answer a read, if no other can.
+    pub(crate) fn is_one_owner_enough(&self, route: &Route, quorum: ReadQuorum) -> bool {
+        self.owners_up(route) < route.owners.len()
             && match quorum.reads {
                 None => self.has_fallbacks && route.short_of(quorum.r).is_none(),
                 Some(reads) => reads == Reads::Available,

@@ -48,6 +48,18 @@ enum Phase {
     Connected,
 }
 
+/// Whether this node can be sure that it has all its own writes. A machine that was resumed from a snapshot lacks some,
+/// and sees only that its peers have gone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Contact {
+    /// It has reached no peer since its start.
+    #[default]
+    None,
+    Kept,
+    /// It has lost all peers, and has not compared its data with theirs since.
+    Lost,
+}
+
 /// A period with the same unreachable members.
 #[derive(Debug)]
 struct Split {
@@ -72,6 +84,7 @@ pub(crate) struct Horizon {
     split: Option<Split>,
     /// The monotonic time since which the horizon could not move.
     held_since_ms: Option<u64>,
+    contact: Contact,
 }
 
 impl Horizon {
@@ -94,6 +107,22 @@ impl Horizon {
         }
     }
 
+    /// Records whether any peer is reachable.
+    pub(crate) fn observe_contact(&mut self, has_peer: bool) {
+        self.contact = match (self.contact, has_peer) {
+            (Contact::None, true) => Contact::Kept,
+            (Contact::Kept, false) => Contact::Lost,
+            (same, _) => same,
+        };
+    }
+
+    /// Whether the floors must wait, because they would end any writes that this node has lost with a snapshot. A long
+    /// split needs them to free its space.
+    pub(crate) fn holds_floors(&self) -> bool {
+        self.contact == Contact::Lost
+            && !Threshold::SplitMs.is_reached(self.held_ms() as usize, RETENTION_MS as usize)
+    }
+
     /// Whether this node has paused since the last observation. If its monotonic clock has stopped too, only the step of
     /// its wall time shows that.
     fn is_outdated(&self, now: WallMs) -> bool {
@@ -103,6 +132,7 @@ impl Horizon {
     /// Moves the horizon. Without barriers, only a node that has no peers may do so.
     pub(crate) fn advance(&mut self, to: Time) {
         (self.phase, self.stable, self.held_since_ms) = (Phase::Connected, to, None);
+        self.contact = Contact::Kept;
     }
 
     /// Begins a barrier, unless comparisons come first. They start again if an awaited pair is no longer
@@ -252,6 +282,28 @@ mod tests {
         assert_eq!([5, 6, 7].map(|ms| barrier(horizon, ms)), [0, 5, 6]);
         assert_eq!(horizon.collection_grace_ms(WallMs(9), Hlc(0)), 0);
         assert!(!horizon.is_held());
+    }
+
+    #[test]
+    fn a_node_that_has_lost_all_peers_holds_its_floors_until_it_has_compared() {
+        let horizon = &mut Horizon::default();
+        for (has_peer, holds) in [(false, false), (true, false), (false, true), (true, true)] {
+            horizon.observe_contact(has_peer);
+            assert_eq!(horizon.holds_floors(), holds);
+        }
+        for is_compared in [false, true] {
+            for ms in 1..4 {
+                barrier(horizon, ms);
+            }
+            assert_eq!(horizon.holds_floors(), !is_compared);
+            horizon.note(PAIR, Progress::Comparing);
+            horizon.note(PAIR, Progress::Equal);
+        }
+        horizon.observe_contact(false);
+        for (now_ms, holds) in [(9, true), (9 + RETENTION_MS, false)] {
+            horizon.observe(now_ms, at(now_ms), Some(vec![PAIR.0]));
+            assert_eq!(horizon.holds_floors(), holds);
+        }
     }
 
     #[test]

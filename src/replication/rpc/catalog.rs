@@ -21,7 +21,7 @@ use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, pubsub, receipts, search, snapshot};
 use crate::resp::Reply;
-use crate::types::{Actor, Database, PartitionId};
+use crate::types::{Actor, Database, NodeId, PartitionId};
 
 /// Where the receiver runs an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -222,7 +222,7 @@ async fn try_step(
     let deadline = sub.deadline();
     let (mut asked, mut pages) = (Vec::new(), Vec::<OwnerPage>::new());
     let is_at_seat = matches!(listing, Listing::KeysAt(_));
-    let mut has_read_error = false;
+    let (mut has_read_error, mut without_data) = (false, 0);
     loop {
         let r = if is_at_seat {
             1
@@ -230,8 +230,9 @@ async fn try_step(
             read_quorum(sub, partition, options)
         };
         let mut nodes = sources(sub, listing, partition);
-        let is_sloppy = nodes.len() < r && reads_fewer_owners(sub, partition, r, options);
-        let left = if is_sloppy { nodes.len().max(1) } else { r }.saturating_sub(pages.len());
+        let able = nodes.len().saturating_sub(without_data);
+        let is_sloppy = able < r && reads_fewer_owners(sub, partition, r, options);
+        let left = if is_sloppy { able.max(1) } else { r }.saturating_sub(pages.len());
         nodes.retain(|owner| !asked.contains(owner));
         if left > 0 {
             nodes.truncate(left);
@@ -268,7 +269,7 @@ async fn try_step(
             }
             // A node has failed or the layout is changing. The routing table will soon name other owners.
             sleep(RETRY).await;
-            (asked, pages) = (Vec::new(), Vec::new());
+            (asked, pages, without_data) = (Vec::new(), Vec::new(), 0);
             continue;
         }
         asked.extend_from_slice(&nodes);
@@ -277,6 +278,7 @@ async fn try_step(
             match reply {
                 Value::Array(both) => pages.extend(parse_page(both).filter(|one| {
                     let is_stuck = one.cursor.max(1) == cursor.max(1) && one.cursor != 0;
+                    without_data += usize::from(is_stuck && one.keys.is_empty());
                     !is_stuck || !one.keys.is_empty()
                 })),
                 reply if reply == error(UNREADABLE_KEYS) => has_read_error = true,
@@ -335,7 +337,7 @@ fn reads_fewer_owners(
     let mut quorums = policies
         .under(prefix_of(options))
         .map(|it| routing.quorums(chosen, it).read);
-    quorums.all(|it| routing.reads_fewer_owners(routing.route(partition), it))
+    quorums.all(|it| routing.is_one_owner_enough(routing.route(partition), it))
 }
 
 /// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.

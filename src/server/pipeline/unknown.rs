@@ -19,7 +19,7 @@ impl Pipeline {
             .input
             .get(span.asked_from..span.asked_to)
             .and_then(first_request);
-        if request.is_some_and(|(it, _)| adds_sibling(&self.worker.node, it.argv())) {
+        if request.is_some_and(|(it, _)| adds_sibling(it.argv())) {
             return Some(Repeat::AS_SIBLING);
         }
         let Finding::Untraced {

@@ -41,7 +41,8 @@ impl<'r> Found<'r> {
         let found = locked.entry_at(place, key);
         let Some(found) = found.filter(|found| !found.is(entry::ABSENT)) else {
             let is_fast = locked.may_extend(place, key, Author::Others)
-                && locked.policy_expiry(key).is_none();
+                && locked.policy_expiry(key).is_none()
+                && !locked.must_name_floor(key);
             return Ok(if is_fast { Self::Nothing } else { Self::Other });
         };
         let Peek::Simple(simple) = record::peek(found.record())? else {

@@ -162,6 +162,12 @@ impl<'n> HorizonInputs<'n> {
         let floors = &self.node.keyspace.floors;
         let absent = is_split.then(|| routing.absent_members().map(|it| it.id).collect());
         floors.observe_split(self.node.mono_ms(), now, absent);
+        let has_peer = routing
+            .nodes
+            .iter()
+            .skip(1)
+            .any(|it| it.linked && it.reachable);
+        floors.horizon.lock().observe_contact(has_peer);
         // A single node has no concurrent writes to wait for.
         if routing.alone && !is_split {
             floors.horizon.lock().advance(now);
