@@ -15,9 +15,8 @@ use super::machine::Machine;
 use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
-use crate::node::Node;
-use crate::node::keyspace::policy::Conflict;
 use crate::node::sim_hooks::observer::{Change, Happened, KeyCopy, Name, PreparedWrite, Stretch};
+use crate::node::{Conflict, Node};
 use crate::record::{Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
 
