@@ -181,7 +181,8 @@ pub(super) fn mirror(
     let is_finishing =
         watch_signals("aborted: the target may differ; to continue, add --overwrite")?;
     let followed = mirror.run(&is_finishing);
-    followed.inspect_err(|error| mirror.capacity.explain_refusal(error, mirror.tally.copied))?;
+    let ending = followed
+        .inspect_err(|error| mirror.capacity.explain_refusal(error, mirror.tally.copied))?;
     let mut loss = mirror
         .capacity
         .loss(&target_access, mirror.target.address());
@@ -191,6 +192,10 @@ pub(super) fn mirror(
     let skipped = mirror.skipped();
     note(match &loss.explanation {
         Some(explanation) => explanation,
+        None if ending == Ending::Unconfirmed => {
+            "finished, but the target may differ: one of its members does not answer, which can hide other clients' \
+             writes; start or replace that member, and run the mirror again with --overwrite"
+        }
         None if skipped > 0 => "finished, but the target lacks what was skipped",
         None => "finished: the target has every write of the source",
     });
@@ -202,9 +207,16 @@ pub(super) fn mirror(
         ("passes", mirror.agreement.passes),
         ("elapsed_ms", mirror.progress.elapsed_ms()),
     ]);
-    let is_incomplete = skipped > 0 || loss.explanation.is_some();
+    let is_incomplete = skipped > 0 || loss.explanation.is_some() || ending == Ending::Unconfirmed;
     receipt.issue_unless(is_incomplete)?;
     Ok((figures, is_incomplete))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Agreed,
+    /// The last pass has found no difference, but a member of the target is down.
+    Unconfirmed,
 }
 
 struct Mirror<'a> {
@@ -251,7 +263,7 @@ impl Mirror<'_> {
     }
 
     /// Follows the source through failures of either side.
-    fn run(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<()> {
+    fn run(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<Ending> {
         loop {
             match self.follow(is_finishing) {
                 Err(error) if !error.is::<Refused>() => {
@@ -271,8 +283,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Runs until a connection fails, or until the operator has asked to finish and both sides agree.
-    fn follow(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<()> {
+    /// Runs until a connection fails, or until the operator has asked to finish and no key differs.
+    fn follow(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<Ending> {
         // The feed opens first, so that it reports every change that a read has missed.
         let mut feed = Feed::open(self.source.connect()?)?;
         let mut watch = Watch::open(&mut self.target)?;
@@ -304,7 +316,9 @@ impl Mirror<'_> {
             if changes.has_gap {
                 self.agreement.note_gap();
             }
-            self.undo(copier, watch.take(may_finish)?, &changes, now_ms)?;
+            let of_target = watch.take(may_finish)?;
+            let lacks_member = of_target.lacks_member;
+            self.undo(copier, of_target, &changes, now_ms)?;
             if may_finish && !self.agreement.is_following() && self.eviction.is_none() {
                 for database in &self.databases {
                     copier.copy_sample(*database, &mut self.tally)?;
@@ -312,7 +326,12 @@ impl Mirror<'_> {
             }
             self.copy(copier, &changes.keys)?;
             if may_finish && self.agreement.is_reached(now_ms) {
-                return Ok(());
+                if lacks_member {
+                    return Ok(Ending::Unconfirmed);
+                }
+                if watch.is_blind() || self.agreement.is_target_watched(now_ms) {
+                    return Ok(Ending::Agreed);
+                }
             }
             self.show(now_ms, is_last, &watch);
             if self.pass.is_none() && changes.keys.is_empty() {
@@ -333,7 +352,7 @@ impl Mirror<'_> {
             return Ok(());
         }
         if of_target.has_gap {
-            self.agreement.note_gap();
+            self.agreement.note_target_gap(now_ms);
         }
         of_target.keys.retain(|it| !of_source.names(it));
         for database in &self.databases {
@@ -423,7 +442,9 @@ impl Mirror<'_> {
 
     /// Shows the state after a round that has copied all changes up to `began_ms`.
     fn show(&mut self, began_ms: u64, is_finishing: bool, watch: &Watch) {
-        let agrees = self.agreement.is_reached(began_ms) && !watch.is_blind();
+        let agrees = self.agreement.is_reached(began_ms)
+            && self.agreement.is_target_watched(began_ms)
+            && !watch.is_blind();
         let message = if self.eviction.is_some() && self.agreement.is_following() {
             "following, but the target has evicted keys"
         } else if agrees && self.skipped() > 0 {
@@ -435,7 +456,8 @@ impl Mirror<'_> {
         } else if self.agreement.passes == 0 {
             "copying all keys"
         } else {
-            "comparing all keys again, after a gap in the feed; while a member is down, you can switch over now"
+            "comparing all keys again, after a gap in the feed; while a member of the source is down, you can switch \
+             over now"
         };
         if std::mem::replace(&mut self.announced, message) != message && !is_finishing {
             note(message);

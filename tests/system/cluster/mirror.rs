@@ -326,6 +326,21 @@ fn a_mirror_finds_the_writes_and_deletes_of_a_failover_while_the_node_stays_down
     );
 }
 
+/// The mirror reported agreement, although it could not see all writes to the target.
+#[test]
+#[ignore = "second tier: mirrors that wait"]
+fn a_target_with_a_member_down_gets_the_keys_but_no_agreement() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), 3, &["cluster.partitions=1"]);
+    let source = Launch::memory(&directory.path().join("source")).start();
+    let mut mirror = Job::mirror(source.port, cluster.address(0).1, &[]);
+    mirror.expect("following");
+    cluster.kill(2);
+    run(&mut source.connect(), "SET key v");
+    has(&mirror.finish(2), "the target may differ");
+    assert_eq!(run(&mut cluster.wire(0), "GET key"), "v");
+}
+
 #[test]
 fn a_source_that_returns_as_an_empty_cluster_is_not_copied() {
     let directory = tempfile::tempdir().unwrap();

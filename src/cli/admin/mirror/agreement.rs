@@ -15,6 +15,8 @@ pub(super) struct Agreement {
     running_ms: Option<u64>,
     complete_ms: Option<u64>,
     pub(super) passes: u64,
+    /// When the target's feed last had a gap.
+    target_gap_ms: u64,
     /// When a key last differed.
     write_ms: u64,
     /// When the operator said that the writers had stopped.
@@ -24,6 +26,10 @@ pub(super) struct Agreement {
 impl Agreement {
     pub(super) fn note_gap(&mut self) {
         self.has_gap = true;
+    }
+
+    pub(super) fn note_target_gap(&mut self, now_ms: u64) {
+        (self.has_gap, self.target_gap_ms) = (true, now_ms);
     }
 
     pub(super) fn note_write(&mut self, now_ms: u64) {
@@ -65,6 +71,13 @@ impl Agreement {
             self.stop_ms.is_some() && self.complete_ms.is_some_and(|it| it > quiet_ms);
         now_ms >= quiet_ms + QUIET_MS && (self.is_following() || is_verified)
     }
+
+    /// Whether the target's feed has reported every change since a complete pass began. The operator's stop says
+    /// nothing of the target's clients, so one of them may otherwise have changed a key behind that pass.
+    pub(super) fn is_target_watched(&self, now_ms: u64) -> bool {
+        now_ms >= self.target_gap_ms + QUIET_MS
+            && (self.is_following() || self.complete_ms.is_some_and(|it| it > self.target_gap_ms))
+    }
 }
 
 #[cfg(test)]
@@ -87,5 +100,20 @@ mod tests {
         assert!(!agrees_after_pass(20_000, |it| it.note_stop(21_000)));
         assert!(!agrees_after_pass(30_000, |it| it.note_write(31_000)));
         assert!(agrees_after_pass(40_000, |_| ()));
+    }
+
+    /// A clean pass gave agreement, although a gap hid the target's changes behind it.
+    #[test]
+    fn a_gap_of_the_target_during_a_pass_needs_another_pass() {
+        let mut agreement = Agreement::default();
+        agreement.note_gap();
+        assert!(agreement.begin_pass(10_000));
+        agreement.note_target_gap(11_000);
+        agreement.end_pass();
+        assert!(!agreement.is_target_watched(19_000));
+        assert!(agreement.begin_pass(20_000));
+        agreement.note_gap();
+        agreement.end_pass();
+        assert!(agreement.is_target_watched(29_000));
     }
 }

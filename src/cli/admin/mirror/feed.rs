@@ -17,6 +17,8 @@ pub(super) struct Changes {
     pub(super) keys: Vec<Vec<u8>>,
     /// Any other key may have changed too.
     pub(super) has_gap: bool,
+    /// A member has not answered a final take, so the gaps will go on.
+    pub(super) lacks_member: bool,
 }
 
 impl Changes {
@@ -61,10 +63,14 @@ impl Feed {
                 reply => break reply,
             }
         };
-        if let Value::Map(members) = reply {
-            has_gap |= members.iter().any(|(_, answer)| answer.code().is_some());
-        }
-        let keys = keys.into_iter().collect();
-        Ok(Changes { keys, has_gap })
+        let lacks_member = match reply {
+            Value::Map(members) => members.iter().any(|(_, answer)| answer.code().is_some()),
+            _ => false,
+        };
+        Ok(Changes {
+            keys: keys.into_iter().collect(),
+            has_gap: has_gap || lacks_member,
+            lacks_member,
+        })
     }
 }

@@ -63,6 +63,7 @@ impl Watch {
             None => Ok(Changes {
                 keys: Vec::new(),
                 has_gap: is_final,
+                lacks_member: false,
             }),
         }
     }
