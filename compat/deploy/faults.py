@@ -29,6 +29,8 @@ class Task:
     # The machines that have lost their data before the task.
     emptied: str = ""
     folder: str = "cluster"
+    # Where a machine dies in the run that has only one death for each task.
+    point: int = 7
 
 
 SHARDED = "--purpose sharded --set cluster.partitions=8"
@@ -37,10 +39,10 @@ TASKS = {
     "tls": Task("--update --with-tls"),
     "renew": Task("--update --with-tls", cluster="--purpose replace-redis --with-tls db1 db2 db3"),
     "replace-running": Task("--update --replace db3=db4", "db4 db1 db3"),
-    "replace-dead": Task("--update --replace db3=db4", "db4 db1", emptied="db3"),
+    "replace-dead": Task("--update --replace db3=db4", "db4 db1", emptied="db3", point=1),
     "replace-same": Task("--update --replace db3", "db3 db1", emptied="db3"),
     "add": Task("--update --add db4", "db4 db1", f"{SHARDED} db1 db2 db3"),
-    "remove": Task("--update --remove db4", "db4 db1", f"{SHARDED} db1 db2 db3 db4"),
+    "remove": Task("--update --remove db4", "db4 db1", f"{SHARDED} db1 db2 db3 db4", point=2),
     "recover": Task("--update --recover", emptied="db1 db2 db3"),
     "outgrow": Task(
         f"{SHARDED} --from cluster --out bigger --backup /mnt/backups/new db4 db5 db6", "db4 db5 db6", folder="bigger"
@@ -160,12 +162,13 @@ def stop_no_second_node(site: Site) -> None:
     task = TASKS["tls"]
     prepare(site, task)
     add_hooks(site, task, 'case $(tail -1 /root/points) in 5 | *" db2 systemctl stop"*) kill -TERM 0; esac', "*/stop")
-    while "5" not in site.type("cat points").split():
-        apply(site)
+    said = apply(site, patience_s=120)
+    assert said.rpartition("+ ")[2].startswith("restart_node db1") and "5" in site.type("cat points").split(), said
     assert "answers" in apply(site, flags="--without db3")
     pid = site.type("ssh db3 systemctl stop dynamo; ssh db1 cat /run/dynamo.pid")
     assert "is not finished" in apply(site)
-    site.type(f"kill -0 {pid}\nssh db3 systemctl start dynamo")
+    assert site.type("ssh db1 '! flock -n /run/dynamo.lock true && cat /run/dynamo.pid'") == pid
+    site.type("ssh db3 systemctl start dynamo")
     site.type("sed -i '/ server n3 /s/$/ maxconn 99/' /etc/haproxy/haproxy.cfg")
     for _ in range(3):
         said = apply(site, patience_s=120)
@@ -256,7 +259,7 @@ def check(directory: Path, binary: Path, tools: Path, scenario: str) -> None:
         if kind == "deaths":
             kill_machines(site, name, int(first or 1), int(stride or 1))
         elif not kind:
-            kill_machines(site, name, 7, 100)
+            kill_machines(site, name, TASKS[name].point, 100)
     for guard in stop_no_second_node, lose_all_during_an_update, update_released_folders, follow_addresses:
         if kind in ("", "guards") and chosen in guard.__name__:
             guard(site)

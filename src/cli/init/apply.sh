@@ -111,7 +111,7 @@ give_up() (
 step() {
     number=$((number + 1))
     [ "$number" -gt "$finished" ] || return 0
-    case $1 in on | check_empty | *_node) ! is_lost "$2" || return 0 ;; esac
+    case $1 in on | check_empty | install_node | rejoin_node) ! is_lost "$2" || return 0 ;; esac
     [ "$1" = pause ] || echo "+ $*"
     case $1 in check_* | wait_*) ;; *) touch update/begun ;; esac
     "$@"
@@ -325,6 +325,8 @@ check_loaded() (
     for list in acl policy; do
         old=$(update/0/admin $list list) || fail "The old cluster does not show its users and policies. $advice"
         new=$(admin $list list)
+        # This flag has no effect, and a user gets it when the mirror resets its rules.
+        old=${old// sanitize-payload / } new=${new// sanitize-payload / }
         [ "$old" != "$new" ] || continue
         diff <(echo "$old") <(echo "$new") | sed -E 's/(#[0-9a-f]{4})[0-9a-f]{60}/\1.../g' >&2
         fail "The old cluster (<) and the new one (>) differ. Run the mirror again, with --overwrite. $advice"
@@ -447,6 +449,11 @@ start_stopped_node() (
 
 # restart_node HOST [COMMAND]: the command installs files while the node is down.
 restart_node() {
+    if is_lost "$1"; then
+        # Later changes of those files build on this one.
+        "${@:2}"
+        return
+    fi
     need_three "the cluster serves nothing while $1 restarts"
     [ $# = 1 ] || only_merge=yes "${@:2}"
     patiently may_stop "$1"
@@ -462,9 +469,10 @@ is_out() {
     drop_lost_nodes || exit
     state=$(state_of "$1") || exit
     [ -n "$state" ] || exit 0
-    if [[ $state != *unreachable ]] || login "$1" >/dev/null; then
+    if [[ $state != *unreachable* ]] || login "$1" >/dev/null; then
         may_stop "$1" && admin stage leave "${name[$1]}" now || exit
-    elif [ -z "${2:-}" ] || is_lost "$2" || [[ $(state_of "$2") == member* ]]; then
+    elif [ -z "${2:-}" ] || [ -n "$(lost_machines)" ] || [[ $(state_of "$2") == member* ]]; then
+        # The cluster refuses a replacement while a second owner's copy is missing.
         declare_lost "$1" || exit
     else
         admin stage replace "${name[$1]}" "${name[$2]}" now || exit
@@ -481,7 +489,7 @@ take_out() {
 has_rejoined() {
     login "$1" && exit
     drop_lost_nodes || exit
-    [ -z "$(lost_machines)" ] || [[ $(state_of "$1") != *unreachable ]] || declare_lost "$1"
+    [ -z "$(lost_machines)" ] || [[ $(state_of "$1") != *unreachable* ]] || declare_lost "$1"
     exit 1
 }
 

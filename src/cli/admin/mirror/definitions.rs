@@ -155,6 +155,8 @@ impl Definitions {
                     || name != users::DEFAULT && name != self.user
                 {
                     let start: [&[u8]; 4] = [b"ACL", b"SETUSER", name, b"reset"];
+                    // `reset` sets this flag, so a copy has it even if the source's user does not.
+                    let words = words.filter(|it| *it != b"sanitize-payload");
                     add(
                         Kind::User,
                         Some(name),
