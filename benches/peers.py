@@ -79,12 +79,15 @@ class System:
     def cpu_seconds(self) -> float:
         return sum(self.cpu_by_server().values())
 
-    def drain(self) -> None:
-        """Finishes deferred work, so that it does not slow the system that runs next."""
+    def save(self) -> None:
+        """Left alone, a node starts to flush only after ten seconds or more."""
         for server in self.servers:
             if server.drains:
-                # Left alone, a node starts to flush only after ten seconds or more.
                 System([server]).call("SAVE")
+
+    def drain(self) -> None:
+        """Finishes deferred work, so that it does not slow the system that runs next."""
+        self.save()
         before = -1.0
         while (now := self.cpu_seconds()) - before > 0.05:
             before = now
@@ -115,6 +118,10 @@ def is_complete(node: Server, members: int = 3) -> bool:
 def wait_until_complete(nodes: Sequence[Server]) -> None:
     """The timeout leaves room for the transfer of many gigabytes."""
     wait_until(lambda: all(is_complete(one, len(nodes)) for one in nodes), "all nodes have their data", 7200)
+
+
+def is_seat(node: Server) -> bool:
+    return bool(field(System([node]).call("INFO", "dynamo"), "partitions_seated") == "1")
 
 
 def is_seated(node: Server) -> bool:
@@ -164,15 +171,24 @@ class Lab(contextlib.ExitStack):
     def __init__(self, options: argparse.Namespace) -> None:
         super().__init__()
         self.options = options
+        self.launcher: list[str] = []  # `start` puts these words before a command.
 
     @property
     def size(self) -> str:
         """Ends the name of a cluster's row."""
         return f"{self.options.nodes} nodes"
 
+    def preload(self, source: str, **variables: object) -> None:
+        """Compiles a C file of this folder, which `start` then loads into each server."""
+        library = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), "preloaded.so")
+        path = pathlib.Path(__file__).with_name(source)
+        subprocess.run(["cc", "-O", "-shared", "-fPIC", "-o", library, path, "-ldl"], check=True)
+        self.launcher = ["env", f"LD_PRELOAD={library}", *(f"{name}={value}" for name, value in variables.items())]
+
     def start(self, server: Server) -> Server:
+        server.command[:0] = self.launcher
         self.callback(server.close)
-        server.start()
+        server.start(seconds=600)  # Under callgrind, a busy machine needs minutes.
         return server
 
     def dynamo(self, engine: str, *settings: str, binary: str | None = None) -> System:
@@ -198,11 +214,12 @@ class Lab(contextlib.ExitStack):
         cluster.call("POLICY", "SET", "", *policy.split())
         return cluster
 
-    def recipe_nodes(self, binary: str) -> Recipe:
+    def recipe_nodes(self, binary: str, *settings: str) -> Recipe:
         """Three nodes on the files of `dynamo init --purpose replace-redis`."""
         binary, root, haproxy_port = os.path.abspath(binary), self.options.directory, free_port()
         files = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(dir=root))).resolve()
         command = [binary, "--config", f"{files}/127.0.0.1-{{port}}/dynamo.toml", "--data-dir", "{dir}/data"]
+        command += [f"--set={setting}" for setting in settings]
         nodes = [Server(f"n{number}", command, drains=True, root=root) for number in (1, 2, 3)]
         listen, *addresses = (f"127.0.0.1:{port}" for port in (haproxy_port, *(one.port for one in nodes)))
         init = [binary, "init", "--purpose", "replace-redis", "--out", str(files), "--listen", listen, *addresses]
@@ -222,9 +239,9 @@ class Lab(contextlib.ExitStack):
         balancer.port, balancer.password = port, password
         return self.start(balancer)
 
-    def recipe(self) -> System:
+    def recipe(self, binary: str | None = None) -> System:
         """The recipe's nodes behind its HAProxy."""
-        nodes, file, port = self.recipe_nodes(self.options.binary)
+        nodes, file, port = self.recipe_nodes(binary or self.options.binary)
         return System([self.haproxy(file, port, nodes[0].password), *nodes])
 
     def fsyncing_valkey(self) -> System:

@@ -23,15 +23,11 @@ from functools import partial
 import closed_loop
 import compare
 from closed_loop import GET, SCRIPT, SET, Load
-from peers import CONNECTIONS, Lab, Sample, System
-from servers import Server, field, tool
+from peers import CONNECTIONS, Lab, Sample, System, is_seat
+from servers import tool
 
 DEPTH = 16
 COLUMNS = ["Work", "Build", "Ops/s", "CPU, µs", "Busiest node, µs", "Ratio of CPU", "In single rounds"]
-
-
-def is_seat(node: Server) -> bool:
-    return bool(field(System([node]).call("INFO", "dynamo"), "partitions_seated") == "1")
 
 
 def repeat(command: closed_loop.Command, depth: int, lab: Lab, systems: Sequence[System]) -> list[list[Sample]]:

@@ -63,6 +63,8 @@ MAVEN_COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-depend
 # These programs run for seconds, so optimising them costs more than it saves.
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 GO_OPTIONS = ["-gcflags=all=-N -l -dwarf=false"]
+# It has no module of its own, and uses the pins of the suites.
+GO_BENCHMARK = HERE.parent / "benches" / "drivers" / "rueidis.go"
 # These take minutes to compile, so they are installed only with --only.
 ON_REQUEST = {"java", "go", "helpers"}
 STEP_TIMEOUT_S = 900
@@ -430,6 +432,7 @@ def make_go(root: Path) -> None:
     environment = dict(os.environ, CGO_ENABLED="0", GOGC="800")
     for verb, *options in ["vet"], ["build", "-ldflags=-s", "-o", root / "bin" / "go-clients"]:
         run(["go", verb, *GO_OPTIONS, "-buildvcs=false", *options], cwd=HERE / "go", env=environment, timeout=None)
+    run(["go", "vet", *GO_OPTIONS, GO_BENCHMARK], cwd=HERE / "go", env=environment, timeout=None)
 
 
 def make_helpers(root: Path) -> None:
@@ -490,7 +493,7 @@ def parts(root):
         Part(root, "haproxy", [str(root), *HAPROXY_PACKAGES], make_haproxy, optional=not is_bookworm),
         Part(root, "synapse", [*python, POSTGRESQL, text("python/synapse.txt")], make_synapse, optional=True),
         Part(root, "java", sources("java"), make_java),
-        Part(root, "go", sources("go"), make_go),
+        Part(root, "go", [*sources("go"), GO_BENCHMARK.read_text()], make_go),
         Part(root, "helpers", [*node, *helpers], make_helpers),
     ]
 
