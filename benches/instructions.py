@@ -4,12 +4,12 @@
     benches/instructions.py --binary target/dist/dynamo
 
 The count covers all threads of all nodes, but not the kernel. What idle nodes spend in the same time is subtracted.
+The rows in lower case count transactions, at the seat and at the replicas. benches/README.md has their method.
 The exit code is 1 if an operation takes more than `--tolerance` per cent above the baseline.
 """
 
 import argparse
 import contextlib
-import re
 import shutil
 import subprocess
 import sys
@@ -19,6 +19,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import callgrind
+import seat_instructions
+from callgrind import control
 from cluster import Cluster, fields
 from compare import LIMITER
 from peers import is_complete, wait_until
@@ -27,14 +30,10 @@ from servers import Client, Server
 ROOT = Path(__file__).resolve().parent.parent
 KEYS, PIPELINE, PASSES = 400, 50, 36
 IDLE_S = 10
-CALLGRIND = ["valgrind", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no", "--callgrind-out-file=profile"]
-# A node runs about fifty times slower. These settings keep timeouts, the slow log and most timer work out of the count.
-SETTINGS = [
-    "cluster.partitions=64",
-    "cluster.request_timeout_ms=20000",
-    "repair.interval_ms=3600000",
-    "slowlog-log-slower-than=60000000",
-]
+SETTINGS = ["cluster.partitions=64", *callgrind.SETTINGS]
+
+# Instructions per operation, by the row and the nodes that were counted.
+Counts = dict[tuple[str, str], float]
 
 # The command for a key in a pass. Every write changes its key.
 OPERATIONS: dict[str, Callable[[int, int], list[object]]] = {
@@ -56,27 +55,11 @@ def last_release() -> str:
     return output_of(ROOT / ".ci/build-release", latest[:8], "--optimised")
 
 
-def control(nodes: Sequence[Server], *words: str) -> str:
-    """Sends a command to the callgrind of each node, and returns their replies."""
-
-    def ask(node: Server) -> str:
-        assert node.process is not None
-        command = ["vgdb", "--max-invoke-ms=0", f"--pid={node.process.pid}", *words]
-        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=120).stdout
-
-    with ThreadPoolExecutor() as pool:
-        return "\n".join(pool.map(ask, nodes))
-
-
 def count_during(nodes: Sequence[Server], work: Callable[[], None]) -> tuple[int, float]:
-    """Instructions and seconds. Dumping a profile instead would stall a node until its peers take its seats."""
-
-    def total() -> int:
-        return sum(map(int, re.findall(r"^events-\d+: (\d+)", control(nodes, "status", "internal"), re.MULTILINE)))
-
-    before, began = total(), time.monotonic()
+    """Instructions and seconds."""
+    before, began = sum(callgrind.counts(nodes)), time.monotonic()
     work()
-    return total() - before, time.monotonic() - began
+    return sum(callgrind.counts(nodes)) - before, time.monotonic() - began
 
 
 def has_seats_at_first_owners(client: Client) -> bool:
@@ -102,12 +85,12 @@ def warm_up(clients: Sequence[Client], operation: str) -> None:
                 client.call(*OPERATIONS[operation](key, turn))
 
 
-def measure(options: argparse.Namespace, size: int, side: str) -> dict[str, float]:
+def measure(options: argparse.Namespace, operations: Sequence[str], size: int, side: str) -> Counts:
     settings = argparse.Namespace(binary=getattr(options, side), workers=1, directory=None)
     with contextlib.closing(Cluster(settings, 0, options.engine)) as cluster:
         nodes = [cluster.prepare() for _ in range(size)]
         for node in nodes:
-            node.command = [*CALLGRIND, *node.command, *(f"--set={setting}" for setting in SETTINGS)]
+            node.command = [*callgrind.COMMAND, *node.command, *(f"--set={setting}" for setting in SETTINGS)]
             node.start()
         clients = [node.client() for node in nodes]
 
@@ -123,48 +106,61 @@ def measure(options: argparse.Namespace, size: int, side: str) -> dict[str, floa
             send(clients, operation, range(1))
         control(nodes, "instrumentation", "on")
         samples = {}
-        for dump, operation in enumerate(options.rows.upper().split(","), 1):
+        for operation in operations:
             warm_up(clients, operation)
             settle()
             if options.profiles:
                 control(nodes, "zero")
             samples[operation] = count_during(nodes, partial(send, clients, operation, range(1, 1 + PASSES)))
             if options.profiles:
-                control(nodes, "dump")
-                options.profiles.mkdir(parents=True, exist_ok=True)
-                for node in nodes:
-                    name = f"{side}-{operation}-{node.name}-of-{size}"
-                    shutil.copy(Path(node.directory, f"profile.{dump}"), options.profiles / name)
+                names = {node: f"{side}-{operation}-{node.name}-of-{size}" for node in nodes}
+                callgrind.keep_profiles(names, options.profiles)
         settle()
         idle, idle_s = count_during(nodes, partial(time.sleep, IDLE_S))
-        return {name: (count - idle * seconds / idle_s) / (KEYS * PASSES) for name, (count, seconds) in samples.items()}
+        return {
+            (name, str(size)): (count - idle * seconds / idle_s) / (KEYS * PASSES)
+            for name, (count, seconds) in samples.items()
+        }
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/dist/dynamo")
     parser.add_argument("--baseline", help="default: the last release, which is built once from git history")
-    parser.add_argument("--rows", default=",".join(OPERATIONS), help="some of %(default)s")
+    parser.add_argument("--alone", action="store_true", help="count without a baseline")
+    parser.add_argument("--rows", default=",".join([*OPERATIONS, *seat_instructions.ROWS]), help="some of %(default)s")
     parser.add_argument("--nodes", type=int, choices=(1, 3), help="only this size")
     parser.add_argument("--engine", default="memory", help="memory, fjall-everysec, fjall-always or fjall-os")
     parser.add_argument("--tolerance", type=float, default=3.0, help="three nodes get 2 more, as their batches vary")
     parser.add_argument("--profiles", type=Path, help="a folder in which to keep the files for callgrind_annotate")
     options = parser.parse_args()
-    if unknown := [row for row in options.rows.upper().split(",") if row not in OPERATIONS]:
+    rows = options.rows.lower().split(",")
+    if unknown := [row for row in rows if row.upper() not in OPERATIONS and row not in seat_instructions.ROWS]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
     programs = ("valgrind", "vgdb", options.binary, options.baseline)
     if absent := [one for one in programs if one and not shutil.which(one)]:
         parser.error(f"not found: {', '.join(absent)}")
-    options.baseline = options.baseline or last_release()
+    sizes = [options.nodes] if options.nodes else [1, 3]
+    operations = [row.upper() for row in rows if row.upper() in OPERATIONS]
+    runs = [partial(measure, options, operations, size) for size in sizes if operations]
+    if 3 in sizes:
+        runs += [partial(seat_instructions.measure, options, row) for row in rows if row in seat_instructions.ROWS]
+    if not runs:
+        parser.error("these rows need three nodes")
+    if not options.alone:
+        options.baseline = options.baseline or last_release()
     print("| Operation | Nodes | Instructions | Baseline | Change |\n|---|---|---|---|---|")
     has_failed = False
-    for size in [options.nodes] if options.nodes else [1, 3]:
+    for run in runs:
         with ThreadPoolExecutor() as pool:
-            ours, theirs = pool.map(partial(measure, options, size), ["binary", "baseline"])
-        for operation, count in ours.items():
-            change = 100 * (count / theirs[operation] - 1)
-            has_failed |= change > options.tolerance + (0 if size == 1 else 2)
-            print(f"| {operation} | {size} | {count:,.0f} | {theirs[operation]:,.0f} | {change:+.1f} % |", flush=True)
+            ours, *baselines = pool.map(run, ["binary"] if options.alone else ["binary", "baseline"])
+        for (operation, nodes), count in ours.items():
+            comparison = "|"
+            for theirs in baselines:
+                change = 100 * (count / theirs[operation, nodes] - 1)
+                has_failed |= change > options.tolerance + (0 if nodes == "1" else 2)
+                comparison = f"{theirs[operation, nodes]:,.0f} | {change:+.1f} %"
+            print(f"| {operation} | {nodes} | {count:,.0f} | {comparison} |", flush=True)
     return 1 if has_failed else 0
 
 

@@ -11,8 +11,18 @@ const CONCURRENCY = 10;
 const [name, count, producerCount, producerPort, ...workerPorts] = process.argv.slice(2);
 const jobs = Number(count);
 
+// If the server runs under callgrind, the worker's default timers are slowed like the server's clock.
+const slowdown = Number(process.env.CALLGRIND_SLOWDOWN ?? 0);
+const timers = { drainDelay: 5 * slowdown, lockDuration: 3e4 * slowdown, stalledInterval: 3e4 * slowdown };
+// A plain INFO crashes a node under valgrind 3.19, where rustix cannot find the page size.
+const sendsInfo = !slowdown;
+const password = process.env.REDISCLI_AUTH;
+
 /** @param {string} port */
-const at = (port) => ({ connection: { host: '127.0.0.1', port: Number(port), password: process.env.REDISCLI_AUTH } });
+const at = (port) => ({
+  connection: { host: '127.0.0.1', port: Number(port), password, enableReadyCheck: sendsInfo },
+  skipVersionCheck: !sendsInfo,
+});
 
 /** @param {unknown[]} details */
 function fail(...details) {
@@ -23,7 +33,7 @@ function fail(...details) {
 const producers = Array.from({ length: Number(producerCount) }, () => new Queue(name, at(producerPort)));
 const workers = workerPorts.map((port, index) => {
   const concurrency = Math.ceil((CONCURRENCY - index) / workerPorts.length);
-  return new Worker(name, async () => 1, { ...at(port), concurrency, autorun: false });
+  return new Worker(name, async () => 1, { ...at(port), ...(slowdown ? timers : {}), concurrency, autorun: false });
 });
 const clients = [...producers, ...workers];
 await Promise.all(clients.map((one) => one.on('error', fail).on('failed', fail).waitUntilReady()));
