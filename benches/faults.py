@@ -4,7 +4,8 @@
     sudo benches/faults.py --binary target/dist/dynamo
 
 All nodes have their default settings (N3 R2 W2) unless a row says otherwise. The exit code is 1 if a row misses its
-target. Needs root, `ip` and a C compiler. The rows rq, sidekiq and sentinel also need compat/setup.py.
+target. Needs root, `ip` and a C compiler. The rows two-down, two-apart, rq, sidekiq and sentinel also need
+compat/setup.py.
 """
 
 import argparse
@@ -20,6 +21,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+import carts
 import hot_queue
 import outages
 import sentinel
@@ -232,24 +234,29 @@ class Bench:
             self.report_success(f"{kind}s", clients.of(kind), None)
 
     def carts_without_two(self, is_split: bool) -> None:
-        """The shares of answered reads and updates of carts, once two of five nodes are known to be unreachable."""
+        """Each of the ten pairs of five nodes is lost in turn, for a fifth of `--seconds` after its detection."""
+        requests, lost, slowest_s = list[carts.Request](), set[bytes](), 0.0
         with self.deploy(5) as cluster:
-            with contextlib.closing(cluster.nodes[0].connect()) as client:
-                client.call("POLICY", "SET", "cart:", "SIBLINGS")
-            sides = [cluster.nodes[2:]]
-            if is_split:
-                cluster.network.set_loss(cluster.links_of(0, 1), 1)
-                sides.append(cluster.nodes[:2])
-            else:
-                for node in cluster.nodes[:2]:
-                    node.server.kill()
-            time.sleep(2 * SETTLE_SECONDS)
-            for side in sides:
-                clients = Clients(functools.partial(add_item, []))
-                with clients.running(side):
-                    time.sleep(self.seconds)
-                self.report_success(f"reads at {len(side)} nodes", clients.of("read"), 100 if len(side) > 2 else None)
-                self.report_success(f"writes at {len(side)} nodes", clients.of("write"), 100)
+            shop = carts.Shop(cluster)
+            for pair in cluster.network.pairs():
+                requests += shop.lose(pair, is_split, self.seconds / 5)
+                returned = time.monotonic()
+                if lost := shop.wait_for_items():
+                    break
+                slowest_s = max(slowest_s, time.monotonic() - returned)
+        for size in (3, 2) if is_split else (3,):
+            for kind in "read", "write":
+                own = [one for one in requests if (one.side_size, one.kind) == (size, kind)]
+                self.report_success(f"{kind}s at {size} nodes", own, None if (size, kind) == (2, "read") else 100)
+        refused = [one for one in requests if one.error and one.has_owner]
+        self.report(f"{len(refused)} refusals of carts with an owner on that side", "none", not refused)
+        for one in refused[:5]:
+            self.report(f"a {one.kind} from {one.began:.2f} to {one.ended:.2f} s after the detection: {one.error}")
+        if is_split:
+            ownerless = [one for one in requests if one.kind == "read" and not one.has_owner]
+            self.report_success("reads of carts without one", ownerless, None)
+        self.report(f"{len(lost)} of {sum(map(len, shop.added.values()))} added items lost", "none", not lost)
+        self.report(f"every node shows the items within {slowest_s:.1f} s of a return")
 
 
 def add_item(versions: list[int], client: Client, chance: random.Random, record: Recorder) -> None:
