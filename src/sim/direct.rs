@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use super::client::{Client, Notes};
 use super::history::{Ended, Event};
+use super::link::Link;
 use super::machine::Machine;
 use super::operate::{Operator, present};
 use super::oracle::Violation;
 use super::plan::{BROKEN, FAULTS_MIN, Fault, Plan, QUIET, Strike};
+use super::reply::{Reply, words};
 use super::strike::{end_fault, strike};
 use super::world::{Machines, is_flooded, panics, run, wrong_copy};
 use crate::env::clock::{simulated_ms, sleep};
@@ -86,6 +88,9 @@ pub(super) struct Director {
 impl Director {
     async fn direct(mut self) -> Outcome {
         if self.form().await {
+            // Otherwise the values that clients write with contexts could end with a concurrent delete.
+            let reply = Link::to(0).ask(&[words("POLICY SET c: SIBLINGS")]).await;
+            assert!(reply.is_ok_and(|it| it == [Reply::Simple("OK".to_owned())]));
             self.work().await;
             self.judge().await;
         }

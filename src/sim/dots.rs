@@ -35,6 +35,8 @@ struct Book {
     prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
     /// Each base value of a counter whose TTL was changed, with the last run that was seen to add to it.
     bases: BTreeMap<Name, Name>,
+    /// The values that have lost to a delete, or to a value with a TTL, in some copy.
+    losers: BTreeSet<bytes::Bytes>,
 }
 
 impl Book {
@@ -67,7 +69,13 @@ impl Book {
         let end = read
             .winner(&actors)
             .and_then(|it| it.expiry.or(it.value.is_none().then_some(WallMs(0))));
-        for version in record.siblings() {
+        let winner = read.winner(&actors).map(|it| it.dot);
+        for version in record
+            .siblings()
+            .iter()
+            .filter(|it| end.is_some() && Some(it.dot) != winner)
+        {
+            self.losers.extend(version.value.clone());
             let name = actors
                 .actor(version.dot.actor)
                 .map(|it| (it, version.dot.hlc));
@@ -106,6 +114,14 @@ pub(super) struct Dots {
 }
 
 impl Dots {
+    pub(super) fn has_lost(&self, key: &str, value: &str) -> bool {
+        let mut books = self
+            .books
+            .iter()
+            .filter(|((_, name), _)| **name == *key.as_bytes());
+        books.any(|(_, it)| it.losers.contains(value.as_bytes()))
+    }
+
     /// Checks the changes made by the last step of machine `place`.
     pub(super) fn look(&mut self, machines: &[Machine], place: usize, happened: Vec<Happened>) {
         let Some((machine, node)) = machines.get(place).and_then(|one| Some((one, one.node()?)))

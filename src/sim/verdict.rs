@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::direct::Director;
+use super::history::What;
 use super::link::Link;
 use super::oracle::{Told, judge};
 use super::parts::{database_of, listed, listing, part_of};
 use super::reply::{Reply, versions, words};
+use super::world::has_lost;
 use crate::env::clock::{simulated_ms, sleep};
 use crate::env::rng::Sampler;
 use crate::node::replication::routing_table::Route;
@@ -225,6 +227,16 @@ impl Director {
     ) {
         let mut events = self.notes.borrow().events.clone();
         events.retain(|event| held.held.contains_key(&event.key));
+        for event in &mut events {
+            // Like a value with a short TTL, a loser may have ended on some owners.
+            let mut owners = held.held.get(&event.key).into_iter().flatten();
+            if let What::Put { value, seen } = event.what.clone()
+                && !owners.all(|(_, values)| values.contains(&value))
+                && has_lost(&event.key, &value)
+            {
+                event.what = What::Passing { value, seen };
+            }
+        }
         let told = Told {
             events,
             broken_from_ms,

@@ -139,6 +139,11 @@ pub(super) fn wrong_copy() -> Option<Violation> {
         .or_else(|| REPLICAS.with_borrow(|replicas| replicas.broken.clone()))
 }
 
+/// Whether a value has lost to a delete or an expiry under last-writer-wins, so that each owner may end it.
+pub(super) fn has_lost(key: &str, value: &str) -> bool {
+    DOTS.with_borrow(|dots| dots.has_lost(key, value))
+}
+
 /// The nodes that have collected a dead record of this key in this run.
 pub(super) fn collectors(key: &[u8]) -> Vec<Host> {
     REPLICAS.with_borrow(|replicas| replicas.collectors(key))

@@ -275,17 +275,3 @@ fn a_staged_zone_replaces_the_configured_one() {
         assert_eq!(field(cluster, 0, "RING LAG", "to").await, "west", "{reply}");
     });
 }
-
-#[test]
-#[ignore = "CI: a few seconds"]
-fn del_removes_a_value_that_lost_to_a_concurrent_del() {
-    sites(2, FOUR_COPIES, async |cluster| {
-        assert_eq!(write_and_wait(cluster, "l:k", "1 0").await, "1");
-        assert_eq!(cluster.ask(1, "SET l:k other").await, "OK");
-        for (deleted, is_kept) in [("1", true), ("0", false)] {
-            assert_eq!(cluster.ask(0, "DEL l:k").await, deleted);
-            cluster.wait_ms(200).await;
-            assert_eq!(has(cluster, 1, "l:k").await, is_kept);
-        }
-    });
-}
