@@ -281,7 +281,9 @@ impl<'a> Seat<'a> {
         self.await_fence(keys, partition)
             .inspect_err(|_| *ticket = None)?;
         self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
-        keys.now = self.node.stopped_clock().unwrap_or(keys.now);
+        // A large step has begun well before it got its locks, which do not keep what has expired in between.
+        let now = keys.now.max(self.node.clock.wall());
+        keys.now = self.node.stopped_clock().unwrap_or(now);
         let (mut snapshots, mut cold) = (Vec::with_capacity(wanted.len()), ColdKeys::new());
         // The meter refuses copies for which this node has no memory.
         let mut meter = Meter::default();

@@ -19,6 +19,7 @@ mod commands;
 mod console;
 mod copies;
 mod databases;
+mod expiring_keys;
 mod faults;
 mod forgetting;
 mod full_cache;
