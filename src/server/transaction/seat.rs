@@ -1,15 +1,17 @@
 //! Runs transaction steps in the partitions that this node coordinates. A `Participant` has the logic of one step. This
 //! driver retries it while it waits for locks, cold keys or replicas.
 
+mod round;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use crate::node::Node;
+use self::round::Round;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
-use crate::replication::transaction::{ColdKeys, Participant, StepContext, Wait};
+use crate::replication::transaction::Participant;
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
 use crate::types::threshold::Threshold;
 use crate::worker::Worker;
@@ -49,67 +51,16 @@ pub(super) async fn carry_out(
         .collect();
     let (mut loads, mut cache_hold) = (0, None);
     loop {
-        let (mut pending, mut cold, mut waits) =
-            (PendingReplies::default(), ColdKeys::new(), false);
-        let mut flush = None;
-        // A strong read cannot run at a replica that still has the intent.
-        let only_removes =
-            !terms.is_strong && !terms.is_recovery() && all.iter().all(Participant::has_result);
-        let wrote = {
-            let write_batch = &mut *worker.write_batch.borrow_mut();
-            let plane = &mut *worker.plane.borrow_mut();
-            plane.refresh(write_batch);
-            let writes = write_batch.writes;
-            for (index, one) in all
-                .iter_mut()
-                .enumerate()
-                .filter(|(_, one)| !one.is_answered())
-            {
-                let step_context = StepContext {
-                    plane,
-                    write_batch,
-                    stats: &worker.stats,
-                    pending: &mut pending,
-                };
-                match one.attempt(step_context, terms, index) {
-                    Wait::Replicas => {}
-                    Wait::Load(keys) => cold.extend(keys),
-                    Wait::Lock | Wait::Hold => waits = true,
-                    Wait::Flush(committed) => flush = Some(committed),
-                }
-                if let Some(id) = id
-                    && let Some(reply) = one.commit_reply()
-                {
-                    pending.issue_receipt(write_batch, index, id, &reply);
-                }
-            }
-            worker.add_sums(write_batch);
-            write_batch.writes != writes
-        };
-        let mut is_logged = true;
-        if wrote && pending.is_empty() && (only_removes || may_defer_deltas(node, &all)) {
-            worker.commit_later();
-        } else if wrote && node.is_logged() {
-            is_logged = worker.commit(worker.group()).await;
-        } else if wrote || !pending.is_empty() {
-            worker.want_fan_out();
-        }
-        if pending.wants_disk() && all.iter().any(Participant::may_merge_again) {
-            is_logged &= Box::pin(worker.persist_all()).await;
-        }
+        let mut round = Round::run(worker, terms, &mut all, id);
+        let is_logged = round.log(worker, &all).await;
+        let (pending, cold) = (&mut round.pending, &round.cold);
         if !pending.is_empty() {
-            let renewal = (wrote && terms.wait_ms >= GRACE_FROM_MS).then_some(wait);
-            deadline = await_replicas(worker, &mut pending, deadline, limit, renewal).await;
+            let renewal = (round.has_written && terms.wait_ms >= GRACE_FROM_MS).then_some(wait);
+            deadline = await_replicas(worker, pending, deadline, limit, renewal).await;
         }
-        waits |= pending.retries();
-        Participant::settle(
-            &mut all,
-            &mut pending,
-            &worker.plane.borrow(),
-            terms,
-            is_logged,
-        );
-        if let Some(flush) = flush {
+        let waits = round.is_held || pending.retries();
+        Participant::settle(&mut all, pending, &worker.plane.borrow(), terms, is_logged);
+        if let Some(flush) = round.flush {
             let holders = Box::pin(super::flush::distribute(worker, flush, terms)).await;
             for one in &mut all {
                 one.marker_holders = Some(Arc::clone(&holders));
@@ -127,7 +78,7 @@ pub(super) async fn carry_out(
             if Threshold::StepLoads.is_exceeded(loads, LOADS_UNHELD) && cache_hold.is_none() {
                 cache_hold = node.hold_cache().await;
             }
-            node.load_each(&cold).await;
+            node.load_each(cold).await;
         } else if waits {
             await_lock(&all).await;
         }
@@ -181,14 +132,4 @@ fn conclude(worker: &Rc<Worker>, terms: &Terms, mut all: Vec<Participant>) -> An
         }
     }
     all.into_iter().map(Participant::into_answer).collect()
-}
-
-/// Whether the steps have only merged strong commit records, whose deltas can wait for the worker's next write.
-///
-/// A replica that lags would cost its clients a round trip. With several partitions, RANDOMKEY would also show the lag.
-/// The comparison with one server takes this path when all clients are at the seat.
-fn may_defer_deltas(node: &Node, all: &[Participant]) -> bool {
-    node.keyspace.partition_count() == 1
-        && all.iter().all(Participant::has_unawaited_deltas)
-        && !node.transactions.are_replicas_used(node.mono_ms())
 }
