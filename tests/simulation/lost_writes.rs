@@ -441,15 +441,18 @@ fn a_stranded_blocking_pop_and_one_at_the_next_seat_take_different_elements() {
                 unreachable!()
             };
             cluster.set_round_trip(next, entry, 200);
+            cluster.set_round_trip(seat, entry, 40);
             cluster.wait_ms(5_000).await;
             cluster
                 .ask_all(entry, &["RPUSH q a b c d", "BLPOP q 0"])
                 .await;
             cluster.wait_ms(300).await;
+            let stranded = crate::observers::begin(&cluster, entry, "BLPOP q 0");
+            // The pop has its lock by then, and its proposal is on the way.
+            cluster.wait_ms(92).await;
             [next, entry]
                 .into_iter()
                 .for_each(|it| cluster.deafen(seat, it));
-            let stranded = crate::observers::begin(&cluster, entry, "BLPOP q 0");
             cluster.wait_ms(700).await;
             let local = crate::observers::begin(&cluster, next, "BLPOP q 0");
             cluster.wait_ms(cut_ms - 700).await;

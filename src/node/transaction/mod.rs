@@ -194,6 +194,15 @@ impl Transactions {
     }
 }
 
+/// About how long a failover takes, from the change of routes to the recovery of the former seat's transactions.
+pub(crate) const FAILOVER_MS: u64 = 2_000;
+
+/// Whether routes have changed lately.
+pub(crate) fn is_in_failover(node: &Node) -> bool {
+    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
+    node.mono_ms().saturating_sub(rerouted_ms) < FAILOVER_MS
+}
+
 /// The age of a request that begins now. Hybrid time keeps a node with a fast clock from losing every conflict.
 pub(crate) fn age(node: &Node) -> Hlc {
     // The 16 low bits of a hybrid time are a counter. The microseconds, scaled by 64 to fill those bits, order the

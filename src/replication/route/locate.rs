@@ -17,6 +17,7 @@ use crate::commands::blocking::is_blocking_pop;
 use crate::commands::{Command, Placement, is_script, placement};
 use crate::membership::Capability;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
+use crate::node::transaction::is_in_failover;
 use crate::replication::DataPlane;
 use crate::replication::codec::transaction::quorum_of;
 use crate::replication::quorum::read::ReadQuorum;
@@ -192,10 +193,14 @@ impl Chooser<'_> {
             || is_tracked || !self.hop.is_from_peer() && (is_monitored() || is_safe_pop());
         let lacks_undeclared_keys =
             || placement == Placement::Partition && places.partitions.iter().any(may_lack_writes);
+        // Only a transaction waits until a new seat has adopted or aborted the pops of the former one.
+        let may_repeat_pop =
+            || is_safe_pop() && !self.hop.is_from_peer() && is_in_failover(&plane.node);
         let needs_transaction = is_spread && !can_read_here()
             || places.is_remote() && must_stay()
             || placement == Placement::Buffered
-            || lacks_undeclared_keys();
+            || lacks_undeclared_keys()
+            || may_repeat_pop();
         if needs_transaction {
             // A transaction waits for all commands before it.
             (places.must_split, places.overtakes) = (true, false);

@@ -17,7 +17,7 @@ use crate::commands::{Footprint, Job};
 use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
-use crate::node::transaction::{age, lock_id};
+use crate::node::transaction::{FAILOVER_MS, age, is_in_failover, lock_id};
 use crate::protocol::transaction::batches::groups;
 use crate::protocol::transaction::commit::Outcome;
 use crate::protocol::transaction::message::{CONTENDED, NO_MAJORITY, Terms};
@@ -43,7 +43,7 @@ const BATCH_WAIT_MS: u64 = 100;
 
 /// A job that meets a failover gets this much more time. It may have to wait for the failure detector, for the new
 /// seat's claim and for the recovery of an intent, one after the other. A timeout that the client has set is final.
-pub(super) const FAILOVER_GRACE: Duration = Duration::from_secs(2);
+pub(super) const FAILOVER_GRACE: Duration = Duration::from_millis(FAILOVER_MS);
 
 /// The pause between attempts doubles up to this.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(80);
@@ -442,12 +442,6 @@ fn awaits_seats(node: &Node, jobs: &[Queued], partitions: &BTreeSet<PartitionId>
         && is_in_failover(node)
         && jobs.iter().all(has_time)
         && partitions.iter().all(|at| routing.reaches_majority(*at))
-}
-
-/// Whether routes have changed lately.
-fn is_in_failover(node: &Node) -> bool {
-    let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
-    Duration::from_millis(node.mono_ms().saturating_sub(rerouted_ms)) < FAILOVER_GRACE
 }
 
 /// Whether a seat has refused for want of replicas that this node can reach. That seat has just been cut off or
