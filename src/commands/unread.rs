@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::CommandError;
 use super::dispatch::named;
 use super::transaction::in_databases;
-use super::{Command, Dependence, Placement, is_script, placement, resolve};
+use super::{Command, Dependence, Placement, is_script, placement};
 use crate::node::Node;
-use crate::resp::{Argv, OwnedArgv};
+use crate::resp::Argv;
 use crate::session::{Reads, Session, Watched};
 use crate::types::Database;
 
@@ -57,22 +57,14 @@ fn depends_on(
 }
 
 /// Whether a transaction may run whichever of its keys are unread. A policy does not cover undeclared keys.
-pub(crate) fn tolerates_unread(
-    node: &Node,
-    session: &Session,
-    commands: &[OwnedArgv],
-    watched: &[Watched],
-) -> bool {
-    let commands = commands.iter().map(OwnedArgv::argv);
-    let commands: Vec<_> = commands
-        .filter_map(|argv| Some((resolve(argv)?, argv)))
-        .collect();
+pub(crate) fn tolerates_unread(node: &Node, session: &Session, job: &super::Job) -> bool {
+    let commands: Vec<_> = job.planned().collect();
     let has_undeclared = commands.iter().any(|(command, argv)| {
         super::sort::names_others(command, *argv)
             || is_script(command) && placement(node, command, *argv) != Placement::Declared
     });
     reads_of(session) == Some(Reads::Available)
-        || !has_undeclared && !depends_on(node, session, &commands, watched, |_, _| true)
+        || !has_undeclared && !depends_on(node, session, &commands, &job.watched, |_, _| true)
 }
 
 fn reads_of(session: &Session) -> Option<Reads> {

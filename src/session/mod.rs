@@ -166,6 +166,8 @@ pub struct Session {
     pub monitor: bool,
     /// CLIENT TRACKING is on. Its options are in the handle.
     pub(crate) is_tracking: bool,
+    /// While a batch runs on copies: whether CLIENT CACHING applies to the current command.
+    pub(crate) has_caching: Option<bool>,
     /// For how many more transactions `client.safe_writes` treats the client as a queue's consumer.
     pub(crate) consumer_writes: u8,
     /// The node and ID of the client whose command runs, if it has chosen NOLOOP.
@@ -224,6 +226,7 @@ impl Session {
             no_touch: false,
             monitor: false,
             is_tracking: false,
+            has_caching: None,
             consumer_writes: 0,
             writer: None,
             snapshot: SnapshotOptions::default(),

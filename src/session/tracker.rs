@@ -61,12 +61,16 @@ impl Tracker {
 
     /// Whether the next read is tracked. `is_repeated`: it is a retry or a part of a command that has begun before.
     pub(crate) fn covers_read(&self, is_repeated: bool) -> bool {
-        let is_chosen = match self.mode {
+        self.is_chosen(self.has_caching) || is_repeated && self.is_reading
+    }
+
+    /// Whether the mode covers a read with or without CLIENT CACHING.
+    pub(crate) fn is_chosen(&self, has_caching: bool) -> bool {
+        match self.mode {
             TrackingMode::Reads | TrackingMode::Broadcast => true,
-            TrackingMode::OptIn => self.has_caching,
-            TrackingMode::OptOut => !self.has_caching,
-        };
-        is_chosen || is_repeated && self.is_reading
+            TrackingMode::OptIn => has_caching,
+            TrackingMode::OptOut => !has_caching,
+        }
     }
 
     /// Holds redirected invalidations until [`Self::replied`].

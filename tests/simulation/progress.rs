@@ -264,6 +264,18 @@ fn a_read_in_a_batch_is_tracked() {
                 "CLIENT CACHING YES; MULTI; GET a; SET x 1; EXEC; GET b; SET y 1",
             ),
             ("OPTOUT", "CLIENT CACHING NO; SET x 1; GET a; SET y 1"),
+            (
+                "OPTIN",
+                "SET x 1; CLIENT CACHING YES; MULTI; PTTL a; GET a; EXEC; GET b; SET y 1",
+            ),
+            (
+                "OPTIN",
+                "SET x 1; CLIENT CACHING NO; GET b; SET x 1; CLIENT CACHING YES; GET a; SET y 1",
+            ),
+            (
+                "OPTOUT",
+                "SET x 1; GET a; CLIENT CACHING NO; GET b; SET y 1",
+            ),
         ] {
             let mut cache = Cache::tracking(node, mode).await.unwrap();
             cache.ask(&pipeline.split("; ").collect::<Vec<_>>()).await;

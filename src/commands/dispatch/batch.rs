@@ -16,7 +16,7 @@ use crate::commands::{
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::resp::{Argv, OwnedArgv};
-use crate::session::{Quorum, ReplyMode, Session};
+use crate::session::{Quorum, ReplyMode, Session, TrackingMode};
 
 /// Most requests with keys in a batch, unless they are small. A conflict repeats all of them.
 const KEYED_REQUESTS_MAX: usize = 64;
@@ -35,8 +35,10 @@ const IN_PLACE_MAX: usize = 4;
 const SAVED_WAITS_MIN: usize = 3;
 
 /// A request of a batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct BatchRequest {
+    /// The CLIENT CACHING that precedes it.
+    pub(crate) caching: Option<OwnedArgv>,
     /// Its MULTI, unless dispatch has answered that and has queued the commands.
     pub(crate) multi: Option<OwnedArgv>,
     /// One command, or those of an EXEC.
@@ -169,7 +171,11 @@ fn count_gaining(waits: &[Wait], has_commit: bool) -> usize {
 
 /// Whether the user may run a follower now. If so, it counts against the user's rate, and for the next WAIT.
 pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &BatchRequest) -> bool {
-    let words = request.multi.iter().chain(&request.commands);
+    let words = request
+        .caching
+        .iter()
+        .chain(&request.multi)
+        .chain(&request.commands);
     let words = words.chain(&request.exec).map(OwnedArgv::argv);
     let calls: Vec<_> = words
         .filter_map(|argv| Some((resolve(argv)?, argv)))
@@ -190,7 +196,6 @@ pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &Batch
 fn may_batch(node: &Node, session: &Session) -> bool {
     session.quorum_once.is_none()
         && session.reply_mode == ReplyMode::On
-        && !(session.is_tracking && session.handle.with_tracker(|it| it.has_caching) == Some(true))
         && !session.is_reported
         && !session.handle.is_cluster_client
         && (session.queue.is_none() || session.watched.is_empty())
@@ -211,9 +216,24 @@ fn next_request(
         bytes += length;
         Some((command, words))
     };
-    let (command, first) = next()?;
+    let (mut command, mut first) = next()?;
+    let mut caching = None;
+    if command.is(Trait::SetsCaching) {
+        let expected = match session.handle.with_tracker(|it| it.mode)? {
+            TrackingMode::OptIn => "YES",
+            TrackingMode::OptOut => "NO",
+            TrackingMode::Reads | TrackingMode::Broadcast => return None,
+        };
+        first
+            .argv()
+            .get(2)
+            .filter(|it| it.eq_ignore_ascii_case(expected.as_bytes()))?;
+        caching = Some(first);
+        (command, first) = next()?;
+    }
     if !command.is(Trait::BeginsTransaction) {
         return Some(BatchRequest {
+            caching,
             multi: None,
             commands: vec![first],
             exec: None,
@@ -225,6 +245,7 @@ fn next_request(
         let (command, words) = next()?;
         if transaction::is_exec(command) && session.watched.is_empty() {
             return Some(BatchRequest {
+                caching,
                 multi: Some(first),
                 commands,
                 exec: Some(words),

@@ -125,7 +125,10 @@ fn note_write(session: &Session, command: &Command, argv: Argv<'_>) {
 fn remember(node: &Node, session: &Session, command: &Command, argv: Argv<'_>, always: bool) {
     let handle = &session.handle;
     let wants_keys = handle.with_tracker(|tracker| {
-        let is_covered = always || tracker.covers_read(session.again || session.is_reported);
+        let is_covered = match session.has_caching {
+            Some(has_caching) => tracker.is_chosen(has_caching),
+            None => always || tracker.covers_read(session.again || session.is_reported),
+        };
         if is_covered {
             tracker.begin_read();
         }

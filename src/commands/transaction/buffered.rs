@@ -57,10 +57,34 @@ const RUN_BUDGET: Duration = Duration::from_millis(50);
 /// A run also ends a divisible job once its replies exceed this size.
 const REPLY_BUDGET_BYTES: usize = 1 << 20;
 
+/// One command of a job.
+#[derive(Debug)]
+pub(crate) struct JobCommand {
+    pub(crate) command: &'static Command,
+    pub(crate) words: OwnedArgv,
+    /// In a batch, whether CLIENT CACHING applies to it. Outside one, the client's tracker knows that.
+    pub(crate) has_caching: Option<bool>,
+}
+
+impl JobCommand {
+    pub(crate) fn new(command: &'static Command, words: OwnedArgv) -> Self {
+        Self {
+            command,
+            words,
+            has_caching: None,
+        }
+    }
+
+    /// `None`: there is no such command.
+    pub(crate) fn resolve(argv: Argv<'_>) -> Option<Self> {
+        Some(Self::new(resolve(argv)?, argv.into()))
+    }
+}
+
 /// One client's command, EXEC, or batch of pipelined requests.
 #[derive(Debug)]
 pub(crate) struct Job {
-    pub(crate) commands: Vec<OwnedArgv>,
+    pub(crate) commands: Vec<JobCommand>,
     /// For a batch, the index in `commands` at which each request ends. Such a job is *divisible*: the run may stop
     /// after any request, and the result then has fewer entries. Empty for a single request.
     pub(crate) request_ends: Vec<usize>,
@@ -108,11 +132,8 @@ impl Job {
         self.request_ends.binary_search(&(position + 1)).is_ok()
     }
 
-    fn planned(&self) -> Vec<(&'static Command, Argv<'_>)> {
-        let commands = self.commands.iter().map(OwnedArgv::argv);
-        commands
-            .filter_map(|argv| Some((resolve(argv)?, argv)))
-            .collect()
+    pub(crate) fn planned(&self) -> impl Iterator<Item = (&'static Command, Argv<'_>)> + Clone {
+        self.commands.iter().map(|it| (it.command, it.words.argv()))
     }
 
     fn session(&self) -> Session {
@@ -121,7 +142,7 @@ impl Job {
 
     /// The keys that the job names or watches.
     pub(crate) fn keys(&self, node: &Node) -> Vec<Key> {
-        let planned = self.planned();
+        let planned: Vec<_> = self.planned().collect();
         let commands = in_databases(node, self.database, &planned);
         let keys =
             commands.flat_map(|(database, command, argv)| named(node, command, argv, database));
@@ -132,7 +153,7 @@ impl Job {
     }
 
     pub(crate) fn is_blocking_pop(&self) -> bool {
-        matches!(&*self.commands, [only] if resolve(only.argv()).is_some_and(is_blocking_pop))
+        matches!(&*self.commands, [only] if is_blocking_pop(only.command))
     }
 
     /// Whether the job has a command that may show versions. It cannot share a batch, because the copies lack the real
@@ -141,7 +162,6 @@ impl Job {
         self.is_isolated
             || self
                 .planned()
-                .iter()
                 .any(|(command, _)| command.spec.group == Group::Dynamo)
     }
 }

@@ -196,8 +196,11 @@ pub(super) fn add_to_string(
     to: &[u8],
     tag: Option<IntentTag>,
 ) -> Result<(), Refusal> {
-    keys.increment_general(key, tag, |current| sum(current, from, to))
-        .map(drop)
+    let sum = |current: &[u8]| sum(current, from, to);
+    match tag {
+        None => keys.increment(key, sum).map(drop),
+        Some(_) => keys.increment_general(key, tag, sum).map(drop),
+    }
 }
 
 /// Like [`sum`], for a hash field or a score.

@@ -13,8 +13,8 @@ use super::{Subrequests, publish};
 use crate::commands::dispatch::count_shareable_commits;
 use crate::commands::sort::names_others;
 use crate::commands::{
-    BatchRequest, Executed, Group, Job, admit_to_batch, find_followers, is_script, report_end,
-    report_start, resolve, show,
+    BatchRequest, Executed, Group, Job, JobCommand, admit_to_batch, find_followers, is_script,
+    report_end, report_start, resolve, show,
 };
 use crate::membership::Capability;
 use crate::node::Node;
@@ -75,9 +75,12 @@ enum State {
 /// A request of the batch that has no reply yet.
 struct Request {
     /// See [`BatchRequest`].
+    caching: Option<OwnedArgv>,
     multi: Option<OwnedArgv>,
     exec: Option<OwnedArgv>,
     statements: Vec<Statement>,
+    /// CLIENT CACHING applies to it, even if dispatch has answered that.
+    has_caching: bool,
     state: State,
     /// Its share of the time of its commit and its messages.
     nanos: u64,
@@ -90,6 +93,8 @@ impl Request {
         let statements = Statement::list(request.commands, request.exec.is_some());
         let has_keys = statements.iter().any(Statement::is_for_executor);
         Self {
+            has_caching: request.caching.is_some(),
+            caching: request.caching,
             multi: request.multi,
             exec: request.exec,
             statements,
@@ -132,7 +137,7 @@ impl Request {
     async fn reply(mut self, sub: &mut Subrequests<'_>) {
         let worker = Rc::clone(&sub.worker);
         let (node, stats) = (&*worker.node, &*worker.stats);
-        self.reply_to_multi(sub);
+        self.reply_to_prefix(sub);
         let reply = match (&self.state, self.statements.as_mut_slice()) {
             (State::Failed(error), _) if self.exec.is_some() => refuse_exec(sub, error),
             (State::Failed(error), _) => refuse(sub, error),
@@ -164,20 +169,22 @@ impl Request {
         move_reply(&mut sub.parent.output, reply);
     }
 
-    /// Reports MULTI, and appends the replies that precede that of EXEC.
-    fn reply_to_multi(&self, sub: &mut Subrequests<'_>) {
+    /// Reports CLIENT CACHING and MULTI, and appends the replies that precede the request's own.
+    fn reply_to_prefix(&self, sub: &mut Subrequests<'_>) {
         let (node, stats) = (&*sub.worker.node, &*sub.worker.stats);
-        if let Some(argv) = self.multi.as_ref().map(OwnedArgv::argv)
-            && let Some(command) = resolve(argv)
-        {
-            show(node, sub.session, command, argv);
-            let timing = report_start(stats, sub.session, command);
-            report_end(node, stats, sub.session, &timing, || Some(argv));
-            let replies = sub.reply(|reply| {
-                reply.ok();
-                self.statements.iter().for_each(|_| reply.simple("QUEUED"));
-            });
-            sub.parent.output.extend_from_slice(&replies);
+        for (words, queued) in [(&self.caching, 0), (&self.multi, self.statements.len())] {
+            if let Some(argv) = words.as_ref().map(OwnedArgv::argv)
+                && let Some(command) = resolve(argv)
+            {
+                show(node, sub.session, command, argv);
+                let timing = report_start(stats, sub.session, command);
+                report_end(node, stats, sub.session, &timing, || Some(argv));
+                let replies = sub.reply(|reply| {
+                    reply.ok();
+                    (0..queued).for_each(|_| reply.simple("QUEUED"));
+                });
+                sub.parent.output.extend_from_slice(&replies);
+            }
         }
     }
 }
@@ -189,14 +196,15 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, first: OwnedArgv, followers: 
         Some(queue) => (queue.commands, Some(first)),
         None => (vec![first], None),
     };
-    let first = BatchRequest {
-        multi: None,
+    let mut first = Request::new(BatchRequest {
         commands,
         exec,
-        bytes: 0,
-    };
-    let requests = std::iter::once(first).chain(followers);
-    let mut requests: VecDeque<Request> = requests.map(Request::new).collect();
+        ..BatchRequest::default()
+    });
+    let handle = &sub.session.handle;
+    first.has_caching = handle.with_tracker(|it| std::mem::take(&mut it.has_caching)) == Some(true);
+    let followers = followers.into_iter().map(Request::new);
+    let mut requests: VecDeque<Request> = std::iter::once(first).chain(followers).collect();
     let (mut requests_max, mut timeouts, mut patience) = (requests.len(), 0, Patience::Full);
     // An invalidation leaves with the next replies, so a tracked read must not commit ahead of earlier requests.
     let mut partitions =
@@ -458,8 +466,10 @@ fn record_results<'r>(
 fn divisible_job<'r>(sub: &Subrequests<'_>, requests: impl Iterator<Item = &'r Request>) -> Job {
     let mut job = new_job(sub, Vec::new());
     for request in requests {
+        let has_caching = Some(request.has_caching);
+        let commands = statement::for_executor(&request.statements);
         job.commands
-            .extend(statement::for_executor(&request.statements));
+            .extend(commands.map(|it| JobCommand { has_caching, ..it }));
         job.request_ends.push(job.commands.len());
     }
     job

@@ -49,7 +49,7 @@ pub(super) async fn run(
     let (worker, (questions, mut asked)) = (Rc::clone(&sub.worker), mpsc::channel(1));
     let locks = !applies_alone(sub)
         || job.is_exec
-        || !matches!(&*job.commands, [only] if scan_of(only) == Some(Scan::Page));
+        || !matches!(&*job.commands, [only] if scan_of(&only.words) == Some(Scan::Page));
     let finished = execute(&worker, job, quorum, Some(Lister { locks, questions }));
     let mut answers = Gathered::default();
     // The channel closes when the job leaves the executor.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Subrequests, With, publish};
 use crate::commands::{
-    Command, Executed, KeySpec, Plan, Semantics, Trait, counts_subscribers, is_script,
+    Command, Executed, JobCommand, KeySpec, Plan, Semantics, Trait, counts_subscribers, is_script,
     report_calls, resolve, show,
 };
 use crate::node::Node;
@@ -136,9 +136,9 @@ impl Statement {
 }
 
 /// The commands that the executor runs.
-pub(super) fn for_executor(statements: &[Statement]) -> impl Iterator<Item = OwnedArgv> {
+pub(super) fn for_executor(statements: &[Statement]) -> impl Iterator<Item = JobCommand> {
     let buffered = statements.iter().filter(|it| it.is_for_executor());
-    buffered.map(|it| it.words.clone())
+    buffered.map(|it| JobCommand::new(it.command, it.words.clone()))
 }
 
 /// Gives each of those commands the next result.

@@ -16,8 +16,8 @@ use super::{Subrequests, With, broadcast, optimistic_read, publish, seat_listing
 use crate::commands::context::Nothing;
 use crate::commands::unread::{NO_OWNER, tolerates_unread};
 use crate::commands::{
-    Executed, Job, counts_subscribers, is_compound_write, is_listing, is_script, preload_script,
-    report_calls, resolve,
+    Executed, Job, JobCommand, counts_subscribers, is_compound_write, is_listing, is_script,
+    preload_script, report_calls, resolve,
 };
 use crate::env::clock::sleep;
 use crate::node::Node;
@@ -62,7 +62,7 @@ pub(super) struct Committed {
 
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
-    let job = new_job(sub, vec![argv.into()]);
+    let job = new_job(sub, Vec::from_iter(JobCommand::resolve(argv)));
     run_command(sub, job).await
 }
 
@@ -154,7 +154,7 @@ async fn conclude_all(
 }
 
 /// The job of these commands in the client's session.
-pub(super) fn new_job(sub: &Subrequests<'_>, commands: Vec<OwnedArgv>) -> Job {
+pub(super) fn new_job(sub: &Subrequests<'_>, commands: Vec<JobCommand>) -> Job {
     let safe_writes = sub.worker.node.config.load().client.safe_writes;
     Job {
         commands,
@@ -193,12 +193,7 @@ pub(super) async fn run_job(
             turn: None,
         }));
     }
-    let commands = job.commands.iter().map(OwnedArgv::argv);
-    job.is_compound = !job.is_blocking_pop()
-        && is_compound_write(
-            &worker.node,
-            commands.filter_map(|argv| Some((resolve(argv)?, argv))),
-        );
+    job.is_compound = !job.is_blocking_pop() && is_compound_write(&worker.node, job.planned());
     if worker.node.steering.isolation.closes() && may_publish(&worker.node, &job) {
         publish::prepare(sub).await;
     }
@@ -209,7 +204,8 @@ pub(super) async fn run_job(
     let try_read_again = |timed_out| worker.plane.borrow_mut().try_read_again(timed_out);
     let (mut quorum, mut answers) = (sub.session.quorum, Gathered::default());
     // An EXEC or a script shows only by running that it lists keys.
-    let mut lists = matches!(&*job.commands, [only] if only.argv().get(0).is_some_and(is_listing));
+    let mut lists =
+        matches!(&*job.commands, [only] if only.words.argv().get(0).is_some_and(is_listing));
     loop {
         let finished = if lists && seat_listing::applies(sub) {
             Box::pin(seat_listing::run(sub, job, quorum)).await
@@ -236,7 +232,7 @@ pub(super) async fn run_job(
             Finish::Failed(error)
                 if error == NO_OWNER
                     && quorum.r != Some(R_NONE)
-                    && tolerates_unread(&worker.node, sub.session, &job.commands, &job.watched) =>
+                    && tolerates_unread(&worker.node, sub.session, &job) =>
             {
                 quorum.r = Some(R_NONE);
                 continue;
@@ -296,8 +292,7 @@ async fn run_query(sub: &mut Subrequests<'_>, database: Database, words: &[Box<[
 
 /// Whether a job can have notifications, or the messages of a script.
 fn may_publish(node: &Node, job: &Job) -> bool {
-    let mut commands = job.commands.iter().filter_map(|it| resolve(it.argv()));
-    node.keyspace.events.is_on() || commands.any(is_script)
+    node.keyspace.events.is_on() || job.commands.iter().any(|it| is_script(it.command))
 }
 
 /// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is
@@ -312,9 +307,10 @@ fn count_wide(node: &Node, job: &Job, executed: &[Executed]) {
         else {
             return;
         };
-        let commands = commands.iter().map(OwnedArgv::argv);
-        let keys = commands.filter_map(|argv| Some(resolve(argv)?.keys(argv)));
-        let mut partitions = keys.flatten().map(|key| node.keyspace.partition_of(key));
+        let keys = commands
+            .iter()
+            .flat_map(|it| it.command.keys(it.words.argv()));
+        let mut partitions = keys.map(|key| node.keyspace.partition_of(key));
         let first = partitions.next();
         if partitions.any(|other| Some(other) != first) {
             let calls = executed.iter().map(|it| it.calls.len() as u64).sum();

@@ -320,6 +320,18 @@ fn batches_are_sized_by_bytes_in_every_mode() {
             let work = Work::of(&cluster, seat, send(&mut client, &pipeline)).await;
             assert_eq!(work.batches, 1, "{mode}");
         }
+        // rueidis sends these for a SET and a cached GET.
+        let cached = ["SET k v", "CLIENT CACHING YES", "MULTI", "GET k", "EXEC"].repeat(50);
+        let mut client = cluster.connect(seat);
+        send(&mut client, &["CLIENT TRACKING ON OPTIN"]).await;
+        let load = async {
+            let replies = client.ask_all(&cached[1..]).await.join(" ");
+            assert_eq!(
+                replies,
+                "OK OK QUEUED [(nil)]".to_owned() + &" OK OK OK QUEUED [v]".repeat(49)
+            );
+        };
+        assert_eq!(Work::of(&cluster, seat, load).await.batches, 1);
         let before = info(&cluster, seat, "transactions_one_round").await;
         together(
             &cluster,

@@ -29,7 +29,7 @@ impl Job {
     pub(crate) fn bytes(&self) -> usize {
         /// What an effect adds to the name or the value of an element.
         const WORD_BYTES: usize = 32;
-        let words = self.commands.iter().flat_map(|it| it.argv().iter());
+        let words = self.commands.iter().flat_map(|it| it.words.argv().iter());
         words.map(|it| it.len() + WORD_BYTES).sum()
     }
 
@@ -58,13 +58,12 @@ impl Job {
     /// Whether a first run without locks is likely to pass validation, and costs little if it does not. WATCH and
     /// causal contexts need the seat's copy, and blocked clients compete for their keys.
     pub(crate) fn may_skip_locks(&self, node: &Node) -> bool {
-        let planned = self.planned();
         self.watched.is_empty()
-            && planned.iter().any(|(command, _)| command.write)
-            && planned.iter().all(|(command, argv)| {
+            && self.planned().any(|(command, _)| command.write)
+            && self.planned().all(|(command, argv)| {
                 !command.waits
                     && command.spec.group != Group::Dynamo
-                    && (!is_script(command) || is_quick(node, command, *argv))
+                    && (!is_script(command) || is_quick(node, command, argv))
             })
     }
 }

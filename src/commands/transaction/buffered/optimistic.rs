@@ -44,8 +44,7 @@ fn only_reads(command: &Command) -> bool {
 impl Job {
     /// Whether the job does nothing but read several keys in one command or one batch, or is likely to read many.
     pub(crate) fn reads_many(&self, node: &Node) -> bool {
-        let keys = self.commands.iter().try_fold(0, |keys, words| {
-            let (command, argv) = (super::resolve(words.argv())?, words.argv());
+        let keys = self.planned().try_fold(0, |keys, (command, argv)| {
             if is_script(command) {
                 return reads_many(node, command, argv).then_some(KEYS_MIN);
             }
@@ -61,7 +60,7 @@ impl Job {
 
     /// Marks the job's scripts that have only read, and made many calls.
     pub(crate) fn note_reading_scripts(&self, node: &Node, executed: &[Executed]) {
-        for (words, one) in self.commands.iter().zip(executed) {
+        for ((command, argv), one) in self.planned().zip(executed) {
             let mut calls = one.calls.iter().filter(|call| call.is_from_script);
             if one.calls.len() > KEYS_MIN
                 && calls.all(|call| {
@@ -69,9 +68,8 @@ impl Job {
                         .by_number(call.command)
                         .is_some_and(only_reads)
                 })
-                && let Some(command) = super::resolve(words.argv())
             {
-                set_reads_many(node, command, words.argv(), true);
+                set_reads_many(node, command, argv, true);
             }
         }
     }
@@ -87,7 +85,7 @@ impl Job {
         write_batch.draft().read_set = Some(ReadSet::default());
         let mut executed = Vec::with_capacity(self.commands.len());
         let (budget_end, mut replies) = (node.clock.now() + RUN_BUDGET, Gathered::default());
-        for (position, (command, argv)) in self.planned().into_iter().enumerate() {
+        for (position, (command, argv)) in self.planned().enumerate() {
             let mut reply = Vec::new();
             let mut context = Context {
                 keys: Locked::new(&node.keyspace, session.database, now, &mut write_batch),

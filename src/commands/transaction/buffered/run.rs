@@ -84,7 +84,9 @@ impl<'a> Run<'a> {
         let (mut session, mut growth) = (job.session(), Growth::default());
         let (mut all, mut replies) = (Vec::with_capacity(job.commands.len()), Gathered::default());
         let mut is_spent = false;
-        for (position, (command, argv)) in job.planned().into_iter().enumerate() {
+        for (position, one) in job.commands.iter().enumerate() {
+            let (command, argv) = (one.command, one.words.argv());
+            session.has_caching = one.has_caching;
             let executed = if let Some(stopped) = job.stopped.get(&position) {
                 // The script has used up the budget in an earlier run.
                 is_spent = true;

@@ -21,7 +21,10 @@ use crate::record::counter::{IntentId, IntentTag};
 fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     let words = |words: &Vec<&str>| OwnedArgv::from_words(words.iter().map(|word| word.as_bytes()));
     Job {
-        commands: commands.iter().map(words).collect(),
+        commands: commands
+            .iter()
+            .filter_map(|it| super::JobCommand::resolve(words(it).argv()))
+            .collect(),
         request_ends: Vec::new(),
         wants_intents: false,
         is_compound: false,

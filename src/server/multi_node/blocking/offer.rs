@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::{is_null, leave_former_seat};
 use crate::commands::blocking::{Awaited, consumer_group, last_id_positions};
-use crate::commands::{Command, Job, report_calls};
+use crate::commands::{Command, Job, JobCommand, report_calls};
 use crate::membership::Capability;
 use crate::node::clients::blocked_calls::{Access, BlockedCall, BlockedClient};
 use crate::node::clients::message_order::has_total_order;
@@ -189,7 +189,7 @@ impl Offer {
         }
         let job = Job {
             blocked: Some(Arc::clone(call)),
-            ..transaction::new_job(sub, vec![argv.into()])
+            ..transaction::new_job(sub, Vec::from_iter(JobCommand::resolve(argv)))
         };
         transaction::run_command(sub, job).await
     }
