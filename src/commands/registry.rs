@@ -57,6 +57,12 @@ pub struct Command {
     flags: u32,
 }
 
+impl std::fmt::Debug for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.spec.name)
+    }
+}
+
 impl Command {
     /// Does the command or its container have this trait?
     #[inline]

@@ -278,6 +278,8 @@ pub(crate) struct Workspace {
     again: Again,
     /// The parts of long strings that earlier runs lacked.
     ranges: BTreeMap<Key, LackedRanges>,
+    /// A command has needed the real versions of a key.
+    needs_versions: bool,
     pub(crate) clock: ClockReading,
     /// The count of arrivals of blocked clients at the clock reading.
     pub(crate) arrivals: u64,
@@ -311,6 +313,7 @@ impl Workspace {
             arrivals: node.observers.blocked.arrivals(),
             again: Again::for_transaction(node),
             ranges: BTreeMap::new(),
+            needs_versions: false,
             clock: ClockReading::default(),
             serves_blocked: true,
         }
@@ -343,6 +346,9 @@ impl Workspace {
     /// About how many bytes the intents of these effects hold.
     pub(crate) fn intent_bytes(&self, effects: &[Effect]) -> usize {
         let bytes = |effect: &Effect| {
+            if effect.replaces() && !effect.patches() {
+                return effect.bytes();
+            }
             let snapshot = self
                 .snapshots
                 .get(&effect.key)
@@ -384,6 +390,7 @@ impl Workspace {
         let mut run = Run::new(node, stats, &mut self.again, self.replica.as_ref());
         let draft = run.draft();
         draft.sources = Sources::new(Arc::clone(&self.snapshots), self.replica.clone(), seed);
+        draft.sources.keeps_versions = self.needs_versions || jobs.clone().any(Job::must_run_alone);
         draft.audiences.clone_from(&self.audiences);
         draft.may_touch = may_touch;
         draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
@@ -444,6 +451,7 @@ impl Workspace {
         let mut sources = draft.sources;
         sources.failure.take().map_or(Ok(()), Err)?;
         let result = result.filter(|_| sources.needed.is_empty());
+        self.needs_versions |= !sources.versioned.is_empty();
         lacking.append(&mut sources.needed);
         self.guesses = std::mem::take(&mut sources.guesses);
         self.clock.first_deadline = draft.first_deadline;

@@ -271,7 +271,7 @@ impl Locked<'_> {
 
     /// Stores a simple record, local or received.
     #[inline]
-    pub(super) fn put_simple(
+    pub(in crate::node) fn put_simple(
         &mut self,
         place: Place,
         key: &[u8],

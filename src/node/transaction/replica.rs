@@ -18,6 +18,7 @@ use bytes::Bytes;
 use super::snapshot::{
     Extent, check_parts, check_whole, collection_digest, copy_extent, versions_of,
 };
+use super::sources::only_version;
 use crate::env::rng::Sampler;
 use crate::membership::Capability;
 use crate::node::keyspace::partition::Residency;
@@ -45,6 +46,8 @@ const WRITER_KEY_BYTES_MAX: usize = 256;
 pub(super) enum LocalCopy {
     /// A small collection, already decoded.
     Packed(Box<Collection>),
+    /// The encoded record of a string with one version.
+    String(Box<[u8]>),
     Record(Record),
     /// A missing key, a long string or an excerpt, in the form in which a seat would send it.
     Encoded(Content),
@@ -154,6 +157,11 @@ impl Replica {
             }
             let copy = if let Content::Missing | Content::LongString { .. } = snapshot.content {
                 LocalCopy::Encoded(snapshot.content.clone())
+            } else if let Some(bytes) = keys
+                .record_bytes(name)
+                .filter(|it| only_version(it).is_some())
+            {
+                LocalCopy::String(bytes.into())
             } else if let excerpt @ Extent::Excerpt(..) = Extent::for_this_node(keys, name) {
                 LocalCopy::Encoded(copy_extent(keys, name, &excerpt).ok()?)
             } else if let Some(Cow::Owned(packed)) = keys.collection_at(place, name) {

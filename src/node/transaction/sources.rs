@@ -9,6 +9,9 @@
 //!
 //! A run that cannot count continues all the same, to find the other keys that the next run will need.
 //!
+//! A string with one version is *adopted*: its copy gets the run's own actor, so that commands take the same fast paths
+//! as on a single node. If a command then needs the real versions, the next run adopts nothing.
+//!
 //! A *run* is one execution of the commands. It *counts* if its result may be committed, and is repeated otherwise.
 //! `copies` is its private keyspace. A *digest* is a hash of a collection's versions. An *excerpt* is a partial copy,
 //! and a `Lack` describes the part that a command has missed in it.
@@ -30,7 +33,7 @@ use crate::protocol::transaction::Key;
 use crate::protocol::transaction::message::{Content, Snapshot};
 use crate::record::collection::{Filling, Lack};
 use crate::record::stream::Writer;
-use crate::record::{CodecError, Kind};
+use crate::record::{self, CodecError, Kind, Peek, Simple};
 use crate::types::{ActorIndex, Hlc};
 
 /// A run that needs more elements of a list shares the replica's whole tree instead. Copying an element costs as much
@@ -55,6 +58,8 @@ pub(crate) struct Sources {
     /// Seeds the random picks from excerpts.
     serial: u64,
     local: BTreeMap<Key, Local>,
+    /// The copies of the seats' records keep their actors.
+    pub(crate) keeps_versions: bool,
     /// Keys that were used without a lock, as the run saw them.
     pub(crate) guesses: BTreeMap<Key, Snapshot>,
     /// Keys whose content must come from their seats. If there is one, the run does not count.
@@ -114,9 +119,22 @@ impl Sources {
     /// Requires the seat's copy of a key, because the run needs its causal history. Replicas with the same versions can
     /// have different histories.
     pub(crate) fn require_seat(&mut self, key: Key) {
-        if self.local.contains_key(&key) || self.strings.contains_key(&key) {
+        let is_adopted = self
+            .snapshots
+            .get(&key)
+            .is_some_and(|it| self.adoptable(&it.content).is_some());
+        if is_adopted || self.local.contains_key(&key) || self.strings.contains_key(&key) {
             self.versioned.insert(key.clone());
             self.needed.insert(key);
+        }
+    }
+
+    fn adoptable<'c>(&self, content: &'c Content) -> Option<Simple<'c>> {
+        match content {
+            Content::Record { bytes } if !self.keeps_versions => {
+                only_version(portable::split(bytes).ok()?.1)
+            }
+            _ => None,
         }
     }
 
@@ -160,6 +178,13 @@ impl Sources {
                 let write = CollectionWrite::new(copies, place, name, Hlc(0), Author::Others);
                 // Copies are neither logged nor replicated, so the delta can be empty.
                 copies.store_collection(write, None, packed, Shape::Delta(&[]));
+            }
+            LocalCopy::String(bytes) => {
+                adopt(
+                    copies,
+                    name,
+                    only_version(&bytes).expect("the replica has checked that"),
+                );
             }
             LocalCopy::Record(record) => {
                 copies.put(place, name, &record, record.last(), Author::Others);
@@ -223,6 +248,9 @@ impl Sources {
         fingerprint: u64,
     ) {
         let name = select(copies, key);
+        if let Some(version) = self.adoptable(content) {
+            return adopt(copies, name, version);
+        }
         let put = match content {
             Content::Missing | Content::Digest { .. } => Ok(()),
             Content::LongString {
@@ -261,6 +289,23 @@ impl Sources {
             self.failure.get_or_insert_with(|| refusal.to_string());
         }
     }
+}
+
+/// The version of an encoded string that has no other.
+pub(super) fn only_version(bytes: &[u8]) -> Option<Simple<'_>> {
+    match record::peek(bytes).ok()? {
+        Peek::Simple(simple) => Some(simple),
+        Peek::General => Some(record::plain(bytes).ok()??.version),
+        Peek::Packed | Peek::Collection(_) => None,
+    }
+}
+
+fn adopt(copies: &mut Locked<'_>, name: &[u8], mut version: Simple<'_>) {
+    version.dot.actor = copies.keyspace().actor();
+    // A write of the run must get another dot, or its fingerprint would not show it.
+    copies.keyspace().clock.observe(version.dot.hlc);
+    let place = copies.place(name);
+    copies.put_simple(place, name, &version, Author::ThisNode);
 }
 
 /// Stores a portable record, which lists the IDs of its actors. A large collection is built straight from the bytes if

@@ -23,7 +23,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     Job {
         commands: commands
             .iter()
-            .filter_map(|it| super::JobCommand::resolve(words(it).argv()))
+            .filter_map(|it| JobCommand::resolve(words(it).argv()))
             .collect(),
         request_ends: Vec::new(),
         wants_intents: false,

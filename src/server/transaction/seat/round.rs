@@ -1,5 +1,7 @@
 //! One round of a seat's steps: each open step runs once, and their writes go to the commit log and the replicas.
 
+use std::rc::Rc;
+
 use crate::node::Node;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::flush::Flush;
@@ -66,7 +68,7 @@ impl Round {
     }
 
     /// Logs and sends the writes, unless they can wait for the worker's next ones. False: the log has failed.
-    pub(super) async fn log(&self, worker: &Worker, all: &[Participant]) -> bool {
+    pub(super) async fn log(&self, worker: &Rc<Worker>, all: &[Participant]) -> bool {
         let (node, mut is_logged) = (&worker.node, true);
         let may_wait = || self.only_cleans_up || may_defer_deltas(node, all);
         if self.has_written && self.pending.is_empty() && may_wait() {
