@@ -67,6 +67,10 @@ spec:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             tcpSocket: {port: redis}
+          # The Service must drop this pod first. A connection to the address of a pod that is gone gets no answer.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           resources: {{- toYaml .Values.haproxy.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
