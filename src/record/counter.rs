@@ -266,7 +266,7 @@ fn without_shadowed_sums(
     versions: &[Version],
     actors: &ActorTable,
 ) -> Option<Versions> {
-    let is_retimed = |it: &Version| it.stamp != it.dot.hlc && !it.is_zero_base();
+    let is_retimed = |it: &Version| it.stamp != it.dot.hlc && !it.is_unset_base();
     if kind != Kind::Hash || !versions.iter().any(is_retimed) {
         return None;
     }

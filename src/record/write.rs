@@ -165,7 +165,7 @@ impl Record {
             return true;
         };
         if version.value.is_none() {
-            version.make_base();
+            version.make_base(Kind::String);
         }
         version.dot = mint.dot;
         version.expiry = expiry;

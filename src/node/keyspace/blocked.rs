@@ -124,7 +124,7 @@ impl Queue {
             // The clients behind one that does not react may be unreachable too, so the whole group is woken.
             match wanted.group.as_ref().filter(|_| !line.is_stuck(now)) {
                 Some(group) => {
-                    line.wake_first(|| stream.map_or(0, |it| it.undelivered(group)), now, woken)
+                    line.wake_first(|| stream.map_or(0, |it| it.undelivered(group)), now, woken);
                 }
                 None => line.wake_all(now, woken),
             }

@@ -290,7 +290,7 @@ fn reap(
             Some(_) => {
                 next = Some(WallMs(
                     now.0 + LOSERS_PERIOD_MS - now.0.wrapping_add(at.token.0) % LOSERS_PERIOD_MS,
-                ))
+                ));
             }
             None => {}
         }

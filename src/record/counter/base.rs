@@ -21,8 +21,12 @@ impl Annotation {
 }
 
 impl Version {
-    /// Turns the tombstone of a counter that was incremented concurrently into a base of 0, which can hold a TTL.
-    pub(in crate::record) fn make_base(&mut self) {
+    pub(super) fn is_unset_base(&self) -> bool {
+        self.counts.seen.iter().any(Annotation::marks_unset_base)
+    }
+
+    /// Turns the tombstone of a counter that was incremented concurrently into a base of 0.
+    pub(in crate::record) fn make_base(&mut self, kind: Kind) {
         let mark = Annotation {
             dot: Dot::new(self.dot.actor, Hlc(0)),
             began: UNSET,
@@ -35,7 +39,7 @@ impl Version {
             .filter(|it| it.order() != mark.order());
         self.counts.seen = others.copied().chain([mark]).collect();
         self.counts.seen.sort_by_key(Annotation::order);
-        self.value = Some(Number::Integer(0).bytes());
+        self.value = Some(Number::from_bits(kind, 0).bytes());
     }
 
     /// Whether this value has only had its TTL changed since `run` added to it. A value that was set concurrently with
@@ -45,7 +49,7 @@ impl Version {
         else {
             return false;
         };
-        if self.counts.seen.iter().any(Annotation::marks_unset_base) {
+        if self.is_unset_base() {
             return true;
         }
         let is_start = |number| {

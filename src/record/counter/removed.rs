@@ -1,6 +1,5 @@
 //! What the removal of a hash field or a member has seen of its counter.
 
-use super::number::Number;
 use super::{Annotation, Counts, active_runs, overwrite_notes};
 use crate::record::{Kind, Version};
 use crate::types::{Hlc, WallMs};
@@ -51,15 +50,17 @@ impl RemovedCount {
 
     /// A value of 0 with the notes. It ranks below every other value.
     pub(in crate::record) fn base(&self, kind: Kind, dot: Dot, expiry: Option<WallMs>) -> Version {
-        Version {
+        let mut base = Version {
             dot,
             stamp: Hlc(0),
             expiry,
-            value: Some(Number::from_bits(kind, 0).bytes()),
+            value: None,
             counts: Counts {
                 run: None,
                 seen: self.0.as_slice().into(),
             },
-        }
+        };
+        base.make_base(kind);
+        base
     }
 }
