@@ -43,6 +43,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// with more clients than this one.
 const BACKLOG_MIN: usize = 64;
 
+/// With strong keys, long timeouts end at multiples of this. Redis checks them only every 100 ms when it is idle.
+const TIMEOUT_STEP_MS: u64 = 20;
+
 /// What a client finds when it joins the wait queues of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
@@ -67,7 +70,9 @@ pub(super) async fn run(
         // The command itself knows which of several wrong arguments Redis reports.
         return attempt(sub, argv).await;
     };
-    let deadline = awaited.timeout.and_then(|most| began.checked_add(most));
+    let deadline = awaited
+        .timeout
+        .and_then(|most| began.checked_add(rounded(sub, most)));
     let handle = Arc::clone(&sub.session.handle);
     handle.last_command.store(command.number, Ordering::Relaxed);
     if command.spec.group != Group::Stream && has_backlog(sub, &awaited) {
@@ -93,6 +98,17 @@ pub(super) async fn run(
     handle.blocked.store(false, Ordering::Release);
     handle.is_delayed.store(false, Ordering::Relaxed);
     reply
+}
+
+/// Lengthens a timeout of a second or more by up to a step, so that the [last attempts](time_out) of idle workers share
+/// their transactions.
+fn rounded(sub: &Subrequests<'_>, timeout: Duration) -> Duration {
+    let node = &sub.worker.node;
+    if timeout.as_secs() == 0 || is_alone(sub) || !node.keyspace.policies.load().has_strong() {
+        return timeout;
+    }
+    let end_ms = node.mono_ms() + u64::from(timeout.subsec_millis());
+    timeout + Duration::from_millis(end_ms.next_multiple_of(TIMEOUT_STEP_MS) - end_ms)
 }
 
 /// Whether this node's copy of the first key has plenty of elements for all clients that may be waiting, given that the

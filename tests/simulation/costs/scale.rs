@@ -150,6 +150,23 @@ fn clients_that_come_together_cost_each_the_same() {
 }
 
 #[test]
+#[ignore = "CI: a few seconds"]
+fn idle_workers_share_the_transactions_that_end_their_waits() {
+    under_recipe(|cluster, seat| async move {
+        let mut workers = Vec::new();
+        for _ in 0..50 {
+            workers.push(begin(&cluster, seat, "BRPOP a b 1"));
+            cluster.wait_ms(2).await;
+        }
+        cluster.wait_ms(800).await;
+        assert!(!workers[0].is_finished());
+        let work = Work::of(&cluster, seat, cluster.wait_ms(300)).await;
+        assert!(workers.iter().all(tokio::task::JoinHandle::is_finished));
+        assert!((1..=10).contains(&work.batches), "{work:?}");
+    });
+}
+
+#[test]
 #[ignore = "second tier: slow"]
 fn requests_that_wait_for_a_lock_cost_others_nothing() {
     under_recipe(|cluster, seat| async move {

@@ -27,7 +27,7 @@ fn a_large_request_does_not_restart_for_its_expiring_keys() {
         (
             "d",
             "'SET',k,1",
-            "EVAL for\t_,k\tin\tipairs(ARGV)do\tredis.call('INCR',k)end 0",
+            "EVAL for\t_,k\tin\tipairs(ARGV)do\tredis.call('INCR',k)end 1 declared",
             "",
         ),
     ] {
