@@ -56,13 +56,13 @@ impl DiskEngine {
             }
             complete += 1;
         }
-        self.keyspace.may_be_cold.store(false, Ordering::Release);
-        // A key may have been evicted since its partition was loaded, and the line above has then overwritten its flag.
-        // So check again afterwards. Any later eviction sets the flag itself.
-        let mut ids = self.keyspace.partition_ids();
-        if ids.any(|id| !self.keyspace.lock(id).complete) {
-            self.keyspace.may_be_cold.store(true, Ordering::Release);
+        // A key may have been evicted since its partition was loaded. It would look missing without the flag.
+        let ids = self.keyspace.partition_ids();
+        let partitions: Vec<_> = ids.map(|id| self.keyspace.lock(id)).collect();
+        if partitions.iter().all(|it| it.complete) {
+            self.keyspace.may_be_cold.store(false, Ordering::Release);
         }
+        drop(partitions);
         let millis = self.clock.now().duration_since(started).as_millis() as u64;
         tracing::info!(
             partitions = complete,
