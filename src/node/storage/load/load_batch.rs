@@ -159,7 +159,7 @@ impl<'k> LoadBatch<'k> {
         between <= (self.keys.len() * ENTRIES_PER_KEY_MAX) as u128
     }
 
-    pub(super) fn into_keys(self) -> impl Iterator<Item = (OwnedKey, Need)> {
+    pub(super) fn into_keys(self) -> impl ExactSizeIterator<Item = (OwnedKey, Need)> {
         self.keys.into_iter()
     }
 }

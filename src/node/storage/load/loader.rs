@@ -199,8 +199,9 @@ impl Loader {
         let (mut receivers, mut reads) = (Vec::new(), Vec::new());
         let batch_bytes = Arc::default();
         let is_dense = batch.is_dense();
-        let job_keys = self.readers.job_keys();
-        for (key, need) in batch.into_keys() {
+        let keys = batch.into_keys();
+        let job_keys = self.readers.job_keys(keys.len());
+        for (key, need) in keys {
             if let Some((receiver, read)) = self.join(keyspace, key.to_ref(), need) {
                 receivers.push(receiver);
                 reads.extend(read);

@@ -80,13 +80,15 @@ impl Readers {
         self.signal.notify_all();
     }
 
-    /// The number of keys that one job should read.
-    pub(super) fn job_keys(&self) -> usize {
+    /// The number of keys that one job should read, out of a batch with this many.
+    pub(super) fn job_keys(&self, batch_keys: usize) -> usize {
         let state = self.state.lock();
         if state.threads > 0 && state.latency > SLOW {
             // Slow reads get a job each, so that they run in parallel. Once every thread has work, that gains nothing,
-            // and jobs grow with the queue.
-            (1 + state.jobs.len() / THREADS_MAX).min(JOB_KEYS)
+            // and jobs grow with the batch and the queue.
+            (batch_keys + state.jobs.len())
+                .div_ceil(THREADS_MAX)
+                .clamp(1, JOB_KEYS)
         } else {
             JOB_KEYS
         }
@@ -188,7 +190,8 @@ mod tests {
     #[test]
     fn slow_reads_run_side_by_side() {
         let readers = after_slow_reads(400);
-        assert_eq!(readers.job_keys(), 1);
+        assert_eq!(readers.job_keys(THREADS_MAX), 1);
+        assert_eq!(readers.job_keys(4 * THREADS_MAX), 4);
         let all = Arc::new(Barrier::new(THREADS_MAX));
         let (sender, ended) = mpsc::channel();
         for _ in 0..2 * THREADS_MAX {
@@ -209,7 +212,7 @@ mod tests {
     fn large_values_get_no_more_threads() {
         let readers = after_slow_reads(LARGE_BYTES);
         assert_eq!(readers.limit(&readers.state.lock()), readers.cores);
-        assert_eq!(readers.job_keys(), JOB_KEYS);
+        assert_eq!(readers.job_keys(1), JOB_KEYS);
         readers.close();
     }
 }
