@@ -273,7 +273,14 @@ impl Run {
             .log
             .push(format!("{:>7} ms: {round:?}", simulated_ms()));
         self.inflict(round).await;
+        let first = self.expiring.len();
         self.add_expiring(round.minority[0]).await;
+        if let (Fault::Freeze | Fault::Suspend, Some(value)) =
+            (round.fault, self.expiring.get_mut(first))
+        {
+            // Until a peer answers, the node cannot tell that it has stood still (`inherent-limits.md`).
+            value.earliest_ms -= NOTICED_MS;
+        }
         self.use_ttls(NOTICED_MS).await;
         for &node in &round.minority {
             self.cluster.set_machine_clock(node, 0);

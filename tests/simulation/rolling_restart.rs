@@ -170,6 +170,13 @@ impl Run {
 async fn rolling_restart(cluster: Cluster, seed: u64) -> Vec<String> {
     (0..NODES).for_each(|node| cluster.warm_up(node));
     cluster.wait_ms(HANDOVER_MS).await;
+    // The WATCH of a missing key must fail when its seat moves, because a creation may have left no record.
+    for client in 0..CLIENTS {
+        assert_eq!(
+            cluster.ask(0, &format!("SET {{{client}}}:first 0")).await,
+            "OK"
+        );
+    }
     // A replica repairs a large collection in the background, while commands on it wait.
     if seed.is_multiple_of(5) {
         let members: Vec<String> = (0..1_100).map(|it| it.to_string()).collect();
