@@ -35,6 +35,25 @@ fn a_read_after_watch_sees_the_watched_version() {
     });
 }
 
+/// The executor reaches the seat of `late` slowly, so that key is still locked when a client sees the other write.
+#[test]
+fn a_transaction_that_a_client_has_seen_fails_none_of_its_later_watches() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(NOTICED_MS).await;
+        let [early, late] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+        cluster.slow(0, 1, 30);
+        let (mut writer, write) = (cluster.connect(0), format!("MSETNX {early} 1 {late} 1"));
+        let written = spawn_local(async move { writer.ask_all(&[&write]).await });
+        let mut client = cluster.connect(2);
+        while client.ask_all(&[&format!("GET {early}")]).await != ["1"] {
+            assert!(!written.is_finished());
+        }
+        let [watch, increment] = ["WATCH", "INCR"].map(|it| format!("{it} {late}"));
+        let replies = client.ask_all(&[&watch, "MULTI", &increment, "EXEC"]).await;
+        assert_eq!(replies[3], "[2]");
+    });
+}
+
 /// A returning seat coordinates before it has the writes that it missed. They precede the WATCH, so they are no change.
 #[test]
 #[ignore = "CI: a few seconds"]

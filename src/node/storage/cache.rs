@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
@@ -97,9 +97,23 @@ impl DiskEngine {
     /// Suspends eviction for one command at a time. The memtable gets time to shrink between holders, so it exceeds its
     /// limit by at most one command's keys. Returns `None` if the node is stopping.
     pub async fn hold_cache(self: &Arc<Self>) -> Option<CacheHold> {
-        let turn = Arc::clone(&self.cache_turn).acquire_owned().await.ok()?;
+        self.hold_cache_by(None).await
+    }
+
+    /// With a `deadline`, it returns `None` if another command still holds the cache then. Nothing is evicted for as long
+    /// as that lasts, so the caller can go on.
+    pub(crate) async fn hold_cache_by(
+        self: &Arc<Self>,
+        deadline: Option<Instant>,
+    ) -> Option<CacheHold> {
+        let left = || deadline.map(|it| it.saturating_duration_since(self.clock.now()));
+        let turn = Arc::clone(&self.cache_turn).acquire_owned();
+        let turn = match left() {
+            Some(left) => tokio::time::timeout(left, turn).await.ok()?.ok()?,
+            None => turn.await.ok()?,
+        };
         for _ in 0..TURN_STEPS {
-            if self.excess() == 0 {
+            if self.excess() == 0 || left() == Some(Duration::ZERO) {
                 break;
             }
             sleep(TURN_STEP).await;

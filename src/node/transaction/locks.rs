@@ -215,7 +215,7 @@ impl Locks {
     }
 
     /// Does any transaction hold this key here under a lease that still runs?
-    pub(super) fn is_leased(&self, partition: PartitionId, key: LockId, now: MonoMs) -> bool {
+    pub(crate) fn is_leased(&self, partition: PartitionId, key: LockId, now: MonoMs) -> bool {
         self.with(partition, |state| state.table.is_key_locked(key, now))
     }
 

@@ -17,8 +17,8 @@ use crate::node::{Locked, WriteBatch};
 use crate::protocol::disk_limit::{Cutoff, PartitionUsage, Usage};
 use crate::protocol::transaction::Key;
 use crate::repair::gc::replication_barrier::Barrier;
+use crate::replication::transaction::is_seated;
 use crate::replication::{Heard, PendingReplies, Router, rpc};
-use crate::server::watch::may_be_stale;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::worker::Worker;
@@ -144,7 +144,9 @@ impl<'a> Remover<'a> {
     async fn evict_batch(&self, mut victims: Vec<StoredKey>, role: Role) {
         let node = &self.worker.node;
         let before = node.shared_routing();
-        let is_stale = |it: &&StoredKey| !it.is_plain && may_be_stale(node, &it.key.name);
+        let is_stale = |it: &&StoredKey| {
+            !it.is_plain && !is_seated(&before, node.keyspace.partition_of(&it.key.name))
+        };
         let stale: Vec<_> = victims.iter().filter(is_stale).map(|it| &it.key).collect();
         let unread = self.read_from_owners(&stale).await;
         victims.retain(|it| !unread.contains(&it.key));

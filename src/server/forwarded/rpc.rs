@@ -62,7 +62,7 @@ impl Forwarded {
             Lane::BatchOrTask => match Request::decode(&words) {
                 Ok(Request::Count(_)) if node.keyspace.is_any_stuck() => Lane::Task,
                 Ok(Request::Fingerprint(it))
-                    if !it.is_local && watch::may_be_stale(node, &it.key) =>
+                    if !it.is_local && watch::may_be_stale(node, forwarded.database, &it.key) =>
                 {
                     Lane::Task
                 }

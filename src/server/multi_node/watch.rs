@@ -40,7 +40,7 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
             let read = request(&[b"TYPE".as_slice(), key]);
             sub.with([With::Database(database)]).run(read).await;
         } else if seat_call(sub, key).is_some_and(|(to, _)| to == NodeIndex::ME)
-            && may_be_stale(&sub.worker.node, key)
+            && may_be_stale(&sub.worker.node, database, key)
             && sub.now() < deadline
         {
             catch_up(&sub.worker, database, key).await;

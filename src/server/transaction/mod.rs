@@ -6,6 +6,7 @@
 //! | `attempt` | one attempt of a batch: lock, run, commit |
 //! | `transport` | takes steps to their seats |
 //! | `seat` | carries out steps at this node |
+//! | `loads` | loads their cold keys |
 //! | `terms` | finishes the records of the commit in one round |
 //! | `expiry` | deletes expired strong keys |
 //! | `flush` | runs FLUSHDB and FLUSHALL |
@@ -15,11 +16,13 @@ mod attempt;
 mod executor;
 mod expiry;
 mod flush;
+mod loads;
 mod recovery;
 mod seat;
 mod terms;
 mod transport;
 
+pub(super) use self::seat::await_lock;
 pub(super) use executor::execute;
 pub(super) use expiry::expire_strong_keys;
 pub(super) use flush::flush;

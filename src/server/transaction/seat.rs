@@ -9,11 +9,12 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use self::round::Round;
+use super::loads::Loads;
+use crate::node::transaction::Ticket;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::transaction::Participant;
 use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
-use crate::types::threshold::Threshold;
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -21,9 +22,6 @@ const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Loads may continue for this long after the request's deadline, because a large key takes seconds.
 pub(super) const LOAD_GRACE: Duration = Duration::from_secs(10);
-
-/// After this many rounds of loads the cache must be evicting the step's keys, so the driver pins it.
-pub(super) const LOADS_UNHELD: usize = 20;
 
 /// What another node sends along with a one-phase commit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,7 +47,7 @@ pub(super) async fn carry_out(
     let mut all: Vec<Participant> = all
         .map(|(at, step)| Participant::new(at, step, deadline_us))
         .collect();
-    let (mut loads, mut cache_hold) = (0, None);
+    let (mut loads, turn_until) = (Loads::default(), node.clock.now() + wait / 4);
     loop {
         let mut round = Round::run(worker, terms, &mut all, id);
         let is_logged = round.log(worker, &all).await;
@@ -74,13 +72,9 @@ pub(super) async fn carry_out(
             return conclude(worker, terms, all);
         }
         if !cold.is_empty() {
-            loads += 1;
-            if Threshold::StepLoads.is_exceeded(loads, LOADS_UNHELD) && cache_hold.is_none() {
-                cache_hold = node.hold_cache().await;
-            }
-            node.load_each(cold).await;
+            loads.load(node, cold, turn_until).await;
         } else if waits {
-            await_lock(&all).await;
+            await_lock(all.iter().filter_map(Participant::ticket)).await;
         }
     }
 }
@@ -107,12 +101,10 @@ async fn await_replicas(
     renewed(until.map_or(deadline, |until| until.clamp(deadline, limit)))
 }
 
-/// Waits until a lock of one of these steps may be free, or until the next poll.
-async fn await_lock(all: &[Participant]) {
+/// Waits until a lock of one of these tickets may be free, or until the next poll.
+pub(in crate::server) async fn await_lock<'t>(tickets: impl Iterator<Item = &'t Ticket> + Clone) {
     let signalled = std::future::poll_fn(|context| {
-        let mut tickets = all.iter().filter_map(Participant::ticket);
-        let is_raised = tickets.any(|ticket| ticket.subscribe(context.waker()));
-        if is_raised {
+        if tickets.clone().any(|it| it.subscribe(context.waker())) {
             Poll::Ready(())
         } else {
             Poll::Pending

@@ -12,7 +12,7 @@ use crate::env::task;
 use crate::protocol::transaction::{Branch, TransactionId};
 use crate::replication::rpc;
 use crate::replication::transaction::term::{Halt, Takeover, Urgency, term_epoch};
-use crate::server::transaction::seat::LOADS_UNHELD;
+use crate::server::transaction::loads::Loads;
 use crate::types::{NodeId, PartitionId};
 use crate::worker::Worker;
 
@@ -138,7 +138,7 @@ async fn open_attempts(worker: &Worker, executor: NodeId) -> Option<Vec<Transact
 /// Runs the steps of a takeover. Each needs a majority. If one fails, the next sweep starts again.
 async fn take_over(writer: TermWriter<'_>) {
     let worker = writer.worker;
-    let (mut takeover, mut cache_hold, mut loads) = (Takeover::default(), None, 0);
+    let (mut takeover, mut loads) = (Takeover::default(), Loads::default());
     while !matches!(takeover, Takeover::Done) {
         match writer.write(Urgency::Durable, |term| takeover.advance(term)) {
             Ok(mut pending) => {
@@ -150,11 +150,9 @@ async fn take_over(writer: TermWriter<'_>) {
                 }
             }
             Err(Halt::Cold(keys)) => {
-                loads += 1;
-                if loads > LOADS_UNHELD && cache_hold.is_none() {
-                    cache_hold = worker.node.hold_cache().await;
-                }
-                worker.node.load_each(&keys).await;
+                loads
+                    .load(&worker.node, &keys, worker.node.clock.now())
+                    .await;
             }
             Err(Halt::Unable) => return,
             Err(Halt::Damaged(error)) => {
@@ -163,7 +161,7 @@ async fn take_over(writer: TermWriter<'_>) {
                     error,
                     "failed to finish the commit records of a partition"
                 );
-                drop(cache_hold);
+                drop(loads);
                 return sleep(DAMAGED_PAUSE).await;
             }
         }
