@@ -203,10 +203,6 @@ impl Contended {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
     pub(crate) fn contains(&self, key: &LockId) -> bool {
         self.keys.get(key).is_some_and(|it| self.began < it.until)
     }

@@ -7,6 +7,8 @@
 //! A strong commit also *carries* the ordinary requests between its writes, because each would otherwise cost one more
 //! commit. `tests/simulation/mixed_keys.rs` compares that with separate requests.
 
+use smallvec::SmallVec;
+
 use super::{guard, lookup};
 use crate::commands::blocking::may_block;
 use crate::commands::{
@@ -33,6 +35,9 @@ const IN_PLACE_MAX: usize = 4;
 /// Requests that can run in place get a transaction of their own only if that saves this many waits for messages. With
 /// fewer, the commit would take longer than the waits.
 const SAVED_WAITS_MIN: usize = 3;
+
+/// Most requests have one command.
+type PerCommand<T> = SmallVec<[T; 1]>;
 
 /// A request of a batch.
 #[derive(Debug, Default)]
@@ -114,10 +119,11 @@ pub(crate) fn find_followers(
     let (has_commit, mut in_place) = (kind.is_some(), 0);
     let mut bytes = 0;
     while let Some(request) = next_request(session, &mut input) {
-        let commands: Vec<_> = request.commands.iter().map(OwnedArgv::argv).collect();
+        let commands: PerCommand<_> = request.commands.iter().map(OwnedArgv::argv).collect();
         let Some(class) = rule.classify(&commands, request.exec.is_some(), carrier) else {
             break;
         };
+        drop(commands);
         let (keys, mut wait) = (class.keys, class.wait);
         // A strong read would wait for the commit, and the next write would wait for the read.
         if has_commit && keys == Some(Keys::Strong) {
@@ -177,7 +183,7 @@ pub(crate) fn admit_to_batch(node: &Node, session: &mut Session, request: &Batch
         .chain(&request.multi)
         .chain(&request.commands);
     let words = words.chain(&request.exec).map(OwnedArgv::argv);
-    let calls: Vec<_> = words
+    let calls: PerCommand<_> = words
         .filter_map(|argv| Some((resolve(argv)?, argv)))
         .collect();
     if node.users.need_checks() && !guard::try_admit(node, session, &calls) {
@@ -275,7 +281,7 @@ impl Rule<'_> {
         is_exec: bool,
         carrier: Option<Keys>,
     ) -> Option<Class> {
-        let (mut keyed, mut publishes) = (Vec::new(), false);
+        let (mut keyed, mut publishes) = (PerCommand::new(), false);
         for &argv in commands {
             let command = resolve(argv)?;
             publishes |= command.publishes;

@@ -42,8 +42,8 @@ use crate::node::clients::blocked_calls::BlockedCall;
 use crate::node::clients::message_order::PublishTurn;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    Audience, Call, Copies, Draft, Effect, Key, LackedRanges, Parts, Query, ReadyKeys, Replica,
-    Snapshot, Sources, Text, Want,
+    Audience, Call, Copies, Effect, Key, KeyTable, Known, Need, Parts, Query, ReadyKeys, Replica,
+    Slot, Snapshot, Sources, Text, Want,
 };
 use crate::node::{Keyspace, Locked, Node, WriteBatch, is_as_it_was};
 use crate::resp::{Argv, OwnedArgv, Protocol};
@@ -56,6 +56,9 @@ const RUN_BUDGET: Duration = Duration::from_millis(50);
 
 /// A run also ends a divisible job once its replies exceed this size.
 const REPLY_BUDGET_BYTES: usize = 1 << 20;
+
+/// A table begins with room for at most this many keys, because a request may name one key very often.
+const RESERVED_SLOTS_MAX: usize = 2_048;
 
 /// One command of a job.
 #[derive(Debug)]
@@ -75,9 +78,10 @@ impl JobCommand {
         }
     }
 
-    /// `None`: there is no such command.
-    pub(crate) fn resolve(argv: Argv<'_>) -> Option<Self> {
-        Some(Self::new(resolve(argv)?, argv.into()))
+    /// For a request that dispatch has accepted.
+    pub(crate) fn resolve(argv: Argv<'_>) -> Self {
+        let command = resolve(argv).expect("dispatch has found the command");
+        Self::new(command, argv.into())
     }
 }
 
@@ -254,11 +258,9 @@ pub(crate) enum Trial {
     /// guess can cause.
     Killed(StoppedScript),
     Ran {
-        /// Keys to lock and read.
-        wanted: Vec<Want>,
         /// Channels whose subscribers on other nodes are to be counted.
         guessed: BTreeSet<Text>,
-        /// The result if all guesses about those keys and channels are right. `None`: the run was interrupted.
+        /// The result if all guesses about keys and those channels are right. `None`: the run was interrupted.
         result: Option<RunResult>,
     },
 }
@@ -266,18 +268,13 @@ pub(crate) enum Trial {
 /// What one attempt has read, and what all its runs share.
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    /// The keys that are locked, as their seats have sent them.
-    pub(crate) snapshots: Arc<BTreeMap<Key, Snapshot>>,
+    pub(crate) keys: KeyTable,
     /// This node's own copies, from which a run takes its guesses.
     pub(crate) replica: Option<Replica>,
-    /// The last run's guesses about keys that were not locked.
-    pub(crate) guesses: BTreeMap<Key, Snapshot>,
     /// The number of subscribers on other nodes, for each channel that has been counted.
     pub(crate) audiences: BTreeMap<Text, i64>,
     /// The clock reading and random seed of all runs, and the parts of collections that earlier runs lacked.
     again: Again,
-    /// The parts of long strings that earlier runs lacked.
-    ranges: BTreeMap<Key, LackedRanges>,
     /// A command has needed the real versions of a key.
     needs_versions: bool,
     pub(crate) clock: ClockReading,
@@ -288,31 +285,23 @@ pub(crate) struct Workspace {
 }
 
 impl Workspace {
-    /// The first request for a key.
-    pub(crate) fn first_want(replica: Option<&Replica>, key: Key) -> Want {
-        let (lacks, ranges) = (Text::default(), Vec::new());
-        let parts = match replica {
-            Some(replica) if replica.has(&key) => replica.parts(),
-            Some(replica) if replica.has_partial_copies() => Parts::Touched { lacks, ranges },
-            _ => Parts::Listed { lacks },
-        };
-        Want { key, parts }
-    }
-
     /// Reads the transaction's clock.
-    pub(crate) fn new(
+    pub(crate) fn new<'k>(
         node: &Node,
         replica: Option<Replica>,
-        snapshots: BTreeMap<Key, Snapshot>,
+        declared: impl Iterator<Item = &'k Key> + Clone,
     ) -> Self {
+        let capacity = declared.clone().take(RESERVED_SLOTS_MAX).count();
+        let mut keys = KeyTable::new(&node.keyspace, capacity);
+        for key in declared {
+            keys.add(key.database, &key.name);
+        }
         Self {
-            snapshots: Arc::new(snapshots),
+            keys,
             replica,
-            guesses: BTreeMap::new(),
             audiences: BTreeMap::new(),
             arrivals: node.observers.blocked.arrivals(),
             again: Again::for_transaction(node),
-            ranges: BTreeMap::new(),
             needs_versions: false,
             clock: ClockReading::default(),
             serves_blocked: true,
@@ -324,7 +313,7 @@ impl Workspace {
         self.arrivals = node.observers.blocked.arrivals();
         self.again.since_us = node.clock.wall_micros();
         self.clock
-            .note_reading(|key| self.snapshots.contains_key(key));
+            .note_reading(|key| self.keys.locked(key).is_some());
     }
 
     /// Takes the time at which the seat has stopped the partition's clock as the reading.
@@ -349,32 +338,22 @@ impl Workspace {
             if effect.replaces() && !effect.patches() {
                 return effect.bytes();
             }
-            let snapshot = self
-                .snapshots
-                .get(&effect.key)
-                .or_else(|| self.guesses.get(&effect.key));
+            let slot = self.keys.get(effect.key.database, &effect.key.name);
+            let snapshot = slot.and_then(Slot::snapshot);
             effect.bytes() + snapshot.map_or(0, |it| it.content.bytes_repeated_by(effect))
         };
         effects.iter().map(bytes).sum()
     }
 
-    /// Takes more snapshots. True: they confirm all guesses of the last run.
-    pub(crate) fn learn(&mut self, snapshots: BTreeMap<Key, Snapshot>) -> bool {
-        let is_confirmed = self.guesses.iter().all(|(key, guess)| {
-            snapshots
-                .get(key)
-                .is_some_and(|it| it.has_same_versions(guess))
-        });
-        let has_changed = snapshots.iter().any(|(key, new)| {
-            self.snapshots
-                .get(key)
-                .is_some_and(|old| old.fingerprint != new.fingerprint)
-        });
-        if has_changed {
+    /// Takes the seat's snapshot of the key at this position. False: it refutes a guess of the last run.
+    pub(crate) fn learn(&mut self, position: usize, snapshot: Snapshot) -> bool {
+        let known = &mut self.keys.at(position).known;
+        if matches!(known, Known::Locked(old) if old.fingerprint != snapshot.fingerprint) {
             self.clock.note_changed_key();
         }
-        Arc::make_mut(&mut self.snapshots).extend(snapshots);
-        is_confirmed
+        let is_wrong = matches!(known, Known::Guessed(it) if !snapshot.has_same_versions(it));
+        *known = Known::Locked(snapshot);
+        !is_wrong
     }
 
     /// Runs the jobs in order, on fresh copies. Fails if a snapshot does not decode, or the copies do not fit.
@@ -389,16 +368,18 @@ impl Workspace {
         inject!(Wrong::NetEffectHidesWrites, may_touch = false);
         let mut run = Run::new(node, stats, &mut self.again, self.replica.as_ref());
         let draft = run.draft();
-        draft.sources = Sources::new(Arc::clone(&self.snapshots), self.replica.clone(), seed);
+        draft.sources = Sources::new(&self.keys, self.replica.clone(), seed);
+        draft.keys = std::mem::take(&mut self.keys);
+        draft.keys.begin_run();
         draft.sources.keeps_versions = self.needs_versions || jobs.clone().any(Job::must_run_alone);
         draft.audiences.clone_from(&self.audiences);
         draft.may_touch = may_touch;
         draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
         draft.ready =
             (self.serves_blocked && !node.observers.blocked.is_empty()).then(ReadyKeys::default);
-        let (mut results, mut stopped, mut servings) = (Vec::new(), None, Servings::default());
+        let (mut results, mut end, mut servings) = (Vec::new(), None, Servings::default());
         for (index, job) in jobs.enumerate() {
-            let has_failed = has_watch_failed(&mut run.lock(), &self.snapshots, job);
+            let has_failed = has_watch_failed(&mut run.lock(), job);
             inject!(Wrong::WatchIsUnchecked, has_failed = false);
             if has_failed {
                 results.push(None);
@@ -406,114 +387,99 @@ impl Workspace {
             }
             match run.run_job(index, job, &mut servings) {
                 Ok(executed) => results.push(Some(executed)),
-                Err(EarlyEnd::Asks(query)) => return Ok(Trial::Asks(index, query)),
-                Err(EarlyEnd::NeedsIsolation) => return Ok(Trial::NeedsIsolation(index)),
-                Err(EarlyEnd::Killed(script)) => return Ok(Trial::Killed(*script)),
-                Err(EarlyEnd::Stopped(script)) => {
-                    stopped = Some(*script);
+                Err(early) => {
+                    end = Some((index, early));
                     break;
                 }
             }
         }
         let (mut draft, effects) = Copies(&mut run.lock()).finish();
-        let Run {
-            lacking, is_whole, ..
-        } = run;
+        let is_whole = run.is_whole;
+        self.keys = std::mem::take(&mut draft.keys);
         if let copies @ 1.. = draft.sources.whole_copies {
             node.transactions
                 .stats
                 .whole_copies
                 .fetch_add(copies, Relaxed);
         }
-        let result = match stopped {
-            Some(script) => RunResult::Stopped(script),
+        let result = match end {
+            Some((index, EarlyEnd::Asks(query))) => return Ok(Trial::Asks(index, query)),
+            Some((index, EarlyEnd::NeedsIsolation)) => return Ok(Trial::NeedsIsolation(index)),
+            Some((_, EarlyEnd::Killed(script))) => return Ok(Trial::Killed(*script)),
+            Some((_, EarlyEnd::Stopped(script))) => RunResult::Stopped(*script),
             None => RunResult::Complete(Complete {
                 results,
                 effects,
-                read: std::mem::take(&mut draft.read),
+                read: draft.read,
                 denyoom: draft.denyoom,
-                subscribers: std::mem::take(&mut draft.subscribers),
+                subscribers: draft.subscribers,
                 has_deferred: servings.has_deferred,
                 servings: servings.into_vec(),
                 arrivals,
             }),
         };
-        self.conclude(*draft, lacking, is_whole.then_some(result))
-    }
-
-    /// Collects what the seats must still send or confirm after a run.
-    fn conclude(
-        &mut self,
-        draft: Draft,
-        mut lacking: BTreeSet<Key>,
-        result: Option<RunResult>,
-    ) -> Result<Trial, String> {
-        let mut sources = draft.sources;
-        sources.failure.take().map_or(Ok(()), Err)?;
-        let result = result.filter(|_| sources.needed.is_empty());
-        self.needs_versions |= !sources.versioned.is_empty();
-        lacking.append(&mut sources.needed);
-        self.guesses = std::mem::take(&mut sources.guesses);
+        draft.sources.failure.map_or(Ok(()), Err)?;
+        let need = self.keys.slots().map(|it| it.supply.need).max();
+        self.needs_versions |= need == Some(Need::Versions);
         self.clock.first_deadline = draft.first_deadline;
         self.clock.note_run(
-            !self.guesses.is_empty(),
+            self.keys.has_guesses(),
             draft.has_shown_time,
             draft.expiring,
         );
         Ok(Trial::Ran {
-            wanted: self.list_wants(lacking, &sources),
             guessed: draft.guessed,
-            result,
+            result: (is_whole && need <= Some(Need::Nothing)).then_some(result),
         })
     }
 
-    /// Asks for the guessed keys, and for the content of the `lacking` ones.
-    fn list_wants(&mut self, lacking: BTreeSet<Key>, sources: &Sources) -> Vec<Want> {
-        let guessed = self.guesses.keys().filter(|key| !lacking.contains(key));
-        let mut wanted: Vec<Want> = guessed
-            .map(|key| Self::first_want(self.replica.as_ref(), key.clone()))
-            .collect();
-        let is_partial = self
-            .replica
-            .as_ref()
-            .is_some_and(Replica::has_partial_copies);
-        wanted.extend(lacking.into_iter().map(|key| {
-            let lacks = self.again.lacked(key.database, &key.name).map(Text::from);
-            let parts = match lacks {
-                None => Parts::All,
-                Some(lacks) if !is_partial || sources.versioned.contains(&key) => {
-                    Parts::Listed { lacks }
-                }
-                Some(lacks) => {
-                    let ranges = sources
-                        .strings
-                        .get(&key)
-                        .map(|it| self.ranges.entry(key.clone()).or_default().request(it));
-                    Parts::Touched {
-                        lacks,
-                        ranges: ranges.unwrap_or_default(),
-                    }
-                }
+    /// The first requests for the keys of these slots.
+    pub(crate) fn first_wants<'s>(&self, slots: impl Iterator<Item = &'s Slot>) -> Vec<Want> {
+        let want = |Slot { key, .. }: &Slot| {
+            let (key, lacks, ranges) = (key.clone(), Text::default(), Vec::new());
+            let parts = match &self.replica {
+                Some(replica) if replica.has(&key) => replica.parts(),
+                Some(replica) if replica.has_partial_copies() => Parts::Touched { lacks, ranges },
+                _ => Parts::Listed { lacks },
             };
             Want { key, parts }
-        }));
+        };
+        slots.map(want).collect()
+    }
+
+    /// Asks for the keys that the last run has guessed, and for the content that it has lacked.
+    pub(crate) fn wants(&mut self) -> Vec<Want> {
+        let is_supplied = |it: &Slot| it.supply.need == Need::Nothing;
+        let mut wanted = self.first_wants(self.keys.guesses().filter(|it| is_supplied(it)));
+        let is_partial = matches!(&self.replica, Some(it) if it.has_partial_copies());
+        for slot in self.keys.slots_mut().filter(|it| !is_supplied(it)) {
+            let (key, supply) = (slot.key.clone(), &slot.supply);
+            let parts = match self.again.lacked(key.database, &key.name).map(Text::from) {
+                None => Parts::All,
+                Some(lacks) if is_partial && supply.need == Need::Content => {
+                    let ranges = supply.string.as_ref().map(|it| slot.ranges.request(it));
+                    let ranges = ranges.unwrap_or_default();
+                    Parts::Touched { lacks, ranges }
+                }
+                Some(lacks) => Parts::Listed { lacks },
+            };
+            wanted.push(Want { key, parts });
+        }
         wanted
     }
 }
 
-fn has_watch_failed(keys: &mut Locked<'_>, snapshots: &BTreeMap<Key, Snapshot>, job: &Job) -> bool {
+fn has_watch_failed(keys: &mut Locked<'_>, job: &Job) -> bool {
     job.watched.iter().any(|watched| {
         let key = Key::new(watched.database, &watched.key);
-        let snapshot = snapshots.get(&key);
-        let Some(snapshot) =
-            snapshot.filter(|it| is_as_it_was(watched.fingerprint, it.fingerprint))
-        else {
-            return true;
+        let existed = match keys.stage.draft().keys.locked(&key) {
+            Some(it) if is_as_it_was(watched.fingerprint, it.fingerprint) => it.exists(),
+            _ => return true,
         };
         let mut copies = Copies(keys);
-        copies.peeks(key.clone());
+        copies.peeks(key.database, &key.name);
         // The key may have expired between its lock and the clock reading.
-        copies.is_changed(&key) || snapshot.exists() && !copies.exists(&key)
+        copies.is_changed(&key) || existed && !copies.exists(&key)
     })
 }
 

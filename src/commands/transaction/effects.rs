@@ -62,7 +62,6 @@ pub(crate) fn apply_effects<'e, 'a, T>(
                 // The put has changed a member, which is visible enough.
                 continue;
             }
-            let name = select(&mut context.keys, &effect.key);
             context.keys.backdated = applier.rank(operation);
             if let Operation::Replay {
                 number,
@@ -73,6 +72,7 @@ pub(crate) fn apply_effects<'e, 'a, T>(
                 let words = super::contexts::resolved(words, &replies);
                 let reply = gathered.keep(replay(&mut context, *protocol, &words));
                 replies.push((*number, reply.into()));
+                select(&mut context.keys, &effect.key);
             } else if let Err(refusal) = applier.apply(&mut context.keys, name, operation) {
                 tracing::warn!(%refusal, "skipped an effect of a transaction: a concurrent write changed its key");
             }

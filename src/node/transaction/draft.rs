@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::elements::element_operations;
-use super::{ReadSet, Replica, Sources, StringExcerpt, own_actor, select};
+use super::{KeyTable, ReadSet, Replica, Slot, Sources, StringExcerpt, own_actor, select};
 use crate::env::rng::Sampler;
 use crate::node::keyspace::expiry::cold::next_deadline;
 use crate::node::{Founding, Keyspace, Locked, WriteBatch};
@@ -172,7 +172,7 @@ impl State {
 
 /// What the draft knows about one key.
 #[derive(Debug, Default)]
-struct Tracked {
+pub(super) struct Tracked {
     /// The fingerprint when the copy was installed.
     loaded: u64,
     /// The fingerprint that the copy has for as long as no write has changed anything visible.
@@ -184,16 +184,17 @@ struct Tracked {
     marks: Marks,
     /// For a stream: what its seat allows a write to assume.
     writer: Option<Writer>,
+    /// The run has only [looked at](Copies::peeks) the key.
+    pub(super) is_peeked: bool,
 }
 
 /// What one run on copies has done so far. It lives in that run's [`WriteBatch`].
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
-    /// Every key that the run has used.
-    keys: BTreeMap<Key, Tracked>,
+    /// The attempt lends its table to each run.
+    pub(crate) keys: KeyTable,
     /// The effects that were fixed before the end of the run, in order. See [`Copies::flush`].
     effects: Vec<Effect>,
-    /// Where the copies come from, and which of them the seats must still confirm.
     pub(crate) sources: Sources,
     /// Set if the run is an optimistic read, which uses the node's own keys instead of copies.
     pub(crate) read_set: Option<ReadSet>,
@@ -216,9 +217,7 @@ pub(crate) struct Draft {
     pub(crate) answers: Arc<BTreeMap<Query, Vec<u8>>>,
     /// The last step of each scan of a script, by its database and options.
     pub(crate) scans: BTreeMap<Query, ScanStep>,
-    /// The keys that the run has only [looked at](Copies::peeks).
-    pub(crate) peeked: BTreeSet<Key>,
-    /// After the run, the other keys that it has found and not written.
+    /// After the run, the keys that it has read and not written.
     pub(crate) read: Vec<Key>,
     /// The first query without a reply. The connection runs it, and the run is then repeated.
     pub(crate) unanswered: Option<Query>,
@@ -239,32 +238,27 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    fn note_deadline(&mut self, deadline: WallMs) {
-        let first = self.first_deadline.get_or_insert(deadline);
-        *first = deadline.min(*first);
+    fn note_deadline(&mut self, deadline: Option<WallMs>) {
+        self.first_deadline = self.first_deadline.into_iter().chain(deadline).min();
     }
 
-    fn note_field_ttls(&mut self, keys: &mut Locked<'_>, key: &Key) {
-        let place = keys.place(&key.name);
-        let hash = keys.tree_at(place, &key.name);
-        if hash.is_some_and(|it| it.field_deadlines().is_some()) {
-            self.expiring.insert(key.clone());
-        }
+    fn tracked(&mut self, database: Database, name: &[u8]) -> &mut Tracked {
+        let slot = self.keys.entry(database, name);
+        slot.tracked.get_or_insert_default()
     }
 
     fn marks(&mut self, database: Database, name: &[u8]) -> &mut Marks {
-        &mut self.keys.entry(Key::new(database, name)).or_default().marks
+        &mut self.tracked(database, name).marks
     }
 
     /// A value or a tombstone has replaced the whole key.
     #[cold]
     pub(in crate::node) fn mark_replaced(&mut self, database: Database, name: &[u8]) {
-        if !self.sources.strings.is_empty()
-            && let Some(excerpt) = self.sources.strings.get_mut(&Key::new(database, name))
-        {
+        let slot = self.keys.entry(database, name);
+        if let Some(excerpt) = &mut slot.supply.string {
             excerpt.is_replaced = true;
         }
-        *self.marks(database, name) = Marks {
+        slot.tracked.get_or_insert_default().marks = Marks {
             is_replaced: true,
             ..Marks::default()
         };
@@ -338,9 +332,14 @@ impl Draft {
 
     /// What a write to the stream of a key may assume.
     pub(in crate::node) fn writer(&mut self, database: Database, name: &[u8]) -> &mut Writer {
-        let tracked = self.keys.entry(Key::new(database, name)).or_default();
+        let tracked = self.tracked(database, name);
         tracked.writer.get_or_insert(Writer::UNOWNED)
     }
+}
+
+fn has_field_ttls(keys: &mut Locked<'_>, name: &[u8]) -> bool {
+    let place = keys.place(name);
+    matches!(keys.tree_at(place, name), Some(hash) if hash.field_deadlines().is_some())
 }
 
 fn encoded(value: &Value) -> Text {
@@ -363,9 +362,8 @@ impl Copies<'_, '_> {
     pub(crate) fn note_deadline(&mut self, database: Database, name: &[u8]) {
         let place = self.0.place(name);
         let space = self.0.partition(place.partition).space(database);
-        if let Some(deadline) = space.and_then(|it| next_deadline(it, place.token, name)) {
-            self.draft().note_deadline(deadline);
-        }
+        let deadline = space.and_then(|it| next_deadline(it, place.token, name));
+        self.draft().note_deadline(deadline);
     }
 
     /// Creates an empty keyspace of one partition for copies of the keys of `real`, and a write batch for it.
@@ -397,64 +395,68 @@ impl Copies<'_, '_> {
     }
 
     /// Installs the copy of a key that a command is about to use. True: this is its first use.
-    pub(crate) fn uses(&mut self, key: Key) -> bool {
-        self.draft().peeked.remove(&key);
-        self.install(key)
+    pub(crate) fn uses(&mut self, database: Database, name: &[u8]) -> bool {
+        self.install(database, name, false)
     }
 
     /// Like [`Self::uses`], but the key keeps its idle time.
-    pub(crate) fn peeks(&mut self, key: Key) {
-        if self.install(key.clone()) {
-            self.draft().peeked.insert(key);
-        }
+    pub(crate) fn peeks(&mut self, database: Database, name: &[u8]) {
+        self.install(database, name, true);
     }
 
-    fn install(&mut self, key: Key) -> bool {
-        // Bytes that a string excerpt lacks read as zeroes, on which a script could loop. So check at every use.
-        self.draft().sources.check_string(&key);
-        let is_first = !self.draft().keys.contains_key(&key);
-        if is_first {
-            self.unrecorded(|draft, keys| {
-                let writer = draft.sources.install(keys, &key);
-                let name = select(keys, &key);
-                let loaded = State::of(keys, name);
-                draft.note_field_ttls(keys, &key);
-                if let Some(deadline) = loaded.expiry {
-                    draft.note_deadline(deadline);
-                }
-                let tracked = Tracked {
-                    loaded: loaded.fingerprint,
-                    unchanged: loaded.fingerprint,
-                    loaded_kind: draft.has_queries.then(|| kind_of(keys, name)).flatten(),
-                    base: loaded,
-                    marks: Marks::default(),
-                    writer,
-                };
-                draft.keys.insert(key, tracked);
+    fn install(&mut self, database: Database, name: &[u8], is_peeked: bool) -> bool {
+        self.unrecorded(|draft, keys| {
+            let slot = draft.keys.entry(database, name);
+            // Bytes that a string excerpt lacks read as zeroes, on which a script could loop. So check at every use.
+            draft.sources.check_string(slot);
+            if let Some(tracked) = &mut slot.tracked {
+                tracked.is_peeked &= is_peeked;
+                return false;
+            }
+            slot.select(keys);
+            let writer = draft.sources.install(keys, slot);
+            let name = slot.select(keys);
+            let loaded = State::of(keys, name);
+            if has_field_ttls(keys, name) {
+                draft.expiring.insert(slot.key.clone());
+            }
+            slot.tracked = Some(Tracked {
+                loaded: loaded.fingerprint,
+                unchanged: loaded.fingerprint,
+                loaded_kind: draft.has_queries.then(|| kind_of(keys, name)).flatten(),
+                base: loaded,
+                marks: Marks::default(),
+                writer,
+                is_peeked,
             });
-        }
-        is_first
+            draft.note_deadline(loaded.expiry);
+            true
+        })
     }
 
     /// Adds what the last command lacked to the excerpt of a key. False: the seat must send it.
-    pub(crate) fn extend(&mut self, key: &Key) -> bool {
+    pub(crate) fn extend(&mut self, database: Database, name: &[u8]) -> bool {
         self.unrecorded(|draft, keys| {
-            let name = select(keys, key);
+            let slot = draft.keys.entry(database, name);
+            let name = slot.select(keys);
             let before = keys.fingerprint(name);
-            let is_extended = draft.sources.extend(keys, key).is_some();
+            let is_extended = draft.sources.extend(keys, slot).is_some();
+            let after = keys.fingerprint(&slot.key.name);
             // An excerpt that becomes complete gets the replica's clock, and so a new fingerprint. That is no write, so
             // the saved fingerprints that matched before must match again.
-            if let Some(tracked) = draft.keys.get_mut(key) {
+            if let Some(tracked) = &mut slot.tracked {
                 let all = [
                     &mut tracked.loaded,
                     &mut tracked.unchanged,
                     &mut tracked.base.fingerprint,
                 ];
                 for fingerprint in all.into_iter().filter(|it| **it == before) {
-                    *fingerprint = keys.fingerprint(name);
+                    *fingerprint = after;
                 }
             }
-            draft.note_field_ttls(keys, key);
+            if has_field_ttls(keys, &slot.key.name) {
+                draft.expiring.insert(slot.key.clone());
+            }
             is_extended
         })
     }
@@ -480,6 +482,11 @@ impl Copies<'_, '_> {
         self.0.stage.draft()
     }
 
+    fn tracked(&mut self, name: &[u8]) -> Option<&mut Tracked> {
+        let database = self.0.database;
+        self.draft().keys.entry(database, name).tracked.as_mut()
+    }
+
     /// Does the copy of this key hold live data?
     pub(crate) fn exists(&mut self, key: &Key) -> bool {
         let name = select(self.0, key);
@@ -488,65 +495,51 @@ impl Copies<'_, '_> {
 
     /// Has the run written this key?
     pub(crate) fn is_written(&mut self, key: &Key) -> bool {
-        let loaded = self.draft().keys.get(key).map(|one| one.loaded);
         let name = select(self.0, key);
+        let loaded = self.tracked(name).map(|it| it.loaded);
         loaded.is_some_and(|loaded| loaded != self.0.fingerprint(name))
     }
 
     /// Has the run written this key in a way that WATCH notices?
     pub(crate) fn is_changed(&mut self, key: &Key) -> bool {
-        let unchanged = self.draft().keys.get(key).map(|one| one.unchanged);
         let name = select(self.0, key);
+        let unchanged = self.tracked(name).map(|it| it.unchanged);
         unchanged.is_some_and(|it| it != self.0.fingerprint(name))
     }
 
     /// The last write of a key has changed nothing visible. `before` is the fingerprint that it has found.
     #[cold]
     pub(in crate::node) fn silence(&mut self, name: &[u8], before: u64) {
-        let key = Key::new(self.0.database, name);
         let after = self.0.fingerprint(name);
-        let tracked = self.draft().keys.get_mut(&key);
-        if let Some(tracked) = tracked.filter(|it| it.unchanged == before) {
+        if let Some(tracked) = self.tracked(name).filter(|it| it.unchanged == before) {
             tracked.unchanged = after;
         }
     }
 
     /// The keys of a database that the run has used, or would find missing.
     pub(crate) fn known(&mut self, database: Database) -> BTreeMap<Text, KnownKey> {
-        let draft = self.draft();
-        let all = draft.sources.missing_keys().chain(draft.keys.keys());
-        let keys: Vec<Key> = all.filter(|it| it.database == database).cloned().collect();
-        self.known_among(keys)
+        self.unrecorded(|draft, keys| {
+            let slots = draft.keys.slots().filter(|it| it.key.database == database);
+            slots.filter_map(|it| known_key(keys, it)).collect()
+        })
     }
 
     /// Like [`Self::known`], for only these keys.
-    pub(crate) fn known_among(&mut self, among: Vec<Key>) -> BTreeMap<Text, KnownKey> {
+    pub(crate) fn known_among(&mut self, among: &[Key]) -> BTreeMap<Text, KnownKey> {
         self.unrecorded(|draft, keys| {
-            let mut known = BTreeMap::new();
-            for key in among {
-                if let Some(tracked) = draft.keys.get(&key) {
-                    let name = select(keys, &key);
-                    let (before, now) = (tracked.loaded_kind, kind_of(keys, name));
-                    known.insert(key.name, KnownKey { before, now });
-                } else if draft.sources.is_missing(&key) {
-                    known.insert(key.name, KnownKey::default());
-                }
-            }
-            known
+            let slots = among
+                .iter()
+                .filter_map(|it| draft.keys.get(it.database, &it.name));
+            slots.filter_map(|it| known_key(keys, it)).collect()
         })
     }
 
     /// Turns what has happened to a key so far into an effect.
     pub(crate) fn flush(&mut self, key: &Key) {
-        let Some(mut tracked) = self.draft().keys.remove(key) else {
-            return;
-        };
-        // No string excerpt is passed: a run that flushes has the key's whole record, or else it is repeated.
-        let may_touch = self.draft().may_touch;
-        let effect = effect_of(self.0, key, &mut tracked, None, may_touch);
-        let draft = self.draft();
-        draft.effects.extend(effect);
-        draft.keys.insert(key.clone(), tracked);
+        self.unrecorded(|draft, keys| {
+            let slot = draft.keys.entry(key.database, &key.name);
+            draft.effects.extend(effect_of(keys, slot, draft.may_touch));
+        });
     }
 
     /// Records that the seat must replay the command that has run since [`Self::flush`], in place of that command's
@@ -555,7 +548,7 @@ impl Copies<'_, '_> {
         let name = select(self.0, key);
         let state = State::of(self.0, name);
         let draft = self.draft();
-        let tracked = draft.keys.entry(key.clone()).or_default();
+        let tracked = draft.tracked(key.database, name);
         let existed = std::mem::replace(&mut tracked.base, state).exists;
         tracked.marks = Marks::default();
         let number = draft.effects.len() as u64;
@@ -575,17 +568,27 @@ impl Copies<'_, '_> {
     pub(crate) fn finish(self) -> (Box<Draft>, Vec<Effect>) {
         let mut draft = self.0.stage.command.draft.take().unwrap_or_default();
         let mut effects = std::mem::take(&mut draft.effects);
-        for (key, mut tracked) in std::mem::take(&mut draft.keys) {
-            draft.sources.check_string(&key);
-            let excerpt = draft.sources.strings.get(&key);
-            if let Some(effect) = effect_of(self.0, &key, &mut tracked, excerpt, draft.may_touch) {
+        for slot in draft.keys.slots_mut() {
+            draft.sources.check_string(slot);
+            if let Some(effect) = effect_of(self.0, slot, draft.may_touch) {
                 effects.push(effect);
-            } else if tracked.base.exists && !draft.peeked.contains(&key) {
-                draft.read.push(key);
+            } else if matches!(&slot.tracked, Some(it) if it.base.exists && !it.is_peeked) {
+                draft.read.push(slot.key.clone());
             }
         }
         (draft, effects)
     }
+}
+
+/// `None`: the run has not used the key, and no seat has reported it as missing.
+fn known_key(keys: &mut Locked<'_>, slot: &Slot) -> Option<(Text, KnownKey)> {
+    let name = slot.select(keys);
+    let (before, now) = match &slot.tracked {
+        Some(tracked) => (tracked.loaded_kind, kind_of(keys, name)),
+        None if slot.locked()?.exists() => return None,
+        None => (None, None),
+    };
+    Some((name.into(), KnownKey { before, now }))
 }
 
 /// The type of a copy. Only the siblings of a string can fail to show one.
@@ -595,14 +598,10 @@ fn kind_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Kind> {
 
 /// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks. `None`: the seat
 /// has nothing to do.
-fn effect_of(
-    keys: &mut Locked<'_>,
-    key: &Key,
-    tracked: &mut Tracked,
-    excerpt: Option<&StringExcerpt>,
-    may_touch: bool,
-) -> Option<Effect> {
-    let name = select(keys, key);
+fn effect_of(keys: &mut Locked<'_>, slot: &mut Slot, may_touch: bool) -> Option<Effect> {
+    slot.select(keys);
+    let (key, tracked) = (&slot.key, slot.tracked.as_mut()?);
+    let (name, excerpt) = (&*key.name, slot.supply.string.as_deref());
     let state = State::of(keys, name);
     let before = std::mem::replace(&mut tracked.base, state);
     let marks = std::mem::take(&mut tracked.marks);

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `locks` | the lock tables that all workers share, and the tickets of waiting requests |
 //! | `ledger` | the hidden key of each partition that holds intents and decisions |
+//! | `table` | what the executor knows about each key of a batch |
 //! | `snapshot` | copies a key from its seat to the executor |
 //! | `replica` | copies a key from the executor's own replica |
 //! | `sources` | chooses between those two for each key of a run |
@@ -40,6 +41,7 @@ mod reservations;
 mod snapshot;
 mod sources;
 mod string_excerpt;
+mod table;
 mod term;
 mod undecided_expiry;
 mod usage;
@@ -64,8 +66,9 @@ pub(crate) use self::replica::{Replica, Writers};
 pub(in crate::node) use self::reservations::ReservedDots;
 pub(crate) use self::reservations::{LedgerScan, Reservations};
 pub(crate) use self::snapshot::{CopyError, snapshot, versions_of};
-pub(crate) use self::sources::Sources;
+pub(crate) use self::sources::{Need, Sources};
 pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
+pub(crate) use self::table::{KeyTable, Known, Slot};
 pub(crate) use self::term::{Attempts, Term, is_fenced};
 pub(crate) use self::undecided_expiry::{EarlierWriter, UndecidedExpiry};
 pub(crate) use self::usage::{note_reads, stored_usage};

@@ -114,6 +114,8 @@ fn copy_key(
     } else if !keys.touch(name)? {
         // `touch` marks the key as used, and returns whether it exists.
         Content::Missing
+    } else if let Some(bytes) = copy_short_string(keys, name, purpose) {
+        Content::Record { bytes }
     } else if let Some(content) = copy_long_string(keys, name, parts) {
         content
     } else if matches!(parts, Parts::Digest | Parts::Outline)
@@ -122,11 +124,6 @@ fn copy_key(
         // Only a stream has a writer, which says what a write to it may assume.
         let writer = keys.stream_writer(name);
         Content::Digest { digest, writer }
-    } else if let Purpose::Compare = purpose
-        && let Some(bytes) = stored_string(keys, name)
-    {
-        // The fingerprint decides the comparison, and only the length of these bytes is used.
-        Content::Record { bytes }
     } else {
         let form = match purpose {
             Purpose::Send(form) => form,
@@ -141,12 +138,21 @@ fn copy_key(
     })
 }
 
-/// The record of a short string, with this node's actor indexes.
-fn stored_string(keys: &mut Locked<'_>, name: &[u8]) -> Option<Text> {
-    let bytes = keys.record_bytes(name)?;
-    let is_string = matches!(record::peek(bytes), Ok(Peek::Simple(_) | Peek::General));
-    (is_string && !Threshold::WholeStringBytes.is_reached(bytes.len(), EXCERPT_BYTES_MIN))
-        .then(|| bytes.into())
+/// `None`: the key is no short string, or is damaged.
+fn copy_short_string(keys: &mut Locked<'_>, name: &[u8], purpose: Purpose) -> Option<Text> {
+    let (keyspace, record) = (keys.keyspace(), keys.record_bytes(name)?);
+    let is_string = matches!(record::peek(record), Ok(Peek::Simple(_) | Peek::General));
+    if !is_string || Threshold::WholeStringBytes.is_reached(record.len(), EXCERPT_BYTES_MIN) {
+        return None;
+    }
+    if let Purpose::Compare = purpose {
+        // The fingerprint decides the comparison, and only the length of these bytes is used.
+        return Some(record.into());
+    }
+    let mut bytes = Vec::with_capacity(record.len() + 32);
+    portable::encode(record, &keyspace.actors.read(), &mut bytes)?;
+    // A copy costs less than shrinking the allocation.
+    Some(bytes.as_slice().into())
 }
 
 /// Copies the requested ranges, if the key is a long string and the executor accepts a part of one.

@@ -16,13 +16,12 @@
 //! `copies` is its private keyspace. A *digest* is a hash of a collection's versions. An *excerpt* is a partial copy,
 //! and a `Lack` describes the part that a command has missed in it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::replica::{LocalCopy, Replica};
-use super::{StringExcerpt, select, snapshot};
+use super::{KeyTable, Known, Slot, StringExcerpt, snapshot};
 use crate::node::backup::portable;
 use crate::node::keyspace::collection::finish::CollectionWrite;
 use crate::node::keyspace::write::{Author, NewVersion};
@@ -46,28 +45,40 @@ struct Local {
     /// `None` for a string.
     digest: Option<u64>,
     /// The part that the run last requested. A second request for it means that the replica cannot supply it.
-    lacked: Option<Lack>,
+    lacked: Option<Box<Lack>>,
 }
 
-/// The sources of one run, and what the seats must still send or confirm.
+/// What the seat must send of a key before a run can count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    #[default]
+    Nothing,
+    Content,
+    /// The content with its causal history.
+    Versions,
+}
+
+/// How one run has got the copy of one key.
+#[derive(Debug, Default)]
+pub(crate) struct Supply {
+    local: Option<Local>,
+    pub(crate) need: Need,
+    /// The copy of a long string.
+    pub(crate) string: Option<Box<StringExcerpt>>,
+}
+
+/// The sources of one run.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
-    /// What the seats have sent for the locked keys.
-    snapshots: Arc<BTreeMap<Key, Snapshot>>,
     replica: Option<Replica>,
     /// Seeds the random picks from excerpts.
     serial: u64,
-    local: BTreeMap<Key, Local>,
+    pub(crate) locked_keys: usize,
     /// The copies of the seats' records keep their actors.
     pub(crate) keeps_versions: bool,
-    /// Keys that were used without a lock, as the run saw them.
-    pub(crate) guesses: BTreeMap<Key, Snapshot>,
-    /// Keys whose content must come from their seats. If there is one, the run does not count.
-    pub(crate) needed: BTreeSet<Key>,
-    /// Those of them that a command needs with their causal history.
-    pub(crate) versioned: BTreeSet<Key>,
-    /// The copies of long strings.
-    pub(crate) strings: BTreeMap<Key, StringExcerpt>,
+    /// The run may have read data that its seat does not have.
+    pub(crate) is_speculative: bool,
+    pub(in crate::node) has_long_strings: bool,
     /// How many excerpts the local replica has completed.
     pub(crate) whole_copies: u64,
     /// The memory that the run has taken.
@@ -77,31 +88,13 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    pub(crate) fn new(
-        snapshots: Arc<BTreeMap<Key, Snapshot>>,
-        replica: Option<Replica>,
-        serial: u64,
-    ) -> Self {
+    pub(crate) fn new(keys: &KeyTable, replica: Option<Replica>, serial: u64) -> Self {
         Self {
-            snapshots,
             replica,
             serial,
+            locked_keys: keys.slots().filter_map(Slot::locked).count(),
             ..Self::default()
         }
-    }
-
-    pub(crate) fn locked_keys(&self) -> usize {
-        self.snapshots.len()
-    }
-
-    /// The locked keys that their seats have reported as missing.
-    pub(super) fn missing_keys(&self) -> impl Iterator<Item = &Key> {
-        let all = self.snapshots.iter();
-        all.filter_map(|(key, it)| (it.content == Content::Missing).then_some(key))
-    }
-
-    pub(super) fn is_missing(&self, key: &Key) -> bool {
-        self.snapshots.get(key).is_some_and(|it| !it.exists())
     }
 
     /// Counts memory that the run holds until its end. The run fails if there is no room.
@@ -111,21 +104,17 @@ impl Sources {
         }
     }
 
-    /// Whether the run may have read data that its seat does not have.
-    pub(crate) fn is_speculative(&self) -> bool {
-        !self.guesses.is_empty() || !self.needed.is_empty()
+    fn require(&mut self, slot: &mut Slot, need: Need) {
+        slot.supply.need = slot.supply.need.max(need);
+        self.is_speculative = true;
     }
 
     /// Requires the seat's copy of a key, because the run needs its causal history. Replicas with the same versions can
     /// have different histories.
-    pub(crate) fn require_seat(&mut self, key: Key) {
-        let is_adopted = self
-            .snapshots
-            .get(&key)
-            .is_some_and(|it| self.adoptable(&it.content).is_some());
-        if is_adopted || self.local.contains_key(&key) || self.strings.contains_key(&key) {
-            self.versioned.insert(key.clone());
-            self.needed.insert(key);
+    pub(crate) fn require_seat(&mut self, slot: &mut Slot) {
+        let adopted = slot.locked().and_then(|it| self.adoptable(&it.content));
+        if adopted.is_some() || slot.supply.local.is_some() || slot.supply.string.is_some() {
+            self.require(slot, Need::Versions);
         }
     }
 
@@ -139,26 +128,24 @@ impl Sources {
     }
 
     /// Requires the seat's help if the run has read bytes of this key that were not at hand.
-    pub(crate) fn check_string(&mut self, key: &Key) {
-        let excerpt = self.strings.get(key);
-        if excerpt.is_some_and(|it| !it.lacked.is_empty()) {
-            self.needed.insert(key.clone());
+    pub(super) fn check_string(&mut self, slot: &mut Slot) {
+        if matches!(&slot.supply.string, Some(it) if !it.lacked.is_empty()) {
+            self.require(slot, Need::Content);
         }
     }
 
-    /// Adds the copy of a key to `copies`. Returns what a write may assume, if the key is a stream.
-    pub(super) fn install(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<Writer> {
+    /// Adds the copy of a selected key to `copies`. Returns what a write may assume, if the key is a stream.
+    pub(super) fn install(&mut self, copies: &mut Locked<'_>, slot: &mut Slot) -> Option<Writer> {
         if self.failure.is_some() {
             return None;
         }
-        let snapshots = Arc::clone(&self.snapshots);
-        let sent = snapshots.get(key).map(|snapshot| &snapshot.content);
+        let (key, name) = (&slot.key, &*slot.key.name);
         // The seat has sent the content, or parts of a long string.
-        if let Some(snapshot) = snapshots.get(key)
-            && snapshot.content.digest().is_none()
+        if let Known::Locked(sent) = &slot.known
+            && sent.content.digest().is_none()
         {
-            self.put_content(copies, key, &snapshot.content, snapshot.fingerprint);
-            return snapshot.content.writer();
+            slot.supply.string = self.put_content(copies, key, &sent.content, sent.fingerprint);
+            return sent.content.writer();
         }
         // It has sent only a digest or nothing, so the local replica supplies the copy. `seen` is what a seat with the
         // replica's versions would have sent.
@@ -171,7 +158,6 @@ impl Sources {
         });
         let (seen, copy) =
             copy.unwrap_or((Snapshot::MISSING, LocalCopy::Encoded(Content::Missing)));
-        let name = select(copies, key);
         let place = copies.place(name);
         match copy {
             LocalCopy::Packed(packed) => {
@@ -190,35 +176,34 @@ impl Sources {
                 copies.put(place, name, &record, record.last(), Author::Others);
             }
             LocalCopy::Encoded(content) => {
-                self.put_content(copies, key, &content, seen.fingerprint);
+                slot.supply.string = self.put_content(copies, key, &content, seen.fingerprint);
             }
         }
         let digest = seen.content.digest();
+        let lacked = None;
+        slot.supply.local = seen.exists().then_some(Local { digest, lacked });
+        let sent = slot.locked().map(|it| &it.content);
         // For a stream, the seat's answer takes precedence over the replica's guess.
         let writer = sent.unwrap_or(&seen.content).writer();
-        if seen.content != Content::Missing {
-            let lacked = None;
-            self.local.insert(key.clone(), Local { digest, lacked });
-        }
         // The seat's digest confirms or refutes the local copy. Without one, the copy is a guess.
         let expired = || self.replica.as_ref()?.expired_digest(key, copies.now);
         match sent {
             Some(sent) if sent.digest() == digest => {}
             // The key has expired between its lock and the clock reading.
             Some(sent) if !seen.exists() && sent.digest() == expired() => {}
-            Some(_) => drop(self.needed.insert(key.clone())),
-            None => drop(self.guesses.insert(key.clone(), seen)),
+            Some(_) => self.require(slot, Need::Content),
+            None => (slot.known, self.is_speculative) = (Known::Guessed(seen), true),
         }
         writer
     }
 
     /// Adds what the last command lacked to an excerpt from the local replica. `None`: the seat must send it.
-    pub(super) fn extend(&mut self, copies: &mut Locked<'_>, key: &Key) -> Option<()> {
-        let (local, name) = (self.local.get_mut(key)?, select(copies, key));
+    pub(super) fn extend(&mut self, copies: &mut Locked<'_>, slot: &mut Slot) -> Option<()> {
+        let (local, key, name) = (slot.supply.local.as_mut()?, &slot.key, &*slot.key.name);
         // The command has left a request for the missing part, as it would for a cold key.
         let lack = copies.wanted(name)?.clone();
-        let previous = local.lacked.replace(lack.clone());
-        if previous.as_ref() == Some(&lack) {
+        let previous = local.lacked.replace(Box::new(lack.clone()));
+        if previous.as_deref() == Some(&lack) {
             // The replica's last answer has not helped, so asking again would loop.
             return None;
         }
@@ -239,17 +224,18 @@ impl Sources {
         copies.extend_excerpt(name, &items).ok()
     }
 
-    /// Stores encoded content as the copy of a key. An error becomes the failure of the run.
+    /// Stores encoded content as the copy of a key, or returns it if it is a long string. An error fails the run.
     fn put_content(
         &mut self,
         copies: &mut Locked<'_>,
         key: &Key,
         content: &Content,
         fingerprint: u64,
-    ) {
-        let name = select(copies, key);
+    ) -> Option<Box<StringExcerpt>> {
+        let (name, mut excerpt) = (&*key.name, None);
         if let Some(version) = self.adoptable(content) {
-            return adopt(copies, name, version);
+            adopt(copies, name, version);
+            return None;
         }
         let put = match content {
             Content::Missing | Content::Digest { .. } => Ok(()),
@@ -268,9 +254,9 @@ impl Sources {
                         .collect(),
                 };
                 self.count(content.bytes());
-                self.strings
-                    .insert(key.clone(), StringExcerpt::new(*length as usize, stored));
-                // The bytes stay in `strings`. The keyspace only needs to show that the key exists, and its TTL.
+                self.has_long_strings = true;
+                excerpt = Some(Box::new(StringExcerpt::new(*length as usize, stored)));
+                // The keyspace only needs to show that the key exists, and its TTL.
                 let placeholder = NewVersion::new(Some(StringExcerpt::PLACEHOLDER), *expiry);
                 copies.overwrite(name, placeholder)
             }
@@ -288,6 +274,7 @@ impl Sources {
         if let Err(refusal) = put {
             self.failure.get_or_insert_with(|| refusal.to_string());
         }
+        excerpt
     }
 }
 

@@ -29,7 +29,8 @@ pub(crate) fn stored_usage(
     name: &[u8],
 ) -> Option<(u32, u32)> {
     let draft = copies.stage.command.draft.as_ref()?;
-    draft.peeked.get(&Key::new(copies.database, name))?;
+    let slot = draft.keys.get(copies.database, name)?;
+    slot.tracked.as_ref().filter(|it| it.is_peeked)?;
     let mut write_batch = WriteBatch::sampling(Sampler::seeded(0));
     let mut keys = Locked::new(keyspace, copies.database, WallMs(0), &mut write_batch);
     keys.try_lock_one(name, None).ok()?;

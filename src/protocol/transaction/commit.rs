@@ -34,7 +34,7 @@ pub(crate) struct Plan {
     pub(crate) reads: BTreeMap<PartitionId, Reads>,
     /// The partitions whose reads are sloppy, in ascending order. Their seats answer without R owners.
     pub(crate) sloppy_reads: Vec<PartitionId>,
-    /// Keys that the prepare must lock. A plan with guesses has no `reads`, and writes in several partitions.
+    /// Keys that the commit must lock. With two phases, such a plan has no `reads`, and writes in several partitions.
     pub(crate) guesses: BTreeMap<PartitionId, Guesses>,
     pub(crate) effects: BTreeMap<PartitionId, Vec<Effect>>,
     pub(crate) now: WallMs,
@@ -42,7 +42,7 @@ pub(crate) struct Plan {
     /// Unseated coordinators may prepare the transaction.
     pub(crate) is_sloppy: bool,
     pub(crate) is_strong: bool,
-    /// Any but `OneRound`, which has no phases.
+    /// [`Commit`] takes any but `OneRound`, which has no phases.
     pub(crate) kind: CommitKind,
 }
 

@@ -533,9 +533,9 @@ fn load_with_late<'e>(
     let mut cold = ColdKeys::new();
     for (effect, is_late) in effects {
         let name = select(keys, &effect.key);
-        let id = (effect.key.database, effect.key.name.clone());
+        let id = || (effect.key.database, effect.key.name.clone());
         // The key's header is in memory, so only a partly loaded collection can lack anything.
-        if cold.contains(&id) || keys.partly(name).is_none() {
+        if keys.partly(name).is_none() || cold.contains(&id()) {
             continue;
         }
         let readiness = if is_late || effect.replays() {
@@ -544,7 +544,7 @@ fn load_with_late<'e>(
             keys.request_cells(name, effect.elements().into_iter())
         };
         if readiness.is_pending() {
-            cold.insert(id);
+            cold.insert(id());
         }
     }
     if cold.is_empty() {

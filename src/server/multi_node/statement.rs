@@ -76,7 +76,9 @@ impl Statement {
                 receivers: 0,
             })
         };
-        commands.into_iter().filter_map(statement).collect()
+        let mut all = Vec::with_capacity(commands.len());
+        all.extend(commands.into_iter().filter_map(statement));
+        all
     }
 
     pub(super) fn is_for_executor(&self) -> bool {

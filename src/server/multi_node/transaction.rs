@@ -62,7 +62,7 @@ pub(super) struct Committed {
 
 /// One command or script.
 pub(super) async fn run(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Vec<u8> {
-    let job = new_job(sub, Vec::from_iter(JobCommand::resolve(argv)));
+    let job = new_job(sub, vec![JobCommand::resolve(argv)]);
     run_command(sub, job).await
 }
 

@@ -33,14 +33,13 @@ use crate::node::clients::blocked_calls::Claim;
 use crate::node::clients::lease::ClientLease;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::note_reads;
+use crate::node::transaction::{KeyTable, Known, Replica, Text, note_reads};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::choice::CommitKind;
 use crate::protocol::transaction::commit::{Commit, Next, Outcome, Plan, failure};
-use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::lease::Lease;
 use crate::protocol::transaction::message::{
-    Answer, Answers, BEGAN_LATE, CONTENDED, HELD, Parts, Snapshot, Step, Steps, Terms, UNANSWERED,
+    Answer, Answers, BEGAN_LATE, CONTENDED, Content, HELD, Parts, Step, Steps, Terms, UNANSWERED,
     Want,
 };
 use crate::protocol::transaction::recovery::DECISION_KEPT_MS;
@@ -81,8 +80,6 @@ enum Setback {
 /// A run that can commit.
 struct Drafted {
     complete: Complete,
-    /// The seats have yet to confirm the guesses about these keys.
-    unlocked: Vec<Want>,
     commit: CommitKind,
 }
 
@@ -215,7 +212,7 @@ impl Attempt {
         workspace: Workspace,
         drafted: Drafted,
     ) -> Outcome {
-        let (mut complete, unlocked) = (drafted.complete, drafted.unlocked);
+        let mut complete = drafted.complete;
         if is_planted(Wrong::AnEffectIsMissed) {
             complete.effects.pop();
         }
@@ -225,23 +222,16 @@ impl Attempt {
             self.release();
             return Outcome::Restart(CONTENDED.to_owned());
         }
-        if let CommitKind::OneRound = drafted.commit {
-            return self
-                .commit_in_one_round(jobs, workspace, complete, unlocked)
-                .await;
+        let results = std::mem::take(&mut complete.results);
+        let mut plan = self.plan(workspace, complete, drafted.commit);
+        if plan.kind == CommitKind::OneRound {
+            return self.commit_in_one_round(jobs, plan, results).await;
         }
-        let (results, effects) = (complete.results, complete.effects);
-        let has_guessed = !unlocked.is_empty();
-        let plan = Plan {
-            sloppy_reads: match jobs.first() {
-                Some(first) if effects.is_empty() => self.sloppy_reads(first, &workspace),
-                _ => Vec::new(),
-            },
-            denyoom: complete.denyoom,
-            kind: drafted.commit,
-            ..Plan::default()
-        };
-        let outcome = self.commit(workspace, unlocked, effects, plan).await;
+        if let Some(first) = jobs.first().filter(|_| plan.effects.is_empty()) {
+            plan.sloppy_reads = self.sloppy_reads(first, &plan);
+        }
+        let has_guessed = !plan.guesses.is_empty();
+        let outcome = self.drive(plan).await;
         if let Outcome::Committed(replies) = &outcome {
             for (queued, mut result) in jobs.drain(..).zip(results) {
                 for executed in result.iter_mut().flatten() {
@@ -273,7 +263,7 @@ impl Attempt {
     }
 
     /// Finds and counts the partitions that lack R owners, and in which every key that was read can do without them.
-    fn sloppy_reads(&self, job: &Queued, workspace: &Workspace) -> Vec<PartitionId> {
+    fn sloppy_reads(&self, job: &Queued, plan: &Plan) -> Vec<PartitionId> {
         let node = &self.worker.node;
         let (routing, policies) = (node.routing(), node.keyspace.policies.load());
         if self.terms.is_strong || routing.nodes.iter().all(|it| it.reachable || it.gone) {
@@ -285,11 +275,8 @@ impl Attempt {
             ..Quorum::default()
         };
         let mut partitions = BTreeMap::new();
-        for key in workspace
-            .snapshots
-            .keys()
-            .filter(|it| !it.is_whole_partition())
-        {
+        let keys = plan.reads.values().flatten().map(|(key, _)| key);
+        for key in keys.filter(|it| !it.is_whole_partition()) {
             let at = node.keyspace.partition_of(&key.name);
             let read = routing.quorums(chosen, policies.of(&key.name)).read;
             *partitions.entry(at).or_insert(true) &=
@@ -303,13 +290,13 @@ impl Attempt {
     }
 
     /// Locks and reads keys. If the lease is due, the other partitions get a request for no keys, which renews it.
-    /// `read` has the keys that the attempt has locked before.
+    /// Returns false if a seat refutes a guess of the last run.
     async fn lock(
         &mut self,
         wanted: Vec<Want>,
-        read: &BTreeMap<Key, Snapshot>,
-    ) -> Result<BTreeMap<Key, Snapshot>, Outcome> {
-        let mut by_partition: BTreeMap<PartitionId, Vec<Want>> = BTreeMap::new();
+        workspace: &mut Workspace,
+    ) -> Result<bool, Outcome> {
+        let mut by_partition = BTreeMap::<PartitionId, Vec<Want>>::new();
         if !wanted.is_empty() && !self.has_pinned_partition {
             // Their holder may wait for this attempt's place among the messages.
             self.observers.unpin(&mut []);
@@ -327,36 +314,36 @@ impl Attempt {
             by_partition.entry(partition).or_default().push(want);
         }
         self.locked.extend(by_partition.keys());
-        let steps: Steps = by_partition
-            .iter()
-            .map(|(at, keys)| (*at, self.lock_step(keys.clone(), read)))
-            .collect();
-        let answers = self.send(steps).await;
-        if let Some(outcome) = failure(&answers) {
-            return Err(outcome);
+        // For each key, its position in the table and whether it comes whole.
+        let (mut asked, mut steps) = (BTreeMap::new(), Steps::new());
+        for (at, wanted) in by_partition {
+            let mut position = |key: &Key| workspace.keys.add(key.database, &key.name);
+            let keys = wanted
+                .iter()
+                .map(|it| (position(&it.key), it.parts == Parts::All));
+            asked.insert(at, keys.collect::<Vec<_>>());
+            steps.push((at, self.lock_step(wanted, &workspace.keys)));
         }
-        let mut all = Vec::new();
-        for (partition, answer) in answers {
-            if let (Some(wanted), Answer::Locked { snapshots }) =
-                (by_partition.remove(&partition), answer)
-            {
-                let copies = wanted.iter().zip(&snapshots);
-                let whole = copies.filter(|(want, _)| want.parts == Parts::All);
-                let bytes = whole.map(|(_, it)| it.content.copied_bytes());
-                self.lease.bytes += bytes.sum::<usize>();
-                for (want, snapshot) in wanted.iter().zip(&snapshots) {
-                    if let Some(writer) = snapshot.content.writer() {
-                        let writers = &self.worker.transactions.writers;
-                        writers.borrow_mut().note(&want.key, writer);
-                    }
+        let answers = self.send(steps).await;
+        failure(&answers).map_or(Ok(()), Err)?;
+        let mut is_confirmed = true;
+        for (at, answer) in answers {
+            let (Some(keys), Answer::Locked { snapshots }) = (asked.remove(&at), answer) else {
+                continue;
+            };
+            for ((position, is_whole), snapshot) in keys.into_iter().zip(snapshots) {
+                self.lease.bytes += usize::from(is_whole) * snapshot.content.copied_bytes();
+                if let Some(writer) = snapshot.content.writer() {
+                    let mut writers = self.worker.transactions.writers.borrow_mut();
+                    writers.note(&workspace.keys.at(position).key, writer);
                 }
-                all.extend(wanted.into_iter().map(|want| want.key).zip(snapshots));
+                is_confirmed &= workspace.learn(position, snapshot);
             }
         }
-        Ok(all.into_iter().collect())
+        Ok(is_confirmed && !workspace.keys.has_guesses())
     }
 
-    fn lock_step(&self, keys: Vec<Want>, read: &BTreeMap<Key, Snapshot>) -> Step {
+    fn lock_step(&self, keys: Vec<Want>, read: &KeyTable) -> Step {
         let node = &self.worker.node;
         let held = required_locks(&keys, read);
         if held.is_empty() || !node.routing().supports(Capability::ExactCommits) {
@@ -365,36 +352,46 @@ impl Attempt {
         Step::Reread { keys, held }
     }
 
-    /// Completes the plan with the reads and effects of each partition, and commits it.
-    async fn commit(
-        &mut self,
-        mut workspace: Workspace,
-        unlocked: Vec<Want>,
-        effects: Vec<Effect>,
-        plan: Plan,
-    ) -> Outcome {
-        let worker = Rc::clone(&self.worker);
-        let keyspace = &worker.node.keyspace;
-        let extra_ms = travel_ms(workspace.intent_bytes(&effects));
+    /// Sorts the reads, guesses and effects of a run by partition, and allows the time that their commit needs.
+    fn plan(&mut self, mut workspace: Workspace, complete: Complete, kind: CommitKind) -> Plan {
+        let extra_ms = travel_ms(workspace.intent_bytes(&complete.effects));
         self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
         self.terms.lease_ms += extra_ms;
         let mut plan = Plan {
-            guesses: self.take_guesses(&mut workspace, unlocked),
             now: workspace.now(),
+            denyoom: complete.denyoom,
             is_sloppy: self.terms.is_sloppy,
             is_strong: self.terms.is_strong,
-            ..plan
+            kind,
+            ..Plan::default()
         };
-        let at = |key: &Key| keyspace.partition_of(&key.name);
-        for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
-            let reads = plan.reads.entry(at(&key)).or_default();
-            reads.push((key, snapshot.fingerprint));
+        let at = |key: &Key| self.worker.node.keyspace.partition_of(&key.name);
+        for slot in workspace.keys.slots_mut() {
+            let name = std::mem::take(&mut slot.key.name);
+            let key = Key { name, ..slot.key };
+            match std::mem::replace(&mut slot.known, Known::Nothing) {
+                Known::Nothing => {}
+                Known::Locked(read) => {
+                    let reads = plan.reads.entry(at(&key)).or_default();
+                    reads.push((key, read.fingerprint));
+                }
+                Known::Guessed(mut guess) => {
+                    if let Content::Record { bytes } = &mut guess.content {
+                        // The fingerprint stands for them.
+                        *bytes = Text::default();
+                    }
+                    let parts = workspace.replica.as_ref().map(Replica::parts);
+                    let parts = parts.expect("only a replica's guesses reach a commit");
+                    let guesses = plan.guesses.entry(at(&key)).or_default();
+                    guesses.push((Want { key, parts }, guess));
+                }
+            }
         }
-        for effect in effects {
+        for effect in complete.effects {
             let effects = plan.effects.entry(at(&effect.key)).or_default();
             effects.push(effect);
         }
-        self.drive(plan).await
+        plan
     }
 
     /// Locks keys, and then commits the plan for them, unless that writes nothing.
@@ -403,11 +400,9 @@ impl Attempt {
             key: key.clone(),
             parts: Parts::Digest,
         });
-        let outcome = match self
-            .lock(wanted.collect(), &BTreeMap::new())
-            .await
-            .map(|_| plan())
-        {
+        let mut workspace = Workspace::new(&self.worker.node, None, keys.iter());
+        let locked = self.lock(wanted.collect(), &mut workspace).await;
+        let outcome = match locked.map(|_| plan()) {
             Ok(plan) if plan.effects.is_empty() => Outcome::Committed(Vec::new()),
             Ok(plan) => {
                 // The commit releases the other partitions.
@@ -594,19 +589,18 @@ impl Attempt {
 
 /// The locks that an attempt must still have when it reads `wanted`. If it took keys after losing the whole partition,
 /// it would look like a writer, and its own listing would wait for it.
-fn required_locks(wanted: &[Want], read: &BTreeMap<Key, Snapshot>) -> Vec<Key> {
-    if wanted.is_empty() {
-        return Vec::new();
-    }
-    let partition = read.keys().find(|it| it.is_whole_partition());
-    let keys = wanted.iter().map(|it| &it.key);
-    let again = keys.filter(|it| read.contains_key(*it));
-    again.chain(partition).cloned().collect()
+fn required_locks(wanted: &[Want], read: &KeyTable) -> Vec<Key> {
+    let partition = wanted.first().map(|_| Key::whole_partition());
+    let keys = wanted.iter().map(|it| &it.key).chain(&partition);
+    keys.filter(|it| read.locked(it).is_some())
+        .cloned()
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::transaction::Snapshot;
     use crate::types::Database;
 
     /// Regression: a wounded transaction locked a key, and then its KEYS waited 750 ms for that lock.
@@ -617,9 +611,11 @@ mod tests {
             key: key(b"new"),
             parts: Parts::All,
         }];
-        let mut read = BTreeMap::from([(key(b"old"), Snapshot::MISSING)]);
+        let mut read = KeyTable::default();
+        read.entry(Database(0), b"old").known = Known::Locked(Snapshot::MISSING);
         assert!(required_locks(&wanted, &read).is_empty());
-        read.insert(Key::whole_partition(), Snapshot::MISSING);
+        let whole = Key::whole_partition();
+        read.entry(whole.database, &whole.name).known = Known::Locked(Snapshot::MISSING);
         assert_eq!(required_locks(&wanted, &read), [Key::whole_partition()]);
         assert!(required_locks(&[], &read).is_empty());
     }

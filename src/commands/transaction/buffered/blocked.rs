@@ -75,7 +75,7 @@ impl Servings {
         let mut after = self.skip_served(blocked, key);
         let kind_in = |run: &mut Run<'_>| {
             let keys = &mut run.lock();
-            Copies(keys).uses(key.clone());
+            Copies(keys).uses(key.database, &key.name);
             let name = select(keys, key);
             keys.kind(name)
         };

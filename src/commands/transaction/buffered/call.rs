@@ -150,7 +150,7 @@ fn restore_at_seat(context: &mut Context<'_>, key: &Key, argv: Argv<'_>) -> Opti
         .error("NOQUORUM W=1 not met (acked 0); the write may still become visible");
     context.keys.stage.draft().denyoom = true;
     let mut copies = Copies(&mut context.keys);
-    copies.uses(key.clone());
+    copies.uses(key.database, &key.name);
     Some(copies.replay(key, 2, argv.iter().map(Text::from).collect()))
 }
 
@@ -170,15 +170,13 @@ fn supply(
     let database = keys.database;
     for (database, name) in named(node, command, argv, database) {
         if command.is(Trait::KeepsIdleTime) {
-            Copies(keys).peeks(Key::new(database, name));
+            Copies(keys).peeks(database, name);
         } else {
-            Copies(keys).uses(Key::new(database, name));
+            Copies(keys).uses(database, name);
         }
         if command.spec.group == Group::Dynamo {
-            keys.stage
-                .draft()
-                .sources
-                .require_seat(Key::new(database, name));
+            let draft = keys.stage.draft();
+            draft.sources.require_seat(draft.keys.entry(database, name));
             // These commands read versions, which an excerpt lacks. A replay at the seat would be too late for a
             // script, which uses the reply at once. So a script needs the full record.
             keys.forget_places();
@@ -189,24 +187,22 @@ fn supply(
         }
     }
     let draft = keys.stage.draft();
-    draft.speculative_calls += usize::from(draft.sources.is_speculative());
+    draft.speculative_calls += usize::from(draft.sources.is_speculative);
     if draft.speculative_calls
-        > SPECULATIVE_CALLS_MAX + SPECULATIVE_CALLS_PER_KEY * draft.sources.locked_keys()
+        > SPECULATIVE_CALLS_MAX + SPECULATIVE_CALLS_PER_KEY * draft.sources.locked_keys
     {
         return Err(no_key(database));
     }
     loop {
-        while let Some((database, name)) = next_cold(node, keys, command, argv) {
-            let key = Key { database, name };
-            if !Copies(keys).extend(&key) {
-                let key = key.name;
+        while let Some((database, key)) = next_cold(node, keys, command, argv) {
+            if !Copies(keys).extend(database, &key) {
                 return Err(Interrupt { database, key });
             }
         }
         // The keys that SORT names by pattern are known only now, and their copies may be excerpts too.
         let mut has_more = false;
         for (name, _) in sort::others(keys, command, argv) {
-            has_more |= Copies(keys).uses(Key { database, name });
+            has_more |= Copies(keys).uses(database, &name);
         }
         if !has_more {
             return Ok(());

@@ -283,11 +283,11 @@ fn write_page(context: &mut Context<'_>, argv: Argv<'_>, next: u64, listed: Vec<
     let known = if next == 0 {
         visible_keys(context)
     } else {
-        let keys = listed
+        let keys: Vec<_> = listed
             .iter()
             .map(|it| Key::new(context.session.database, it))
             .collect();
-        Copies(&mut context.keys).known_among(keys)
+        Copies(&mut context.keys).known_among(&keys)
     };
     let mut names = listed;
     names.retain(|name| {

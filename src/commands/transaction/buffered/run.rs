@@ -1,6 +1,5 @@
 //! One run of a batch: the copies, and the commands that use them in order.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -12,7 +11,7 @@ use crate::commands::growth::Growth;
 use crate::commands::scratch::Again;
 use crate::commands::{Command, Context, Group, Trait, answer_at_once};
 use crate::node::status::stats::WorkerStats;
-use crate::node::transaction::{Copies, Draft, Key, Query, Replica};
+use crate::node::transaction::{Copies, Draft, Need, Query, Replica};
 use crate::node::{Keyspace, Locked, Node, WriteBatch};
 use crate::resp::{Argv, Gathered, Reply};
 use crate::session::Session;
@@ -36,8 +35,6 @@ pub(super) struct Run<'a> {
     /// See [`RUN_BUDGET`].
     budget_end: Instant,
     commands_begun: u64,
-    /// Excerpts of which a command needed more.
-    pub(super) lacking: BTreeSet<Key>,
     /// No command has been interrupted.
     pub(super) is_whole: bool,
 }
@@ -58,7 +55,6 @@ impl<'a> Run<'a> {
             write_batch,
             budget_end: node.clock.now() + RUN_BUDGET,
             commands_begun: 0,
-            lacking: BTreeSet::new(),
             is_whole: true,
         }
     }
@@ -158,6 +154,8 @@ impl<'a> Run<'a> {
         command: &'static Command,
         argv: Argv<'_>,
     ) -> Option<Executed> {
+        // Only a script makes more than one call.
+        self.draft().calls.reserve_exact(1);
         let (mut reply, since_us) = (Vec::new(), self.again.since_us);
         let mut context = Context {
             keys: lock(
@@ -191,7 +189,8 @@ impl<'a> Run<'a> {
                 context.keys.database = database;
                 context.keys.forget_places();
                 if context.keys.partly(&key).is_some() {
-                    self.lacking.insert(Key::new(database, &key));
+                    let slot = context.keys.stage.draft().keys.entry(database, &key);
+                    slot.supply.need = slot.supply.need.max(Need::Content);
                     self.again.note(&mut context.keys, key, argv);
                 }
                 self.is_whole = false;

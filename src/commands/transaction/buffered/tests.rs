@@ -23,7 +23,7 @@ fn job(bench: &Bench, commands: &[Vec<&str>]) -> Job {
     Job {
         commands: commands
             .iter()
-            .filter_map(|it| JobCommand::resolve(words(it).argv()))
+            .map(|it| JobCommand::resolve(words(it).argv()))
             .collect(),
         request_ends: Vec::new(),
         wants_intents: false,
@@ -58,19 +58,33 @@ fn from_templates(templates: &str, size: usize, rng: &mut crate::env::rng::Sampl
     filled.collect()
 }
 
-fn read(bench: &mut Bench, wanted: Vec<Want>) -> BTreeMap<Key, Snapshot> {
+/// Has the seat send these keys. False: it refutes a guess.
+fn read(bench: &mut Bench, wanted: Vec<Want>, workspace: &mut Workspace) -> bool {
     let mut keys = lock(
         &bench.node.keyspace,
         bench.node.clock.wall(),
         &mut bench.write_batch,
     );
-    let read = |want: Want| {
-        (
-            want.key.clone(),
+    let mut is_confirmed = true;
+    for want in wanted {
+        let position = workspace.keys.add(want.key.database, &want.key.name);
+        is_confirmed &= workspace.learn(
+            position,
             snapshot(&mut keys, &want, StreamExcerpt::REMOTE).unwrap(),
-        )
-    };
-    wanted.into_iter().map(read).collect()
+        );
+    }
+    is_confirmed
+}
+
+fn lock_declared(bench: &mut Bench, replica: Option<Replica>, jobs: &[Job]) -> Workspace {
+    let declared: Vec<Key> = jobs.iter().flat_map(|job| job.keys(&bench.node)).collect();
+    let mut workspace = Workspace::new(&bench.node, replica, declared.iter());
+    read(
+        bench,
+        workspace.first_wants(workspace.keys.slots()),
+        &mut workspace,
+    );
+    workspace
 }
 
 /// Runs jobs as an executor without a replica does. Returns their result, and the number of runs.
@@ -90,20 +104,15 @@ fn run_until_confirmed(
     replica: Option<Replica>,
     jobs: &[Job],
 ) -> (RunResult, usize) {
-    let declared = jobs.iter().flat_map(|job| job.keys(&bench.node));
-    let declared = declared
-        .map(|key| Workspace::first_want(replica.as_ref(), key))
-        .collect();
-    let snapshots = read(bench, declared);
-    let mut workspace = Workspace::new(&bench.node, replica, snapshots);
+    let mut workspace = lock_declared(bench, replica, jobs);
     for runs in 1..100 {
         let trial = workspace
             .run(&bench.node, &bench.stats, jobs.iter())
             .unwrap();
-        let Trial::Ran { wanted, result, .. } = trial else {
+        let Trial::Ran { result, .. } = trial else {
             panic!("a query");
         };
-        let holds = workspace.learn(read(bench, wanted));
+        let holds = read(bench, workspace.wants(), &mut workspace);
         if let Some(result) = result.filter(|_| holds) {
             return (result, runs);
         }
@@ -176,9 +185,7 @@ fn a_script_that_reads_the_context_of_an_earlier_write_leaves_the_batch() {
     let mut bench = Bench::new();
     let lines = ["SET k a", "EVAL redis.call('GETVERSIONS','k') 1 k"];
     let jobs = lines.map(|line| job(&bench, &split(&[line])));
-    let want = Workspace::first_want(None, Key::new(Database(0), b"k"));
-    let snapshots = read(&mut bench, vec![want]);
-    let mut workspace = Workspace::new(&bench.node, None, snapshots);
+    let mut workspace = lock_declared(&mut bench, None, &jobs);
     let trial = workspace.run(&bench.node, &bench.stats, jobs.iter());
     assert!(matches!(trial, Ok(Trial::NeedsIsolation(1))), "{trial:?}");
 }
@@ -190,14 +197,16 @@ fn a_key_that_changes_between_two_reads_needs_a_new_clock_reading() {
     bench.run("SET k a");
     let lines = ["GET k", "EVAL return(redis.call('TIME')) 1 k"];
     let jobs = [job(&bench, &split(&lines))];
-    let wanted = || vec![Workspace::first_want(None, Key::new(Database(0), b"k"))];
-    let snapshots = read(&mut bench, wanted());
-    let mut workspace = Workspace::new(&bench.node, None, snapshots);
+    let mut workspace = lock_declared(&mut bench, None, &jobs);
     // A fourth reading would stand in any case.
     for (rival, stands) in [("SET k b", false), ("GET k", true), ("DEL k", false)] {
         workspace.read_clock(&bench.node);
         bench.run(rival);
-        workspace.learn(read(&mut bench, wanted()));
+        read(
+            &mut bench,
+            workspace.first_wants(workspace.keys.slots()),
+            &mut workspace,
+        );
         let trial = workspace.run(&bench.node, &bench.stats, jobs.iter());
         assert!(matches!(trial, Ok(Trial::Ran { .. })), "{trial:?}");
         assert_eq!(workspace.clock.stands(false, WallMs(0)), stands, "{rival}");

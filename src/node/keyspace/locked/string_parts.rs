@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::{Access, Locked, Refusal, Shown};
 use crate::json::MARKER;
-use crate::node::transaction::{Key, StringExcerpt};
+use crate::node::transaction::StringExcerpt;
 use crate::types::WallMs;
 
 /// The value of a string key.
@@ -85,15 +85,19 @@ impl Locked<'_> {
         key: &[u8],
     ) -> Option<(&mut StringExcerpt, Option<WallMs>)> {
         let draft = self.stage.command.draft.as_ref()?;
-        if draft.sources.strings.is_empty() {
+        if !draft.sources.has_long_strings {
             return None;
         }
         // The key must still hold the placeholder. A client could write those same bytes, so `is_replaced` is checked
         // too.
         let shown = self.peek(key).ok()?;
         let Shown { expiry, .. } = shown.filter(|it| it.value == StringExcerpt::PLACEHOLDER)?;
-        let strings = &mut self.stage.command.draft.as_mut()?.sources.strings;
-        let excerpt = strings.get_mut(&Key::new(self.database, key))?;
+        let keys = &mut self.stage.command.draft.as_mut()?.keys;
+        let excerpt = keys
+            .entry(self.database, key)
+            .supply
+            .string
+            .as_deref_mut()?;
         (!excerpt.is_replaced).then_some((excerpt, expiry))
     }
 }

@@ -189,7 +189,7 @@ impl Offer {
         }
         let job = Job {
             blocked: Some(Arc::clone(call)),
-            ..transaction::new_job(sub, Vec::from_iter(JobCommand::resolve(argv)))
+            ..transaction::new_job(sub, vec![JobCommand::resolve(argv)])
         };
         transaction::run_command(sub, job).await
     }

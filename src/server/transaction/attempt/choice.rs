@@ -9,7 +9,6 @@ use crate::protocol::transaction::choice::{
     Choice, CommitKind, Narrow, Needs, RECORD_BYTES_MAX, Rules, Written,
 };
 use crate::protocol::transaction::effect::Effect;
-use crate::protocol::transaction::message::Want;
 use crate::types::PartitionId;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::threshold::Threshold;
@@ -50,18 +49,17 @@ impl Attempt {
         }
     }
 
-    /// The commit of a run. `unlocked` are the keys that it has guessed.
+    /// The commit of a run.
     pub(super) fn choose_commit(
         &self,
         jobs: &[Queued],
         workspace: &Workspace,
         complete: &Complete,
-        unlocked: &[Want],
     ) -> CommitKind {
         let mut choice = self.choice(jobs);
         choice.needs.has_safe_write |= !complete.servings.is_empty();
         choice.choose(
-            || self.fits_records(jobs, workspace, &complete.effects, unlocked),
+            || self.fits_records(jobs, workspace, &complete.effects),
             || self.written(&complete.effects),
         )
     }
@@ -84,13 +82,7 @@ impl Attempt {
         })
     }
 
-    fn fits_records(
-        &self,
-        jobs: &[Queued],
-        workspace: &Workspace,
-        effects: &[Effect],
-        unlocked: &[Want],
-    ) -> bool {
+    fn fits_records(&self, jobs: &[Queued], workspace: &Workspace, effects: &[Effect]) -> bool {
         if effects.iter().any(|it| it.replays() || it.patches())
             || effects.is_empty() && !self.locked.is_empty()
         {
@@ -98,11 +90,8 @@ impl Attempt {
         }
         let node = &self.worker.node;
         let mut partitions = self.locked.clone();
-        partitions.extend(
-            unlocked
-                .iter()
-                .map(|it| node.keyspace.partition_of(&it.key.name)),
-        );
+        let guesses = workspace.keys.guesses();
+        partitions.extend(guesses.map(|it| node.keyspace.partition_of(&it.key.name)));
         let is_separate = |it: &Queued| it.footprint == Footprint::DeclaredKeys;
         // A job gets the verdict of its first key's partition, even if it has not used that key.
         let has_verdict = |it: &Queued| {

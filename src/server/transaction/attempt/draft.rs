@@ -1,7 +1,6 @@
 //! The first half of an attempt: runs the jobs on copies until one run has read only real values. That run is the
 //! *draft* of the commit. A script shows its keys only by running, so this can take several rounds of locks.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
@@ -12,7 +11,7 @@ use tokio::sync::oneshot;
 use super::observers::{count_remote_subscribers, needs_place};
 use super::{Attempt, Drafted, Setback};
 use crate::commands::{Complete, RunResult, Trial, Workspace, is_listing};
-use crate::node::transaction::{Query, Replica};
+use crate::node::transaction::{Known, Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Outcome, failure};
 use crate::protocol::transaction::message::{Answer, CONTENDED, HELD, Snapshot, Step, UNANSWERED};
@@ -48,28 +47,23 @@ impl Attempt {
         let writers = worker.transactions.writers.borrow().clone();
         let replica = Replica::of(node).map(|it| it.with_writers(writers));
         self.observers.note_subscriptions(node);
-        let mut workspace = Workspace::new(node, replica, BTreeMap::new());
+        let mut workspace = Workspace::new(node, replica, jobs.iter().flat_map(|it| &it.keys));
+        let declared = workspace.keys.slots().len();
         workspace.serves_blocked =
             self.terms.is_strong || !self.terms.is_sloppy && self.terms.w >= node.routing().w;
         if let [only] = jobs.as_mut_slice() {
             self.survey(only, &mut workspace).await?;
         }
-        if self.may_skip_locks(jobs, workspace.replica.as_ref()) {
+        if self.may_skip_locks(jobs, &workspace) {
             match self.try_run(jobs, &mut workspace, Locks::NotTaken).await? {
                 Ok(drafted) => return Ok((workspace, drafted)),
                 Err(reason) => node.transactions.stats.count_rerun(reason, jobs.len()),
             }
             self.avoid_guesses(jobs.iter().flat_map(|queued| &queued.keys));
         }
-        let declared = jobs.iter().flat_map(|queued| &queued.keys);
-        let declared: BTreeSet<&Key> = declared
-            .filter(|it| !workspace.snapshots.contains_key(it))
-            .collect();
-        let declared = declared
-            .into_iter()
-            .map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
-        let snapshots = self.lock(declared.collect(), &workspace.snapshots).await?;
-        workspace.learn(snapshots);
+        let declared = workspace.keys.slots().take(declared);
+        let wanted = workspace.first_wants(declared.filter(|it| it.locked().is_none()));
+        self.lock(wanted, &mut workspace).await?;
         if workspace.clock.stopped_at.is_none() {
             workspace.read_clock(node);
         }
@@ -81,7 +75,7 @@ impl Attempt {
                 Box::pin(self.advance_clock(&mut workspace, clock_us)).await?;
             }
             // The copies may have shown that the run needs a longer lease.
-            self.lock(Vec::new(), &workspace.snapshots).await?;
+            self.lock(Vec::new(), &mut workspace).await?;
             let stopped_before = stopped(jobs);
             let count = jobs.len();
             let reason = match self.try_run(jobs, &mut workspace, Locks::Held).await? {
@@ -117,12 +111,9 @@ impl Attempt {
         let (node, started) = (&worker.node, worker.node.clock.now());
         let trial = workspace.run(node, &worker.stats, jobs.iter().map(|queued| &queued.job));
         self.running += node.clock.now() - started;
-        let (wanted, guessed, result) = match trial {
-            Ok(Trial::Ran {
-                wanted,
-                guessed,
-                result,
-            }) if is_locked || !wanted.is_empty() => (wanted, guessed, result),
+        let has_guesses = workspace.keys.has_guesses();
+        let (guessed, result) = match trial {
+            Ok(Trial::Ran { guessed, result }) if is_locked || has_guesses => (guessed, result),
             Ok(Trial::Asks(index, query)) if is_locked => {
                 match (self.surveyed, jobs.first_mut()) {
                     (Some(seat), Some(only)) if is_listing_query(&query) => {
@@ -147,7 +138,7 @@ impl Attempt {
             _ => return Ok(Err(Rerun::Data)),
         };
         // A replica may have reaped a listed key, so the commit must not depend on a guess.
-        let result = result.filter(|_| self.surveyed.is_none() || wanted.is_empty());
+        let result = result.filter(|_| self.surveyed.is_none() || !has_guesses);
         let commit = match &result {
             // A place among the messages needs the locks. Even at this node, a commit may wait before it takes them.
             Some(RunResult::Complete(complete)) if needs_place(node, jobs, complete) => None,
@@ -156,30 +147,21 @@ impl Attempt {
                     && !self.observers.has_cutoff()
                     && self.is_current(workspace) =>
             {
-                self.commit_with_guesses(jobs, workspace, complete, &wanted)
+                self.commit_with_guesses(jobs, workspace, complete)
             }
             _ => None,
         };
-        if self.observers.has_cutoff()
-            && wanted
-                .iter()
-                .any(|it| !workspace.snapshots.contains_key(&it.key))
-        {
+        if has_guesses {
             self.observers.end_cutoff();
         }
         let mut drafted = match (result, commit) {
-            (Some(RunResult::Complete(complete)), Some(commit)) => Drafted {
-                complete,
-                unlocked: wanted,
-                commit,
-            },
+            (Some(RunResult::Complete(complete)), Some(commit)) => Drafted { complete, commit },
             (result, _) => {
-                let (snapshots, counted) = tokio::join!(
-                    self.lock(wanted, &workspace.snapshots),
+                let (is_confirmed, counted) = tokio::join!(
+                    self.lock(workspace.wants(), workspace),
                     count_remote_subscribers(&worker, guessed)
                 );
-                let guessed_right =
-                    workspace.learn(snapshots?) && counted.values().all(|it| *it == 0);
+                let guessed_right = is_confirmed? && counted.values().all(|it| *it == 0);
                 inject!(Wrong::UndeclaredKeysAreAssumed, guessed_right = true);
                 workspace.audiences.extend(counted);
                 let complete = match self.accept(jobs, workspace, result.filter(|_| guessed_right))
@@ -187,11 +169,8 @@ impl Attempt {
                     Ok(complete) => complete,
                     Err(reason) => return Ok(Err(reason)),
                 };
-                Drafted {
-                    commit: self.choose_commit(jobs, workspace, &complete, &[]),
-                    complete,
-                    unlocked: Vec::new(),
-                }
+                let commit = self.choose_commit(jobs, workspace, &complete);
+                Drafted { complete, commit }
             }
         };
         if workspace.clock.shows_peer_time() {
@@ -200,7 +179,7 @@ impl Attempt {
         }
         let held = self
             .observers
-            .hold(&worker, jobs, workspace, &mut drafted)
+            .hold(&worker, jobs, workspace, &mut drafted.complete)
             .await;
         Ok(held.map(|()| drafted))
     }
@@ -237,7 +216,8 @@ impl Attempt {
         forget_listings(queued);
         if locks {
             self.locked.insert(PartitionId(0));
-            workspace.learn([(Key::whole_partition(), Snapshot::MISSING)].into());
+            let Key { database, name } = Key::whole_partition();
+            workspace.keys.entry(database, &name).known = Known::Locked(Snapshot::MISSING);
         }
         if let Some(at_us) = self.send_survey(locks, None).await? {
             workspace.stop_clock(at_us);
@@ -257,13 +237,9 @@ impl Attempt {
         self.send_survey(true, Some(clock_us)).await?;
         workspace.stop_clock(clock_us);
         self.has_pinned_partition = true;
-        let keys = workspace
-            .snapshots
-            .keys()
-            .filter(|it| !it.is_whole_partition());
-        let wanted = keys.map(|key| Workspace::first_want(workspace.replica.as_ref(), key.clone()));
-        let snapshots = self.lock(wanted.collect(), &workspace.snapshots).await?;
-        workspace.learn(snapshots);
+        let locked = workspace.keys.slots().filter(|it| it.locked().is_some());
+        let wanted = workspace.first_wants(locked.filter(|it| !it.key.is_whole_partition()));
+        self.lock(wanted, workspace).await?;
         Ok(())
     }
 

@@ -4,19 +4,15 @@
 //! in the first step of the commit if it can, and otherwise in a round of its own.
 
 use std::cell::RefMut;
-use std::collections::{BTreeMap, BTreeSet};
 
 use super::Attempt;
 use crate::commands::{Complete, Workspace};
 use crate::membership::Capability;
-use crate::node::replication::routing_table::NodeIndex;
-use crate::node::transaction::{Replica, lock_id};
+use crate::node::transaction::{KeyTable, Slot, lock_id};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::choice::CommitKind;
-use crate::protocol::transaction::effect::Text;
-use crate::protocol::transaction::message::{Content, Guesses, Want};
 use crate::types::threshold::Threshold;
-use crate::types::{MonoMs, PartitionId, WallMs};
+use crate::types::{MonoMs, WallMs};
 use crate::worker::transactions::{Contended, Queued};
 
 /// A commit confirms at most this many guesses, because a wrong one would waste too much work.
@@ -42,20 +38,17 @@ pub(in crate::server::transaction) enum Approach {
 
 impl Attempt {
     /// Whether the first run should do without locks.
-    pub(super) fn may_skip_locks(&self, jobs: &[Queued], replica: Option<&Replica>) -> bool {
+    pub(super) fn may_skip_locks(&self, jobs: &[Queued], workspace: &Workspace) -> bool {
         // A lost proposal has no verdict on the minority's side of a network partition. A lost request for locks does
         // no harm, and lets an ordinary transaction go on with fallbacks, if the cluster has any.
         let routing = self.worker.node.routing();
         let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
         let has_no_fallbacks = members.count() <= usize::from(routing.n);
-        let keys = jobs.iter().flat_map(|it| &it.keys);
-        let fits = |keys| !Threshold::DeclaredKeys.is_exceeded(keys, DECLARED_MAX);
-        let are_few =
-            || fits(keys.clone().count()) || fits(keys.clone().collect::<BTreeSet<_>>().len());
+        let declared = workspace.keys.slots();
         (has_no_fallbacks || self.terms.is_strong && self.choice(jobs).allows_one_round())
             && jobs.iter().all(|it| it.may_skip_locks)
-            && self.may_guess(keys.clone(), replica)
-            && are_few()
+            && !Threshold::DeclaredKeys.is_exceeded(declared.len(), DECLARED_MAX)
+            && self.may_guess(declared, workspace)
     }
 
     /// The keys whose guesses have failed lately.
@@ -68,16 +61,14 @@ impl Attempt {
 
     fn may_guess<'k>(
         &self,
-        mut keys: impl Iterator<Item = &'k Key> + Clone,
-        replica: Option<&Replica>,
+        mut slots: impl Iterator<Item = &'k Slot> + Clone,
+        workspace: &Workspace,
     ) -> bool {
-        let (keyspace, contended) = (&self.worker.node.keyspace, self.contended());
-        let is_calm = |key: &Key| {
-            contended.is_empty() || !contended.contains(&lock_id(keyspace, key.database, &key.name))
-        };
+        let contended = self.contended();
+        let is_here = |key: &Key| workspace.replica.as_ref().is_some_and(|it| it.has(key));
         self.approach == Approach::Guess
-            && !Threshold::GuessedKeys.is_exceeded(keys.clone().count(), GUESSES_MAX)
-            && keys.all(|key| replica.is_some_and(|it| it.has(key)) && is_calm(key))
+            && !Threshold::GuessedKeys.is_exceeded(slots.clone().count(), GUESSES_MAX)
+            && slots.all(|it| is_here(&it.key) && !contended.contains(&it.lock_id()))
     }
 
     /// Makes the next transactions on these keys lock them first.
@@ -97,42 +88,38 @@ impl Attempt {
         workspace.clock.stands(is_old, WallMs(now.0 + wait_ms))
     }
 
-    /// The commit whose first step can confirm the guesses about the `unlocked` keys, if there is one.
+    /// The commit whose first step can confirm the run's guesses, if there is one.
     pub(super) fn commit_with_guesses(
         &self,
         jobs: &[Queued],
         workspace: &Workspace,
         complete: &Complete,
-        unlocked: &[Want],
     ) -> Option<CommitKind> {
-        let commit = self.choose_commit(jobs, workspace, complete, unlocked);
-        if commit != CommitKind::OneRound && !self.may_lock_in_prepare(complete, unlocked) {
+        let commit = self.choose_commit(jobs, workspace, complete);
+        let (keys, replica) = (&workspace.keys, workspace.replica.as_ref());
+        if commit != CommitKind::OneRound && !self.may_lock_in_prepare(complete, keys) {
             return None;
         }
-        let guessed = unlocked.iter().map(|it| &it.key);
-        let replica = workspace.replica.as_ref();
         // Only the seat knows which run of a stream it may continue.
-        let is_checkable = |key: &Key| {
-            let at = || self.worker.node.keyspace.partition_of(&key.name);
-            workspace.guesses.get(key).is_some_and(|guess| {
-                guess.content.writer().is_none()
-                    || replica.is_some_and(|it| it.knows_writer(key))
-                    || self.worker.plane.borrow().seat(at()) == Some(NodeIndex::ME)
-            })
+        let is_checkable = |slot: &Slot| {
+            slot.snapshot().and_then(|it| it.content.writer()).is_none()
+                || replica.is_some_and(|it| it.knows_writer(&slot.key))
+                || self.is_local(self.worker.node.keyspace.partition_of(&slot.key.name))
         };
-        let may_guess = unlocked.is_empty()
-            || self.may_guess(guessed.clone(), replica) && guessed.clone().all(is_checkable);
+        let may_guess = !keys.has_guesses()
+            || self.may_guess(keys.guesses(), workspace) && keys.guesses().all(is_checkable);
         may_guess.then_some(commit)
     }
 
     /// Whether the run has written all of its keys, in several partitions. Its intents then hold all of its locks at
     /// the same time, even if a seat moves.
-    fn may_lock_in_prepare(&self, complete: &Complete, unlocked: &[Want]) -> bool {
+    fn may_lock_in_prepare(&self, complete: &Complete, keys: &KeyTable) -> bool {
         let node = &self.worker.node;
-        let mut partitions = unlocked
-            .iter()
-            .map(|it| node.keyspace.partition_of(&it.key.name));
-        // Both lists are sorted by key.
+        let guessed = keys.guesses().map(|it| &it.key);
+        let mut partitions = guessed
+            .clone()
+            .map(|it| node.keyspace.partition_of(&it.name));
+        // Both lists are in the order of the table.
         let written = complete.effects.iter().map(|it| &it.key);
         self.locked.is_empty()
             && !(self.terms.is_strong || self.terms.is_sloppy)
@@ -140,32 +127,10 @@ impl Attempt {
                 .effects
                 .iter()
                 .any(|it| it.replays() || it.patches())
-            && written.eq(unlocked.iter().map(|it| &it.key))
+            && written.eq(guessed)
             && partitions
                 .next()
                 .is_some_and(|first| partitions.any(|it| it != first))
             && node.routing().supports(Capability::OneRound)
-    }
-
-    /// Takes the guesses about the `unlocked` keys, for their seats.
-    pub(super) fn take_guesses(
-        &self,
-        workspace: &mut Workspace,
-        unlocked: Vec<Want>,
-    ) -> BTreeMap<PartitionId, Guesses> {
-        let mut all = BTreeMap::<_, Guesses>::new();
-        for want in unlocked {
-            let guess = workspace.guesses.remove(&want.key);
-            let mut guess = guess.expect("the run has guessed each unlocked key");
-            if let Content::Record { bytes } = &mut guess.content {
-                // The fingerprint stands for them.
-                *bytes = Text::default();
-            }
-            let at = self.worker.node.keyspace.partition_of(&want.key.name);
-            all.entry(at)
-                .or_insert_with(|| Vec::with_capacity(1))
-                .push((want, guess));
-        }
-        all
     }
 }

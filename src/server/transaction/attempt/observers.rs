@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Drafted;
 use super::draft::has_listed;
 use crate::commands::{Complete, Executed, Job, Serving, Workspace};
 use crate::node::Node;
@@ -114,9 +113,9 @@ impl Observers {
         worker: &Worker,
         jobs: &mut [Queued],
         workspace: &Workspace,
-        drafted: &mut Drafted,
+        complete: &mut Complete,
     ) -> Result<(), Rerun> {
-        let (node, complete) = (&*worker.node, &mut drafted.complete);
+        let node = &*worker.node;
         if complete.has_deferred && !self.has_remote_consumers && has_total_order(node) {
             // The clients that were ahead may have gone since the seat reported them.
             let arrivals = node.observers.blocked.arrivals();
@@ -127,7 +126,7 @@ impl Observers {
             return Err(Rerun::BlockedClients);
         }
         let are_unchanged = self.hold_subscribers(node, jobs, complete).await;
-        if self.has_place() && !drafted.unlocked.is_empty() {
+        if self.has_place() && workspace.keys.has_guesses() {
             // A first subscriber has arrived since the run. The next run takes its locks before its place.
             self.unpin(jobs);
             return Err(Rerun::Subscribers);
@@ -147,7 +146,7 @@ impl Observers {
         if !are_unchanged {
             return Err(Rerun::Subscribers);
         }
-        let is_guessed = !drafted.unlocked.is_empty() && !complete.effects.is_empty();
+        let is_guessed = workspace.keys.has_guesses() && !complete.effects.is_empty();
         let guessed_write = is_guessed.then(|| {
             let written = complete.effects.iter().map(|it| &it.key);
             let locks = written.map(|key| lock_id(&node.keyspace, key.database, &key.name));

@@ -2,23 +2,21 @@
 //!
 //! A batch takes it if each of its jobs stays in one partition. Each partition then commits or fails on its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::{Approach, Attempt, COMMIT_RETRY_MIN};
-use crate::commands::{Complete, Executed, Workspace};
+use crate::commands::Executed;
 use crate::env::clock::sleep;
 use crate::protocol::seat::Epoch;
-use crate::protocol::transaction::commit::{Outcome, failure};
+use crate::protocol::transaction::Verdict;
+use crate::protocol::transaction::commit::{Outcome, Plan, failure};
 use crate::protocol::transaction::message::{
-    Answer, Answers, CONTENDED, Step, UNANSWERED, UNSEATED, Want, Writes,
+    Answer, Answers, CONTENDED, Step, UNANSWERED, UNSEATED, Writes,
 };
 use crate::protocol::transaction::one_round::Proposal;
-use crate::protocol::transaction::{Key, Verdict};
-use crate::replication::travel_ms;
 use crate::server::retry::RETRY;
 use crate::server::transaction::executor::in_doubt;
 use crate::types::PartitionId;
@@ -35,16 +33,11 @@ impl Attempt {
     pub(super) async fn commit_in_one_round(
         &mut self,
         jobs: &mut Vec<Queued>,
-        workspace: Workspace,
-        mut complete: Complete,
-        unlocked: Vec<Want>,
+        plan: Plan,
+        results: Vec<Option<Vec<Executed>>>,
     ) -> Outcome {
         let worker = Rc::clone(&self.worker);
-        let (node, results) = (&worker.node, std::mem::take(&mut complete.results));
-        let extra_ms = travel_ms(workspace.intent_bytes(&complete.effects));
-        self.terms.wait_ms = self.request_timeout_ms + self.lease.allowance_ms() + extra_ms;
-        self.terms.lease_ms += extra_ms;
-        let proposals = self.proposals(workspace, complete, unlocked);
+        let (node, proposals) = (&worker.node, self.proposals(plan));
         let only = proposals.keys().next().copied().unwrap_or(PartitionId(0));
         let mut proposed = BTreeMap::<PartitionId, Vec<Proposed>>::new();
         for (queued, result) in jobs.drain(..).zip(results) {
@@ -144,51 +137,27 @@ impl Attempt {
         }
     }
 
-    fn proposals(
-        &self,
-        mut workspace: Workspace,
-        complete: Complete,
-        unlocked: Vec<Want>,
-    ) -> BTreeMap<PartitionId, Proposal> {
-        let (node, now, own) = (&self.worker.node, workspace.now(), self.terms.owner.id);
-        let earlier = node
-            .transactions
-            .attempts
-            .all()
-            .into_iter()
-            .map(|it| it.number);
-        let open_attempts: Vec<u64> = earlier.filter(|it| *it < own.number).collect();
-        let empty = |at: &PartitionId| Proposal {
-            epoch: self.epoch_of(*at),
+    fn proposals(&self, mut plan: Plan) -> BTreeMap<PartitionId, Proposal> {
+        let (node, own) = (&self.worker.node, self.terms.owner.id.number);
+        let attempts = node.transactions.attempts.all();
+        let earlier = attempts.iter().map(|it| it.number).filter(|it| *it < own);
+        let read = plan.reads.keys().chain(plan.guesses.keys());
+        let partitions: BTreeSet<_> = read.chain(plan.effects.keys()).copied().collect();
+        let mut proposal = |at| Proposal {
+            epoch: self.epoch_of(at),
             executor: node.id,
-            open_attempts: open_attempts.clone(),
-            guesses: Vec::new(),
+            open_attempts: earlier.clone().collect(),
+            guesses: plan.guesses.remove(&at).unwrap_or_default(),
             writes: Writes {
-                reads: Vec::new(),
-                effects: Vec::new(),
-                now,
-                denyoom: complete.denyoom,
+                reads: plan.reads.remove(&at).unwrap_or_default(),
+                effects: plan.effects.remove(&at).unwrap_or_default(),
+                now: plan.now,
+                denyoom: plan.denyoom,
             },
         };
-        let mut all = BTreeMap::new();
-        let at = |key: &Key| node.keyspace.partition_of(&key.name);
-        for (at, guesses) in self.take_guesses(&mut workspace, unlocked) {
-            all.insert(
-                at,
-                Proposal {
-                    guesses,
-                    ..empty(&at)
-                },
-            );
-        }
-        for (key, snapshot) in Arc::unwrap_or_clone(workspace.snapshots) {
-            let proposal = all.entry(at(&key)).or_insert_with_key(empty);
-            proposal.writes.reads.push((key, snapshot.fingerprint));
-        }
-        for effect in complete.effects {
-            let proposal = all.entry(at(&effect.key)).or_insert_with_key(empty);
-            proposal.writes.effects.push(effect);
-        }
-        all
+        partitions
+            .into_iter()
+            .map(|at| (at, proposal(at)))
+            .collect()
     }
 }

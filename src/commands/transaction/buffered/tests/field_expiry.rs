@@ -43,16 +43,15 @@ fn a_large_hash_is_counted_from_an_excerpt() {
     let mut seat = filled(20_000);
     seat.pass(10);
     let jobs = [job(&seat, &split(&["HLEN h"]))];
-    let want = Workspace::first_want(None, Key::new(Database(0), b"h"));
-    let snapshots = read(&mut seat, vec![want]);
-    let mut workspace = Workspace::new(&seat.node, None, snapshots);
+    let mut workspace = lock_declared(&mut seat, None, &jobs);
     let reply = (0..10).find_map(|_| {
         let trial = workspace.run(&seat.node, &seat.stats, jobs.iter());
-        let Ok(Trial::Ran { wanted, result, .. }) = trial else {
+        let Ok(Trial::Ran { result, .. }) = trial else {
             panic!("{trial:?}");
         };
+        let wanted = workspace.wants();
         assert!(wanted.iter().all(|want| want.parts != Parts::All));
-        workspace.learn(read(&mut seat, wanted));
+        read(&mut seat, wanted, &mut workspace);
         let RunResult::Complete(mut complete) = result? else {
             panic!("there is no script");
         };

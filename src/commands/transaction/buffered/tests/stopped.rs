@@ -103,7 +103,7 @@ fn a_kill_counts_without_a_confirmation_of_its_run() {
                 other => panic!("{other:?}"),
             }
         } else {
-            let mut workspace = Workspace::new(node, None, BTreeMap::new());
+            let mut workspace = Workspace::new(node, None, [].iter());
             match killing(node, || workspace.run(node, stats, std::iter::once(&only))) {
                 Ok(Trial::Killed(script)) => script,
                 other => panic!("{other:?}"),
