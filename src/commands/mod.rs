@@ -71,7 +71,7 @@ pub use spec::{
 pub(crate) use stream::check_capability as check_stream_capability;
 pub(crate) use transaction::buffered::{
     Abandoned, Complete, Executed, Footprint, Job, JobCommand, OptimisticRun, RunResult, Serving,
-    Trial, Workspace, counts_subscribers, is_listing,
+    StoppedScript, Trial, Workspace, counts_subscribers, is_listing,
 };
 pub(crate) use transaction::compound::is_compound_write;
 pub(crate) use transaction::effects::{ReplayRoom, apply_effects};

@@ -50,7 +50,6 @@ use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{
     Answer, BEGAN_LATE, CONTENDED, HELD, Step, Terms, UNANSWERED,
 };
-use crate::protocol::transaction::one_round::Proposal;
 use crate::protocol::transaction::{Key, Verdict};
 use crate::record::CodecError;
 use crate::resp::{Argv, Protocol, Reply};
@@ -261,6 +260,7 @@ impl Participant {
             }
             let seat = steps::Seat {
                 node: &node,
+                partition: self.partition,
                 routing: &routing,
                 stats,
                 terms,
@@ -289,15 +289,8 @@ impl Participant {
 
     /// Takes the partition's mutex, unless the step must wait for a long script or for a snapshot.
     fn lock_mutex(&self, node: &Node, keys: &mut Locked<'_>) -> Result<(), Wait> {
-        let takes_key_locks = matches!(
-            self.step,
-            Step::Lock { .. }
-                | Step::Reread { .. }
-                | Step::LockAndPrepare { .. }
-                | Step::LockPartition
-                | Step::Survey { .. }
-        );
-        if self.proposes() || takes_key_locks {
+        let locks = self.step.only_locks() || matches!(self.step, Step::LockAndPrepare { .. });
+        if self.proposes() || locks {
             // A first step does not block the worker while a long script holds the partition.
             keys.lock_unless_stuck(self.partition)
                 .map_err(|_| Wait::Hold)?;
@@ -365,14 +358,8 @@ impl Participant {
         // Steps that only read always pass. New writes may be held, and need W reachable nodes and room. Steps that
         // finish a transaction only need a node that takes writes.
         let refusal = match &self.step {
-            Step::Lock { .. }
-            | Step::Reread { .. }
-            | Step::LockPartition
-            | Step::Survey { .. }
-            | Step::Validate { .. }
-            | Step::Retain
-            | Step::Release
-            | Step::Inquire { .. } => None,
+            Step::Validate { .. } | Step::Inquire { .. } => None,
+            step if step.only_locks() => None,
             // It has written its commit record and must finish, or it only reads.
             Step::Record { proposal }
                 if self.written.may_commit() || proposal.writes.effects.is_empty() =>
@@ -385,22 +372,16 @@ impl Participant {
                 let error = node.may_write(true, 0, write_batch).err();
                 Some(Answer::retry(error.unwrap_or(SEAT_MOVING)))
             }
-            Step::Commit { .. }
-            | Step::Pop { .. }
-            | Step::Prepare { .. }
-            | Step::LockAndPrepare { .. }
-            | Step::Record { .. }
-                if is_held() =>
-            {
-                return Err(Wait::Hold);
+            Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => {
+                lacks_replicas().map(|error| Answer::refused(&error))
             }
-            Step::Commit { writes }
-            | Step::Pop { writes, .. }
-            | Step::Prepare { writes, .. }
-            | Step::LockAndPrepare { writes, .. }
-            | Step::Record {
-                proposal: Proposal { writes, .. },
-            } => {
+            step => {
+                let Some(writes) = step.writes() else {
+                    return Ok(None);
+                };
+                if is_held() {
+                    return Err(Wait::Hold);
+                }
                 let length = writes.effects.iter().map(Effect::bytes).sum();
                 if let Some(error) = lacks_replicas() {
                     return Ok(Some(Answer::refused(&error)));
@@ -408,10 +389,6 @@ impl Participant {
                 let room = node.may_write(writes.denyoom, length, write_batch);
                 room.err().map(Answer::refused)
             }
-            Step::Decide { .. } | Step::Revoke { .. } | Step::PrepareFlush { .. } => {
-                lacks_replicas().map(|error| Answer::refused(&error))
-            }
-            Step::Resolve { .. } | Step::Forget | Step::Conclude { .. } | Step::Seal => None,
         };
         Ok(refusal)
     }
@@ -551,14 +528,7 @@ impl Participant {
         let tenure = self.tenure.take();
         let has_kept_tenure = tenure.is_none_or(|it| it.holds(routing, self.partition));
         inject!(Wrong::StrongIgnoresTenure, has_kept_tenure = true);
-        let writes = !matches!(
-            self.step,
-            Step::Lock { .. }
-                | Step::Reread { .. }
-                | Step::LockPartition
-                | Step::Survey { .. }
-                | Step::Validate { .. }
-        );
+        let writes = !self.step.only_locks() && !matches!(self.step, Step::Validate { .. });
         let has_written = writes && self.answer.as_ref().is_some_and(Answer::is_success);
         if !has_kept_tenure || has_written && !is_logged {
             self.answer = Some(Answer::Unreplicated);

@@ -43,6 +43,21 @@ wire_struct!(Terms {
 } with mode);
 
 impl Terms {
+    /// The terms of a strong transaction that a node runs for itself. It needs a majority, and no more.
+    pub(crate) fn internal(owner: Owner, timeout_ms: u64) -> Self {
+        Self {
+            owner,
+            r: 1,
+            w: 1,
+            dw: 0,
+            lease_ms: timeout_ms,
+            wait_ms: timeout_ms,
+            hops: 0,
+            is_sloppy: false,
+            is_strong: true,
+        }
+    }
+
     pub(crate) fn branch(&self, partition: PartitionId) -> Branch {
         self.owner.id.at(partition)
     }
@@ -348,6 +363,26 @@ wire_enum!(Step {
     51 => Retain {},
     52 => Reread { keys, held },
 });
+
+impl Step {
+    /// The new writes that it brings to the seat.
+    pub(crate) fn writes(&self) -> Option<&Writes> {
+        match self {
+            Self::Commit { writes }
+            | Self::Pop { writes, .. }
+            | Self::Prepare { writes, .. }
+            | Self::LockAndPrepare { writes, .. } => Some(writes),
+            Self::Record { proposal } => Some(&proposal.writes),
+            _ => None,
+        }
+    }
+
+    /// Whether it takes locks, and writes nothing.
+    pub(crate) fn only_locks(&self) -> bool {
+        matches!(self, Self::Lock { .. } | Self::Reread { .. })
+            || matches!(self, Self::LockPartition | Self::Survey { .. })
+    }
+}
 
 /// The replies of replayed commands, by their numbers.
 pub(crate) type Replies = Vec<(u64, Text)>;

@@ -33,6 +33,7 @@ use crate::node::transaction::{
     CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot, versions_of,
 };
 use crate::node::{Locked, Node, Refusal};
+use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
@@ -40,7 +41,7 @@ use crate::protocol::transaction::message::{
     Answer, CONTENDED, Content, Guesses, HELD, Parts, Reads, Replies, Step, Terms, UNSEATED, Want,
     Writes,
 };
-use crate::protocol::transaction::{Key, LockId, TransactionId, Verdict};
+use crate::protocol::transaction::{Branch, Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
 use crate::record::collection::StreamExcerpt;
 use crate::replication::route::Router;
@@ -59,9 +60,10 @@ enum Moment {
     ThisStep,
 }
 
-/// The node that carries a step out.
+/// The node that carries a step out, in one partition.
 pub(super) struct Seat<'a> {
     pub(super) node: &'a Arc<Node>,
+    pub(super) partition: PartitionId,
     pub(super) routing: &'a RoutingTable,
     pub(super) stats: &'a WorkerStats,
     /// The transaction's ID, quorums and timeouts.
@@ -82,10 +84,9 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        let partition = state.partition;
         // With `merged`, the writes have W. Only the removal of the intent is left, which needs no majority.
         if state.merged.is_none() {
-            match self.admit_strong(partition, &state.step) {
+            match self.admit_strong(&state.step) {
                 Admission::Ordinary => {}
                 Admission::Strong(epoch) => {
                     self.confirm_strong(state, router, epoch, intent.is_some())?;
@@ -94,18 +95,18 @@ impl<'a> Seat<'a> {
             }
         }
         // For a strong step, `admit_strong` has applied a stricter test.
-        let is_seated = self.terms.is_strong || is_seated(self.routing, partition);
+        let is_seated = self.terms.is_strong || is_seated(self.routing, self.partition);
         // Most steps return from their arm. The others only write the ledger, and share the replication at the end.
         let written = match &mut state.step {
             Step::Lock { keys: wanted } => {
-                return self.lock(&mut keys, partition, &mut state.ticket, wanted, &[]);
+                return self.lock(&mut keys, &mut state.ticket, wanted, &[]);
             }
             Step::Reread { keys: wanted, held } => {
-                return self.lock(&mut keys, partition, &mut state.ticket, wanted, held);
+                return self.lock(&mut keys, &mut state.ticket, wanted, held);
             }
             Step::Validate { reads, confirms } => {
                 state.releases = true;
-                if !self.validate(&mut keys, partition, reads, Moment::ClockReading) {
+                if !self.validate(&mut keys, reads, Moment::ClockReading) {
                     return Ok(Answer::retry(CONTENDED));
                 }
                 if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
@@ -125,17 +126,17 @@ impl<'a> Seat<'a> {
                 return Ok(Answer::DONE);
             }
             Step::Commit { writes } => {
-                let answer = self.commit(keys, room, router, partition, &*writes, None)?;
+                let answer = self.commit(keys, room, router, &*writes, None)?;
                 state.releases = true;
                 return Ok(answer);
             }
             Step::Pop { writes, forgets } => {
                 let forgets = Some(forgets.as_slice());
-                let answer = self.commit(keys, room, router, partition, writes, forgets)?;
+                let answer = self.commit(keys, room, router, writes, forgets)?;
                 // Release the locks at once. As after a pop outside a transaction, the next command on the key does not
                 // wait for the replicas.
                 let locks = &self.node.transactions.locks;
-                locks.release(self.terms.branch(partition));
+                locks.release(self.branch());
                 return Ok(answer);
             }
             Step::Record { .. } => return self.record(state, keys, room, router),
@@ -166,8 +167,8 @@ impl<'a> Seat<'a> {
                 is_strict,
             } => {
                 // A decision counts only if this node still has this claim when the replicas have replied.
-                state.tenure = Some(Tenure::of(self.routing, partition));
-                let decided = self.decide(&mut keys, partition, proposal);
+                state.tenure = Some(self.tenure());
+                let decided = self.decide(&mut keys, proposal);
                 if *is_strict {
                     self.require_owners(&keys, router);
                 }
@@ -179,10 +180,10 @@ impl<'a> Seat<'a> {
             Step::Resolve {
                 verdict: Verdict::Abort,
             } => return Ok(self.abort(state, &mut keys, router)),
-            Step::Forget => self.forget(&mut keys, partition),
+            Step::Forget => self.forget(&mut keys),
             Step::Retain | Step::Release => unreachable!("`admit` has answered the step"),
-            Step::Conclude { decision } => self.conclude(&mut keys, partition, decision),
-            Step::Seal => self.seal(&mut keys, partition),
+            Step::Conclude { decision } => self.conclude(&mut keys, decision),
+            Step::Seal => self.seal(&mut keys),
         };
         self.replicate(&mut keys, router);
         Ok(written.unwrap_or_else(|refusal| Answer::refused(&refusal)))
@@ -190,6 +191,22 @@ impl<'a> Seat<'a> {
 
     fn id(&self) -> TransactionId {
         self.terms.owner.id
+    }
+
+    pub(super) fn branch(&self) -> Branch {
+        self.terms.branch(self.partition)
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.routing.seats.promised(self.partition)
+    }
+
+    fn tenure(&self) -> Tenure {
+        Tenure::of(self.routing, self.partition)
+    }
+
+    pub(super) fn ledger<'l, 'k>(&self, keys: &'l mut Locked<'k>) -> Ledger<'l, 'k> {
+        Ledger::new(keys, self.partition)
     }
 
     fn lock_id(&self, key: &Key) -> LockId {
@@ -206,15 +223,15 @@ impl<'a> Seat<'a> {
 
     /// Renews the lease of the transaction's key locks in this partition, and keeps older transactions from taking
     /// them. Returns false, and changes nothing, if it has lost one of `locks`.
-    fn pin(&self, partition: PartitionId, locks: impl Iterator<Item = LockId>) -> bool {
+    fn pin(&self, locks: impl Iterator<Item = LockId>) -> bool {
         let until = MonoMs(self.node.mono_ms().saturating_add(self.terms.lease_ms));
-        let branch = self.terms.branch(partition);
+        let branch = self.branch();
         self.node.transactions.locks.pin(branch, locks, until)
     }
 
     /// Like `pin`, without checking for any particular lock.
-    fn renew_lease(&self, partition: PartitionId) -> bool {
-        self.pin(partition, std::iter::empty())
+    fn renew_lease(&self) -> bool {
+        self.pin(std::iter::empty())
     }
 
     /// Makes the step's answer wait for the quorum of what it has written.
@@ -239,23 +256,21 @@ impl<'a> Seat<'a> {
     fn acquire<'k>(
         &self,
         keys: &Locked<'_>,
-        partition: PartitionId,
         ticket: &mut Option<Ticket>,
         wanted: impl Iterator<Item = &'k Key>,
     ) -> Result<(), Wait> {
-        self.acquire_locks(keys, partition, ticket, wanted.map(|key| self.lock_id(key)))
+        self.acquire_locks(keys, ticket, wanted.map(|key| self.lock_id(key)))
     }
 
     fn acquire_locks(
         &self,
         keys: &Locked<'_>,
-        partition: PartitionId,
         ticket: &mut Option<Ticket>,
         wanted: impl Iterator<Item = LockId>,
     ) -> Result<(), Wait> {
         let ticket = ticket.get_or_insert_with(|| {
             let scope = Scope::Keys(wanted.collect());
-            Ticket::new(self.node, self.terms.owner, vec![(partition, scope)])
+            Ticket::new(self.node, self.terms.owner, vec![(self.partition, scope)])
         });
         ticket.is_strong = self.terms.is_strong;
         let is_granted = ticket.acquire(keys, self.terms.lease_ms);
@@ -266,21 +281,19 @@ impl<'a> Seat<'a> {
     fn lock(
         &self,
         keys: &mut Locked<'_>,
-        partition: PartitionId,
         ticket: &mut Option<Ticket>,
         wanted: &[Want],
         held: &[Key],
     ) -> Tried {
-        let (locks, branch) = (&self.node.transactions.locks, self.terms.branch(partition));
+        let (locks, branch) = (&self.node.transactions.locks, self.branch());
         if !held.is_empty() && !locks.holds(branch, held.iter().map(|key| self.lock_id(key))) {
             // With this answer the transaction keeps its age, so it cannot starve.
             return Ok(Answer::retry(HELD));
         }
         // Give up the ticket while waiting for the takeover from earlier seats. Only `acquire` resets its wake-up
         // signal, so the driver would otherwise spin.
-        self.await_fence(keys, partition)
-            .inspect_err(|_| *ticket = None)?;
-        self.acquire(keys, partition, ticket, wanted.iter().map(|it| &it.key))?;
+        self.await_fence(keys).inspect_err(|_| *ticket = None)?;
+        self.acquire(keys, ticket, wanted.iter().map(|it| &it.key))?;
         // A large step has begun well before it got its locks, which do not keep what has expired in between.
         let now = keys.now.max(self.node.clock.wall());
         keys.now = self.node.stopped_clock().unwrap_or(now);
@@ -320,13 +333,7 @@ impl<'a> Seat<'a> {
 
     /// Does the transaction still hold its locks, and are its keys as it read them? The locks keep out commands. The
     /// fingerprints catch what the locks cannot: repairs, flushes and another seat's writes.
-    fn validate(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-        reads: &Reads,
-        moment: Moment,
-    ) -> bool {
+    fn validate(&self, keys: &mut Locked<'_>, reads: &Reads, moment: Moment) -> bool {
         // The clock reading of an older executor can precede its last lock.
         let may_expire = moment == Moment::ClockReading
             && (!self.terms.is_strong || self.routing.supports(Capability::LockedExpiry));
@@ -337,8 +344,7 @@ impl<'a> Seat<'a> {
             keys.is_as_read(name, *then) || may_expire && keys.has_only_expired(name, *then)
         });
         keys.now = wall;
-        let is_valid =
-            is_unchanged && self.pin(partition, reads.iter().map(|(key, _)| self.lock_id(key)));
+        let is_valid = is_unchanged && self.pin(reads.iter().map(|(key, _)| self.lock_id(key)));
         inject!(Wrong::PrepareIsUnchecked, is_valid = true);
         is_valid
     }
@@ -348,7 +354,6 @@ impl<'a> Seat<'a> {
     fn validate_and_lock(
         &self,
         keys: &mut Locked<'_>,
-        partition: PartitionId,
         writes: &Writes,
         guesses: &Guesses,
     ) -> Result<bool, Wait> {
@@ -357,7 +362,7 @@ impl<'a> Seat<'a> {
         } else {
             Moment::ThisStep
         };
-        if !writes.reads.is_empty() && !self.validate(keys, partition, &writes.reads, moment) {
+        if !writes.reads.is_empty() && !self.validate(keys, &writes.reads, moment) {
             return Ok(false);
         }
         for (want, guess) in guesses {
@@ -380,8 +385,8 @@ impl<'a> Seat<'a> {
         }
         // This includes the keys that are locked already, because another seat may have left an intent on them. The
         // ticket is not kept, so a conflict fails the step instead of queueing it.
-        let acquired = self.acquire(keys, partition, &mut None, writes.keys_with(guesses));
-        Ok(acquired.is_ok() && self.renew_lease(partition))
+        let acquired = self.acquire(keys, &mut None, writes.keys_with(guesses));
+        Ok(acquired.is_ok() && self.renew_lease())
     }
 
     /// Applies the effects at the transaction's time, and calls `finish` with their replies under the same lock.
@@ -404,11 +409,10 @@ impl<'a> Seat<'a> {
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        partition: PartitionId,
         writes: &Writes,
         pop_forgets: Option<&[TransactionId]>,
     ) -> Tried {
-        if !self.validate(&mut keys, partition, &writes.reads, Moment::ClockReading) {
+        if !self.validate(&mut keys, &writes.reads, Moment::ClockReading) {
             return Ok(Answer::retry(CONTENDED));
         }
         if !is_planted(Wrong::StrongCommitsInOnePhase) {
@@ -419,11 +423,11 @@ impl<'a> Seat<'a> {
         }
         load(&mut keys, &writes.effects)?;
         if let Some(forgets) = pop_forgets {
-            let decision = Decision::of_pop(partition, Verdict::Commit);
-            let ledger = Ledger::new(&mut keys, partition).view();
+            let decision = Decision::of_pop(self.partition, Verdict::Commit);
+            let ledger = self.ledger(&mut keys).view();
             let old = ledger.decisions_of(forgets);
-            let field = self.decision_field(partition);
-            let stored = Ledger::new(&mut keys, partition).replace(&old, field, &decision);
+            let field = self.decision_field();
+            let stored = self.ledger(&mut keys).replace(&old, field, &decision);
             if let Err(refusal) = stored {
                 return Ok(Answer::refused(&refusal));
             }
@@ -445,30 +449,33 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         effects: &[Effect],
     ) -> Tried {
-        let (partition, routing) = (state.partition, self.routing);
+        let routing = self.routing;
         let popped = || effects.iter().map(|effect| &effect.key);
-        let reachable = routing.owners_up(routing.route(partition)) as u8;
+        let reachable = routing.owners_up(routing.route(self.partition)) as u8;
         // It needs a write quorum, or the N − W + 1 owners that overlap one. With fewer, this node may lack the
         // elements, or the pop may be on the other side of a network partition.
         if reachable < routing.w.min(routing.n.saturating_sub(routing.w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
-        self.acquire(keys, partition, &mut state.ticket, popped())?;
+        self.acquire(keys, &mut state.ticket, popped())?;
         // The first run only reads all reachable owners. The second one decides.
         if !std::mem::replace(&mut state.has_asked_replicas, true) {
             // Repair copies one key at a time. So this node may have the pop's removal, while only another owner has
             // its decision.
-            let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
+            let ledger = Key::new(
+                Database::INTERNAL,
+                self.node.keyspace.ledger_key(self.partition),
+            );
             // The ledger is read last, so an owner that shows the removal shows its decision too.
             router.confirm(keys, popped(), reachable);
             router.confirm(keys, std::iter::once(&ledger), reachable);
             return Err(Wait::Replicas);
         }
         load(keys, effects)?;
-        self.renew_lease(partition);
+        self.renew_lease();
         state.releases = true;
         let verdict = Verdict::Abort;
-        let answer = self.decide(keys, partition, &Decision::of_pop(partition, verdict));
+        let answer = self.decide(keys, &Decision::of_pop(self.partition, verdict));
         let answer = answer.and_then(|answer| {
             let is_revoked = answer == Answer::Decided { verdict };
             inject!(Wrong::RevokedPopRemoves, is_revoked = false);
@@ -482,13 +489,8 @@ impl<'a> Seat<'a> {
     }
 
     /// Stores the verdict under this seat's epoch, even if an earlier seat has stored it: that write may lack W.
-    fn decide(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-        proposal: &Decision,
-    ) -> Result<Answer, Refusal> {
-        let (ledger, id) = (Ledger::new(keys, partition).view(), self.id());
+    fn decide(&self, keys: &mut Locked<'_>, proposal: &Decision) -> Result<Answer, Refusal> {
+        let (ledger, id) = (self.ledger(keys).view(), self.id());
         // The proposal is only a default: `decide` prefers a stored verdict.
         let stored = ledger.verdicts_of(id).map_err(|_| CodecError::Unknown)?;
         let is_certain = self.knows_verdict(ledger);
@@ -498,7 +500,7 @@ impl<'a> Seat<'a> {
             verdict,
             participants: proposal.participants.clone(),
         };
-        Ledger::new(keys, partition).put(self.decision_field(partition), &decision)?;
+        self.ledger(keys).put(self.decision_field(), &decision)?;
         Ok(if is_certain {
             Answer::Decided { verdict }
         } else {
@@ -506,16 +508,14 @@ impl<'a> Seat<'a> {
         })
     }
 
-    fn forget(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Result<Answer, Refusal> {
-        let ledger = Ledger::new(keys, partition).view();
+    fn forget(&self, keys: &mut Locked<'_>) -> Result<Answer, Refusal> {
+        let ledger = self.ledger(keys).view();
         let fields = ledger.decisions_of(&[self.id()]);
-        Ledger::new(keys, partition)
-            .remove(&fields)
-            .map(|()| Answer::DONE)
+        self.ledger(keys).remove(&fields).map(|()| Answer::DONE)
     }
 
-    fn decision_field(&self, partition: PartitionId) -> Field {
-        let (id, epoch) = (self.id(), self.routing.seats.promised(partition));
+    fn decision_field(&self) -> Field {
+        let (id, epoch) = (self.id(), self.epoch());
         Field::Decision { id, epoch }
     }
 }

@@ -29,9 +29,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::steps::Seat;
 use super::{Participant, SEAT_MOVING, Wait};
-use crate::node::transaction::{Ledger, LedgerView};
+use crate::node::transaction::LedgerView;
 use crate::node::{Locked, Refusal};
 use crate::protocol::seat::Epoch;
+use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field};
 use crate::protocol::transaction::message::{Answer, NO_MAJORITY, STRONG_KEY, Step};
 use crate::protocol::transaction::{Key, Verdict};
@@ -78,7 +79,7 @@ pub(super) enum Admission {
 
 impl Seat<'_> {
     /// Decides under the partition's lock whether a step may run. `self.terms` has its transaction's options.
-    pub(super) fn admit_strong(&self, partition: PartitionId, step: &Step) -> Admission {
+    pub(super) fn admit_strong(&self, step: &Step) -> Admission {
         let (is_strong, routing) = (self.terms.is_strong, self.routing);
         let stores_intent = matches!(step, Step::Prepare { .. } | Step::PrepareFlush { .. });
         if !is_strong && self.uses_strong_key(step) {
@@ -89,9 +90,9 @@ impl Seat<'_> {
             Admission::Denied(Answer::refused(SEAT_MOVING))
         } else if !is_strong || routing.alone {
             Admission::Ordinary
-        } else if !routing.reaches_majority(partition) {
+        } else if !routing.reaches_majority(self.partition) {
             Admission::Denied(Answer::retry(NO_MAJORITY))
-        } else if let Some(epoch) = routing.seats.strong_epoch(partition) {
+        } else if let Some(epoch) = routing.seats.strong_epoch(self.partition) {
             Admission::Strong(epoch)
         } else {
             // This node's claim is unfinished, or has not overlapped every majority. The flag makes claims do so even
@@ -111,10 +112,10 @@ impl Seat<'_> {
         epoch: Epoch,
         has_intent: bool,
     ) -> Result<(), Wait> {
-        let (partition, locks) = (state.partition, &self.node.transactions.locks);
+        let locks = &self.node.transactions.locks;
         // Drop the locks of earlier epochs, because another seat may have used their keys since.
-        locks.enter_epoch(partition, epoch);
-        let (branch, confirmation) = (self.terms.branch(partition), &mut state.confirmation);
+        locks.enter_epoch(self.partition, epoch);
+        let (branch, confirmation) = (self.branch(), &mut state.confirmation);
         let has_locks = || locks.is_active(branch, MonoMs(self.node.mono_ms()));
         confirmation.is_late_merge = has_intent && !has_locks();
         let validates = matches!(state.step, Step::Validate { .. })
@@ -125,10 +126,10 @@ impl Seat<'_> {
         if validates || applies && !has_intent {
             // Only the current seat can tell that a read is still valid, or that a missing intent has been applied.
             // Neither step writes, so only its answer has to wait.
-            confirmation.ask(router, partition, epoch);
+            confirmation.ask(router, self.partition, epoch);
         } else if applies && self.terms.is_recovery() && confirmation.epoch != Some(epoch) {
             // Recovery's verdict may be presumed (point 5 above). A merge cannot be undone, so the votes come first.
-            confirmation.ask(router, partition, epoch);
+            confirmation.ask(router, self.partition, epoch);
             return Err(Wait::Replicas);
         }
         Ok(())
@@ -138,22 +139,17 @@ impl Seat<'_> {
     fn uses_strong_key(&self, step: &Step) -> bool {
         let policies = self.node.keyspace.policies.load();
         let is_strong = |key: &Key| policies.is_strong(&key.name);
+        let is_strong_effect = |it: &Effect| is_strong(&it.key);
         policies.has_strong()
             && match step {
                 Step::Lock { keys } | Step::Reread { keys, .. } => {
                     keys.iter().any(|want| is_strong(&want.key))
                 }
-                Step::Commit { writes }
-                | Step::Pop { writes, .. }
-                | Step::Prepare { writes, .. }
-                | Step::LockAndPrepare { writes, .. } => {
-                    writes.effects.iter().any(|effect| is_strong(&effect.key))
-                }
                 // These cover a whole partition, and any partition may hold a strong key.
                 Step::LockPartition | Step::Survey { .. } | Step::PrepareFlush { .. } => true,
                 Step::Record { proposal } => proposal.keys().any(is_strong),
-                Step::Revoke { effects } => effects.iter().any(|effect| is_strong(&effect.key)),
-                _ => false,
+                Step::Revoke { effects } => effects.iter().any(is_strong_effect),
+                _ => matches!(step.writes(), Some(it) if it.effects.iter().any(is_strong_effect)),
             }
     }
 
@@ -172,29 +168,25 @@ impl Seat<'_> {
     pub(super) fn conclude(
         &self,
         keys: &mut Locked<'_>,
-        partition: PartitionId,
         decision: &Decision,
     ) -> Result<Answer, Refusal> {
-        Ledger::new(keys, partition).put(Field::conclusion(self.terms.owner.id), decision)?;
+        self.ledger(keys)
+            .put(Field::conclusion(self.terms.owner.id), decision)?;
         Ok(Answer::DONE)
     }
 
     /// Replicates the whole ledger, so that no later seat finds the transaction's removed intent (point 4 above). It
     /// also releases the locks, so that a delayed prepare fails.
-    pub(super) fn seal(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-    ) -> Result<Answer, Refusal> {
+    pub(super) fn seal(&self, keys: &mut Locked<'_>) -> Result<Answer, Refusal> {
         let id = self.terms.owner.id;
-        if Ledger::new(keys, partition).view().intent(id).is_some() {
+        if self.ledger(keys).view().intent(id).is_some() {
             // Recovery has just resolved the intent, so this seat has missed its removal. The decision must stay until
             // recovery has resolved it here too.
             return Ok(Answer::retry(SEAT_MOVING));
         }
-        self.node.transactions.locks.release(id.at(partition));
+        self.node.transactions.locks.release(self.branch());
         if !is_planted(Wrong::StrongLedgerIsUnsealed) {
-            Ledger::new(keys, partition).rewrite()?;
+            self.ledger(keys).rewrite()?;
         }
         Ok(Answer::DONE)
     }

@@ -97,17 +97,7 @@ fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k K
 async fn expire(worker: Rc<Worker>, keys: Vec<Key>) {
     let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     let timeout_ms = node.routing().request_timeout_ms;
-    let terms = Terms {
-        owner: new_owner(node, age(node)),
-        r: 1,
-        w: 1,
-        dw: 0,
-        lease_ms: timeout_ms,
-        wait_ms: timeout_ms,
-        hops: 0,
-        is_sloppy: false,
-        is_strong: true,
-    };
+    let terms = Terms::internal(new_owner(node, age(node)), timeout_ms);
     let mut events = Vec::new();
     let outcome = Attempt::new(Rc::clone(&worker), terms, timeout_ms)
         .run_plan(&keys, || plan(&worker, &keys, &mut events))

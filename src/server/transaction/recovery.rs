@@ -187,17 +187,7 @@ fn orphan(routing: &RoutingTable, partition: PartitionId, intent: &[u8]) -> Entr
 /// partitions and deletes the decision.
 async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Action) {
     let routing = worker.node.shared_routing();
-    let mut terms = Terms {
-        owner: Owner { since: Hlc(0), id },
-        r: routing.r,
-        w: routing.w,
-        dw: routing.dw,
-        lease_ms: routing.request_timeout_ms,
-        wait_ms: routing.request_timeout_ms,
-        hops: 0,
-        is_sloppy: false,
-        is_strong: false,
-    };
+    let mut terms = Terms::internal(Owner { since: Hlc(0), id }, routing.request_timeout_ms);
     // A stored verdict may lack W or have lost to a later epoch, so a delivery also asks the home first.
     let (participants, is_delivery) = match action {
         Action::Decide(participants) => (participants, false),
@@ -205,9 +195,9 @@ async fn act(worker: &Rc<Worker>, Branch { partition, id }: Branch, action: Acti
         Action::Open => return,
     };
     let home = participants.home;
-    if participants.is_strong {
-        // A majority is enough, whatever `cluster.w` is.
-        (terms.is_strong, terms.w, terms.dw) = (true, 1, 0);
+    (terms.r, terms.is_strong) = (routing.r, participants.is_strong);
+    if !terms.is_strong {
+        (terms.w, terms.dw) = (routing.w, routing.dw);
     }
     let targets = if is_delivery {
         participants.among(worker.node.keyspace.partition_count())

@@ -23,8 +23,7 @@ use crate::protocol::transaction::flush::Flush;
 use crate::protocol::transaction::ledger::Intent;
 use crate::protocol::transaction::message::{Answer, CONTENDED, Step, UNANSWERED};
 use crate::replication::route::Router;
-use crate::replication::transaction::{Participant, Tenure, Wait};
-use crate::types::PartitionId;
+use crate::replication::transaction::{Participant, Wait};
 
 /// A node that has stored the marker of a flush.
 #[derive(Debug)]
@@ -39,10 +38,10 @@ impl Seat<'_> {
     pub(super) fn lock_partition(&self, state: &mut Participant, keys: &mut Locked<'_>) -> Tried {
         // Give up the ticket, the place in the lock queue, while waiting for the takeover from earlier seats. Only
         // `acquire_locks` resets its wake-up signal, so the driver would otherwise spin.
-        self.await_fence(keys, state.partition)
+        self.await_fence(keys)
             .inspect_err(|_| state.ticket = None)?;
         let all = std::iter::once(LockId::PARTITION);
-        self.acquire_locks(keys, state.partition, &mut state.ticket, all)?;
+        self.acquire_locks(keys, &mut state.ticket, all)?;
         Ok(Answer::DONE)
     }
 
@@ -60,10 +59,10 @@ impl Seat<'_> {
         else {
             unreachable!("the caller has matched the step");
         };
-        if !self.pin(state.partition, std::iter::once(LockId::PARTITION)) {
+        if !self.pin(std::iter::once(LockId::PARTITION)) {
             return Answer::retry(CONTENDED);
         }
-        let tenure = Tenure::of(self.routing, state.partition);
+        let tenure = self.tenure();
         // The marker is the intent's only content, so it has no effects and its deltas are empty.
         let intent = Intent {
             locks: vec![LockId::PARTITION],
@@ -77,7 +76,7 @@ impl Seat<'_> {
             flush: Some(flush.clone()),
         };
         state.tenure = Some(tenure);
-        self.store_intent(keys, router, state.partition, &intent)
+        self.store_intent(keys, router, &intent)
     }
 
     /// Resolves a committed flush. The driver first distributes the marker, which needs the locks of all partitions.
@@ -92,10 +91,10 @@ impl Seat<'_> {
             return Err(Wait::Flush(flush));
         };
         state.releases = true;
-        if !self.is_quorum(state.partition, holders) {
+        if !self.is_quorum(holders) {
             return Ok(Answer::retry(UNANSWERED));
         }
-        if let Err(refusal) = self.drop_intent(keys, state.partition) {
+        if let Err(refusal) = self.drop_intent(keys) {
             return Ok(Answer::refused(&refusal));
         }
         // The answer need not wait for this removal, because a quorum has the marker already.
@@ -105,17 +104,17 @@ impl Seat<'_> {
 
     /// Whether W nodes have stored the marker, this one included. Strong keys also need a majority of owners that had
     /// promised no later epoch. Each later claim then meets one that has the marker.
-    fn is_quorum(&self, partition: PartitionId, holders: &[MarkerHolder]) -> bool {
+    fn is_quorum(&self, holders: &[MarkerHolder]) -> bool {
         let routing = self.routing;
         let has_majority = |epoch: Epoch| {
             let voters = holders.iter().filter(|it| {
-                let promised = it.promises.get(usize::from(partition.0));
+                let promised = it.promises.get(usize::from(self.partition.0));
                 promised.is_some_and(|it| *it <= epoch)
             });
-            routing.is_majority(partition, voters.map(|it| it.node))
+            routing.is_majority(self.partition, voters.map(|it| it.node))
         };
         let needs_majority = self.terms.is_strong && !routing.alone;
-        let epoch = || routing.seats.strong_epoch(partition);
+        let epoch = || routing.seats.strong_epoch(self.partition);
         holders.iter().any(|it| it.node == NodeIndex::ME)
             && holders.len() >= self.terms.w.min(routing.widest).into()
             && (!needs_majority || epoch().is_some_and(has_majority))

@@ -23,7 +23,7 @@ use super::{Moment, Seat, Tried, load};
 use crate::commands::ReplayRoom;
 use crate::membership::Capability;
 use crate::node::transaction::{
-    DryRun, Ledger, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
+    DryRun, Reservations, Unmerged, merge_deltas, own_actor, require_holders,
 };
 use crate::node::{Locked, Node, Refusal};
 use crate::protocol::seat::Epoch;
@@ -35,9 +35,9 @@ use crate::protocol::transaction::message::{
 };
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
-use crate::replication::transaction::{Participant, SEAT_MOVING, Tenure, Wait, cold_keys};
+use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, cold_keys};
+use crate::types::MonoMs;
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{MonoMs, PartitionId};
 
 /// A write of a `Resolve` step that needs more work once it has W within the seat's tenure.
 #[derive(Clone, Copy, Debug)]
@@ -57,13 +57,12 @@ impl<'a> Seat<'a> {
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
-        let at = state.partition;
         let (is_valid, writes, participants) = match &mut state.step {
             Step::Prepare {
                 writes,
                 participants,
             } => {
-                let is_valid = self.validate(&mut keys, at, &writes.reads, Moment::ClockReading);
+                let is_valid = self.validate(&mut keys, &writes.reads, Moment::ClockReading);
                 (is_valid, writes, participants)
             }
             Step::LockAndPrepare {
@@ -72,8 +71,8 @@ impl<'a> Seat<'a> {
                 participants,
             } => {
                 // This is a first step, so it waits until the one-round commits of earlier seats are finished.
-                self.await_fence(&mut keys, at)?;
-                let is_valid = self.validate_and_lock(&mut keys, at, writes, guesses)?;
+                self.await_fence(&mut keys)?;
+                let is_valid = self.validate_and_lock(&mut keys, writes, guesses)?;
                 (is_valid, writes, participants)
             }
             _ => unreachable!("the caller has matched the step"),
@@ -82,8 +81,8 @@ impl<'a> Seat<'a> {
             return Ok(Answer::retry(CONTENDED));
         }
         // The prepare counts only if this node still has this claim when the replicas have replied.
-        state.tenure = Some(Tenure::of(self.routing, at));
-        self.prepare(keys, room, router, at, writes, participants)
+        state.tenure = Some(self.tenure());
+        self.prepare(keys, room, router, writes, participants)
     }
 
     /// Stores the validated writes in the ledger, as an intent.
@@ -92,11 +91,10 @@ impl<'a> Seat<'a> {
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        partition: PartitionId,
         writes: &mut Writes,
         participants: &Participants,
     ) -> Tried {
-        let (id, tenure) = (self.id(), Tenure::of(self.routing, partition));
+        let (id, tenure) = (self.id(), self.tenure());
         let mut intent = Intent {
             locks: self.written_locks(writes),
             participants: participants.clone(),
@@ -113,15 +111,15 @@ impl<'a> Seat<'a> {
                 Ok(effects) => intent.effects = effects,
                 Err(refusal) => return Ok(Answer::refused(&refusal)),
             }
-            return Ok(self.store_intent(&mut keys, router, partition, &intent));
+            return Ok(self.store_intent(&mut keys, router, &intent));
         }
         load(&mut keys, &writes.effects)?;
         // A dry run applies the effects to capture their deltas, and leaves the keys as they were.
-        let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
+        let run = DryRun::begin(&mut keys, self.partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let epoch = tenure.is_seated.then_some(tenure.epoch);
             intent.deltas = Some(run.finish(keys, id, epoch, replies));
-            self.store_intent(keys, router, partition, &intent)
+            self.store_intent(keys, router, &intent)
         };
         Ok(self.apply_writes(keys, room, writes, finish))
     }
@@ -142,15 +140,15 @@ impl<'a> Seat<'a> {
         &self,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
-        partition: PartitionId,
         intent: &Intent,
     ) -> Answer {
         let id = self.id();
         // The same write removes the intents that `spend` has left. The closure selects no other entry for removal.
-        let stored =
-            Ledger::new(keys, partition).add(Field::Intent { id }, intent, |_, _, _| false);
+        let stored = self
+            .ledger(keys)
+            .add(Field::Intent { id }, intent, |_, _, _| false);
         if let Err(refusal) = stored {
-            Reservations::cancel(keys, id.at(partition));
+            Reservations::cancel(keys, self.branch());
             return Answer::refused(&refusal);
         }
         if let Some(deltas) = &intent.deltas {
@@ -175,17 +173,16 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         intent: Option<Intent>,
     ) -> Tried {
-        let partition = state.partition;
-        let tenure = Tenure::of(self.routing, state.partition);
+        let tenure = self.tenure();
         let locks = &self.node.transactions.locks;
-        let branch = self.terms.branch(partition);
+        let branch = self.branch();
         // The second run: the deltas have W, so the intent can go.
         if let Some(answer) = state.merged.take() {
             debug_assert!(
                 answer.is_success() && state.awaited.is_none(),
                 "invariant 14: an intent stays until its deltas have W"
             );
-            if let Err(refusal) = self.drop_intent(&mut keys, partition) {
+            if let Err(refusal) = self.drop_intent(&mut keys) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
             // The answer need not wait for this removal. A later seat that misses it has the deltas already, so neither
@@ -225,13 +222,13 @@ impl<'a> Seat<'a> {
             }
         }
         // The keys stay locked until the deltas have W.
-        self.renew_lease(partition);
+        self.renew_lease();
         if self.terms.w < self.routing.w && tenure.is_seated && !self.terms.is_sloppy {
             // The decision is deleted after this step, so the next seat must find the deltas.
             self.require_owners(&keys, router);
         }
         self.replicate(&mut keys, router);
-        let busy_epoch = self.busy_epoch(&mut keys, partition).filter(|_| may_stay);
+        let busy_epoch = self.busy_epoch(&mut keys).filter(|_| may_stay);
         (state.tenure, state.releases) = (Some(tenure), true);
         state.awaited = Some(Awaited::Merge { busy_epoch });
         let replies = deltas.replies;
@@ -240,12 +237,12 @@ impl<'a> Seat<'a> {
 
     /// This seat's epoch, if the partition is busy and the merged intent may stay for a moment. That of a strong
     /// transaction would keep replicas from serving reads, and that of a sloppy one would be slow to recover.
-    fn busy_epoch(&self, keys: &mut Locked<'_>, partition: PartitionId) -> Option<Epoch> {
+    fn busy_epoch(&self, keys: &mut Locked<'_>) -> Option<Epoch> {
         let (terms, now) = (self.terms, MonoMs(self.node.mono_ms()));
-        let is_busy = Ledger::new(keys, partition).count_merge(now);
+        let is_busy = self.ledger(keys).count_merge(now);
         let may_stay = is_busy
             && !(terms.is_strong || terms.is_sloppy || terms.is_recovery() || self.routing.alone);
-        let epoch = self.routing.seats.strong_epoch(partition);
+        let epoch = self.routing.seats.strong_epoch(self.partition);
         epoch.filter(|_| may_stay)
     }
 
@@ -260,20 +257,19 @@ impl<'a> Seat<'a> {
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
     ) -> Answer {
-        let (partition, routing) = (state.partition, self.routing);
-        let branch = self.terms.branch(partition);
-        let tenure = Tenure::of(routing, partition);
+        let branch = self.branch();
+        let tenure = self.tenure();
         state.releases = true;
         if !self.terms.is_recovery() {
             Reservations::cancel(keys, branch);
         }
-        let ledger = Ledger::new(keys, partition).view();
+        let ledger = self.ledger(keys).view();
         let is_here = ledger.intent(branch.id).is_some();
         // An unseated node may just not have received the intent yet.
         if !is_here && !tenure.is_seated {
             return Answer::retry(SEAT_MOVING);
         }
-        if let Err(refusal) = self.drop_intent(keys, partition) {
+        if let Err(refusal) = self.drop_intent(keys) {
             return Answer::refused(&refusal);
         }
         let can_confirm = is_here && tenure.is_seated;
@@ -285,12 +281,8 @@ impl<'a> Seat<'a> {
         Answer::DONE
     }
 
-    pub(super) fn drop_intent(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-    ) -> Result<(), Refusal> {
-        Ledger::new(keys, partition).remove(&[Field::Intent { id: self.id() }])
+    pub(super) fn drop_intent(&self, keys: &mut Locked<'_>) -> Result<(), Refusal> {
+        self.ledger(keys).remove(&[Field::Intent { id: self.id() }])
     }
 }
 

@@ -99,12 +99,12 @@ impl<'a> Seat<'a> {
         intent: &Intent,
         has_lease: bool,
     ) -> Tried {
-        let (partition, is_seated) = (state.partition, is_seated(self.routing, state.partition));
+        let is_seated = is_seated(self.routing, self.partition);
         let must_read = is_seated && !has_lease && !state.has_asked_replicas;
         inject!(Wrong::LateApplyIsANewWrite, must_read = false);
         if must_read {
             state.has_asked_replicas = true;
-            self.read_replicas(&mut keys, router, partition, intent);
+            self.read_replicas(&mut keys, router, intent);
             return Err(Wait::Replicas);
         }
         let late = intent.effects.iter().map(|it| is_late(&mut keys, it));
@@ -138,10 +138,10 @@ impl<'a> Seat<'a> {
             Ok(effects) => effects.into_iter(),
             Err(refusal) => return Ok(Answer::refused(&refusal)),
         };
-        self.renew_lease(partition);
+        self.renew_lease();
         state.releases = true;
         let finish = |keys: &mut Locked<'_>, replies| {
-            if let Err(refusal) = self.drop_intent(keys, partition) {
+            if let Err(refusal) = self.drop_intent(keys) {
                 tracing::error!(%refusal, "failed to remove the intent of a transaction");
             }
             self.replicate(keys, router);
@@ -155,17 +155,14 @@ impl<'a> Seat<'a> {
     /// Reads the ledger (the record that holds a partition's intents) and the keys of an intent whose locks have no
     /// lease any more. Asks N − W + 1 owners, or all reachable ones if they are fewer. This node may have lost its seat
     /// without knowing it. It then learns that its successor has applied the intent.
-    fn read_replicas(
-        &self,
-        keys: &mut Locked<'_>,
-        router: &mut Router<'_>,
-        partition: PartitionId,
-        intent: &Intent,
-    ) {
-        let ledger = Key::new(Database::INTERNAL, self.node.keyspace.ledger_key(partition));
+    fn read_replicas(&self, keys: &mut Locked<'_>, router: &mut Router<'_>, intent: &Intent) {
+        let ledger = Key::new(
+            Database::INTERNAL,
+            self.node.keyspace.ledger_key(self.partition),
+        );
         let written = intent.effects.iter().map(|it| &it.effect.key);
         // A seated node reaches W owners. So this lowers the quorum only if 2W ≤ N, where availability comes first.
-        let reachable = self.routing.owners_up(self.routing.route(partition)) as u8;
+        let reachable = self.routing.owners_up(self.routing.route(self.partition)) as u8;
         let quorum = (self.routing.n.saturating_sub(self.routing.w) + 1).min(reachable);
         router.confirm(keys, std::iter::once(&ledger).chain(written), quorum);
     }
@@ -174,7 +171,7 @@ impl<'a> Seat<'a> {
     /// have applied the intent: this process did not prepare it, or the seat has been claimed since. Otherwise it is
     /// needed only until this write is confirmed, after which no other node will apply the intent.
     fn create_tag(&self, state: &mut Participant, intent: &Intent) -> IntentTag {
-        let tenure = Tenure::of(self.routing, state.partition);
+        let tenure = self.tenure();
         let tag = IntentTag {
             intent: IntentId::new(intent.actor, intent.hlc),
             is_permanent: intent.actor != own_actor(&self.node.keyspace)

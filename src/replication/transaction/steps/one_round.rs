@@ -28,8 +28,8 @@ use crate::protocol::transaction::one_round::{CommitRecord, Opening, Proposal, R
 use crate::replication::route::Router;
 use crate::replication::transaction::term::{EntryKind, MergedEntry};
 use crate::replication::transaction::{Participant, SEAT_MOVING, Wait, cold_keys};
+use crate::types::MonoMs;
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{MonoMs, PartitionId};
 
 /// The `needs_disk` argument of a write that is durable only once a majority has fsynced it.
 const WITH_FSYNC: bool = true;
@@ -55,47 +55,39 @@ impl Written {
 }
 
 impl<'a> Seat<'a> {
-    fn term<'l, 'k>(&'l self, keys: &'l mut Locked<'k>, partition: PartitionId) -> Term<'l, 'k> {
+    fn term<'l, 'k>(&'l self, keys: &'l mut Locked<'k>) -> Term<'l, 'k> {
         Term {
             node: self.node,
             keys,
-            partition,
-            epoch: self.routing.seats.promised(partition),
+            partition: self.partition,
+            epoch: self.epoch(),
         }
     }
 
     /// Waits until this seat is *fenced*: recovery has ended the terms of earlier seats. Returns false if an ordinary
     /// transaction must go on without that. A strong one always waits. An ordinary one waits only briefly, and only if
     /// a majority is reachable.
-    pub(super) fn await_fence(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-    ) -> Result<bool, Wait> {
-        let epoch = self.routing.seats.promised(partition);
-        if self.routing.alone || is_fenced(keys, partition, epoch) {
+    pub(super) fn await_fence(&self, keys: &mut Locked<'_>) -> Result<bool, Wait> {
+        let epoch = self.epoch();
+        if self.routing.alone || is_fenced(keys, self.partition, epoch) {
             return Ok(true);
         }
         // Wake the recovery task, which does the fencing.
         self.node.transactions.orphaned.notify_one();
         let now = MonoMs(self.node.mono_ms());
         let waits = self.terms.is_strong
-            || self.routing.reaches_majority(partition)
-                && self.term(keys, partition).state().awaits_fence(epoch, now);
+            || self.routing.reaches_majority(self.partition)
+                && self.term(keys).state().awaits_fence(epoch, now);
         if waits { Err(Wait::Hold) } else { Ok(false) }
     }
 
     /// The epoch under which this node can commit in one round. `None`: it is not fenced, not seated or alone, or it
     /// cannot reach a majority.
-    fn fenced_epoch(
-        &self,
-        keys: &mut Locked<'_>,
-        partition: PartitionId,
-    ) -> Result<Option<Epoch>, Wait> {
-        let is_able = self.await_fence(keys, partition)?
+    fn fenced_epoch(&self, keys: &mut Locked<'_>) -> Result<Option<Epoch>, Wait> {
+        let is_able = self.await_fence(keys)?
             && !self.routing.alone
-            && self.routing.reaches_majority(partition);
-        let epoch = self.routing.seats.strong_epoch(partition);
+            && self.routing.reaches_majority(self.partition);
+        let epoch = self.routing.seats.strong_epoch(self.partition);
         Ok(epoch.filter(|_| is_able))
     }
 
@@ -114,13 +106,12 @@ impl<'a> Seat<'a> {
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
     ) -> Tried {
-        let (partition, Step::Record { proposal }) = (state.partition, &state.step) else {
+        let Step::Record { proposal } = &state.step else {
             unreachable!("the caller has matched the step");
         };
         // Stage 3: the record is durable.
         if let Written::Record(deltas) = &mut state.written {
-            let Some(merged) = self.merge_record(&mut keys, router, partition, proposal, deltas)?
-            else {
+            let Some(merged) = self.merge_record(&mut keys, router, proposal, deltas)? else {
                 return Ok(Answer::Unreplicated);
             };
             state.written = Written::Merge(merged);
@@ -128,10 +119,10 @@ impl<'a> Seat<'a> {
         }
         // Stage 1 has ended: the term is durable.
         if let Written::Term(opening) = std::mem::take(&mut state.written) {
-            let mut term = self.term(&mut keys, partition);
+            let mut term = self.term(&mut keys);
             term.state().finish_opening(opening);
         }
-        let Some(epoch) = self.fenced_epoch(&mut keys, partition)? else {
+        let Some(epoch) = self.fenced_epoch(&mut keys)? else {
             return Ok(Answer::retry(UNSEATED));
         };
         // A proposal for an earlier epoch may have been reported as aborted by a seat in between.
@@ -141,20 +132,20 @@ impl<'a> Seat<'a> {
             return Ok(Answer::OtherEpoch { epoch });
         }
         // A proposal that `inquire` has reported as aborted must not commit when it arrives late.
-        let mut term = self.term(&mut keys, partition);
+        let mut term = self.term(&mut keys);
         if term.state().has_refused(epoch, self.id())
-            || !self.validate_and_lock(&mut keys, partition, &proposal.writes, &proposal.guesses)?
+            || !self.validate_and_lock(&mut keys, &proposal.writes, &proposal.guesses)?
         {
             return Ok(Answer::retry(CONTENDED));
         }
         // A read-only transaction writes no record. A majority only confirms that this node is still the seat.
         if proposal.writes.effects.is_empty() {
             if !is_planted(Wrong::StrongValidateIsUnconfirmed) {
-                state.confirmation.ask(router, partition, epoch);
+                state.confirmation.ask(router, self.partition, epoch);
             }
             return Ok(Answer::DONE);
         }
-        let mut term = self.term(&mut keys, partition);
+        let mut term = self.term(&mut keys);
         // Stage 1.
         if !term.state().is_open(epoch) {
             match term.open() {
@@ -167,7 +158,7 @@ impl<'a> Seat<'a> {
         // Stage 2. The deadline is taken, because it must not stop stage 3.
         load(&mut keys, &proposal.writes.effects)?;
         let deadline_us = state.deadline_us.take();
-        match self.store_record(keys, room, router, partition, proposal, deadline_us) {
+        match self.store_record(keys, room, router, proposal, deadline_us) {
             Ok(deltas) => state.written = Written::Record(deltas),
             Err(answer) => return Ok(answer),
         }
@@ -180,15 +171,14 @@ impl<'a> Seat<'a> {
         mut keys: Locked<'a>,
         room: &'a mut ReplayRoom,
         router: &mut Router<'_>,
-        partition: PartitionId,
         proposal: &Proposal,
         deadline_us: Option<u64>,
     ) -> Result<Deltas, Answer> {
         let (id, writes, hlc) = (self.id(), &proposal.writes, keys.tick());
-        let epoch = self.routing.seats.promised(partition);
+        let epoch = self.epoch();
         // A dry run captures the deltas, and leaves the keys as they were. It reserves their dots, so that no floor
         // passes them before the merge.
-        let run = DryRun::begin(&mut keys, partition, &writes.effects, writes.now);
+        let run = DryRun::begin(&mut keys, self.partition, &writes.effects, writes.now);
         let finish = |keys: &mut Locked<'_>, replies: Replies| {
             let record = CommitRecord {
                 locks: self.written_locks(writes),
@@ -204,11 +194,11 @@ impl<'a> Seat<'a> {
                 Err(Answer::retry(BEGAN_LATE))
             } else {
                 // The same write removes the entries of transactions for which the executor no longer waits.
-                let mut term = self.term(keys, partition);
+                let mut term = self.term(keys);
                 let stored = term.record(id, &record, |it| proposal.allows_forgetting(id, it));
                 stored.map_err(|refusal| Answer::refused(&refusal))
             };
-            stored.inspect_err(|_| Reservations::cancel(keys, id.at(partition)))?;
+            stored.inspect_err(|_| Reservations::cancel(keys, self.branch()))?;
             if is_planted(Wrong::RecordIsMergedAtOnce) {
                 router.replicate_unawaited(keys);
             }
@@ -224,11 +214,10 @@ impl<'a> Seat<'a> {
         &self,
         keys: &mut Locked<'_>,
         router: &mut Router<'_>,
-        partition: PartitionId,
         proposal: &Proposal,
         deltas: &mut Deltas,
     ) -> Result<Option<MergedEntry>, Wait> {
-        let (id, mut term) = (self.id(), self.term(keys, partition));
+        let (id, mut term) = (self.id(), self.term(keys));
         let epoch = term.epoch;
         // The lock was released while the record became durable. The epoch may have changed since, or recovery may have
         // finished the record.
@@ -261,7 +250,7 @@ impl<'a> Seat<'a> {
             None
         };
         Ok(Some(MergedEntry {
-            branch: id.at(partition),
+            branch: self.branch(),
             epoch,
             kind: EntryKind::Record {
                 executor: proposal.executor,
@@ -280,22 +269,22 @@ impl<'a> Seat<'a> {
         router: &mut Router<'_>,
         proposed: Epoch,
     ) -> Tried {
-        let (partition, id) = (state.partition, self.id());
+        let id = self.id();
         let is_stub = |(field, value)| {
             matches!(field, Field::Record { id: of, .. } if of == id)
                 && CommitRecord::is_stub(value)
         };
-        if self.term(keys, partition).view().entries().any(is_stub) {
+        if self.term(keys).view().entries().any(is_stub) {
             return Ok(Answer::Decided {
                 verdict: Verdict::Commit,
             });
         }
         // Only a fenced seat of the proposal's epoch or a later one can be sure that no record will turn up.
-        let fenced = self.fenced_epoch(keys, partition)?;
+        let fenced = self.fenced_epoch(keys)?;
         let Some(epoch) = fenced.filter(|it| proposed <= *it) else {
             return Ok(Answer::retry(SEAT_MOVING));
         };
-        let mut term = self.term(keys, partition);
+        let mut term = self.term(keys);
         // The record exists and is not finished. Wake recovery, and wait for the stub.
         if term.view().holds_deltas_of(id) {
             self.node.transactions.orphaned.notify_one();
@@ -305,7 +294,7 @@ impl<'a> Seat<'a> {
         state.releases = true;
         // A majority must confirm the epoch, or a replaced seat could deny its successor's commit.
         if !is_planted(Wrong::AbortIsUnconfirmed) {
-            state.confirmation.ask(router, partition, epoch);
+            state.confirmation.ask(router, self.partition, epoch);
         }
         Ok(Answer::Decided {
             verdict: Verdict::Abort,

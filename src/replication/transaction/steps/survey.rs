@@ -35,7 +35,7 @@ pub(super) fn survey(
         if clock_us.is_none() {
             // The commit confirms the lock, and with it the epoch.
             seat.lock_partition(state, keys)?;
-        } else if !seat.pin(partition, std::iter::once(LockId::PARTITION)) {
+        } else if !seat.pin(std::iter::once(LockId::PARTITION)) {
             // The executor has a place among the messages by now, so it must not wait for another transaction.
             return Ok(Answer::retry(HELD));
         }
@@ -53,7 +53,7 @@ pub(super) fn survey(
         node.transactions.locks.release(branch);
     }
     // Wait until this seat has finished the one-round commits of earlier seats.
-    seat.await_fence(keys, partition)?;
+    seat.await_fence(keys)?;
     // The ledger lists the transactions whose writes this copy lacks. One that still has its locks has not replied to
     // its client, so it may be missed. An orphan may have replied.
     let ledger = Ledger::new(keys, partition).view();

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::observers::{count_remote_subscribers, needs_place};
 use super::{Attempt, Drafted, Setback};
-use crate::commands::{Complete, RunResult, Trial, Workspace, is_listing};
+use crate::commands::{Complete, RunResult, StoppedScript, Trial, Workspace, is_listing};
 use crate::node::transaction::{Known, Query, Replica};
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::commit::{Outcome, failure};
@@ -127,13 +127,7 @@ impl Attempt {
                 jobs.remove(index).finish(Finish::NeedsIsolation);
                 return Ok(Err(Rerun::Script));
             }
-            Ok(Trial::Killed(script)) => {
-                let queued = jobs
-                    .get_mut(script.job)
-                    .expect("the run has had these jobs");
-                script.record_in(&mut queued.job);
-                return Ok(Err(Rerun::Script));
-            }
+            Ok(Trial::Killed(script)) => return Ok(Err(skip_script(jobs, script))),
             Err(error) if is_locked => return Err(Outcome::Refused(error)),
             _ => return Ok(Err(Rerun::Data)),
         };
@@ -194,13 +188,7 @@ impl Attempt {
         match result.ok_or(Rerun::Data)? {
             RunResult::Complete(complete) if self.is_current(workspace) => Ok(complete),
             RunResult::Complete(_) => Err(Rerun::Clock),
-            RunResult::Stopped(script) => {
-                let queued = jobs
-                    .get_mut(script.job)
-                    .expect("the run has had these jobs");
-                script.record_in(&mut queued.job);
-                Err(Rerun::Script)
-            }
+            RunResult::Stopped(script) => Err(skip_script(jobs, script)),
         }
     }
 
@@ -301,6 +289,12 @@ impl Attempt {
             }
         }
     }
+}
+
+fn skip_script(jobs: &mut [Queued], script: StoppedScript) -> Rerun {
+    let queued = jobs.get_mut(script.job);
+    script.record_in(&mut queued.expect("the run has had these jobs").job);
+    Rerun::Script
 }
 
 /// Whether a job has listed keys at the seat.
