@@ -282,6 +282,10 @@ impl Seats {
             }
             if resend {
                 state.pre_vote.resend();
+                let first = state.reports_promise_to(self.me, state.up(&self.down));
+                if let Some(first) = first.filter(|_| !self.is_sticky) {
+                    batch.refuse(first, state.promise, partition);
+                }
             }
             if let Some(claim) = state.claim.as_mut().filter(|_| resend) {
                 // If no owner has yielded since a stall, the others have replaced this node and are deferring its
@@ -403,6 +407,7 @@ impl Seats {
                 self.assert_invariants(partition, state, standing);
             }
             waiting |= state.resends_to(self.me, up).next().is_some() || state.pre_vote.is_open();
+            waiting |= !self.is_sticky && state.reports_promise_to(self.me, up).is_some();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });
             if seated && !before {

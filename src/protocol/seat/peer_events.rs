@@ -49,7 +49,10 @@ impl Seats {
             Message::Promised { promises } => {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
-                        self.handle_promise(at, partition, *epoch, batch);
+                        // A node's report of its own claim waits like that claim.
+                        if epoch.node != from || !self.must_defer(partition, *epoch) {
+                            self.handle_promise(at, partition, *epoch, batch);
+                        }
                     }
                 }
             }
@@ -64,16 +67,19 @@ impl Seats {
     /// Defers a claim if the claimant is considered down and the other owners can write, and returns whether it did.
     /// This node forwards nothing to such a claimant, so after a yield its clients would have no seat for [`HOLD_MS`].
     fn defer_claim(&mut self, at: StepTime, partition: PartitionId, epoch: Epoch) -> bool {
-        let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
-            return false;
-        };
-        let is_deferred = self.down.contains(&epoch.node)
-            && epoch > state.promise
-            && state.can_write(state.up(&self.down));
-        if is_deferred {
+        let is_deferred = self.must_defer(partition, epoch);
+        if is_deferred && let Some(state) = self.states.get_mut(usize::from(partition.0)) {
             state.deferred = Some((epoch, at.now));
         }
         is_deferred
+    }
+
+    fn must_defer(&self, partition: PartitionId, epoch: Epoch) -> bool {
+        self.down.contains(&epoch.node)
+            && self
+                .states
+                .get(usize::from(partition.0))
+                .is_some_and(|it| epoch > it.promise && it.can_write(it.up(&self.down)))
     }
 
     /// Handles the deferred claim of a node that is up again. Ignores a claim that was not repeated within `RESEND_MS`,

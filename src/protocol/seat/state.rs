@@ -310,6 +310,17 @@ impl SeatState {
         self.waits_for(me, up).chain(self.nodes(outdated))
     }
 
+    /// The first reachable owner, if it must hear that this node has promised a claim that was abandoned. That owner
+    /// may believe that it is seated, and no owner with this promise would confirm its reads.
+    pub(super) fn reports_promise_to(&self, me: NodeId, up: u32) -> Option<NodeId> {
+        let claimant = self.promise.seat()?;
+        let is_abandoned = self.claim.is_none() && (claimant == me || self.bit(claimant) & up == 0);
+        if !is_abandoned || self.bit(me) == 0 || !self.can_write(up) {
+            return None;
+        }
+        self.nodes(up).next().filter(|first| *first != me)
+    }
+
     /// Marks the claim `may_serve` once every reachable node has yielded. This is final: a node that
     /// comes up later has learned of the claim by then, or was unable to write.
     pub(super) fn serve_if_all_yielded(&mut self, me: NodeId, up: u32) {

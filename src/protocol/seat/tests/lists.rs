@@ -306,6 +306,47 @@ fn a_seat_that_learns_of_an_abandoned_claim_reclaims_at_once() {
     assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
+/// Regression: only a write told the seat, so every search failed for as long as one partition had none.
+#[test]
+fn an_owner_reports_an_abandoned_claim_until_the_seat_has_reclaimed() {
+    let (down, up) = (
+        |it| Input::BelievedDown(node(it)),
+        |it| Input::BelievedUp(node(it)),
+    );
+    let cut_off_claimant = (2, vec![down(1), down(3), up(1), up(3)]);
+    let claimant_has_died = (3, vec![received(2, claim(40)), down(2)]);
+    for (me, inputs) in [cut_off_claimant, claimant_has_died] {
+        let mut seats = Seats::new(node(me));
+        step(&mut seats, 0, 5, layout(1, 3, 3, 2));
+        step(&mut seats, 0, 11, received(1, claim(10)));
+        for (hlc, input) in (40..).zip(inputs) {
+            step(&mut seats, 0, hlc, input);
+        }
+        let report = send(
+            1,
+            Message::Promised {
+                promises: vec![(epoch(40, 2), one())],
+            },
+        );
+        for turn in 1..=2 {
+            assert_eq!(seats.deadline(), Some(MonoMs(turn * RESEND_MS)));
+            assert!(step(&mut seats, turn * RESEND_MS, 50 + turn, Input::Ticked).contains(&report));
+        }
+        step(&mut seats, 1_100, 61, received(1, claim(60)));
+        assert_eq!(step(&mut seats, 9_000, 62, Input::Ticked), []);
+    }
+}
+
+#[test]
+fn a_seat_ignores_the_report_of_a_claimant_that_it_considers_down() {
+    let mut seats = seat_of_three();
+    step(&mut seats, 1, 13, Input::BelievedDown(node(3)));
+    let report = Message::Promised {
+        promises: vec![(epoch(40, 3), one())],
+    };
+    assert_eq!(step(&mut seats, 2, 50, received(3, report)), []);
+}
+
 #[test]
 fn a_restarted_replica_makes_the_seat_reclaim_while_it_serves() {
     let mut seats = seat_of_three();
@@ -582,7 +623,11 @@ fn a_reconnected_node_waits_for_higher_ranked_owners_before_it_claims() {
     step(&mut seats, 5_001, 21, Input::BelievedUp(node(1)));
     let due = seats.deadline().expect("the claim is delayed").0;
     let effects = step(&mut seats, due, 22, Input::Ticked);
-    assert_eq!((effects, seats.deadline()), (Vec::new(), None));
+    // Only the report of its abandoned claim is still due.
+    assert_eq!(
+        (effects, seats.deadline()),
+        (Vec::new(), Some(MonoMs(5_001 + RESEND_MS)))
+    );
     // The seat stays down.
     let mut seats = cut_off();
     let effects = step(&mut seats, due, 22, Input::Ticked);
