@@ -343,6 +343,9 @@ impl RepairDriver {
     /// Reports a successful sync to the component that requested it.
     fn done(&self, partition: PartitionId, with: NodeId, purpose: Purpose) {
         match purpose {
+            // The claim has asked again since this sync's last page, because of a write that it may have missed.
+            Purpose::Claim(_) | Purpose::ZoneClaim(_)
+                if self.machine.borrow().has(with, partition, purpose) => {}
             Purpose::Claim(claim) | Purpose::ZoneClaim(claim) => {
                 let seats = &self.worker.node.seats;
                 seats.exchanged(claim, partition, with);

@@ -64,6 +64,12 @@ impl Exchanges {
         all.filter(|job| job.purpose == purpose).count()
     }
 
+    /// Whether such a sync is running or queued.
+    pub(crate) fn has(&self, with: NodeId, partition: PartitionId, purpose: Purpose) -> bool {
+        let mut all = self.running.values().chain(self.waiting.values().flatten());
+        all.any(|it| (it.partition, it.with, it.purpose) == (partition, with, purpose))
+    }
+
     /// Whether a sync is still running. If not, the driver can discard its page.
     pub fn is_running(&self, job: JobId) -> bool {
         self.running.contains_key(&job)

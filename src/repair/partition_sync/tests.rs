@@ -1,15 +1,16 @@
-//! Tests the responder of a partition sync on a node with a disk.
+//! Tests the driver of partition syncs.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::Config;
-use crate::protocol::partition_sync::{Held, Offer, Place};
+use super::RepairDriver;
+use crate::config::{Config, Engine};
+use crate::protocol::partition_sync::{Held, Offer, Place, Purpose};
 use crate::repair::Repair;
 use crate::replication::rpc::{PageOffer, SyncMode};
-use crate::types::{NodeId, PartitionId};
+use crate::types::{Hlc, NodeId, PartitionId};
 use crate::worker::Worker;
 
 const DIRTY_BYTES: isize = 1 << 20;
@@ -58,4 +59,22 @@ fn a_node_asks_for_records_only_as_fast_as_it_flushes() {
         assert!(matches!(timeout(short, waiting).await, Ok(Ok(_))));
     });
     node.durable.as_ref().unwrap().stop();
+}
+
+/// Regression: the node was seated without a write that the previous seat had acknowledged.
+#[tokio::test]
+async fn the_end_of_a_sync_does_not_count_for_a_later_request() {
+    let mut config = Config::default();
+    config.storage.engine = Engine::Memory;
+    let tasks = tokio::task::LocalSet::new();
+    let _entered = tasks.enter();
+    let driver = RepairDriver::start(Repair::new(Worker::of(config)));
+    let (partition, with, purpose) = (PartitionId(0), NodeId(2), Purpose::Claim(Hlc(7)));
+    let reports = || {
+        driver.done(partition, with, purpose);
+        driver.worker.node.seats.take().0.len()
+    };
+    assert_eq!(reports(), 1);
+    driver.claimed(purpose, &[partition].into_iter().collect(), with);
+    assert_eq!(reports(), 0);
 }
