@@ -77,7 +77,12 @@ impl DataPlane {
             locked.stage.fan_out(true);
             let grace_for_split_ms = horizon.map_or(0, |horizon| {
                 let written = locked.deadline_written(&due.key).unwrap_or_default();
-                horizon.lock().collection_grace_ms(now, written)
+                let horizon = horizon.lock();
+                if horizon.applies_to(due.partition, written) {
+                    horizon.collection_grace_ms(now, written)
+                } else {
+                    now.0
+                }
             });
             let key_grace_ms = self.grace_for(due, grace_ms).max(grace_for_split_ms);
             let mut outcome = locked.end(due, key_grace_ms);

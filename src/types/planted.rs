@@ -211,6 +211,7 @@ wrong! {
     RestartedWritesLag "until a restarted node's time is confirmed, its timestamps lag by its downtime"
     SuspensionIsMissed "a node's time stops while its machine is suspended"
     TtlCountsFromSlowClock "while clocks disagree, a new TTL counts from the earliest"
+    NewOwnerTrustsHorizon "a new owner collects expired values before it has compared their partition"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -10,7 +10,7 @@ use crate::node::repair::hints::OfKey;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::record::{Kind, Record, Version};
 use crate::resp::Argv;
-use crate::types::{ActorIndex, ColdSort as _, NodeId, Printable, WallMs, slot_of};
+use crate::types::{ActorIndex, ColdSort as _, NodeId, PartitionId, Printable, WallMs, slot_of};
 use crate::version::{ActorTable, Floor};
 
 /// The most versions to show. This covers all siblings of a key, but a large collection has one version per element.
@@ -57,7 +57,7 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         node: name_at(&routing, NodeIndex::ME),
         record: describe(node, &routing, &record, &floor, now),
         kept: owed(&routing, &kept, now),
-        remembered: remembered(node, &routing, &record, &floor, now),
+        remembered: remembered(node, &routing, place.partition, &record, &floor, now),
         policy: policy(node, key),
     };
     explained.write(&mut context.reply);
@@ -85,6 +85,7 @@ fn policy(node: &Node, key: &[u8]) -> String {
 fn remembered(
     node: &Node,
     routing: &RoutingTable,
+    partition: PartitionId,
     record: &Record,
     floor: &Floor,
     now: WallMs,
@@ -104,7 +105,7 @@ fn remembered(
     if open.is_empty() {
         let heard = node.keyspace.floors.have_all_heard();
         let goes = record.is_forgettable(floor, heard, now);
-        let why = if goes && !node.keyspace.floors.is_stable(record) {
+        let why = if goes && !node.keyspace.floors.is_stable(partition, record) {
             "another node may hold a concurrent write"
         } else if goes {
             "it is about to be collected"

@@ -283,7 +283,7 @@ fn reap(
         let pass = GcPass::new(keyspace, now);
         match pass.hides_values_from(at.key, &decoded) {
             Some(from) if from > now => next = Some(from),
-            Some(from) if pass.end_losers(&mut decoded, from) => {
+            Some(from) if pass.end_losers(at.partition, &mut decoded, from) => {
                 (has_changed, next, was_deleted) = (true, None, from.0 == 0);
             }
             // Each key has its own moment in the period, so the checks spread out, and repeated ones coincide.

@@ -229,8 +229,9 @@ impl Locked<'_> {
         // Our tombstone takes no part in the merge if the sender may have collected it, so that both get the same
         // result. That is so once it has met all concurrent writes (`is_stable`), unless it has a counter's notes or
         // tags.
-        let is_collectable =
-            |dead: &Record| !dead.has_annotations() && self.keyspace.floors.is_stable(dead);
+        let is_collectable = |dead: &Record| {
+            !dead.has_annotations() && self.keyspace.floors.is_stable(place.partition, dead)
+        };
         if !ours.absorb_with(floor, theirs, self.now, is_collectable) {
             return Ok(Absorbed::Known);
         }

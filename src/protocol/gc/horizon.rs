@@ -12,10 +12,11 @@
 //! Time alone never moves the horizon, because an absent member may have extended any TTL. A long split frees only what
 //! this side has written during it, which no absent member holds. So it ends no value there.
 
+use super::gained::Gained;
 use super::retirement::{Pair, Pass, Progress};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::threshold::Threshold;
-use crate::types::{Hlc, NodeId, WallMs};
+use crate::types::{Hlc, NodeId, PartitionId, WallMs};
 
 /// How long a split keeps the dead records that were written during it.
 pub(crate) const RETENTION_MS: u64 = 4 * 24 * 3_600_000;
@@ -85,6 +86,7 @@ pub(crate) struct Horizon {
     /// The monotonic time since which the horizon could not move.
     held_since_ms: Option<u64>,
     contact: Contact,
+    pub(crate) gained: Gained,
 }
 
 impl Horizon {
@@ -170,6 +172,7 @@ impl Horizon {
 
     /// Records anti-entropy's progress on a pair.
     pub(crate) fn note(&mut self, pair: Pair, progress: Progress) {
+        self.gained.note(pair, progress);
         if let Phase::Comparing(pass) = &mut self.phase {
             pass.note(pair, progress);
         }
@@ -199,8 +202,19 @@ impl Horizon {
         self.stable_or_given_up(written)
     }
 
+    /// Whether the horizon applies to a version of this partition that was `written` at this time.
+    pub(crate) fn applies_to(&self, id: PartitionId, written: Hlc) -> bool {
+        !self.gained.contains(id)
+            || self.is_only_on_this_side(written)
+            || is_planted(Wrong::NewOwnerTrustsHorizon)
+    }
+
+    fn is_only_on_this_side(&self, written: Hlc) -> bool {
+        self.split.as_ref().is_some_and(|it| written > it.began)
+    }
+
     fn stable_or_given_up(&self, written: Hlc) -> Time {
-        let is_only_on_this_side = self.split.as_ref().is_some_and(|it| written > it.began);
+        let is_only_on_this_side = self.is_only_on_this_side(written);
         inject!(Wrong::AbsenceMovesHorizon, is_only_on_this_side = true);
         if !is_only_on_this_side {
             return self.stable;

@@ -54,6 +54,7 @@
 //! See `docs/internals/tombstone-gc.md` for details, and
 //! `docs/internals/decisions/0013-gc-watermarks-without-rounds.md` for the rejected alternative.
 
+mod gained;
 pub(crate) mod horizon;
 mod machine;
 pub(crate) mod outage;

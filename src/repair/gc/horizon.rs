@@ -54,18 +54,31 @@ fn needs_comparisons(node: &Node, routing: &RoutingTable) -> bool {
         || routing.absent_members().next().is_some() && !node.keyspace.eviction.is_on()
 }
 
+fn awaited_pairs(node: &Node, routing: &RoutingTable) -> Vec<Pair> {
+    if needs_comparisons(node, routing) {
+        pairs(routing)
+    } else {
+        Vec::new()
+    }
+}
+
 impl RepairDriver {
     /// Starts a barrier if one is due.
     pub(in crate::repair) fn horizon_step(self: &Rc<Self>, routing: &RoutingTable) {
         let node = &self.worker.node;
         let (floors, now_ms) = (&node.keyspace.floors, node.mono_ms());
+        let is_split = HorizonInputs::of(node).is_split(routing);
+        if !is_split {
+            floors
+                .horizon
+                .lock()
+                .gained
+                .advance(|| awaited_pairs(node, routing));
+        }
         let BarrierState::Idle { since_ms } = self.gc.barrier.get() else {
             return;
         };
-        if routing.alone
-            || interval_ms(node).is_none_or(|it| now_ms < since_ms + it)
-            || HorizonInputs::of(node).is_split(routing)
-        {
+        if routing.alone || interval_ms(node).is_none_or(|it| now_ms < since_ms + it) || is_split {
             return;
         }
         floors.awaits_horizon.store(false, Relaxed);
@@ -87,14 +100,7 @@ impl RepairDriver {
             let node = &this.worker.node;
             let routing = node.routing();
             if is_delivered && !HorizonInputs::of(node).is_split(&routing) {
-                let compares = needs_comparisons(node, &routing);
-                let awaited = || {
-                    if compares {
-                        pairs(&routing)
-                    } else {
-                        Vec::new()
-                    }
-                };
+                let awaited = || awaited_pairs(node, &routing);
                 node.keyspace.floors.horizon.lock().confirm(ticket, awaited);
             }
             let since_ms = node.mono_ms();

@@ -5,7 +5,7 @@ use dynamo::types::planted::plant;
 
 use super::plan::{DAY_MS, Departure, Layout, Plan};
 use super::{COLLECTED_MS, KEPT, LATER_WINS, play};
-use crate::scenarios::{HANDOVER_MS, NOTICED_MS};
+use crate::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 /// Node 1 is away for a week, and returns before its links do.
 fn week(layout: Layout, departure: Departure) -> Plan {
@@ -173,4 +173,35 @@ fn a_removal_that_races_with_a_new_ttl_leaves_no_part_of_a_counter() {
         plant(None);
         assert!(left.iter().any(|it| it.ends_with(": 0")), "{left:?}");
     }
+}
+
+/// Whether a new owner that has compared nothing collects an expired counter.
+fn is_collected_by_new_owner(bug: Option<Wrong>) -> bool {
+    plant(bug);
+    let is_collected = script(4, async |cluster| {
+        let order = async |node, command: &str| assert_eq!(cluster.ask(node, command).await, "OK");
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| !owners.contains(&3));
+        for write in ["INCR @", "EXPIRE @ 24", "INCR {@}2", "DEL {@}2"] {
+            assert_eq!(cluster.ask(0, &write.replace('@', &key)).await, "1");
+        }
+        cluster.wait_ms(2 * COLLECTED_MS).await;
+        order(3, "CONFIG SET repair.interval_ms 3600000").await;
+        cluster.wait_ms(NOTICED_MS).await;
+        order(0, "RING STAGE LEAVE n1 NOW").await;
+        cluster.wait_ms(3 * COLLECTED_MS).await;
+        cluster.collectors(&key).contains(&3)
+    });
+    plant(None);
+    is_collected
+}
+
+/// Regression: its copy came from an owner that had missed a later EXPIRE, and its floor then ended the live counter.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_new_owner_collects_nothing_before_it_has_compared() {
+    assert!(!is_collected_by_new_owner(None));
+    assert!(is_collected_by_new_owner(Some(
+        Wrong::NewOwnerTrustsHorizon
+    )));
 }

@@ -42,6 +42,7 @@ pub(in crate::node) struct GcPass<'k> {
 /// The rule for the tombstones of one partition.
 pub(in crate::node) struct GcRule<'p> {
     pass: &'p GcPass<'p>,
+    id: PartitionId,
     pub(in crate::node) floor: Arc<Floor>,
     /// It must cover a tombstone too, or a restart could bring the deleted value back.
     replay_bound: Option<&'p Floor>,
@@ -70,10 +71,11 @@ impl<'k> GcPass<'k> {
     }
 
     /// Ends those values, if the resulting tombstone is as old and as stable as one that may go. Returns whether it did.
-    pub(super) fn end_losers(&self, record: &mut Record, from: WallMs) -> bool {
+    pub(super) fn end_losers(&self, id: PartitionId, record: &mut Record, from: WallMs) -> bool {
         let mut tombstone = record.clone();
         tombstone.end_losers(from);
-        let is_due = self.has_ended_everywhere(&tombstone) && tombstone.last() <= self.old_until;
+        let is_due =
+            self.has_ended_everywhere(id, &tombstone) && tombstone.last() <= self.old_until;
         if is_due {
             *record = tombstone;
         }
@@ -81,9 +83,14 @@ impl<'k> GcPass<'k> {
     }
 
     /// Whether a tombstone has met all concurrent writes, and its TTL, if any, has ended on every node's clock.
-    pub(in crate::node) fn has_ended_everywhere(&self, tombstone: &Record) -> bool {
+    pub(in crate::node) fn has_ended_everywhere(
+        &self,
+        id: PartitionId,
+        tombstone: &Record,
+    ) -> bool {
         let floors = &self.keyspace.floors;
-        floors.is_stable(tombstone) && tombstone.last_deadline() <= Some(floors.passed_everywhere())
+        floors.is_stable(id, tombstone)
+            && tombstone.last_deadline() <= Some(floors.passed_everywhere())
     }
 
     fn floor_of<'a>(&'a self, partition: &'a Partition) -> &'a Arc<Floor> {
@@ -118,6 +125,7 @@ impl<'k> GcPass<'k> {
         let bounds = self.replay_bounds.as_ref().filter(|_| logs_floors);
         GcRule {
             pass: self,
+            id,
             floor: Arc::clone(self.floor_of(partition)),
             replay_bound: bounds.map(|floors| floors.get(&id).unwrap_or(Floor::NONE)),
         }
@@ -149,7 +157,7 @@ impl GcRule<'_> {
         if injected_bugs::forgets(have_all_heard) {
             return true;
         }
-        let may_drop = is_covered && self.pass.has_ended_everywhere(tombstone);
+        let may_drop = is_covered && self.pass.has_ended_everywhere(self.id, tombstone);
         assert!(
             !may_drop || tombstone.dots().all(|dot| self.floor.covers(dot)),
             "invariant 12: GC drops a tombstone only at or below the floor"

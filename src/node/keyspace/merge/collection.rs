@@ -349,7 +349,10 @@ impl Locked<'_> {
             lent
         } else {
             let mut ours = present.map(record::decode).transpose()?.unwrap_or_default();
-            if keyspace.floors.is_stale_ttl(&ours, &floor, now) {
+            if keyspace
+                .floors
+                .is_stale_ttl(place.partition, &ours, &floor, now)
+            {
                 let without = Record::from_parts(ours.history().clone(), Vec::new());
                 stale_ttl = Some(std::mem::replace(&mut ours, without));
             }
@@ -364,7 +367,8 @@ impl Locked<'_> {
         let mut outcome_if_unchanged = Absorbed::Known;
         let scans = &keyspace.incremental_deletes;
         let mut drop_old = |gone| space.drop_generation(key, gone);
-        let needs_sieve = collection.needs_sieve(&arrival);
+        // A scan is kept with its collection, so only one in the slab can have it.
+        let needs_sieve = number.is_some() && collection.needs_sieve(&arrival);
         let is_costly_to_visit = needs_sieve || is_large(&collection) || collection.is_partial();
         let changed = if is_costly_to_visit && arrival.replaces(&collection, &floor) {
             // No element survives, so all are dropped at once.

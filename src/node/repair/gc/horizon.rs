@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
 use crate::protocol::gc::horizon::Time;
 use crate::record::{Kind, Record};
-use crate::types::{Hlc, NodeId, WallMs};
+use crate::types::{Hlc, NodeId, PartitionId, WallMs};
 use crate::version::Floor;
 
 impl Floors {
@@ -61,9 +61,12 @@ impl Floors {
     }
 
     /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
-    pub(crate) fn is_stable(&self, record: &Record) -> bool {
-        let oldest = record.dots().map(|dot| dot.hlc).min();
-        let Time { hlc, wall } = self.horizon_for(oldest.unwrap_or_default());
+    pub(crate) fn is_stable(&self, id: PartitionId, record: &Record) -> bool {
+        let oldest = record.dots().map(|dot| dot.hlc).min().unwrap_or_default();
+        if !self.is_alone() && !self.horizon.lock().applies_to(id, oldest) {
+            return false;
+        }
+        let Time { hlc, wall } = self.horizon_for(oldest);
         // A record without an expiry time passes the second test, since `None` is less than any `Some`.
         let is_stable =
             record.dots().all(|dot| dot.hlc <= hlc) && record.last_deadline() <= Some(wall);
@@ -77,6 +80,7 @@ impl Floors {
     /// it adds the received one.
     pub(in crate::node) fn is_stale_ttl(
         &self,
+        id: PartitionId,
         record: &Record,
         floor: &Floor,
         now: WallMs,
@@ -84,7 +88,7 @@ impl Floors {
         // `false` is the cautious choice: it does not assume that all nodes have seen the record's notes on counters.
         matches!(record.cells(), [only] if only.kind == Kind::Deadline)
             && record.is_forgettable(floor, false, now)
-            && self.is_stable(record)
+            && self.is_stable(id, record)
     }
 }
 
@@ -167,10 +171,14 @@ impl<'n> HorizonInputs<'n> {
             .iter()
             .skip(1)
             .any(|it| it.linked && it.reachable);
-        floors.horizon.lock().observe_contact(has_peer);
+        let mut horizon = floors.horizon.lock();
+        horizon.observe_contact(has_peer);
+        let ids = (0..self.node.keyspace.partition_count()).map(PartitionId);
+        let is_owned = |id| routing.alone || routing.has_layout() && routing.route(id).mine;
+        horizon.gained.observe(ids.filter(|id| !is_owned(*id)));
         // A single node has no concurrent writes to wait for.
         if routing.alone && !is_split {
-            floors.horizon.lock().advance(now);
+            horizon.advance(now);
         }
     }
 }

@@ -563,3 +563,17 @@ fn a_fill_that_arrives_again_after_a_delete_revives_nothing() {
     assert_eq!(deliver(&mut writer, &mut replica), [Absorbed::Known]);
     assert_eq!(members(&mut replica), [""; 0]);
 }
+
+/// Regression: the merge waited for ever for a scan, which a packed collection cannot keep.
+#[test]
+#[cfg(feature = "simulation")]
+fn a_delete_of_a_packed_set_needs_no_scan() {
+    let [mut a, mut b] = pair();
+    (0..8).for_each(|number| add(&mut a, &format!("member-{number}")));
+    pass(&mut a, &mut b);
+    add(&mut b, "concurrent");
+    a.delete("s");
+    let lowered: crate::sim::Lowered = "SievedCells=4".parse().unwrap();
+    lowered.apply(|| pass(&mut a, &mut b));
+    assert_eq!(members(&mut b), ["concurrent"]);
+}

@@ -263,7 +263,7 @@ impl<'e> Step<'e> {
             return;
         }
         // The tombstone stays. Note the writes that a floor has yet to cover, and the first event that it waits for.
-        if self.pass.has_ended_everywhere(decoded) {
+        if self.pass.has_ended_everywhere(key_ref.partition, decoded) {
             for (actor, span) in decoded.history().iter() {
                 self.uncovered.raise(actor, span.to);
             }
