@@ -201,7 +201,10 @@ impl Clients {
                 tokio::select! {
                     biased;
                     () = self.send(node) => {}
-                    () = self.run.cluster.wait_ms(FROZEN_TIMEOUT_MS), if may_freeze => {}
+                    () = self.run.cluster.wait_ms(FROZEN_TIMEOUT_MS), if may_freeze => {
+                        // The reply that nobody reads may be `NOQUORUM`.
+                        self.history.borrow_mut().in_doubt.insert(node);
+                    }
                 }
                 next_ms = simulated_ms() + self.run.below(500) as u64;
             } else {

@@ -74,7 +74,15 @@ impl Form {
         }
         let (watch, read) = (nth(0), nth(1));
         let mut commands = commands.to_vec();
-        let mut reply = replies.and_then(|mut all| all.pop().ok_or(Silence::Broken));
+        let mut reply = replies.and_then(|mut all| {
+            let last = all.pop().ok_or(Silence::Broken)?;
+            // The error of a queued command says why an EXEC was discarded.
+            let is_discarded = matches!(&last, Reply::Error(it) if it.starts_with("EXECABORT"));
+            let cause = all
+                .into_iter()
+                .rfind(|it| is_discarded && matches!(it, Reply::Error(_)));
+            Ok(cause.unwrap_or(last))
+        });
         if self == Self::Watch {
             match (watch, read, &mut reply) {
                 (Ok(Reply::Simple(_)), Ok(read), Ok(Reply::Array(all)))
