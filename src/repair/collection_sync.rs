@@ -15,7 +15,7 @@ use crate::replication::rpc::{self, Raw, RpcError};
 use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
 
-/// The initial delay, which lets writes in flight arrive so that they need not be sent again.
+/// A transfer's first collection waits this long, so that writes in flight arrive and need not be sent again.
 const SETTLING: Duration = Duration::from_millis(50);
 
 /// Sends a peer the elements of a large collection that it lacks. Returns the bytes transferred in
@@ -24,6 +24,7 @@ pub(super) async fn send_cells(
     worker: &Worker,
     to: NodeId,
     key: &MissedKey,
+    is_first: bool,
 ) -> Result<usize, RepairError> {
     let node = &worker.node;
     let place = Place {
@@ -36,7 +37,9 @@ pub(super) async fn send_cells(
     });
     let (heard, news) = known.await?;
     let mut sender = Sender::new(heard, news);
-    sleep(SETTLING).await;
+    if is_first {
+        sleep(SETTLING).await;
+    }
     let (mut answer, mut bytes) = (None, 0);
     loop {
         let actors = node.keyspace.actors.lock().entries().to_vec();

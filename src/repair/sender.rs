@@ -81,6 +81,7 @@ pub(crate) struct Sending<'w> {
     operations: Operations,
     /// The bytes sent since the window was last empty.
     bytes: usize,
+    synced_collections: usize,
     pub(super) writers: Writers,
 }
 
@@ -91,6 +92,7 @@ impl<'w> Sending<'w> {
             to,
             operations: Operations::default(),
             bytes: 0,
+            synced_collections: 0,
             writers: Writers::default(),
         }
     }
@@ -178,7 +180,8 @@ impl<'w> Sending<'w> {
             }
             worker.node.load(key.database, &key.key).await;
         }
-        send_cells(worker, self.peer()?, key).await
+        self.synced_collections += 1;
+        send_cells(worker, self.peer()?, key, self.synced_collections == 1).await
     }
 
     /// Adds a small record to the next commit group.

@@ -62,6 +62,9 @@ const DEFAULT_CACHE_FRACTION: u64 = 4;
 const TURN_STEPS: usize = 200;
 const TURN_STEP: Duration = Duration::from_millis(5);
 
+/// No command waits for so small an excess. A tiny cache never gets rid of it, and each holder would take all its steps.
+const TURN_SLACK_BYTES: u64 = 1 << 20;
+
 /// The least time between two flushes that a shortage of memory starts.
 const SHORTAGE_FLUSH_MS: u64 = 500;
 
@@ -113,7 +116,7 @@ impl DiskEngine {
             None => turn.await.ok()?,
         };
         for _ in 0..TURN_STEPS {
-            if self.excess() == 0 || left() == Some(Duration::ZERO) {
+            if self.excess() <= TURN_SLACK_BYTES || left() == Some(Duration::ZERO) {
                 break;
             }
             sleep(TURN_STEP).await;

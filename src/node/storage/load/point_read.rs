@@ -75,11 +75,12 @@ impl PendingRead {
     fn finish(self, keyspace: &Arc<Keyspace>, result: ReadResult) -> usize {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
-            let keyspace = Arc::clone(keyspace);
+            // The record's size is known only after the delay, so the key's stands in for it.
+            let (keyspace, bytes) = (Arc::clone(keyspace), self.target.to_ref().key.len());
             crate::node::storage::simulated::run_later(Box::new(move || {
                 self.install(&keyspace, result);
             }));
-            return 0;
+            return bytes;
         }
         self.install(keyspace, result)
     }
