@@ -23,6 +23,9 @@ use crate::record::Record;
 use crate::types::{Hlc, PartitionId, WallMs};
 use crate::version::Floor;
 
+/// How long a single node keeps a value that has lost. Only its floor delays its tombstones, so it has no `old_until`.
+const SINGLE_NODE_LOSERS_MS: u64 = 60_000;
+
 /// The node's state at the start of one pass over the partitions.
 pub(in crate::node) struct GcPass<'k> {
     keyspace: &'k Keyspace,
@@ -74,8 +77,13 @@ impl<'k> GcPass<'k> {
     pub(super) fn end_losers(&self, id: PartitionId, record: &mut Record, from: WallMs) -> bool {
         let mut tombstone = record.clone();
         tombstone.end_losers(from);
-        let is_due =
-            self.has_ended_everywhere(id, &tombstone) && tombstone.last() <= self.old_until;
+        let is_old = if self.old_until == Hlc(u64::MAX) {
+            let ended = tombstone.last().wall().max(from);
+            self.now.0.saturating_sub(ended.0) >= SINGLE_NODE_LOSERS_MS
+        } else {
+            tombstone.last() <= self.old_until
+        };
+        let is_due = self.has_ended_everywhere(id, &tombstone) && is_old;
         if is_due {
             *record = tombstone;
         }
