@@ -49,8 +49,11 @@ impl Seats {
             Message::Promised { promises } => {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
-                        // A node's report of its own claim waits like that claim.
-                        if epoch.node != from || !self.must_defer(partition, *epoch) {
+                        // A node's report of its own claim waits like that claim, unless it answers a pre-vote.
+                        if self.is_sticky
+                            || epoch.node != from
+                            || !self.must_defer(partition, *epoch)
+                        {
                             self.handle_promise(at, partition, *epoch, batch);
                         }
                     }
