@@ -332,6 +332,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
     }
 
     /// Checks that memory, disk and the commit log can accept a write of this length.
+    #[inline]
     pub fn may_write(&mut self, command: &Command, length: usize) -> Result<(), CommandError> {
         if !command.write {
             return Ok(());

@@ -26,6 +26,18 @@ pub(in crate::commands) fn lock(
     if let Some(key) = command.only_key.and_then(|at| argv.get(at)) {
         return keys.try_lock_one(key, place.filter(|_| command.only_key == Some(1)));
     }
+    lock_by_spec(node, keys, command, argv, place)
+}
+
+/// It stays out of line, so that [`lock`] is small enough to be inlined.
+#[inline(never)]
+fn lock_by_spec(
+    node: &Node,
+    keys: &mut Locked<'_>,
+    command: &Command,
+    argv: Argv<'_>,
+    place: Option<Place>,
+) -> Result<(), Busy> {
     match command.spec.keys {
         KeySpec::None => Ok(()),
         // The command locks one partition after the other by itself.
