@@ -63,6 +63,7 @@ const OTHER_DIFFERENCES: &str = "
 - On one RESP3 connection, a reply that shows a write can overtake the message that the write has published.
 - In an EXEC that a cluster runs as a transaction, INFO, SUBSCRIBE and HELLO run after the commands with keys.
 - On a cluster, MONITOR can show concurrent writes in another order than that of their effects.
+- On a cluster with strong keys, a blocking timeout of a second or more can end up to 20 ms late.
 - ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE, ZRANGESTORE, SORT with STORE, PFMERGE, SET with GET, BITFIELD and a blocking
   XREAD publish no `keymiss`.
 - `notify-keyspace-events` refuses the letters `a`, `c`, `o`, `I`, `S`, `T` and `V` of Redis 8.8.
