@@ -130,7 +130,7 @@ fn a_minority_accepts_what_it_accepts_in_place() {
 }
 
 /// Cuts node 0 off under EXECs across partitions with W = 1. Returns those that took effect in part or twice.
-fn torn_with_low_w(bug: Option<Wrong>) -> Vec<String> {
+fn torn_with_low_w(bug: Option<Wrong>, cut_ms: u64) -> Vec<String> {
     script(3, move |cluster| async move {
         let (cluster, mut clients, mut torn) = (Rc::new(cluster), Vec::new(), Vec::new());
         assert_eq!(cluster.ask(0, "POLICY SET w: LWW W 1").await, "OK");
@@ -144,7 +144,7 @@ fn torn_with_low_w(bug: Option<Wrong>) -> Vec<String> {
                 ask(&cluster, number % 3, &format!("w:{number}"), exec).await
             }));
         }
-        cluster.wait_ms(30).await;
+        cluster.wait_ms(cut_ms).await;
         cluster.part(&[0]);
         cluster.wait_ms(NOTICED_MS).await;
         cluster.heal();
@@ -165,6 +165,10 @@ fn torn_with_low_w(bug: Option<Wrong>) -> Vec<String> {
 #[test]
 #[ignore = "second tier: slow"]
 fn a_low_w_tears_no_transaction() {
-    assert_eq!(torn_with_low_w(None), [""; 0]);
-    assert_ne!(torn_with_low_w(Some(Wrong::LedgerFollowsLowW)), [""; 0]);
+    // The cut must fall between two steps of a batch.
+    let tears = |ms: &u64| !torn_with_low_w(Some(Wrong::LedgerFollowsLowW), *ms).is_empty();
+    let cut_ms = (10..50).find(tears).expect("some cut shows the bug");
+    for ms in cut_ms..cut_ms + 3 {
+        assert_eq!(torn_with_low_w(None, ms), [""; 0]);
+    }
 }

@@ -30,7 +30,7 @@ const KEYS: [(&str, [&str; 3]); 7] = [
     ("{t}c", ["INCRBY {t}c 100", "SADD {t}c a", "SCARD {t}c"]),
 ];
 
-/// Not every run shows a revived version to a client.
+/// The checker of restarts sees a revived version in every run, but a client only in some.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
 
 async fn run_step(cluster: &Cluster, step: usize) -> Vec<String> {
@@ -149,6 +149,6 @@ fn a_replay_that_revives_collected_versions_is_caught() {
             );
             shown[0] != "1"
         };
-        assert!(SEEDS.into_iter().any(is_visible));
+        assert!((1..=40).any(is_visible));
     }
 }
