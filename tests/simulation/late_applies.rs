@@ -146,7 +146,8 @@ fn a_successor_ranks_its_apply_below_writes_that_it_cannot_see() {
 async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
     const COMMITS: u64 = 24;
     let cluster = Rc::new(cluster);
-    let [tag, other] = [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+    let [tag, other] =
+        [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat && !owners.contains(&3)));
     let keys: Vec<String> = (0..COMMITS).map(|n| format!("{{{tag}}}{n}")).collect();
     cluster.wait_ms(3_000).await;
     // Floors rise only while a tombstone waits.
@@ -171,7 +172,8 @@ async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
     if is_killed {
         cluster.kill(0);
     } else {
-        cluster.part(&[0]);
+        // A node without any peer would hold its floors.
+        cluster.part(&[0, 3]);
     }
     for client in clients {
         let reply = client.await.unwrap();
@@ -194,7 +196,7 @@ async fn outlast_gc(cluster: Cluster, is_killed: bool) -> (usize, usize) {
 #[ignore = "second tier: slow"]
 fn floors_wait_for_the_dots_of_an_intent_and_then_pass_them() {
     let run = |seed, is_killed| {
-        seeded_script(seed, 3, Durability::Always, move |cluster| {
+        seeded_script(seed, 4, Durability::Always, move |cluster| {
             outlast_gc(cluster, is_killed)
         })
     };
@@ -375,8 +377,11 @@ fn check_bases(loss: Loss, wrong: Wrong) {
         let (outcomes, violation) = run(seed, is_killed);
         assert_eq!(violation, None);
         let is_whole = outcomes.iter().all(|[patched, set]| patched == set);
-        // Without a holder, no prepare has W.
-        let commits = outcomes.contains(&[true; 2]) == (loss != Loss::ExpiredEarly);
+        // Without a holder, the first prepare lacks W. A later one may commit, because it can hold the whole record.
+        let commits = match loss {
+            Loss::ExpiredEarly => outcomes[0] == [false; 2],
+            _ => outcomes.contains(&[true; 2]),
+        };
         let spans = commits && outcomes.contains(&[false; 2]);
         assert!(is_whole && spans, "{outcomes:?}");
     }

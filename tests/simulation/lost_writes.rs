@@ -60,7 +60,15 @@ async fn run(cluster: &Cluster, node: u8, commands: &str, key: &str) -> String {
 /// Applies a setting, and returns a key of the seat. Afterwards the entry nodes know the seat's clock.
 async fn set_up(cluster: &Cluster, setting: &str, entries: &[u8]) -> String {
     assert_eq!(cluster.ask(1, &format!("CONFIG SET {setting}")).await, "OK");
-    let key = key_of(cluster, |owners| owners == [SEAT, 1, 2]);
+    // A ring of four nodes may lack the exact order.
+    let keys = (0..1_000)
+        .map(|it| format!("k{it}"))
+        .map(|it| (cluster.owners(&it), it));
+    let (owners, key) = keys
+        .filter(|it| !it.0.contains(&3))
+        .min_by_key(|it| it.0.clone())
+        .unwrap();
+    assert_eq!(owners[0], SEAT);
     for entry in entries {
         assert_eq!(run(cluster, *entry, "SET $ 0", &key).await, "OK");
     }
