@@ -3,7 +3,7 @@
 //! A slot keeps a key's place and a snapshot of it, but never its real record. So the seat's validation sees each
 //! repair, flush and write of another seat. A restart begins with a new table.
 
-use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use hashbrown::HashTable;
 use siphasher::sip::SipHasher13;
@@ -82,7 +82,8 @@ pub(crate) struct KeyTable {
     positions: HashTable<(Token, usize)>,
     hasher: SipHasher13,
     /// The position of the last lookup. The next is mostly for the same key or the following one, and needs no hash.
-    last: Cell<usize>,
+    /// It is atomic only because the public `WriteBatch` must stay `Sync`.
+    last: AtomicUsize,
 }
 
 impl KeyTable {
@@ -91,7 +92,7 @@ impl KeyTable {
             slots: Vec::with_capacity(capacity),
             positions: HashTable::with_capacity(capacity),
             hasher: SipHasher13::new_with_key(keyspace.element_key()),
-            last: Cell::new(0),
+            last: AtomicUsize::new(0),
         }
     }
 
@@ -99,7 +100,7 @@ impl KeyTable {
     fn find(&self, database: Database, name: &[u8]) -> Result<usize, Token> {
         let has_key = |it: &Slot| it.key.database == database && *it.key.name == *name;
         let is_at = |position: &usize| self.slots.get(*position).is_some_and(has_key);
-        let near = (self.last.get()..).take(2).find(is_at);
+        let near = (self.last.load(Relaxed)..).take(2).find(is_at);
         let found = near.map_or_else(
             || {
                 let token = Token(self.hasher.hash(name));
@@ -110,7 +111,7 @@ impl KeyTable {
             },
             Ok,
         );
-        found.inspect(|position| self.last.set(*position))
+        found.inspect(|position| self.last.store(*position, Relaxed))
     }
 
     pub(crate) fn get(&self, database: Database, name: &[u8]) -> Option<&Slot> {
@@ -135,7 +136,7 @@ impl KeyTable {
                 supply: Supply::default(),
                 tracked: None,
             });
-            self.last.set(position);
+            self.last.store(position, Relaxed);
             position
         })
     }
