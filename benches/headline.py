@@ -21,7 +21,7 @@ import applications
 import chart
 import closed_loop
 import compare
-from closed_loop import GET, SCRIPT, SET, Load
+from closed_loop import GET, SCRIPT, SET, Command, Load
 from compare import BALANCE, KEY, TRANSFER, VALUE
 from peers import DEFAULT_ENGINE, Lab, Sample, System
 from programs import Programs
@@ -80,12 +80,21 @@ def mixed_row(lab: Lab, systems: Sequence[System]) -> Row:
     return Row("90 % GET, 10 % SET", *closed_loop.take_turns(lab, systems, Load([GET] * 9 + [SET])))
 
 
+def queue_row(lab: Lab, systems: Sequence[System]) -> Row:
+    """The list is long enough that no pop waits."""
+    for system in systems:
+        lab.load(system, (["LPUSH", "queue", *[VALUE] * 100] for _ in range(200)))
+    load = Load([Command("LPUSH", "queue", VALUE), Command("BRPOP", "queue", 2, reply_lines=5)])
+    return Row("A list queue", *closed_loop.take_turns(lab, systems, load))
+
+
 def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
     lab.fill(systems, VALUE)
     for depth, how in DEPTHS.items():
         for command in ["SET", KEY, VALUE], ["GET", KEY]:
             yield Row(command[0] + how, *compare.benchmark(lab, systems, command, depth))
     yield mixed_row(lab, systems)
+    yield queue_row(lab, systems)
     # Transactions gather the seats on one node, so they come last.
     lab.fill(systems, BALANCE)
     transfer = ["EVAL", TRANSFER, "2", KEY, KEY]
@@ -111,6 +120,7 @@ def equal_durability(lab: Lab) -> Iterator[Row]:
         for name, command in ("SET", SET), ("GET", GET):
             yield Row(name + how, *closed_loop.take_turns(lab, systems, Load([command], depth)))
     yield mixed_row(lab, systems)
+    yield queue_row(lab, systems)
     lab.fill(systems, BALANCE)
     yield Row("A script on two keys", *closed_loop.take_turns(lab, systems, Load([SCRIPT])))
 

@@ -317,9 +317,9 @@ class Lab(contextlib.ExitStack):
             systems[-1].benchmark_flags = ["-p", port, "--tls", "--cacert", cert]
         return systems
 
-    def kvrocks(self, cache_mb: int) -> System:
+    def kvrocks(self, cache_mb: int, flags: Sequence[str] = ()) -> System:
         command = [self.options.kvrocks, "--port", "{port}", "--dir", "{dir}"]
-        command += ["--rocksdb.block_cache_size", str(cache_mb)]
+        command += ["--rocksdb.block_cache_size", str(cache_mb), *flags]
         return System([self.start(Server("kvrocks", command, root=self.options.directory))])
 
     @contextlib.contextmanager
