@@ -62,7 +62,7 @@ const DEFAULT_CACHE_FRACTION: u64 = 4;
 const TURN_STEPS: usize = 200;
 const TURN_STEP: Duration = Duration::from_millis(5);
 
-/// No command waits for so small an excess. A tiny cache never gets rid of it, and each holder would take all its steps.
+/// No command waits for so small an excess. A tiny cache never gets rid of it, and each holder would wait a second.
 const TURN_SLACK_BYTES: u64 = 1 << 20;
 
 /// The least time between two flushes that a shortage of memory starts.
