@@ -212,6 +212,7 @@ wrong! {
     SuspensionIsMissed "a node's time stops while its machine is suspended"
     TtlCountsFromSlowClock "while clocks disagree, a new TTL counts from the earliest"
     NewOwnerTrustsHorizon "a new owner collects expired values before it has compared their partition"
+    OwnerApprovesTwoCandidates "an owner supports both a successor and the seat that has just returned"
 }
 
 #[cfg(any(test, feature = "simulation"))]

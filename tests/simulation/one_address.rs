@@ -72,6 +72,39 @@ fn the_checker_catches_a_node_that_takes_its_seat_back() {
     );
 }
 
+/// The milliseconds until a successor has taken over from a seat without power.
+fn failover_ms(seed: u64) -> u64 {
+    let trial = Trial::Seat(Failure::PowerLoss, 3_000);
+    let log = play_one_address(seed, 3, vec![trial], Variant::Correct).log;
+    let time_of_last = |text: &str| -> u64 {
+        let line = log.iter().rfind(|it| it.contains(text)).unwrap();
+        line.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    time_of_last("is the seat") - time_of_last("PowerLoss")
+}
+
+/// Regression: the seat restarted just as its successor found it down, and both claimed.
+#[test]
+#[ignore = "second tier: a sweep of restarts"]
+fn a_seat_that_returns_during_its_failover_moves_at_most_once() {
+    let restarts = (1..=3).flat_map(|seed| {
+        let failover_ms = failover_ms(seed);
+        (failover_ms - 30..failover_ms - 10)
+            .step_by(2)
+            .map(move |it| (seed, it))
+    });
+    let restarts: Vec<_> = restarts.collect();
+    let violations = |(seed, after_ms): (u64, u64), variant| {
+        let trial = Trial::Seat(Failure::PowerLoss, after_ms);
+        play_one_address(seed, 3, vec![trial], variant).violations
+    };
+    for restart in &restarts {
+        assert_eq!(violations(*restart, Variant::Correct), [], "{restart:?}");
+    }
+    let bug = Variant::With(Wrong::OwnerApprovesTwoCandidates);
+    assert!(restarts.iter().any(|it| !violations(*it, bug).is_empty()));
+}
+
 /// The node that `SENTINEL` names on each of the four nodes.
 async fn masters(cluster: &Cluster) -> Vec<String> {
     let mut masters = Vec::new();

@@ -85,7 +85,8 @@ impl Seats {
     /// When [`Input::Ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
         let holds = self.states.iter().filter_map(|state| state.hold_until);
-        holds.chain(self.resend_at).min()
+        let vote = self.states.first().and_then(|it| it.pre_vote.deadline());
+        holds.chain(self.resend_at).chain(vote).min()
     }
 
     /// Handles one input. `hlc` must be a fresh hybrid timestamp, above all that this node has
@@ -119,7 +120,7 @@ impl Seats {
             Input::StoodStill => self.reclaim_after_stall(at, &mut batch),
             Input::Ticked => self.ticked(at, &mut batch),
         }
-        self.advance_pre_vote(&mut batch);
+        self.advance_pre_vote(now, &mut batch);
         self.refresh(now, &mut batch);
         batch.finish(effects);
     }
@@ -280,6 +281,7 @@ impl Seats {
             if state.hold_until.is_some_and(|until| until <= at.now) {
                 state.hold_until = None;
             }
+            state.pre_vote.expire(at.now);
             if resend {
                 state.pre_vote.resend();
                 let first = state.reports_promise_to(self.me, state.up(&self.down));

@@ -2,7 +2,8 @@
 //!
 //! The driver ranks the *incumbent*, the node with the latest known claim, first among equally healthy owners. But a
 //! node that was away has an old ranking, and its claim alone would unseat the incumbent. So a node asks the other
-//! owners before it claims. An owner approves unless it reaches an incumbent that ranks before the candidate.
+//! owners before it claims. An owner approves unless it reaches an incumbent that ranks before the candidate. It
+//! has one vote at a time, or both a successor and a seat that returns just then would claim.
 //!
 //! A request is a claim with the time [`REQUEST`], and an approval is the yield for it. Every request is also answered
 //! with the incumbent's epoch. Neither changes a promise, so the guarantees of seats do not depend on this file.
@@ -10,11 +11,11 @@
 use std::collections::BTreeSet;
 
 use super::batch::Batch;
-use super::machine::{Seats, StepTime};
+use super::machine::{RESEND_MS, Seats, StepTime};
 use super::state::{Claim, SeatState};
 use super::{Epoch, Standing};
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Hlc, NodeId, PartitionId};
+use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
 /// No real claim has this time.
 pub(super) const REQUEST: Hlc = Hlc(0);
@@ -29,13 +30,36 @@ pub(super) struct PreVote {
     approvals: BTreeSet<NodeId>,
     /// The owners whose requests this node has yet to approve.
     candidates: BTreeSet<NodeId>,
+    vote: Option<Vote>,
     /// The latest claim that a peer has reported. After a restart, it can be below the promise.
     reported: Option<Epoch>,
     /// The claim that this node held when it stalled. Its renewal needs no new sync.
     pub(super) suspended: Option<Claim>,
 }
 
+/// An approval whose claim is still expected. Meanwhile, this node approves no other and does not claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Vote {
+    candidate: NodeId,
+    /// This node's promise at that time. Any later one ends the vote.
+    promise: Epoch,
+    until: MonoMs,
+}
+
 impl PreVote {
+    pub(super) fn deadline(&self) -> Option<MonoMs> {
+        self.vote.map(|it| it.until)
+    }
+
+    pub(super) fn expire(&mut self, now: MonoMs) {
+        self.vote.take_if(|it| it.until <= now);
+    }
+
+    fn excludes(&self, node: NodeId) -> bool {
+        self.vote.is_some_and(|it| it.candidate != node)
+            && !is_planted(Wrong::OwnerApprovesTwoCandidates)
+    }
+
     pub(super) fn is_open(&self) -> bool {
         !self.asked.is_empty()
     }
@@ -71,6 +95,9 @@ impl SeatState {
         if is_planted(Wrong::ReturningNodeTakesSeat) {
             return true;
         }
+        if self.pre_vote.excludes(me) {
+            return false;
+        }
         let approvals = self.pre_vote.approvals.iter();
         let bits = approvals.fold(self.bit(me), |bits, owner| bits | self.bit(*owner));
         up & !bits == 0 || self.quorums.iter().all(|it| it.count(bits) > it.n / 2)
@@ -88,6 +115,22 @@ impl SeatState {
         // This node would defer the claim.
         let is_down = self.bit(candidate) & up == 0;
         !self.can_write(up) || !is_outranked && !is_down
+    }
+
+    /// Approves a candidate, unless the claim of another one is on its way. Returns whether it did.
+    fn vote_for(&mut self, candidate: NodeId, up: u32, now: MonoMs) -> bool {
+        if self.pre_vote.excludes(candidate) || !self.approves(candidate, up) {
+            return false;
+        }
+        // A candidate of a lower rank only wants to learn of the incumbent.
+        if self.is_first(candidate, up) {
+            self.pre_vote.vote = Some(Vote {
+                candidate,
+                promise: self.promise,
+                until: MonoMs(now.0.saturating_add(RESEND_MS)),
+            });
+        }
+        true
     }
 
     /// Keeps a node that has not been approved yet from coordinating beside the incumbent.
@@ -143,20 +186,23 @@ impl Seats {
     }
 
     /// Sends the requests and approvals that a step has made due.
-    pub(super) fn advance_pre_vote(&mut self, batch: &mut Batch) {
+    pub(super) fn advance_pre_vote(&mut self, now: MonoMs, batch: &mut Batch) {
         let Some(state) = self.states.first_mut() else {
             return;
         };
         let (me, up) = (self.me, state.up(&self.down));
         let mut candidates = std::mem::take(&mut state.pre_vote.candidates);
         candidates.retain(|&node| {
-            let is_approved = state.approves(node, up);
+            let is_approved = state.vote_for(node, up, now);
             if is_approved {
                 batch.grant(Epoch { hlc: REQUEST, node }, ONLY_PARTITION, false);
             }
             !is_approved
         });
         state.pre_vote.candidates = candidates;
+        // This comes last, because the driver ranks a new incumbent only after the step.
+        let promise = state.promise;
+        state.pre_vote.vote.take_if(|it| it.promise != promise);
         if !self.is_sticky || !state.has_request(me, up) {
             return state.pre_vote.close();
         }

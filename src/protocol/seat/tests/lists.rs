@@ -6,6 +6,7 @@ use super::{node, table};
 use crate::protocol::seat::{
     Effect, Epoch, HOLD_MS, Input, Message, Notice, Partitions, RESEND_MS, Seats, Standing,
 };
+use crate::types::planted::{Wrong, plant};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
 const P: PartitionId = PartitionId(0);
@@ -632,4 +633,55 @@ fn a_reconnected_node_waits_for_higher_ranked_owners_before_it_claims() {
     let mut seats = cut_off();
     let effects = step(&mut seats, due, 22, Input::Ticked);
     assert!(effects.contains(&send(3, claim(22))), "{effects:?}");
+}
+
+/// An owner of the only partition, which has promised node 1.
+fn voter(me: u8) -> Seats {
+    let mut seats = Seats::new(node(me));
+    seats.set_sticky(true);
+    step(&mut seats, 0, 10, layout(1, 3, 3, 2));
+    step(&mut seats, 0, 11, received(1, claim(20)));
+    seats
+}
+
+fn approves(seats: &mut Seats, now: u64, candidate: u8) -> bool {
+    let effects = step(seats, now, 30, received(candidate, claim(0)));
+    effects.contains(&send(candidate, yield_message(0, false)))
+}
+
+/// Regression: the successor and the restarted seat both passed their pre-votes, and the seat moved twice.
+#[test]
+fn an_owner_approves_no_returning_seat_while_its_successor_claims() {
+    let [_, mut seats] = [Some(Wrong::OwnerApprovesTwoCandidates), None].map(|bug| {
+        plant(bug);
+        let mut seats = voter(3);
+        step(&mut seats, 100, 30, Input::BelievedDown(node(1)));
+        assert!(approves(&mut seats, 100, 2));
+        step(&mut seats, 101, 30, Input::BelievedUp(node(1)));
+        assert_eq!(approves(&mut seats, 102, 1), bug.is_some());
+        seats
+    });
+    // The successor does not claim after all.
+    assert_eq!(seats.deadline(), Some(MonoMs(100 + RESEND_MS)));
+    let effects = step(&mut seats, 100 + RESEND_MS, 30, Input::Ticked);
+    assert_eq!(effects, [send(1, yield_message(0, false))]);
+}
+
+/// Regression: the same, if the successor found the seat down just after it had approved it.
+#[test]
+fn a_successor_waits_for_the_claim_that_it_has_approved() {
+    for has_arrived in [false, true] {
+        let mut seats = voter(2);
+        assert!(approves(&mut seats, 100, 1));
+        if has_arrived {
+            step(&mut seats, 100, 30, received(1, claim(25)));
+        }
+        step(&mut seats, 101, 30, Input::BelievedDown(node(1)));
+        let claims = |effects: Vec<Effect>| effects.contains(&send(3, claim(40)));
+        let approval = received(3, yield_message(0, false));
+        assert_eq!(claims(step(&mut seats, 102, 40, approval)), has_arrived);
+        if !has_arrived {
+            assert!(claims(step(&mut seats, 100 + RESEND_MS, 40, Input::Ticked)));
+        }
+    }
 }
