@@ -24,11 +24,9 @@ const HOLD_PERCENT: u64 = 58;
 /// Replica writes cannot wait, so the node refuses them from this percentage on, except strong ones.
 const SHED_PERCENT: u64 = 80;
 
-/// Strong writes wait from this percentage on. Neither clients nor repairs can bring a cache this far.
-const HOLD_STRONG_PERCENT: u64 = 90;
-
-/// The same while a cycle removes a large excess. A compaction still fits into 210 % if the removal fails.
-const HOLD_STRONG_MAX_PERCENT: u64 = 105;
+/// Strong writes wait from this percentage on, so that a compaction fits into 210 %. A cache does not get this far,
+/// although each removal writes its key again, and other nodes' cycles can send them at any time.
+const HOLD_STRONG_PERCENT: u64 = 105;
 
 /// Tombstones that the node may drop keep this share of the cache's space.
 const TOMBSTONE_SHARE: f64 = 0.25;
@@ -80,24 +78,15 @@ impl Limit {
         self.percent(if self.evicts { HOLD_PERCENT } else { 100 })
     }
 
-    /// The size from which strong writes wait, while a cycle removes `excess` bytes.
-    ///
-    /// Each removal writes its key again, so the size grows until the compaction. That compaction does not copy the
-    /// excess. So the node can grow by half of the excess, and have the same peak.
-    fn strong_bytes(self, excess: u64) -> u64 {
-        (self.percent(HOLD_STRONG_PERCENT) + excess / 2).min(self.percent(HOLD_STRONG_MAX_PERCENT))
-    }
-
-    /// Which writes the node accepts at this size, of which a cycle is removing `excess` bytes. `is_stuck` means that
-    /// eviction cannot make room.
-    pub(crate) fn admission(self, size: u64, excess: u64, is_stuck: bool) -> Admission {
+    /// Which writes the node accepts at this size. `is_stuck` means that eviction cannot make room.
+    pub(crate) fn admission(self, size: u64, is_stuck: bool) -> Admission {
         if size < self.admitted_bytes() {
             Admission::All
         } else if is_stuck || !self.evicts {
             Admission::Refuse
         } else if size < self.percent(SHED_PERCENT) {
             Admission::Hold
-        } else if size < self.strong_bytes(excess) {
+        } else if size < self.percent(HOLD_STRONG_PERCENT) {
             Admission::Shed
         } else {
             Admission::HoldStrong
@@ -187,12 +176,6 @@ pub(crate) struct Usage {
 impl Usage {
     pub(crate) fn total(&self) -> u64 {
         self.protected + self.evictable.bytes() + self.dead + self.garbage
-    }
-
-    /// The bytes of keys and tombstones beyond the plan.
-    pub(crate) fn excess(&self, plan: Plan) -> u64 {
-        self.evictable.bytes().saturating_sub(plan.evictable)
-            + self.tombstones.bytes().saturating_sub(plan.tombstones)
     }
 
     /// The live bytes that each partition may keep: its protected keys, and a common fraction of the others.
@@ -298,14 +281,14 @@ mod tests {
         has_strong: true,
     };
 
-    /// Regression: dropping the tombstones of long keys took a node from 65 to 96 %, and strong writes waited.
+    /// Regression: removals of long keys took a node to 96 % before its own cycle had begun, and strong writes waited.
     #[test]
-    fn the_removal_of_an_excess_holds_no_strong_write() {
-        for (excess, held_from) in [(0, 900), (200, 1_000), (310, 1_050), (800, 1_050)] {
-            let admissions =
-                [held_from - 1, held_from].map(|size| LIMIT.admission(size, excess, false));
-            assert_eq!(admissions, [Admission::Shed, Admission::HoldStrong]);
-        }
+    fn removals_hold_no_strong_write() {
+        let admissions = [960, 1_049, 1_050].map(|size| LIMIT.admission(size, false));
+        assert_eq!(
+            admissions,
+            [Admission::Shed, Admission::Shed, Admission::HoldStrong]
+        );
     }
 
     /// Regression: a seat with many protected bytes lost its whole cache, and the others nothing.

@@ -105,7 +105,6 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
             has_withheld,
         } = reclaimer.cycle(limit).await;
         state.is_reclaiming.store(false, Relaxed);
-        state.excess_bytes.store(0, Relaxed);
         let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;
         obstacles.unevictable_bytes.store(protected, Relaxed);
@@ -194,8 +193,6 @@ impl Reclaimer<'_> {
         let mut has_removed = false;
         if let Some(ratio) = self.ratio.filter(|_| limit.evicts) {
             let plan = limit.plan(&usage, ratio);
-            let excess = (usage.excess(plan) as f64 * ratio) as u64;
-            durable.disk_limit.excess_bytes.store(excess, Relaxed);
             if let Some(left) = self.remove_excess(&remover, &all, &usage, plan).await {
                 (usage, has_removed) = (left, true);
             }

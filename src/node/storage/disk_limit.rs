@@ -53,8 +53,6 @@ pub(crate) struct DiskLimit {
     /// Set by each check that admits all writes, and cleared by the driver. It shows the driver that eviction has made
     /// room, even if a fast client has filled that room again before the eviction cycle ends.
     pub(crate) has_admitted: AtomicBool,
-    /// The disk space of the keys and tombstones that the running cycle removes.
-    pub(crate) excess_bytes: AtomicU64,
     /// The driver sets this during a cycle, for INFO. The size does not show it, because a cycle can go on evicting
     /// below the size that started it.
     pub(crate) is_reclaiming: AtomicBool,
@@ -175,8 +173,7 @@ impl DiskEngine {
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
                 || size.saturating_sub(flushing) >= it.admitted_bytes();
-            let excess = self.disk_limit.excess_bytes.load(Relaxed);
-            it.admission(size, excess, is_stuck && is_full)
+            it.admission(size, is_stuck && is_full)
         });
         self.disk_limit.admission.store(admission as u8, Relaxed);
         if admission == Admission::All {
