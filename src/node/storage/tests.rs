@@ -88,6 +88,24 @@ fn open_with(config: DurableConfig, clock: Clock, change: impl FnOnce(&mut Stora
     super::open(config, clock, storage)
 }
 
+/// A stopped store releases its lock only when its last field is dropped. An exiting thread may still hold the tree,
+/// which has its own lock.
+fn open_once_unlocked(
+    config: &DurableConfig,
+    clock: &Clock,
+    change: impl Fn(&mut Storage),
+) -> Opened {
+    for _ in 0..6_000 {
+        match open_with(config.clone(), clock.clone(), &change) {
+            Err(OpenError::Lock(_)) => {}
+            Err(OpenError::Tree(error, _)) if error.to_string().contains("Locked") => {}
+            opened => return opened,
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("another store keeps the directory");
+}
+
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -113,23 +131,7 @@ impl Store {
     }
 
     fn open_at(config: &DurableConfig, clock: Clock, change: impl Fn(&mut Storage)) -> Self {
-        // A stopped store releases its lock only when its last field is dropped.
-        let opened =
-            (0..500).find_map(
-                |_| match open_with(config.clone(), clock.clone(), &change) {
-                    Err(OpenError::Lock(_)) => {
-                        std::thread::sleep(Duration::from_millis(10));
-                        None
-                    }
-                    // An exiting thread may still hold the tree, which has its own lock.
-                    Err(OpenError::Tree(error, _)) if error.to_string().contains("Locked") => {
-                        std::thread::sleep(Duration::from_millis(10));
-                        None
-                    }
-                    opened => Some(opened.expect("opens")),
-                },
-            );
-        let (keyspace, durable) = opened.expect("nobody else has the directory");
+        let (keyspace, durable) = open_once_unlocked(config, &clock, change).expect("opens");
         Self {
             keyspace,
             durable,

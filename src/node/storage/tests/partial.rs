@@ -357,12 +357,11 @@ fn a_partition_with_a_partly_loaded_set_is_not_complete() {
         .loader
         .join_or_begin(&store.keyspace, Database(0), b"s");
     let job = begun.and_then(|(_, job)| job).expect("it is not here");
-    std::thread::scope(|scope| {
-        let warmed = scope.spawn(|| store.durable.warm_one(place.partition));
-        std::thread::sleep(Duration::from_millis(500));
-        job();
-        assert!(!warmed.join().expect("ends"));
-    });
+    // The scan skips the key that is being loaded. Its last step can come before or after the end of that load.
+    assert!(!store.durable.warm_one(place.partition));
+    job();
+    let evictions = store.keyspace.lock(place.partition).evictions;
+    assert!(!store.durable.mark_complete(place.partition, evictions));
     assert_eq!(here(&store), (false, 1));
     assert!(store.durable.warm_one(place.partition));
     assert_eq!(here(&store), (true, 0));

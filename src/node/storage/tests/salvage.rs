@@ -32,9 +32,7 @@ fn corrupt(directory: &Path, bytes: &[u8]) {
 }
 
 fn accept(directory: &Path) {
-    let refused = Storage::of_directory(directory).and_then(|storage| {
-        super::super::open(config(directory), Clock::System, storage).map(|_| ())
-    });
+    let refused = open_once_unlocked(&config(directory), &Clock::System, |_| ());
     assert!(refused.is_err_and(|error| error.is_damage()));
     let storage = open_directory(directory).expect("opens");
     let salvaged = mend(directory, &storage).expect("mends");
