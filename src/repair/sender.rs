@@ -81,7 +81,7 @@ pub(crate) struct Sending<'w> {
     operations: Operations,
     /// The bytes sent since the window was last empty.
     bytes: usize,
-    synced_collections: usize,
+    has_synced_collection: bool,
     pub(super) writers: Writers,
 }
 
@@ -92,7 +92,7 @@ impl<'w> Sending<'w> {
             to,
             operations: Operations::default(),
             bytes: 0,
-            synced_collections: 0,
+            has_synced_collection: false,
             writers: Writers::default(),
         }
     }
@@ -180,8 +180,8 @@ impl<'w> Sending<'w> {
             }
             worker.node.load(key.database, &key.key).await;
         }
-        self.synced_collections += 1;
-        send_cells(worker, self.peer()?, key, self.synced_collections == 1).await
+        let is_first = !std::mem::replace(&mut self.has_synced_collection, true);
+        send_cells(worker, self.peer()?, key, is_first).await
     }
 
     /// Adds a small record to the next commit group.

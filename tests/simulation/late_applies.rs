@@ -377,7 +377,7 @@ fn check_bases(loss: Loss, wrong: Wrong) {
         let (outcomes, violation) = run(seed, is_killed);
         assert_eq!(violation, None);
         let is_whole = outcomes.iter().all(|[patched, set]| patched == set);
-        // Without a holder, the first prepare lacks W. A later one may commit, because it can hold the whole record.
+        // Without a holder, the first prepare lacks W. After its refusal, later ones hold the whole record.
         let commits = match loss {
             Loss::ExpiredEarly => outcomes[0] == [false; 2],
             _ => outcomes.contains(&[true; 2]),

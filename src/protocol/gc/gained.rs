@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::retirement::{Pair, Pass, Progress};
-use crate::types::PartitionId;
+use crate::types::{ColdSort as _, PartitionId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Gained {
@@ -37,8 +37,9 @@ impl Gained {
         }
         let mut pairs = pairs();
         pairs.retain(|(_, id)| self.uncompared.contains(id));
+        pairs.cold_sort();
         self.pass
-            .take_if(|it| !it.pending().all(|pair| pairs.contains(&pair)));
+            .take_if(|it| it.pending().any(|pair| pairs.binary_search(&pair).is_err()));
         if self.pass.get_or_insert_with(|| Pass::of(&pairs)).is_over() {
             (self.uncompared, self.pass) = (BTreeSet::new(), None);
         }

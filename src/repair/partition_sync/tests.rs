@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::RepairDriver;
-use crate::config::{Config, Engine};
+use crate::config::Config;
 use crate::protocol::partition_sync::{Held, Offer, Place, Purpose};
 use crate::repair::Repair;
 use crate::replication::rpc::{PageOffer, SyncMode};
@@ -64,11 +64,9 @@ fn a_node_asks_for_records_only_as_fast_as_it_flushes() {
 /// Regression: the node was seated without a write that the previous seat had acknowledged.
 #[tokio::test]
 async fn the_end_of_a_sync_does_not_count_for_a_later_request() {
-    let mut config = Config::default();
-    config.storage.engine = Engine::Memory;
     let tasks = tokio::task::LocalSet::new();
     let _entered = tasks.enter();
-    let driver = RepairDriver::start(Repair::new(Worker::of(config)));
+    let driver = RepairDriver::start(Repair::new(Worker::alone()));
     let (partition, with, purpose) = (PartitionId(0), NodeId(2), Purpose::Claim(Hlc(7)));
     let reports = || {
         driver.done(partition, with, purpose);

@@ -63,10 +63,15 @@ impl Floors {
     /// Whether a dead record has met all concurrent writes. If not, asks the driver to move the horizon.
     pub(crate) fn is_stable(&self, id: PartitionId, record: &Record) -> bool {
         let oldest = record.dots().map(|dot| dot.hlc).min().unwrap_or_default();
-        if !self.is_alone() && !self.horizon.lock().applies_to(id, oldest) {
-            return false;
-        }
-        let Time { hlc, wall } = self.horizon_for(oldest);
+        let Time { hlc, wall } = if self.is_alone() {
+            Time::END
+        } else {
+            let horizon = self.horizon.lock();
+            if !horizon.applies_to(id, oldest) {
+                return false;
+            }
+            horizon.time_for(oldest)
+        };
         // A record without an expiry time passes the second test, since `None` is less than any `Some`.
         let is_stable =
             record.dots().all(|dot| dot.hlc <= hlc) && record.last_deadline() <= Some(wall);
