@@ -62,6 +62,8 @@ class Site:
             run("mount", "--mkdir", "--bind", backups, host.path("/mnt/backups"))
             add_stand_ins(host, tools)
             host.share(tools.parent)
+            # `apply` has HAProxy check each new file.
+            run("install", tools / "haproxy", host.path("/usr/local/bin"))
         for name, node in self.nodes.items():
             add_ssh_target(self.home, name, node)
         self.home.write("/root/application.py", (HERE / "application.py").read_text())
