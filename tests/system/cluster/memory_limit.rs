@@ -25,17 +25,34 @@ fn is_refusal(error: &str, case: &Case) -> bool {
         || case.command().write && is_late.iter().any(|it| error.starts_with(it))
 }
 
+/// How many frames a node has had no memory for. If one is its seat's reply, the node closes that link, and the client
+/// gets the errors of a broken link.
+fn refused_frames(cluster: &Cluster, node: usize) -> usize {
+    cluster
+        .log(node)
+        .matches("refused data from another node: OOM")
+        .count()
+}
+
 fn sweep(cluster: &Cluster, forms: &[Form]) {
     let (Target { entry, other_key }, mut wrong) = (Target::prepare(cluster, FILE), Vec::new());
     for case in &Case::selected(FILE) {
         for form in forms {
             case.setup.iter().for_each(|setup| insist(cluster, setup));
             let (name, began) = (format!("{form:?}: {}", case.line), Instant::now());
+            let refused = refused_frames(cluster, entry);
             let errors = errors_of(cluster.wire(entry), &form.requests(case, &other_key));
             eprintln!("{:5} ms {name} {errors:?}", began.elapsed().as_millis());
             let must_fit = *form == Form::Alone && case.repeats == REPEATS && !case.command().write;
             let errors = errors.expect(&name).into_iter();
-            let errors = errors.filter(|error| must_fit || !is_refusal(error, case));
+            let is_lost = |error: &str| {
+                ["NOQUORUM", "CLUSTERDOWN"]
+                    .iter()
+                    .any(|it| error.starts_with(it))
+                    && refused_frames(cluster, entry) > refused
+            };
+            let errors =
+                errors.filter(|error| must_fit || !(is_refusal(error, case) || is_lost(error)));
             wrong.extend(errors.map(|error| format!("{name}: {error}")));
             cluster.until(&format!("it serves after {name}"), |wire| {
                 wire.ask(&format!("SET {TAG}alive 1")).unwrap() == Reply::ok()
