@@ -160,6 +160,7 @@ impl Client {
             error_text,
             began,
             ended: self.began.elapsed(),
+            is_interrupted: false,
         });
         outcome == Outcome::Acknowledged
     }

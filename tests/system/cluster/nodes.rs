@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -40,6 +41,8 @@ pub(crate) struct Cluster {
     /// Settings for nodes that are added later.
     settings: Vec<String>,
     cuts: BTreeSet<(usize, usize)>,
+    /// When each kill, pause and cut was injected.
+    pub(crate) failures: Vec<Range<Instant>>,
 }
 
 /// A node's launch configuration, without seeds.
@@ -168,6 +171,7 @@ impl Cluster {
             engine,
             settings: Vec::new(),
             cuts: BTreeSet::new(),
+            failures: Vec::new(),
         };
         cluster.until_whole();
         cluster.until("the joins have finished", |wire| {
@@ -324,7 +328,13 @@ impl Cluster {
 
     pub(crate) fn kill(&mut self, n: usize) {
         self.nodes[n].paused = false;
-        self.nodes[n].server.take().unwrap().kill();
+        self.inject(|it| it.nodes[n].server.take().unwrap().kill());
+    }
+
+    fn inject(&mut self, failure: impl FnOnce(&mut Self)) {
+        let began = Instant::now();
+        failure(self);
+        self.failures.push(began..Instant::now());
     }
 
     /// Waits until a node exits.
@@ -353,7 +363,7 @@ impl Cluster {
 
     /// Sends SIGSTOP. The node's connections stay open, but it stops responding.
     pub(crate) fn pause(&mut self, n: usize) {
-        self.signal(n, Signal::STOP);
+        self.inject(|it| it.signal(n, Signal::STOP));
         self.nodes[n].paused = true;
     }
 
@@ -369,13 +379,13 @@ impl Cluster {
                 self.cuts.extend([(*a, *b), (*b, *a)]);
             }
         }
-        self.apply_cuts();
+        self.inject(|it| it.apply_cuts());
     }
 
     /// Drops the traffic from `from` to `to`.
     pub(crate) fn cut_one_way(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
-        self.apply_cuts();
+        self.inject(|it| it.apply_cuts());
     }
 
     pub(crate) fn heal(&mut self) {

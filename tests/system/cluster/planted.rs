@@ -21,6 +21,7 @@ fn history(all: &[(OperationKind, Outcome)]) -> Vec<Op> {
         error_text: String::new(),
         began: Duration::from_millis(10 * place as u64 + 1),
         ended: Duration::from_millis(10 * place as u64 + 9),
+        is_interrupted: false,
     };
     all.iter().enumerate().map(op).collect()
 }
@@ -143,6 +144,19 @@ fn reads_are_checked_for_bad_values_and_without_faults_for_staleness() {
         caught(&deep, &[&["a", "c"]]),
         ["false sibling", "resurrected"]
     );
+}
+
+#[test]
+fn only_the_value_of_an_interrupted_write_may_return() {
+    let finals = Finals::from([("k".to_owned(), [(0, texts(&["a", "b"]))].into())]);
+    for (interrupted, count) in [(0, 0), (1, 2)] {
+        let mut all = history(&[
+            (put("a", &[]), Acknowledged),
+            (put("b", &["a"]), Acknowledged),
+        ]);
+        all[interrupted].is_interrupted = true;
+        assert_eq!(violations(&all, &finals, None).len(), count);
+    }
 }
 
 #[test]
