@@ -37,6 +37,9 @@ const SLOPPY_ORPHAN_KEPT_MS: u64 = 15_000;
 /// The simulator never lowers it, because atomicity assumes it.
 const SLOPPY_DECISION_KEPT_MS: u64 = 600_000;
 
+/// A node remembers for this long when it first observed a sloppy orphan.
+const SLOPPY_AGE_KEPT_MS: u64 = 600_000;
+
 /// A ledger entry that may need recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
@@ -103,6 +106,9 @@ struct Tracked {
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     tracked: BTreeMap<EntryId, Tracked>,
+    /// When this node first observed each sloppy orphan. Unlike `tracked`, this outlasts a move of the seat. Otherwise
+    /// a seat that keeps moving would lock the keys each time, and never decide.
+    sloppy_since: BTreeMap<Branch, MonoMs>,
     /// When a member was last seen to be unreachable.
     degraded_at: MonoMs,
 }
@@ -121,12 +127,19 @@ impl Recovery {
         now: MonoMs,
     ) -> Vec<(EntryId, Action)> {
         let mut before = std::mem::take(&mut self.tracked);
+        self.sloppy_since
+            .retain(|_, since| now.0 - since.0 < SLOPPY_AGE_KEPT_MS);
         let mut actions = Vec::new();
         for (branch, entry) in entries {
             let is_orphan = !matches!(entry, Entry::Decision(_));
             let id = EntryId { branch, is_orphan };
-            let mut tracked = before.remove(&id).unwrap_or(Tracked {
-                since: now,
+            let mut tracked = before.remove(&id).unwrap_or_else(|| Tracked {
+                since: match &entry {
+                    Entry::Orphan { participants, .. } if participants.is_sloppy => {
+                        *self.sloppy_since.entry(branch).or_insert(now)
+                    }
+                    _ => now,
+                },
                 is_busy: false,
                 is_open: false,
             });

@@ -588,6 +588,31 @@ fn a_sloppy_orphan_is_decided_only_after_all_members_have_been_reachable_for_a_w
     );
 }
 
+/// Regression: each return of the seat locked the keys for another second, and put off the decision.
+#[test]
+fn a_sloppy_orphan_keeps_its_age_while_the_seat_is_away() {
+    let participants = Participants {
+        is_sloppy: true,
+        ..participants()
+    };
+    let mut recovery = Recovery::default();
+    let mut regain_seat = |now| -> Vec<Action> {
+        recovery.observe(Vec::new(), MonoMs(now));
+        let orphan = Entry::Orphan {
+            participants: participants.clone(),
+            is_cut_off: false,
+        };
+        let actions = recovery.observe(vec![(owner(1).id.at(A), orphan)], MonoMs(now));
+        actions.into_iter().map(|(_, action)| action).collect()
+    };
+    assert_eq!(regain_seat(20_000), []);
+    assert_eq!(regain_seat(34_999), [Action::Open]);
+    let decide = Action::Decide(participants.clone());
+    assert_eq!(regain_seat(35_000), [Action::Open, decide]);
+    // After ten minutes, the node has forgotten it.
+    assert_eq!(regain_seat(620_000), []);
+}
+
 #[test]
 fn a_decision_is_left_to_its_executor_at_first() {
     let decision = Decision {
