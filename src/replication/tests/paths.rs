@@ -1,9 +1,13 @@
 //! The path that the router chooses. The main cases are the examples in the table of ARCHITECTURE.md.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
 use super::*;
 use crate::commands::resolve;
 use crate::membership::Capabilities;
 use crate::node::replication::zone_table::ZoneTable;
+use crate::node::transaction::is_in_failover;
 use crate::node::{Conflict, Policies};
 use crate::replication::route::path::{Path, Request};
 use crate::types::Writes;
@@ -35,6 +39,14 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
         }
         "consumer" => peer.session.consumer_writes = 1,
         "woken" => peer.session.again = true,
+        "failover" => peer.node.transactions.rerouted_ms.store(u64::MAX, Relaxed),
+        // The start of a node counts as a change of routes.
+        "woken later" => {
+            peer.session.again = true;
+            while is_in_failover(&peer.node) {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        }
         "old peer" => routing.capabilities = Capabilities::default(),
         "joining" => routing.take_no_part(),
         "isolated" => routing.nodes[1..]
@@ -191,7 +203,8 @@ fn only_the_entry_node_runs_transactions() {
 #[ignore = "second tier: slow"]
 fn a_split_request_is_a_transaction_only_where_one_can_run() {
     check(&[
-        ("InPlace", "[woken] BLPOP here 0"),
+        ("InPlace", "[woken later] BLPOP here 0"),
+        ("Split(Transaction)", "[failover] BLPOP here 0"),
         ("Split(Transaction)", "[woken] BLPOP here there 0"),
         (
             "Split(Subrequests)",
