@@ -66,7 +66,11 @@ pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
 /// The controls that neither their recorded seed nor a search catches. `saves`: the file gets the seeds found.
 fn uncaught<'a>(file: &Path, controls: &'a [Control], saves: bool) -> Vec<&'a str> {
     let mut missed = Vec::new();
-    for control in stale(file, controls) {
+    let stale = stale(file, controls);
+    for control in &stale {
+        println!("{}: no recorded seed catches it", control.name);
+    }
+    for control in stale {
         let name = control.name.as_str();
         match control.search() {
             Some(seed) if saves => record(file, name, seed),
