@@ -24,8 +24,8 @@ const HOLD_PERCENT: u64 = 58;
 /// Replica writes cannot wait, so the node refuses them from this percentage on, except strong ones.
 const SHED_PERCENT: u64 = 80;
 
-/// Strong writes wait from this percentage on, so that a compaction fits into 210 %. A cache does not get this far,
-/// although each removal writes its key again, and other nodes' cycles can send them at any time.
+/// Strong writes wait from this percentage on, so that a compaction fits into 210 %. Removals do not count towards
+/// it. Each writes its key again, and other nodes' cycles can send them at any time, whether or not strong writes wait.
 const HOLD_STRONG_PERCENT: u64 = 105;
 
 /// Tombstones that the node may drop keep this share of the cache's space.
@@ -53,7 +53,7 @@ pub(crate) enum Admission {
     All,
     /// Clients' writes wait for eviction, except strong ones.
     Hold,
-    /// Also, replica writes that add data are refused, except strong ones.
+    /// Also, replica writes that add data are refused, except those that strong keys need.
     Shed,
     /// Also, clients' strong writes wait.
     HoldStrong,
@@ -78,15 +78,16 @@ impl Limit {
         self.percent(if self.evicts { HOLD_PERCENT } else { 100 })
     }
 
-    /// Which writes the node accepts at this size. `is_stuck` means that eviction cannot make room.
-    pub(crate) fn admission(self, size: u64, is_stuck: bool) -> Admission {
+    /// Which writes the node accepts at this size, which includes `removals` bytes of removals. `is_stuck` means that
+    /// eviction cannot make room.
+    pub(crate) fn admission(self, size: u64, removals: u64, is_stuck: bool) -> Admission {
         if size < self.admitted_bytes() {
             Admission::All
         } else if is_stuck || !self.evicts {
             Admission::Refuse
         } else if size < self.percent(SHED_PERCENT) {
             Admission::Hold
-        } else if size < self.percent(HOLD_STRONG_PERCENT) {
+        } else if size.saturating_sub(removals) < self.percent(HOLD_STRONG_PERCENT) {
             Admission::Shed
         } else {
             Admission::HoldStrong
@@ -281,10 +282,11 @@ mod tests {
         has_strong: true,
     };
 
-    /// Regression: removals of long keys took a node to 96 % before its own cycle had begun, and strong writes waited.
+    /// Regression: removals of long keys took a node beyond 105 %, and strong writes waited.
     #[test]
     fn removals_hold_no_strong_write() {
-        let admissions = [960, 1_049, 1_050].map(|size| LIMIT.admission(size, false));
+        let admissions = [(1_049, 0), (1_300, 251), (1_300, 250)]
+            .map(|(size, removals)| LIMIT.admission(size, removals, false));
         assert_eq!(
             admissions,
             [Admission::Shed, Admission::Shed, Admission::HoldStrong]

@@ -300,3 +300,103 @@ fn three_of_five_nodes_keep_evicting() {
         }
     });
 }
+
+/// Takes node 2 to 90 % of its limit, and returns that limit. Node 1 is the seat of the keys, and a pause keeps it from
+/// evicting them.
+async fn fill_beyond_eviction(cluster: &Cluster) -> u64 {
+    let tag = key_of(cluster, |owners| owners[0] == 1);
+    let fill = format!("SET {{{tag}}}# {}", "x".repeat(20_000));
+    each(cluster, 1, 70, &fill).await;
+    assert_eq!(cluster.ask(0, "POLICY SET strong: STRONG").await, "OK");
+    cluster.wait_ms(8_000).await;
+    assert_eq!(cluster.ask(1, "CLIENT PAUSE 90000 WRITE").await, "OK");
+    let limit = stored(cluster, 2).await * 10 / 9;
+    let settings = format!("CONFIG SET maxmemory-policy allkeys-lru storage.max_disk {limit}");
+    assert_eq!(cluster.ask(2, &settings).await, "OK");
+    cluster.wait_ms(8_000).await;
+    limit
+}
+
+/// Regression: the successor refused the ordinary keys of its own sync, so strong keys had no seat.
+#[test]
+fn strong_keys_fail_over_to_a_node_that_refuses_copies() {
+    script(3, |cluster| async move {
+        let limit = fill_beyond_eviction(&cluster).await;
+        let tag = key_of(&cluster, |owners| owners == [0, 2, 1]);
+        let (small, large) = (format!("{{{tag}}}small"), format!("{{{tag}}}large"));
+        let members: Vec<String> = (0..1_500).map(|n| n.to_string()).collect();
+        let add = format!("SADD {large} {}", members.join(" "));
+        let set = format!("SET {small} v");
+        assert_eq!(cluster.ask_all(0, &[&set, &add]).await, ["OK", "1500"]);
+        cluster.wait_ms(3_000).await;
+        assert!(cluster.versions(2, &small, true).await.0.is_empty());
+
+        cluster.kill(0);
+        cluster.wait_ms(NOTICED_MS).await;
+        let strong = format!("SET strong:{{{tag}}} v");
+        assert_eq!(cluster.ask(2, &strong).await, "OK");
+        assert!(stored(&cluster, 2).await > limit * 8 / 10);
+    });
+}
+
+/// Regression: removals took the node beyond the mark at which strong writes wait.
+#[test]
+fn strong_writes_go_on_however_much_removals_add() {
+    script(3, |cluster| async move {
+        let limit = fill_beyond_eviction(&cluster).await;
+        let [removed, strong] = [0, 2].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+        let key = format!("{{{removed}}}#{}", "k".repeat(10_000));
+        each(&cluster, 0, 50, &format!("SET {key} v")).await;
+        each(&cluster, 0, 50, &format!("DEL {key}")).await;
+        cluster.wait_ms(100).await;
+        assert!(stored(&cluster, 2).await > limit * 115 / 100);
+
+        let set = format!("SET strong:{{{strong}}}# {}", "x".repeat(50_000));
+        let began_ms = simulated_ms();
+        assert_eq!(each(&cluster, 2, 1, &set).await, ["OK"]);
+        assert!(simulated_ms() - began_ms < 100);
+        // Their own bytes still count, so further ones wait.
+        let began_ms = simulated_ms();
+        for number in 1..6 {
+            let set = set.replace('#', &number.to_string());
+            assert_eq!(cluster.ask(2, &set).await, "OK");
+        }
+        assert!(simulated_ms() - began_ms > 1_000);
+    });
+}
+
+/// Regression: such a key left a tombstone without the volatile mark, so a split filled the cache with them.
+#[test]
+#[ignore = "second tier: three floods"]
+fn a_key_that_a_transaction_creates_and_deletes_is_cached_data_if_it_had_a_ttl() {
+    let is_freed = |writes: &'static [&'static str]| {
+        script(3, move |cluster| async move {
+            for command in [
+                "CONFIG SET repair.forget_after_ms 600000",
+                "POLICY SET k LWW R 1 W 1",
+            ] {
+                assert_eq!(cluster.ask(0, command).await, "OK");
+            }
+            configure(&cluster, "volatile-lru", &[LIMIT; 3]).await;
+            let [here, there] = [0, 1].map(|seat| key_of(&cluster, |owners| owners[0] == seat));
+            cluster.part(&[2]);
+            cluster.wait_ms(NOTICED_MS).await;
+            for number in 0..106 {
+                let key = format!("k{{{here}}}{number}{}", "k".repeat(10_000));
+                let writes = writes.iter().map(|it| it.replace('@', &key)).collect();
+                let begin = vec!["MULTI".to_owned(), format!("SET {there} v")];
+                let commands = [begin, writes, vec!["EXEC".to_owned()]].concat();
+                let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
+                // The log must not take the node to the size at which writes wait.
+                cluster.wait_ms(if number < 80 { 500 } else { 8_000 }).await;
+                let reply = cluster.ask_all(0, &commands).await.pop().unwrap();
+                assert!(reply.starts_with("[OK"), "{number}: {reply}");
+            }
+            cluster.wait_ms(10_000).await;
+            stored(&cluster, 0).await < LIMIT / 2
+        })
+    };
+    assert!(is_freed(&["SET @ v EX 900", "DEL @"]));
+    assert!(is_freed(&["SADD @ m", "EXPIRE @ 900", "SREM @ m"]));
+    assert!(!is_freed(&["SET @ v EX 900", "PERSIST @", "DEL @"]));
+}

@@ -374,6 +374,7 @@ impl Workspace {
         draft.sources.keeps_versions = self.needs_versions || jobs.clone().any(Job::must_run_alone);
         draft.audiences.clone_from(&self.audiences);
         draft.may_touch = may_touch;
+        draft.marks_removals = node.keyspace.eviction.policy().only_volatile();
         draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
         draft.ready =
             (self.serves_blocked && !node.observers.blocked.is_empty()).then(ReadyKeys::default);

@@ -8,7 +8,7 @@
 //!
 //! - `All`: every write runs.
 //! - `Hold`: clients' writes wait for eviction, except strong ones.
-//! - `Shed`: peers' writes that add data are refused too, except strong ones.
+//! - `Shed`: peers' writes that add data are refused too, except those that strong keys need.
 //! - `HoldStrong`: strong writes wait as well.
 //!
 //! A full node that does not or cannot evict has `Refuse`: writes that add data get `OOM`. The *sweep* is the flusher's
@@ -16,9 +16,10 @@
 
 pub(crate) mod ranking;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -27,7 +28,10 @@ use super::DiskEngine;
 use crate::env::clock::sleep;
 pub(crate) use crate::protocol::disk_limit::EVICT_PERCENT;
 use crate::protocol::disk_limit::{Admission, Limit};
-use crate::types::Database;
+use crate::record;
+use crate::record::collection::delta::Delta;
+use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
+use crate::types::{Database, PartitionId};
 
 pub(super) const OVER_LIMIT: &str =
     "OOM command not allowed when used disk space > 'storage.max_disk'.";
@@ -43,6 +47,12 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// The most polls while waiting for a flush or for the deletion of files.
 const POLLS_MAX: usize = 3_000;
+
+/// How long the records of one page of a claim's sync may take to arrive. If they take longer, the page is repeated.
+const CLAIM_PAGE: Duration = Duration::from_secs(2);
+
+/// About what the log and the tree take for an entry, beside its key and its record.
+const ENTRY_HEAD_BYTES: u64 = 20;
 
 #[derive(Default)]
 pub(crate) struct DiskLimit {
@@ -72,6 +82,10 @@ pub(crate) struct DiskLimit {
     is_rewriting: AtomicBool,
     /// The access times of keys that have left the memtable, for their eviction rank.
     uses: Mutex<ranking::ColdUses>,
+    /// The bytes of the removals that were logged under `Shed` or `HoldStrong`, since the last rewrite began.
+    removal_bytes: AtomicU64,
+    /// Until when each partition takes ordinary keys under `Shed`, for the sync of a claim.
+    claim_syncs: Mutex<BTreeMap<PartitionId, Instant>>,
 }
 
 impl DiskLimit {
@@ -90,6 +104,25 @@ impl DiskLimit {
     #[inline]
     pub(super) fn refuses_replica_writes(&self) -> bool {
         self.is(Admission::Shed) || self.is(Admission::HoldStrong)
+    }
+
+    /// Adds the removals among these log entries to `removal_bytes`.
+    #[cold]
+    pub(super) fn count_removals(&self, entries: &[u8]) {
+        let entries = Entries::new(entries).map_while(Result::ok);
+        let bytes = entries.filter_map(|entry| match entry.body {
+            Body::Record { key, record, .. } => {
+                let is_removal = record::decode(record).is_ok_and(|it| !it.has_value());
+                is_removal.then_some(key.len() + record.len())
+            }
+            Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => {
+                let delta = Delta::decode(DeltaRef::parse(bytes)?.delta).ok()?;
+                delta.only_removes().then_some(bytes.len())
+            }
+            Body::Opaque(_) => None,
+        });
+        let bytes = bytes.map(|it| it as u64 + ENTRY_HEAD_BYTES).sum();
+        self.removal_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Whether other compactions must wait, because a third copy of the tree would exceed the limit.
@@ -132,18 +165,32 @@ impl DiskEngine {
         })
     }
 
-    /// Whether a replica write may be merged despite the limit. That needs a strong key or a ledger, and no other
-    /// reason for a refusal. Otherwise a full cache would cost those writes their majority.
+    /// Notes that a page of a claim's sync is about to bring records. The partition's strong keys have no seat until
+    /// that sync has ended, so its ordinary keys must not wait for eviction.
+    pub(crate) fn expect_claim_page(&self, partition: PartitionId) {
+        if self.max_disk().is_some_and(|it| it.has_strong) {
+            let until = self.clock.now() + CLAIM_PAGE;
+            self.disk_limit.claim_syncs.lock().insert(partition, until);
+        }
+    }
+
+    /// Whether a replica write may be merged despite the limit. That needs a strong key, a ledger or the sync of a
+    /// claim, and no other reason for a refusal. Otherwise a full cache would cost strong keys their majority.
     #[cold]
     pub(crate) fn may_merge_protected(
         &self,
+        partition: PartitionId,
         database: Database,
         key: &[u8],
         length: usize,
     ) -> bool {
         // Ledgers are in the internal database, and the keys that eviction always spares are the strong ones.
         let is_protected = database == Database::INTERNAL || self.keyspace.is_spared(key);
-        is_protected && self.may_take(length).is_ok() && self.keeps_up().is_ok()
+        let is_claimed = || {
+            let until = self.disk_limit.claim_syncs.lock().get(&partition).copied();
+            self.disk_limit.is(Admission::Shed) && until > Some(self.clock.now())
+        };
+        (is_protected || is_claimed()) && self.may_take(length).is_ok() && self.keeps_up().is_ok()
     }
 
     /// The size of the LSM tree's current files.
@@ -173,9 +220,13 @@ impl DiskEngine {
             let size = self.stored_bytes();
             let is_full = self.disk_limit.is(Admission::Refuse)
                 || size.saturating_sub(flushing) >= it.admitted_bytes();
-            it.admission(size, is_stuck && is_full)
+            let removals = self.disk_limit.removal_bytes.load(Relaxed);
+            it.admission(size, removals, is_stuck && is_full)
         });
         self.disk_limit.admission.store(admission as u8, Relaxed);
+        if !self.disk_limit.refuses_replica_writes() {
+            self.disk_limit.removal_bytes.store(0, Relaxed);
+        }
         if admission == Admission::All {
             self.disk_limit.has_admitted.store(true, Relaxed);
         }
@@ -264,6 +315,8 @@ impl DiskEngine {
         // The rewrite makes a second copy of the tree. Wait first, so that an earlier compaction does not hold a third.
         self.poll_until(|| is_quiet(left)).await;
         let has_room = self.has_room_for(left);
+        let removals = &self.disk_limit.removal_bytes;
+        let rewritten = if has_room { removals.load(Relaxed) } else { 0 };
         self.compact_if(|| has_room);
         while self.compactor.is_running() {
             sleep(POLL).await;
@@ -271,6 +324,8 @@ impl DiskEngine {
         // The new files are written, so no more room is needed. Wait for the deletion of the old ones.
         self.poll_until(|| is_quiet(0)).await;
         self.disk_limit.is_rewriting.store(false, Relaxed);
+        // A check may have reset the count meanwhile.
+        removals.update(Relaxed, Relaxed, |it| it.saturating_sub(rewritten));
         has_room
     }
 

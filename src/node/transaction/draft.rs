@@ -182,6 +182,8 @@ pub(super) struct Tracked {
     /// The state after the key's last effect. The next effect describes the changes since then.
     base: State,
     marks: Marks,
+    /// The expiry time that the last write has left on the live key. Only a run that `marks_removals` records it.
+    written_expiry: Option<WallMs>,
     /// For a stream: what its seat allows a write to assume.
     writer: Option<Writer>,
     /// The run has only [looked at](Copies::peeks) the key.
@@ -228,6 +230,8 @@ pub(crate) struct Draft {
     pub(crate) denyoom: bool,
     /// All seats run a release that understands [`Operation::Touch`].
     pub(crate) may_touch: bool,
+    /// The tombstone of an ordinary key must show whether the key had a TTL (`eviction/marks.rs`).
+    pub(crate) marks_removals: bool,
     /// TIME has run. With this and the next two fields, the executor decides whether a later clock reading could change
     /// the run's result.
     pub(crate) has_shown_time: bool,
@@ -364,6 +368,16 @@ impl Copies<'_, '_> {
         let space = self.0.partition(place.partition).space(database);
         let deadline = space.and_then(|it| next_deadline(it, place.token, name));
         self.draft().note_deadline(deadline);
+        if self.draft().marks_removals && !self.0.keyspace().policies.load().is_strong(name) {
+            self.unrecorded(|draft, keys| {
+                let slot = draft.keys.entry(database, name);
+                slot.select(keys);
+                let state = State::of(keys, name);
+                if let Some(tracked) = slot.tracked.as_mut().filter(|_| state.exists) {
+                    tracked.written_expiry = state.expiry;
+                }
+            });
+        }
     }
 
     /// Creates an empty keyspace of one partition for copies of the keys of `real`, and a write batch for it.
@@ -426,6 +440,7 @@ impl Copies<'_, '_> {
                 loaded_kind: draft.has_queries.then(|| kind_of(keys, name)).flatten(),
                 base: loaded,
                 marks: Marks::default(),
+                written_expiry: None,
                 writer,
                 is_peeked,
             });
@@ -609,7 +624,14 @@ fn effect_of(keys: &mut Locked<'_>, slot: &mut Slot, may_touch: bool) -> Option<
         return None;
     }
     let has_put = marks.has_put;
-    let mut operations = net_operations(keys, name, before, state, marks, excerpt);
+    let mut operations = match tracked.written_expiry.take() {
+        // The key has come and gone. The seat must see its TTL, or a full cache could not drop the tombstone.
+        expiry @ Some(_) if !before.exists && !state.exists => {
+            let value = Text::default();
+            vec![Operation::Set { value, expiry }, Operation::Delete]
+        }
+        _ => net_operations(keys, name, before, state, marks, excerpt),
+    };
     // Writes that cancel each other are writes all the same, to WATCH and to tracking clients.
     let is_visible =
         state.exists != before.exists || operations.iter().any(|it| is_surely_visible(it, has_put));

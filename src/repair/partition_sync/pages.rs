@@ -108,6 +108,7 @@ impl RepairDriver {
             request.floor = Some(rpc::abridge(&self.worker.node, &known, summary));
             let call = rpc::SyncPage::call(&request);
             self.repair.note_compared(call.body_bytes());
+            self.repair.expect_records(request.offer.partition, mode);
             let reply = self.worker.call(to, &call).await;
             if summary.is_none() || !reply.as_ref().is_ok_and(|it| it.0.is_empty()) {
                 break reply;

@@ -174,6 +174,13 @@ impl Repair {
         total.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// Prepares the disk limit for the records of a page that the peer is about to send.
+    pub(super) fn expect_records(&self, partition: PartitionId, mode: SyncMode) {
+        if let (SyncMode::Urgent, Some(durable)) = (mode, &self.worker.node.durable) {
+            durable.expect_claim_page(partition);
+        }
+    }
+
     fn note_sent(&self, record_bytes: usize) {
         let repairs = &self.worker.node.repairs;
         repairs.records.fetch_add(1, Relaxed);
@@ -346,8 +353,11 @@ impl Repair {
             sent.await?;
             self.worker.node.took_since(Work::Answer, began);
         }
-        if !is_urgent && !difference.want.is_empty() {
-            self.worker.node.await_flusher().await;
+        if !difference.want.is_empty() {
+            self.expect_records(offer.partition, mode);
+            if !is_urgent {
+                self.worker.node.await_flusher().await;
+            }
         }
         let mut out = Vec::new();
         let answer = Answer {

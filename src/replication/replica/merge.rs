@@ -127,7 +127,8 @@ impl Served {
         };
         let (named, durable) = (operation.named, node.durable.as_ref());
         let is_protected = durable.is_some_and(|it| {
-            it.may_merge_protected(named.database, named.key, operation.bytes().len())
+            let length = operation.bytes().len();
+            it.may_merge_protected(named.partition, named.database, named.key, length)
         });
         is_protected || (is_admitted || is_removal()) && node.may_merge_removal()
     }

@@ -5,6 +5,7 @@
 
 use super::{Raw, SyncCells};
 use crate::node::repair::collection_sync::SyncView;
+use crate::node::storage::DiskEngine;
 use crate::node::{Absorbed, Locked, Node};
 use crate::protocol::collection_sync::{
     Answer, BadCells, Question, compare, decode_question, encode_answer, take_name,
@@ -29,9 +30,13 @@ pub(super) fn answer(
             return None;
         }
     };
+    let partition = node.keyspace.partition_of(key);
+    let is_protected =
+        |it: &DiskEngine| it.may_merge_protected(partition, database, key, body.len());
     // Only `Take` writes, so only it needs room.
     if let Question::Take { .. } = question
         && let Err(refused) = node.may_merge(body.len(), locked.stage)
+        && !node.durable.as_deref().is_some_and(is_protected)
     {
         reply.error(refused);
         return None;

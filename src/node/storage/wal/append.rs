@@ -79,6 +79,10 @@ impl DiskEngine {
         // The batch holds large records by reference. They are spliced into its `log` bytes here.
         let omitted = write_batch.take_omitted();
         let bytes = write_batch.log.len() + omitted.bytes();
+        // Without its large records, the log of a batch does not parse. Removals are small.
+        if self.disk_limit.refuses_replica_writes() && omitted.bytes() == 0 {
+            self.disk_limit.count_removals(&write_batch.log);
+        }
         let mut last_piece = None;
         // All pieces must be in one log segment, so rotation is locked out meanwhile.
         if Threshold::LogGroupBytes.is_exceeded(bytes, LARGE_GROUP_BYTES)
