@@ -37,6 +37,9 @@ use crate::version::{ActorTable, Floor};
 /// Writes to copies carry this actor. No node writes under it, so a context that names it supersedes nothing.
 const DRAFT_ACTOR: Actor = Actor(u64::MAX);
 
+/// The TTL of a key that an effect sets and deletes. The real one could end before the commit, and cause an event.
+const STAND_IN_TTL_MS: u64 = 86_400_000;
+
 /// A command that ran on copies, for MONITOR and the statistics.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
@@ -182,8 +185,8 @@ pub(super) struct Tracked {
     /// The state after the key's last effect. The next effect describes the changes since then.
     base: State,
     marks: Marks,
-    /// The expiry time that the last write has left on the live key. Only a run that `marks_removals` records it.
-    written_expiry: Option<WallMs>,
+    /// The key had a TTL after the last write that left it alive. Only a run that `marks_removals` records it.
+    was_volatile: bool,
     /// For a stream: what its seat allows a write to assume.
     writer: Option<Writer>,
     /// The run has only [looked at](Copies::peeks) the key.
@@ -374,7 +377,7 @@ impl Copies<'_, '_> {
                 slot.select(keys);
                 let state = State::of(keys, name);
                 if let Some(tracked) = slot.tracked.as_mut().filter(|_| state.exists) {
-                    tracked.written_expiry = state.expiry;
+                    tracked.was_volatile = state.expiry.is_some();
                 }
             });
         }
@@ -440,7 +443,7 @@ impl Copies<'_, '_> {
                 loaded_kind: draft.has_queries.then(|| kind_of(keys, name)).flatten(),
                 base: loaded,
                 marks: Marks::default(),
-                written_expiry: None,
+                was_volatile: false,
                 writer,
                 is_peeked,
             });
@@ -624,13 +627,13 @@ fn effect_of(keys: &mut Locked<'_>, slot: &mut Slot, may_touch: bool) -> Option<
         return None;
     }
     let has_put = marks.has_put;
-    let mut operations = match tracked.written_expiry.take() {
-        // The key has come and gone. The seat must see its TTL, or a full cache could not drop the tombstone.
-        expiry @ Some(_) if !before.exists && !state.exists => {
-            let value = Text::default();
-            vec![Operation::Set { value, expiry }, Operation::Delete]
-        }
-        _ => net_operations(keys, name, before, state, marks, excerpt),
+    let was_volatile = std::mem::take(&mut tracked.was_volatile);
+    let mut operations = if was_volatile && !before.exists && !state.exists {
+        // The key has come and gone. The seat must see a TTL, or a full cache could not drop the tombstone.
+        let (value, expiry) = (Text::default(), Some(WallMs(keys.now.0 + STAND_IN_TTL_MS)));
+        vec![Operation::Set { value, expiry }, Operation::Delete]
+    } else {
+        net_operations(keys, name, before, state, marks, excerpt)
     };
     // Writes that cancel each other are writes all the same, to WATCH and to tracking clients.
     let is_visible =
