@@ -39,7 +39,10 @@ fn arrange(peer: &mut Peer, situation: &str) -> Option<ForwardedRequest> {
         }
         "consumer" => peer.session.consumer_writes = 1,
         "woken" => peer.session.again = true,
-        "failover" => peer.node.transactions.rerouted_ms.store(u64::MAX, Relaxed),
+        "woken in a failover" => {
+            peer.session.again = true;
+            peer.node.transactions.rerouted_ms.store(u64::MAX, Relaxed);
+        }
         // The start of a node counts as a change of routes.
         "woken later" => {
             peer.session.again = true;
@@ -204,7 +207,7 @@ fn only_the_entry_node_runs_transactions() {
 fn a_split_request_is_a_transaction_only_where_one_can_run() {
     check(&[
         ("InPlace", "[woken later] BLPOP here 0"),
-        ("Split(Transaction)", "[failover] BLPOP here 0"),
+        ("Split(Transaction)", "[woken in a failover] BLPOP here 0"),
         ("Split(Transaction)", "[woken] BLPOP here there 0"),
         (
             "Split(Subrequests)",
