@@ -113,6 +113,13 @@ impl Limit {
         })
     }
 
+    /// Whether a further cycle could make room. Beside tombstones and garbage, it frees the keys that were deleted
+    /// after their flush, which only `scanned` counts.
+    pub(crate) fn can_free(self, usage: &Usage) -> bool {
+        usage.evictable.bytes() > 0
+            || usage.scanned.saturating_sub(usage.protected) > self.percent(5)
+    }
+
     /// Divides the target size, if a logical byte takes `ratio` bytes on disk. Protected keys come first. Tombstones
     /// displace at most half of the other keys, because each eviction adds one.
     pub(crate) fn plan(self, usage: &Usage, ratio: f64) -> Plan {
@@ -291,6 +298,17 @@ mod tests {
             admissions,
             [Admission::Shed, Admission::Shed, Admission::HoldStrong]
         );
+    }
+
+    /// Regression: a node that had just learnt of the eviction of all its keys refused writes with `OOM`.
+    #[test]
+    fn keys_with_unflushed_deletes_can_be_freed() {
+        let usage = |scanned| Usage {
+            protected: 10,
+            scanned,
+            ..Usage::default()
+        };
+        assert!(LIMIT.can_free(&usage(500)) && !LIMIT.can_free(&usage(60)));
     }
 
     /// Regression: a seat with many protected bytes lost its whole cache, and the others nothing.

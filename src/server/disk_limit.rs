@@ -108,10 +108,7 @@ pub(super) async fn enforce(worker: Rc<Worker>) {
         let protected = (usage.protected as f64 * reclaimer.ratio.unwrap_or(1.0)) as u64;
         let obstacles = &node.stats.obstacles;
         obstacles.unevictable_bytes.store(protected, Relaxed);
-        let can_free = limit.evicts
-            && (has_removed
-                || usage.evictable.bytes() > 0
-                || usage.dead + usage.garbage > limit.percent(5));
+        let can_free = limit.evicts && (has_removed || limit.can_free(&usage));
         // Keys without a quorum become evictable when nodes return, so the writes wait and the cycles go on.
         let awaits_quorum = limit.evicts && has_withheld && !can_free;
         if awaits_quorum {
