@@ -25,12 +25,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::DiskEngine;
+use super::wal::payload::key_entry;
 use crate::env::clock::sleep;
 pub(crate) use crate::protocol::disk_limit::EVICT_PERCENT;
 use crate::protocol::disk_limit::{Admission, Limit};
-use crate::record;
-use crate::record::collection::delta::Delta;
-use crate::store::log::{Body, DeltaRef, Entries, EntryKind};
+use crate::store::log::Entries;
 use crate::types::{Database, PartitionId};
 
 pub(super) const OVER_LIMIT: &str =
@@ -110,18 +109,13 @@ impl DiskLimit {
     #[cold]
     pub(super) fn count_removals(&self, entries: &[u8]) {
         let entries = Entries::new(entries).map_while(Result::ok);
-        let bytes = entries.filter_map(|entry| match entry.body {
-            Body::Record { key, record, .. } => {
-                let is_removal = record::decode(record).is_ok_and(|it| !it.has_value());
-                is_removal.then_some(key.len() + record.len())
-            }
-            Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => {
-                let delta = Delta::decode(DeltaRef::parse(bytes)?.delta).ok()?;
-                delta.only_removes().then_some(bytes.len())
-            }
-            Body::Opaque(_) => None,
-        });
-        let bytes = bytes.map(|it| it as u64 + ENTRY_HEAD_BYTES).sum();
+        let bytes = entries
+            .filter_map(|entry| key_entry(&entry))
+            .filter(|(_, payload)| payload.is_removal())
+            .map(|(named, payload)| {
+                (named.key.len() + payload.bytes().len()) as u64 + ENTRY_HEAD_BYTES
+            })
+            .sum();
         self.removal_bytes.fetch_add(bytes, Relaxed);
     }
 

@@ -48,7 +48,7 @@ pub(crate) mod room;
 mod simulated;
 #[cfg(test)]
 pub(crate) mod tests;
-pub(super) mod wal;
+pub(crate) mod wal;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -17,57 +17,13 @@ use super::framing::put_extended;
 use crate::node::replication::outbox::{Missed, PASSED_ON};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::replication::shared_entries::SharedEntries;
+use crate::node::storage::wal::payload::{Payload, key_entry};
 use crate::node::{Node, Place};
 use crate::peer::{FrameKind, Header, Parsed};
-use crate::record::Patch;
 use crate::replication::codec;
-use crate::store::log::{Body, DeltaRef, Entries, EntryKind, EntryRef};
+use crate::store::log::{Body, Entries, EntryRef};
 use crate::types::{Actor, ActorIndex, KeyRef, NodeId};
 use crate::version::wire::Reader;
-
-/// The data that an operation carries for its key.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Payload<'a> {
-    /// The full record.
-    Record(&'a [u8]),
-    /// The changes to a collection.
-    Delta(&'a [u8]),
-    /// The changes to a large string.
-    Patch(&'a [u8]),
-}
-
-/// Returns the key and payload of a log entry, or `None` if it is not a record, delta or patch.
-#[inline]
-pub(in crate::replication) fn key_entry<'a>(
-    entry: &EntryRef<'a>,
-) -> Option<(KeyRef<'a>, Payload<'a>)> {
-    let (partition, database, token, key, payload) = match entry.body {
-        Body::Record {
-            partition,
-            database,
-            token,
-            key,
-            record,
-        } => (partition, database, token, key, Payload::Record(record)),
-        Body::Opaque(bytes) if entry.kind == EntryKind::DELTA => {
-            let of = DeltaRef::parse(bytes)?;
-            let payload = if Patch::is(of.delta) {
-                Payload::Patch(of.delta)
-            } else {
-                Payload::Delta(of.delta)
-            };
-            (of.partition, of.database, of.token, of.key, payload)
-        }
-        Body::Opaque(_) => return None,
-    };
-    let named = KeyRef {
-        partition,
-        database,
-        token,
-        key,
-    };
-    Some((named, payload))
-}
 
 /// Like `key_entry`, for an encoded entry.
 pub(in crate::replication) fn key_entry_of(bytes: &[u8]) -> Option<(KeyRef<'_>, Payload<'_>)> {
@@ -229,7 +185,7 @@ pub(in crate::replication) fn list_missed(
         let Some((owner, named, payload)) = write.or_else(|| hinted_write(routing, &entry)) else {
             continue;
         };
-        let (Payload::Record(data) | Payload::Delta(data) | Payload::Patch(data)) = payload;
+        let data = payload.bytes();
         let bytes = named.key.len() + data.len() + omitted_bytes;
         let is_repair = entry.flags & PASSED_ON != 0;
         noted.push(Missed {

@@ -13,11 +13,11 @@ use super::Served;
 use super::merge::{Merged, Operation};
 use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{PASSED_ON, UNITED};
+use crate::node::storage::wal::payload::{Payload, key_entry};
 use crate::node::{Absorbed, Incoming, Locked, Node, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::CodecError;
 use crate::replication::codec::framing::UNIT_BYTES;
-use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::{Entries, EntryRef};
 use crate::types::{ActorIndex, Database, KeyRef, WallMs};
 

@@ -10,10 +10,10 @@ use super::Served;
 use super::atomic_batch::{Loaded, Origin};
 use super::merge::Operation;
 use crate::node::storage::LoadBatch;
+use crate::node::storage::wal::payload::Payload;
 use crate::node::{Node, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::collection::delta::Delta;
-use crate::replication::codec::operations::Payload;
 use crate::types::{Database, KeyLocation, KeyRef, PartitionId, WallMs};
 
 /// An operation or [atomic batch](super::atomic_batch) that waits for a load, or behind another that does.

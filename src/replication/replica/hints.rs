@@ -3,10 +3,11 @@
 use bytes::Bytes;
 
 use super::Served;
+use crate::node::storage::wal::payload::Payload;
 use crate::node::{Node, WriteBatch, translated_delta, translated_record};
 use crate::protocol::hints::Hint;
 use crate::replication::codec::Malformed;
-use crate::replication::codec::operations::{Payload, key_entry_of};
+use crate::replication::codec::operations::key_entry_of;
 use crate::types::NodeId;
 
 impl Served {

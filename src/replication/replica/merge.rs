@@ -10,11 +10,10 @@
 use super::Served;
 use crate::node::clients::tracking::Cause;
 use crate::node::replication::outbox::{EXACT, PASSED_ON, ZONE_LOCAL};
+use crate::node::storage::wal::payload::{Payload, key_entry};
 use crate::node::{Absorbed, Incoming, Locked, Node, NotAbsorbed, WriteBatch};
 use crate::protocol::seat::Epoch;
 use crate::record::Patch;
-use crate::record::collection::delta::Delta;
-use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::Entries;
 use crate::types::{ActorIndex, KeyRef, NodeId, WallMs};
 
@@ -58,8 +57,7 @@ impl<'a> Operation<'a> {
     }
 
     fn bytes(&self) -> &'a [u8] {
-        let (Payload::Record(bytes) | Payload::Delta(bytes) | Payload::Patch(bytes)) = self.payload;
-        bytes
+        self.payload.bytes()
     }
 
     /// What the merge can add to the disk. A short patch can make a long string.
@@ -120,17 +118,12 @@ impl Served {
         let sender = self.peer.and_then(|peer| routing.index_of(peer));
         let is_admitted = operation.flags & PASSED_ON == 0
             && sender.is_some_and(|it| routing.condition(it).is_read_only);
-        let is_removal = || match operation.payload {
-            Payload::Record(bytes) => crate::record::decode(bytes).is_ok_and(|it| !it.has_value()),
-            Payload::Delta(bytes) => Delta::decode(bytes).is_ok_and(|it| it.only_removes()),
-            Payload::Patch(_) => false,
-        };
         let (named, durable) = (operation.named, node.durable.as_ref());
         let is_protected = durable.is_some_and(|it| {
             let length = operation.bytes().len();
             it.may_merge_protected(named.partition, named.database, named.key, length)
         });
-        is_protected || (is_admitted || is_removal()) && node.may_merge_removal()
+        is_protected || (is_admitted || operation.payload.is_removal()) && node.may_merge_removal()
     }
 
     /// Merges or refuses one operation. Returns false if the key must be loaded first.

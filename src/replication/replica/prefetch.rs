@@ -4,10 +4,10 @@
 
 use smallvec::SmallVec;
 
+use crate::node::storage::wal::payload::{Payload, key_entry};
 use crate::node::{Node, TOGETHER};
 use crate::record::Collection;
 use crate::record::collection::delta::Delta;
-use crate::replication::codec::operations::{Payload, key_entry};
 use crate::store::log::Entries;
 
 type Few<T> = SmallVec<[T; TOGETHER]>;

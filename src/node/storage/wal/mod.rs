@@ -5,4 +5,5 @@ pub(in crate::node) mod barrier;
 pub(in crate::node) mod batch;
 pub(in crate::node) mod commit;
 pub(crate) mod patches;
+pub(crate) mod payload;
 pub(super) mod syncer;
