@@ -112,6 +112,8 @@ pub(crate) enum Capability {
     LockedExpiry = 61,
     /// A slow node without subscribers can tell publishers not to wait for it.
     Waivers = 52,
+    /// The round of a snapshot in which nodes confirm that they hold no write for a seat.
+    CheckedSnapshots = 50,
 }
 
 impl Capability {
@@ -163,6 +165,7 @@ impl Capability {
         Self::EpochClock,
         Self::LockedExpiry,
         Self::Waivers,
+        Self::CheckedSnapshots,
     ];
 
     /// The name that operators see.
@@ -214,6 +217,7 @@ impl Capability {
             Self::EpochClock => "epoch-clock",
             Self::LockedExpiry => "locked-expiry",
             Self::Waivers => "waivers",
+            Self::CheckedSnapshots => "checked-snapshots",
         }
     }
 

@@ -1,19 +1,21 @@
 //! A snapshot of a cluster at one instant: its messages, and the coordinator's decisions.
 //!
-//! The coordinator runs three rounds on all reachable nodes: pause, freeze and resume. So every node freezes its
+//! The coordinator runs four rounds on all reachable nodes: pause, check, freeze and resume. So every node freezes its
 //! partitions while no node starts a write or decides a transaction. `docs/internals/backups.md` has the argument.
 //!
 //! [`Frame`] is also the content of a backup, frozen by `tests/fixtures/backup-v2` and `backup-v3`.
 
 use super::codec::{self, wire_enum, wire_struct};
 use super::transaction::TransactionId;
-use crate::types::{Database, Hlc, PartitionId, Token};
+use crate::types::{Database, Hlc, NodeId, PartitionId, Token};
 
 /// A request to one node. It travels with the snapshot's ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Holds writes and decisions back, for at most this long.
     Pause { lease_ms: u64 },
+    /// Names the seat of each partition. Refused if the node has yet to deliver a write to its seat.
+    Check { seats: Vec<NodeId> },
     /// Waits until these transactions are resolved here, then freezes the partitions of which the node is the seat.
     Freeze { decided: Vec<TransactionId> },
     /// Ends the pause. Refused if the pause has ended already, or if a seat has moved.
@@ -112,6 +114,7 @@ wire_enum!(Step {
     3 => Read { partition },
     4 => Renew {},
     5 => Release {},
+    6 => Check { seats },
 });
 wire_enum!(Answer {
     0 => Done {},

@@ -1,7 +1,7 @@
 //! Coordinates a snapshot of the cluster for one client, and reads it page by page (`protocol::snapshot`).
 //!
-//! A snapshot takes three rounds: all nodes pause writes, the seats freeze their partitions, and all nodes resume. RING
-//! BACKUP and SYNC call this.
+//! A snapshot takes four rounds: all nodes pause writes, they check that the seats lack none, the seats freeze their
+//! partitions, and all nodes resume. RING BACKUP and SYNC call this.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::commands::ring::name;
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
+use crate::membership::Capability;
 use crate::node::backup::{Cursor, NO_INSTANT, NO_SNAPSHOT, SILENT_MS, SnapshotSteps};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause};
@@ -73,7 +74,7 @@ impl Round {
         answers.collect()
     }
 
-    /// Runs the three rounds. Returns the node that has frozen each partition.
+    /// Runs the rounds. Returns the node that has frozen each partition.
     async fn freeze(&self) -> Result<(Vec<NodeIndex>, Taken), String> {
         let node = &self.worker.node;
         let lease_ms = PAUSE_MS + ROUND_TRIPS * node.routing().round_trip_ms();
@@ -81,6 +82,12 @@ impl Round {
         let paused = self.ask(Step::Pause { lease_ms }, timeout).await?;
         let paused = self.nodes.iter().copied().zip(paused);
         let (seats, freeze) = after_pause(paused, node.keyspace.partition_count())?;
+        let routing = node.shared_routing();
+        if !routing.alone && routing.supports(Capability::CheckedSnapshots) {
+            let ids = seats.iter().map(|at| routing.node(*at).map(|it| it.id));
+            let seats = ids.collect::<Option<_>>().ok_or("a seat has left")?;
+            self.ask(Step::Check { seats }, timeout).await?;
+        }
         let time = node.clock.wall();
         after_freeze(&self.ask(freeze, timeout).await?)?;
         self.ask(Step::Resume, timeout).await?;

@@ -1,6 +1,6 @@
 //! Snapshots of a cluster survive the loss of a node, and release what a dead client or coordinator leaves behind.
 
-use dynamo::sim::script;
+use dynamo::sim::{script, with_one_partition};
 
 const SNAPSHOT: &str = "RING BACKUP SNAPSHOT";
 
@@ -67,4 +67,36 @@ fn writes_resume_if_the_coordinator_dies_during_the_pause() {
         matches!(&replies, [None, Some(reply)] if reply.contains("OK")),
         "{replies:?}"
     );
+}
+
+/// Regression: nodes that had not yet marked a restarted seat as up acknowledged writes that its snapshot lacked. On five
+/// nodes such a write waits in a hint, and on three in a missed list.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_snapshot_has_the_writes_of_nodes_that_consider_the_seat_down() {
+    let has_write = |nodes: u8, quorum: &'static str, after_ms: u64| {
+        with_one_partition(|| {
+            script(nodes, move |cluster| async move {
+                let owners = cluster.owners("k");
+                let fallback = (0..nodes).find(|it| !owners.contains(it));
+                (0..nodes).for_each(|node| cluster.kill(node));
+                cluster.start(owners[2]);
+                fallback.into_iter().for_each(|node| cluster.start(node));
+                cluster.wait_ms(3_000).await;
+                (0..nodes).for_each(|node| cluster.start(node));
+                cluster.wait_ms(after_ms).await;
+                let write = [quorum, "SET k acknowledged"];
+                assert_eq!(cluster.ask_all(owners[2], &write).await, ["OK", "OK"]);
+                assert!(cluster.versions(owners[0], "k", true).await.0.is_empty());
+
+                let backup = [SNAPSHOT, "RING BACKUP PAGE"];
+                let replies = cluster.ask_all(owners[0], &backup).await;
+                assert!(replies[0].contains("pause_us"), "{replies:?}");
+                replies[1].contains("acknowledged")
+            })
+        })
+    };
+    let found = [(5, "QUORUM W 2"), (3, "QUORUM W 1")]
+        .map(|(nodes, quorum)| [50, 150, 250].map(|after_ms| has_write(nodes, quorum, after_ms)));
+    assert_eq!(found, [[true; 3]; 2]);
 }

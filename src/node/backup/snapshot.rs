@@ -13,6 +13,7 @@
 //! | Step | This node |
 //! |---|---|
 //! | `Pause` | Holds back writes and decisions. Reports its seats, and the decisions in their ledgers |
+//! | `Check` | Fails if it holds a hint or a missed key for a seat, even one that it considers down |
 //! | `Freeze` | Gets the decisions of all nodes, waits until it has applied them, and freezes its partitions |
 //! | `Resume` | Ends the pause. Fails if the pause has lapsed or a seat has moved, since a write may then have run |
 //! | `Read`, `Renew`, `Release` | Returns a page, extends the lease, or drops the frozen partitions |
@@ -36,7 +37,7 @@ use crate::protocol::snapshot::{Answer, Frame, Step};
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Field;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{Database, PartitionId};
+use crate::types::{Database, NodeId, PartitionId};
 
 /// Frozen partitions are dropped if the coordinator is silent for this long.
 const LEASE_MS: u64 = 20_000;
@@ -209,6 +210,7 @@ impl<'n> SnapshotSteps<'n> {
         let (snapshots, id) = (&self.node.snapshots, self.id);
         let answer = match step {
             Step::Pause { lease_ms } => self.pause_for(lease_ms).await,
+            Step::Check { seats } => self.check_deliveries(&seats),
             Step::Freeze { decided } => self.freeze_after(decided.into_iter().collect()).await,
             Step::Resume => {
                 // Check first, because the check needs the pause. It ends even if the check fails.
@@ -286,6 +288,15 @@ impl<'n> SnapshotSteps<'n> {
             }
         }
         Ok(Answer::Paused { seats, decided })
+    }
+
+    /// Fails if a write waits here for one of `seats`. All nodes have paused and none has frozen, so a write that has
+    /// been delivered by now is in the snapshot.
+    fn check_deliveries(self, seats: &[NodeId]) -> Result<Answer, String> {
+        if self.node.keyspace.handoff.has_writes_for(seats) {
+            return Err("writes for a seat have not been delivered yet".to_owned());
+        }
+        Ok(Answer::Done)
     }
 
     /// The intents and decisions of a ledger, and the commit records that this node has not merged.

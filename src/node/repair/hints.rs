@@ -348,6 +348,16 @@ impl Handoff {
             .all(|owner| !routing.is_reachable(owner) || routing.condition(owner).is_read_only)
     }
 
+    /// Whether a seat awaits a hint, or has missed a key of its own partition. `seats` has the seat of each partition.
+    pub(in crate::node) fn has_writes_for(&self, seats: &[NodeId]) -> bool {
+        let machines = self.0.lock();
+        let has_hints = machines.book.backlogs().any(|(to, _)| seats.contains(&to));
+        let lists = machines.missed.noted();
+        // A list can have millions of keys.
+        drop(machines);
+        has_hints || lists.iter().any(|it| it.is_for_seat(seats))
+    }
+
     /// For INFO and /metrics.
     pub fn metrics(&self, hlc: Hlc) -> (HintMetrics, MissedMetrics) {
         let machines = self.0.lock();

@@ -162,6 +162,14 @@ pub struct Noted {
 }
 
 impl Noted {
+    /// Whether the owner is the seat of a partition in which it has missed a key. `seats` has each partition's seat.
+    pub(crate) fn is_for_seat(&self, seats: &[NodeId]) -> bool {
+        let synced = self.partitions.iter().map(|(id, _)| *id);
+        let mut all = synced.chain(self.keys.iter().map(|(_, place, _)| place.0));
+        seats.contains(&self.owner)
+            && all.any(|id| seats.get(usize::from(id.0)) == Some(&self.owner))
+    }
+
     /// The log entries that it could be rebuilt from.
     pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> + '_ {
         let owner = self.owner;
