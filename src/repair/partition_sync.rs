@@ -207,6 +207,7 @@ impl RepairDriver {
             Input::Answered { job, .. } | Input::Sent { job } => Some(*job),
             _ => None,
         };
+        let gives = job.is_some_and(|job| self.machine.borrow().gives(job));
         let mut effects = Vec::new();
         {
             let mut machine = self.machine.borrow_mut();
@@ -215,7 +216,7 @@ impl RepairDriver {
             pages.retain(|job, _| machine.is_running(*job));
         }
         for effect in effects {
-            self.execute(effect, job);
+            self.execute(effect, job, gives);
         }
         let machine = self.machine.borrow();
         let mut peer_floors = self.peer_floors.borrow_mut();
@@ -225,8 +226,9 @@ impl RepairDriver {
             .retain(|job| machine.is_running(*job));
     }
 
-    /// Executes one effect. `job` is the sync that the last input advanced, and may have finished.
-    fn execute(self: &Rc<Self>, effect: Effect, job: Option<JobId>) {
+    /// Executes one effect. `job` is the sync that the last input advanced, and may have finished. `gives`: that
+    /// sync only sends.
+    fn execute(self: &Rc<Self>, effect: Effect, job: Option<JobId>, gives: bool) {
         let this = Rc::clone(self);
         match effect {
             Effect::Look {
@@ -264,7 +266,7 @@ impl RepairDriver {
                     // A repair may cover only some ranges.
                     return self.repaired(with, partition, true);
                 }
-                if let Purpose::Move { gives: true, .. } = purpose {
+                if gives {
                     // This node has received none of the peer's records, so it must not adopt the
                     // peer's floor.
                     return self.done(partition, with, purpose);

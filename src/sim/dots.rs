@@ -132,7 +132,13 @@ impl Dots {
         let (mut changed, mut written) = (Vec::new(), Vec::new());
         for one in happened {
             match one {
-                Happened::To(database, key, Change::Merged) => changed.push((database, key)),
+                Happened::To(database, key, Change::Merged) => {
+                    let key = (database, key);
+                    if node.routing().alone {
+                        self.note_unreplicated(&node, &key);
+                    }
+                    changed.push(key);
+                }
                 Happened::To(database, key, change) => {
                     let key = (database, key);
                     if self.note(&node, &key, change) {
@@ -207,6 +213,18 @@ impl Dots {
             }
         }
         false
+    }
+
+    /// Ends the values that the only owner has removed. It replicates nothing, so its writes are reported as merges.
+    fn note_unreplicated(&mut self, node: &Node, key: &Key) {
+        if self.books.contains_key(key)
+            && let Some(copy) = node.keyspace.witnessed(key.0, &key.1)
+        {
+            let is_removed = |name| {
+                covers(&copy.covered, name) && copy.live.iter().all(|(live, _)| *live != name)
+            };
+            self.record_write(node, key, is_removed, std::iter::empty());
+        }
     }
 
     /// Ends the values that a write supersedes, and adds its `new` ones.

@@ -716,3 +716,50 @@ fn an_unseated_owner_reads_before_it_increments() {
         assert_eq!(reply, expected, "{wrong:?}");
     }
 }
+
+/// Stages the departure of a node, and returns once reads no longer use it.
+async fn hand_over(cluster: &Cluster, node: u8) {
+    let leave = format!("RING STAGE LEAVE n{node} NOW");
+    assert_eq!(cluster.ask(0, &leave).await, "OK");
+    while cluster.owners("k").contains(&node) {
+        cluster.wait_ms(1).await;
+    }
+}
+
+/// Regression: the owners had to send their records first, but have no link to a node outside the layout. So it never
+/// left, and kept the only copy of an acknowledged write.
+#[test]
+fn a_leaving_node_delivers_a_missed_partition() {
+    script(3, |cluster| async move {
+        // A missed list names only the partition of so long a key.
+        let key = "k".repeat(5_000);
+        assert_eq!(cluster.ask(0, &format!("SET {key} old")).await, "OK");
+        hand_over(&cluster, 2).await;
+        cluster.part(&[2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        write_alone(&cluster, 2, &format!("SET {key} new")).await;
+        cluster.heal();
+        cluster.wait_ms(15_000).await;
+        assert_eq!(cluster.ask(0, &format!("GET {key}")).await, "new");
+        let status = cluster.ask(0, "RING STATUS").await;
+        assert!(status.contains("members, 2"), "{status}");
+    });
+}
+
+/// Regression: the dot oracle took such a write for a loss.
+#[test]
+fn the_last_member_removes_a_replicated_element() {
+    script(2, |cluster| async move {
+        assert_eq!(cluster.ask(0, "SADD k a b").await, "2");
+        hand_over(&cluster, 1).await;
+        cluster.wait_ms(5_000).await;
+        // From its next start on, it prepares no write for replication.
+        cluster.kill(0);
+        cluster.start(0);
+        cluster.wait_ms(5_000).await;
+        assert_eq!(
+            cluster.ask_all(0, &["SREM k a", "SMEMBERS k"]).await,
+            ["1", "[b]"]
+        );
+    });
+}

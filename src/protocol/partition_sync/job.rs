@@ -54,6 +54,8 @@ pub(super) struct Job {
     pub(super) owed: VecDeque<Stretch>,
     /// Whether the claim is already seated and no longer waits for this sync.
     pub(super) background: bool,
+    /// Whether it delivers missed keys of a partition that this node does not keep.
+    pub(super) is_disowned: bool,
     /// Whether the Merkle trees must still be compared.
     needs_tree_comparison: bool,
     /// When it left the queue.
@@ -73,6 +75,7 @@ impl Job {
             whole: true,
             owed: VecDeque::new(),
             background: false,
+            is_disowned: false,
             // Moves and rebuilds skip the trees: a nearly empty replica differs everywhere, and it
             // needs the peer's floor, which comes with the pages.
             needs_tree_comparison: matches!(
@@ -108,9 +111,9 @@ impl Job {
         matches!(self.purpose, Purpose::Claim(_)) && !self.background
     }
 
-    /// Whether this sync only sends a partition to a new owner.
+    /// Whether this sync only sends a partition to an owner.
     pub(super) fn gives(&self) -> bool {
-        matches!(self.purpose, Purpose::Move { gives: true, .. })
+        self.is_disowned || matches!(self.purpose, Purpose::Move { gives: true, .. })
     }
 
     /// Whether this sync only fetches a partition. Ordinary repair supplies what the peer lacks.

@@ -91,6 +91,14 @@ impl Exchanges {
         self.running.get(&job).is_some_and(Job::gives)
     }
 
+    /// Lets a sync for missed keys only send from now on, because this node does not keep the partition. The owners may
+    /// have no link on which to send their records.
+    pub(crate) fn disown(&mut self, job: JobId) {
+        if let Some(job) = self.running.get_mut(&job) {
+            job.is_disowned = job.purpose == Purpose::Missed;
+        }
+    }
+
     /// Whether this sync only fetches a partition. A page then ends with its answer, even if the
     /// peer wants records.
     pub fn takes(&self, job: JobId) -> bool {

@@ -35,6 +35,9 @@ pub(super) struct Page {
 impl RepairDriver {
     /// Reads the first page of local digests in `stretch`, and passes it to the state machine.
     pub(super) async fn read(self: Rc<Self>, job: JobId, partition: PartitionId, stretch: Stretch) {
+        if !self.worker.node.routing().route(partition).kept() {
+            self.machine.borrow_mut().disown(job);
+        }
         if !self.is_urgent(job) {
             self.worker.node.turn(Work::Exchange).await;
             let only_sends = self.machine.borrow().gives(job);
