@@ -76,7 +76,7 @@ wrong! {
     FallbackExtends "a node that has dropped a record still extends its interval"
     ForgetsWhenAllAgree "tombstones are collected once all owners are present, without a floor"
     LeavesHaveHistory "a Merkle tree distinguishes replicas by their histories"
-    LeavesLackCells "a collection's digest covers each actor's latest write instead of all cells"
+    LeavesLackCells "a collection's digest covers the writers of its cells instead of their dots"
     TransferIsUnverified "a partition counts as moved once it is asked for"
     MergeMiscounts "a merge removes elements without updating their count"
     ClearedIsAVector "a delete of a collection covers all that is older than what it has seen"

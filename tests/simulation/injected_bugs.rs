@@ -18,6 +18,9 @@ const SEEN: &str = "a read sees what was acknowledged";
 const COVERED: &str = "what is covered is live or superseded";
 const COUNTED: &str = "an increment is counted";
 
+/// The seed of a mixed run selects one of so many drills (`src/sim/drill.rs`). A wrong number only slows a search.
+const DRILLS: u64 = 25;
+
 /// Each injected bug, and the invariant that it must violate. Other violations may be unrelated to the bug.
 const BUGS: &[(Wrong, &str)] = &[
     (Wrong::OverwritesInsteadOfMerging, LOST),
@@ -120,10 +123,10 @@ fn assert_caught(workload: Workload, wrong: Wrong, invariant: &'static str) {
 #[test]
 #[ignore = "second tier: recorded seeds"]
 fn every_wrong_rule_is_caught() {
-    assert_all_caught(
-        BUGS.iter()
-            .map(|&(bug, invariant)| control(Kind::Mixed, Variant::With(bug), invariant)),
-    );
+    assert_all_caught(BUGS.iter().map(|&(bug, invariant)| Control {
+        scenarios: DRILLS,
+        ..control(Kind::Mixed, Variant::With(bug), invariant)
+    }));
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub(crate) struct Control {
     pub(crate) name: String,
     /// The seeds that a search tries, in ascending order.
     pub(crate) candidates: Vec<u64>,
+    /// Seeds that differ by a multiple of this run the same scenario. A search begins with that of the stale seed.
+    pub(crate) scenarios: u64,
     pub(crate) catches: Box<dyn Fn(u64) -> bool + Sync>,
 }
 
@@ -35,20 +37,28 @@ impl Control {
         Self {
             name,
             candidates: candidates.collect(),
+            scenarios: 1,
             catches: Box::new(catches),
         }
     }
 
     /// The first candidate that catches the bug, however many cores search.
-    fn search(&self) -> Option<u64> {
+    fn search(&self, stale: Option<u64>) -> Option<u64> {
         let found = Mutex::new(BTreeSet::new());
-        let seeds = self.candidates.iter().copied();
-        each(seeds.take_while(|_| found.lock().is_empty()), |seed| {
-            if (self.catches)(seed) {
-                found.lock().insert(seed);
-            }
+        let mut seeds = self.candidates.clone();
+        seeds.sort_by_key(|seed| {
+            stale.is_some_and(|it| !seed.abs_diff(it).is_multiple_of(self.scenarios))
         });
-        found.into_inner().pop_first()
+        let seeds = seeds.into_iter().enumerate();
+        each(
+            seeds.take_while(|_| found.lock().is_empty()),
+            |(rank, seed)| {
+                if (self.catches)(seed) {
+                    found.lock().insert((rank, seed));
+                }
+            },
+        );
+        found.into_inner().pop_first().map(|(_, seed)| seed)
     }
 }
 
@@ -66,13 +76,17 @@ pub(crate) fn assert_all_caught(controls: impl IntoIterator<Item = Control>) {
 /// The controls that neither their recorded seed nor a search catches. `saves`: the file gets the seeds found.
 fn uncaught<'a>(file: &Path, controls: &'a [Control], saves: bool) -> Vec<&'a str> {
     let mut missed = Vec::new();
-    let stale = stale(file, controls);
+    let recorded = {
+        let _lock = FILE_LOCK.lock();
+        read(file)
+    };
+    let stale = stale(&recorded, controls);
     for control in &stale {
         println!("{}: no recorded seed catches it", control.name);
     }
     for control in stale {
         let name = control.name.as_str();
-        match control.search() {
+        match control.search(recorded.get(name).copied()) {
             Some(seed) if saves => record(file, name, seed),
             Some(seed) => {
                 println!("{name}: found seed {seed}, which `cargo record-seeds` would keep");
@@ -96,11 +110,7 @@ fn read(file: &Path) -> BTreeMap<String, u64> {
 }
 
 /// The controls that have no recorded seed, or one that misses their bug.
-fn stale<'a>(file: &Path, controls: &'a [Control]) -> Vec<&'a Control> {
-    let recorded = {
-        let _lock = FILE_LOCK.lock();
-        read(file)
-    };
+fn stale<'a>(recorded: &BTreeMap<String, u64>, controls: &'a [Control]) -> Vec<&'a Control> {
     let stale = Mutex::new(BTreeMap::new());
     each(controls.iter(), |control| {
         if !recorded
@@ -135,9 +145,19 @@ fn only_stale_seeds_are_replaced() {
     let controls = [("current", 3), ("new", 4), ("stale", 5), ("weak", 99)]
         .map(|(name, first)| Control::new(name.to_owned(), 1..=20, move |seed| seed >= first));
     assert_eq!(uncaught(&file, &controls, false), ["weak"]);
-    assert_eq!(stale(&file, &controls).len(), 3);
+    assert_eq!(stale(&read(&file), &controls).len(), 3);
     assert_eq!(uncaught(&file, &controls, true), ["weak"]);
     let expected = format!("{HEADER}current = 9\nnew = 4\nstale = 5\nweak = 1\n");
     assert_eq!(fs::read_to_string(&file).unwrap(), expected);
-    assert_eq!(stale(&file, &controls).len(), 1);
+    assert_eq!(stale(&read(&file), &controls).len(), 1);
+}
+
+#[test]
+fn a_search_begins_with_the_scenario_of_the_stale_seed() {
+    let control = Control {
+        scenarios: 10,
+        ..Control::new(String::new(), 1..=30, |seed| [5, 23].contains(&seed))
+    };
+    let found = [Some(3), Some(4), None].map(|stale| control.search(stale));
+    assert_eq!(found, [Some(23), Some(5), Some(5)]);
 }

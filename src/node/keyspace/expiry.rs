@@ -301,7 +301,8 @@ fn reap(
     if !has_changed {
         return false;
     }
-    if is_planted(Wrong::ExpiryForgets) {
+    if is_planted(Wrong::ExpiryForgets) && !decoded.has_value() {
+        space.hashes.toggle(at.token, found.record());
         decoded = Record::default();
     }
     // Store the record without the values. Its dots are the same, so the Merkle tree needs no update.

@@ -34,12 +34,7 @@ pub(super) async fn check(run: &Rc<Run>) {
                 .cluster
                 .wait_ms(10 + operator.below(40) as u64)
                 .await;
-            // A slow link makes one node freeze later than the others.
-            let node = operator.any_node();
-            let late = (node + 1) % operator.cluster.count;
-            operator.cluster.slow(node, late, operator.below(20) as u64);
-            let backup = back_up(node).await;
-            operator.cluster.slow(node, late, 0);
+            let backup = back_up_on_slow_links(&operator).await;
             operator.require(
                 backup.is_some() || !operator.is_healthy,
                 "a healthy cluster takes a snapshot",
@@ -83,6 +78,29 @@ async fn step(run: &Run, node: Host) {
         run.send(run.any_node(), &format!("SADD effect:{to} {id}"))
             .await;
     }
+}
+
+/// Delays the messages to one node during a backup. Those of the coordinator make it freeze later than the others, and
+/// those of the other nodes make it apply decided transactions late.
+async fn back_up_on_slow_links(run: &Run) -> Option<Vec<Piece>> {
+    let (cluster, node) = (&run.cluster, run.any_node());
+    let late = (node + 1) % cluster.count;
+    let (senders, ms): (Vec<Host>, _) = if run.below(2) == 0 {
+        (vec![node], run.below(20) as u64)
+    } else {
+        (
+            (0..cluster.count)
+                .filter(|it| ![node, late].contains(it))
+                .collect(),
+            40,
+        )
+    };
+    senders
+        .iter()
+        .for_each(|from| cluster.slow(*from, late, ms));
+    let backup = back_up(node).await;
+    senders.iter().for_each(|from| cluster.slow(*from, late, 0));
+    backup
 }
 
 /// Takes a backup. Returns `None` if it reported a failure.

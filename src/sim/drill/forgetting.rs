@@ -107,7 +107,9 @@ impl Drill<'_> {
     pub(super) async fn interrupted(&mut self) {
         let Some(cast) = self.cast() else { return };
         let key = self.key(&cast, "p");
-        self.strike(&Fault::Split(vec![cast.last]));
+        // It still reaches the other members, because a node without peers holds its floors.
+        self.cut(cast.last, self.first);
+        self.cut(cast.last, cast.kept);
         wait_ms(NOTICED_MS).await;
         self.burst(self.first, Each::Set, &key).await;
         delete_for(self.first, &cast, STEP_MS).await;

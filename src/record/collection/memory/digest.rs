@@ -173,7 +173,7 @@ impl Digest {
         for sum in live {
             let actor = actors.get(sum.actor.0 as usize)?;
             let times = sum.times;
-            inject!(Wrong::LeavesLackCells, times = sum.last.0);
+            inject!(Wrong::LeavesLackCells, times = 1);
             value ^= mix(actor.0 ^ times.rotate_left(17));
         }
         Some(value | 1)
