@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use super::sender::LOAD_ATTEMPTS;
 use crate::node::Locked;
 use crate::protocol::transaction::Key;
 use crate::replication::rpc::{self, RpcError};
@@ -91,12 +92,27 @@ pub(crate) async fn serve(worker: &Worker, keys: &[Key]) -> Result<Answer, RpcEr
     }
     node.load_ahead(keys.iter().map(|key| (key.database, &*key.name)))
         .await;
-    let write_batch = &mut *worker.write_batch.borrow_mut();
     let mut answer = Answer::new();
     for key in keys {
-        let mut locked = Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
-        locked.lock_one(&key.name);
-        answer.push(locked.writers(&key.name));
+        answer.push(load_writers(worker, key).await);
     }
     Ok(answer)
+}
+
+/// The writers of this node's copy. The key can still be cold, if its batch was full or the cache is small.
+async fn load_writers(worker: &Worker, key: &Key) -> Option<Vec<Actor>> {
+    let node = &worker.node;
+    for _ in 0..LOAD_ATTEMPTS {
+        {
+            let write_batch = &mut *worker.write_batch.borrow_mut();
+            let mut locked =
+                Locked::new(&node.keyspace, key.database, node.clock.wall(), write_batch);
+            locked.lock_one(&key.name);
+            if let Some(writers) = locked.writers(&key.name) {
+                return Some(writers);
+            }
+        }
+        node.load(key.database, &key.name).await;
+    }
+    None
 }

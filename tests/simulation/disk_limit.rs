@@ -1,7 +1,7 @@
 //! `storage.max_disk` and full disks on a cluster.
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, Variant, Wrong, deployment, script, simulate_disk_limit};
+use dynamo::sim::{Cluster, Lowered, Variant, Wrong, deployment, script, simulate_disk_limit};
 use dynamo::types::planted::plant;
 
 use super::eviction::{each, existing, fill};
@@ -399,4 +399,40 @@ fn a_key_that_a_transaction_creates_and_deletes_is_cached_data_if_it_had_a_ttl()
     assert!(is_freed(&["SET @ v EX 900", "DEL @"]));
     assert!(is_freed(&["SADD @ m", "EXPIRE @ 900", "SREM @ m"]));
     assert!(!is_freed(&["SET @ v EX 900", "PERSIST @", "DEL @"]));
+}
+
+/// Regression: it looked up only one batch of its missed keys. It got a tombstone without the volatile mark for each
+/// further key that had come and gone, and so stalled its writes.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_returning_node_stores_nothing_for_keys_that_it_has_never_had() {
+    let lowered: Lowered = "LoadBatchItems=1".parse().unwrap();
+    lowered.apply(|| {
+        script(3, |cluster| async move {
+            configure(&cluster, "volatile-lru", &[10 * LIMIT; 3]).await;
+            assert_eq!(cluster.ask(0, "SET old v EX 900").await, "OK");
+            cluster.wait_ms(10_000).await;
+            cluster.kill(2);
+            cluster.wait_ms(NOTICED_MS).await;
+            let key = format!("{{#}}{}", "k".repeat(4_000));
+            each(&cluster, 0, 100, &format!("SET {key} v EX 900")).await;
+            each(&cluster, 0, 100, &format!("DEL {key}")).await;
+            assert_eq!(
+                cluster.ask_all(0, &["DEL old", "SET new v"]).await,
+                ["1", "OK"]
+            );
+            // The others collect their tombstones.
+            cluster.wait_ms(25_000).await;
+
+            cluster.start(2);
+            for _ in 0..30 {
+                cluster.wait_ms(200).await;
+                let bytes = stored(&cluster, 2).await;
+                assert!(bytes < 100_000, "{bytes}");
+            }
+            assert_eq!([cluster.kept(0), cluster.kept(1)], [0, 0]);
+            assert!(cluster.versions(2, "old", true).await.0.is_empty());
+            assert_eq!(cluster.versions(2, "new", true).await.0, ["v"]);
+        })
+    });
 }
