@@ -9,6 +9,7 @@ import os
 import re
 import subprocess
 import textwrap
+import time
 import urllib.request
 from pathlib import Path
 
@@ -98,8 +99,11 @@ def start_old_server(directory: Path, tools: Path) -> Host:
     host.start(str(tools / "redis-server"), *settings.split())
     until("the old server", lambda: "NOAUTH" in host.attempt(str(tools / "redis-cli"), "PING").stdout)
     data = "RPUSH queue first second\nSET session:ann 1 EX 3600\nSELECT 19\nSET far away\nINFO stats\n"
-    replies = ask(host, tools, "redis://default:PASSWORD@127.0.0.1", cache_entries("old", MAXMEMORY_MB + 1) + data)
-    assert "evicted_keys:0" not in replies
+    url = "redis://default:PASSWORD@127.0.0.1"
+    ask(host, tools, url, cache_entries("old", MAXMEMORY_MB + 1))
+    # Redis measures idle times in seconds. It evicts again during the import, and must then find the cache older.
+    time.sleep(2)
+    assert "evicted_keys:0" not in ask(host, tools, url, data)
     return host
 
 
@@ -137,7 +141,8 @@ def check(directory: Path, binary: Path, tools: Path) -> None:
     url = application.path("/root/cluster/url").read_text().strip()
     lines = "LRANGE queue 0 -1\nGET session:ann\nCONFIG GET notify-keyspace-events\nSELECT 19\nGET far\n"
     wanted = ["first", "second", "1", "notify-keyspace-events", "xE", "OK", "away"]
-    assert ask(application, tools, url, lines) == wanted
+    replies = ask(application, tools, url, lines)
+    assert replies == wanted, replies
     replies = ask(application, tools, "redis://shop:its-own@127.0.0.1:6380", "SET shop:1 v\nGET queue\n")
     assert replies[:2] == ["OK", "NOPERM"], replies
     # Under the limit for strings, twice as much again must displace the imported cache, and nothing else.
