@@ -433,6 +433,6 @@ fn a_returning_node_stores_nothing_for_keys_that_it_has_never_had() {
             assert_eq!([cluster.kept(0), cluster.kept(1)], [0, 0]);
             assert!(cluster.versions(2, "old", true).await.0.is_empty());
             assert_eq!(cluster.versions(2, "new", true).await.0, ["v"]);
-        })
+        });
     });
 }
