@@ -69,8 +69,8 @@ fn writes_resume_if_the_coordinator_dies_during_the_pause() {
     );
 }
 
-/// Regression: nodes that had not yet marked a restarted seat as up acknowledged writes that its snapshot lacked. On five
-/// nodes such a write waits in a hint, and on three in a missed list.
+/// Regression: nodes that had not yet marked a restarted seat as up acknowledged writes that its snapshot lacked. On
+/// five nodes such a write waits in a hint, and on three in a missed list.
 #[test]
 #[ignore = "CI: a few seconds"]
 fn a_snapshot_has_the_writes_of_nodes_that_consider_the_seat_down() {
