@@ -40,7 +40,10 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
         while !ticket.poll_free() && node.clock.now() < deadline {
             super::transaction::await_lock(std::iter::once(&ticket)).await;
         }
-        return;
+        // That wait also ends if the seat moves.
+        if is_seated(&node.routing(), at) {
+            return;
+        }
     }
     if node.may_be_cold() {
         node.load(database, key).await;

@@ -1,9 +1,10 @@
-//! Seats gather on one node under transactions across partitions, and spread again. These tests use the real limits.
+//! Seats gather on one node under transactions across partitions, and spread again. Most tests use the real limits.
 
 use std::cell::Cell;
 
+use dynamo::config::Durability;
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, deployment};
+use dynamo::sim::{Cluster, deployment, seeded_script, set_restless_seats};
 
 use super::scenarios::{HANDOVER_MS, key_of};
 
@@ -240,4 +241,93 @@ fn long_pipelines_leave_the_seats_spread() {
         assert!(count > 150 * GATHER_MS / 1_000, "{count}");
         assert_host(&cluster, &[0, 1, 2], None).await;
     });
+}
+
+const ENQUEUE: &str = "redis.call('RPUSH',KEYS[1],1)\treturn\tredis.call('RPUSH',KEYS[3],1)";
+const REQUEUE: &str = "return\t#redis.call('ZRANGEBYSCORE',KEYS[2],0,0)";
+const RESERVE: &str = "if\tredis.call('LPOP',KEYS[1])\tthen\t\
+    redis.call('ZADD',KEYS[2],1,'job')\tredis.call('LPOP',KEYS[3])\tend";
+
+/// Runs the steps of Laravel's queue, with a producer, four workers and a client that only removes jobs. Returns the replies that fail or take long.
+async fn troubles_of_a_queue(cluster: Cluster) -> Vec<String> {
+    let [queue, reserved, notify] = [0, 1, 2].map(|at| key_of(&cluster, |owners| owners[0] == at));
+    let eval = |script| format!("EVAL {script} 3 {queue} {reserved} {notify}");
+    let (produce, work) = (
+        [eval(ENQUEUE)],
+        [eval(REQUEUE), eval(RESERVE), format!("ZREM {reserved} job")],
+    );
+    let until = simulated_ms() + 12_000;
+    let client = async |node: u8, steps: &[String]| {
+        let (mut client, mut troubles) = (cluster.connect(node), Vec::new());
+        for step in steps.iter().cycle().take_while(|_| simulated_ms() < until) {
+            let began_ms = simulated_ms();
+            let reply = client.ask_all(&[step]).await.concat();
+            if reply.starts_with('-') || simulated_ms() > began_ms + 700 {
+                troubles.push(format!("{began_ms} to {} ms: {reply}", simulated_ms()));
+            }
+        }
+        troubles
+    };
+    let all = tokio::join!(
+        client(0, &produce),
+        client(1, &work),
+        client(2, &work),
+        client(0, &work),
+        client(1, &work),
+        client(1, &work[2..])
+    );
+    <[_; 6]>::from(all).concat()
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_busy_queue_does_not_notice_that_the_seats_gather_and_spread() {
+    set_restless_seats(true);
+    for seed in 1..=3 {
+        let run = seeded_script(seed, 3, Durability::Always, troubles_of_a_queue);
+        assert_eq!(run, (Vec::new(), None), "seed {seed}");
+    }
+    set_restless_seats(false);
+}
+
+/// Regression: a plain command that waited for a lock stayed at the former seat. That node had the new seat's intents
+/// in its ledger for as long as the queue was busy, so the command took over a second or got `TRYAGAIN`.
+#[test]
+#[ignore = "CI: slow"]
+fn a_command_that_waits_for_a_lock_follows_the_seat() {
+    for drain_ms in [200, 203, 206] {
+        deployment(3, 1, move |cluster| async move {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let [one, other] =
+                [1, 2].map(|at| key_of(&cluster, |owners| owners == [at, 0, 3 - at]));
+            let until = simulated_ms() + drain_ms + 1_000;
+            let repeat = async |node: u8, command: &str| {
+                let mut client = cluster.connect(node);
+                while simulated_ms() < until {
+                    let began_ms = simulated_ms();
+                    let reply = client.ask_all(&[command]).await.concat();
+                    let took_ms = simulated_ms() - began_ms;
+                    assert!(
+                        reply.parse::<i64>().is_ok() && took_ms < 500,
+                        "{reply}, {took_ms} ms"
+                    );
+                }
+            };
+            let drain = async {
+                cluster.wait_ms(drain_ms).await;
+                assert_eq!(cluster.ask(1, "RING DRAIN").await, "OK");
+            };
+            let (transfer, plain) = (
+                format!("EVAL {TRANSFER} 3 {one} {other} {other}"),
+                format!("INCR {one}"),
+            );
+            tokio::join!(
+                repeat(0, &transfer),
+                repeat(2, &transfer),
+                repeat(1, &plain),
+                repeat(2, &plain),
+                drain
+            );
+        });
+    }
 }

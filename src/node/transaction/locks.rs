@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::ledger::LedgerView;
 use crate::node::clients::message_order::expiry_lag_ms;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Locked, Node};
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::locks::{LockTable, Scope};
@@ -377,12 +378,16 @@ impl Ticket {
 
     /// For a plain command: queues it or renews its place, and returns whether it may run now. It may wound younger
     /// holders, and starts to load a cold ledger. The caller holds no partition.
+    ///
+    /// It does not wait for a partition whose seat has moved, so that the command is routed again. The ledger here
+    /// follows the new seat's, and in a busy partition it always has an intent that looks like an orphan.
     pub(crate) fn poll_free(&self) -> bool {
         let (keyspace, now) = (&self.node.keyspace, self.begin_try());
         self.has_waited.store(true, Ordering::Relaxed);
         // There is no early exit, because the request must keep its place in every queue.
-        let mut is_free = true;
-        for (id, scope) in &self.wanted {
+        let (routing, mut is_free) = (self.node.routing(), true);
+        let is_here = |id: PartitionId| routing.route(id).seat == Some(NodeIndex::ME);
+        for (id, scope) in self.wanted.iter().filter(|(id, _)| is_here(*id)) {
             let partition = keyspace.lock(*id);
             let ledger = LedgerView::of(keyspace, *id, &partition);
             let locks = &self.node.transactions.locks;
