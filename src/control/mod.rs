@@ -11,7 +11,7 @@
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
 //! - `probes`, `relay`: slow and broken links.
-//! - `seat`, `warming`, `read_only`, `health`, `gathering`, `incumbent`: seats.
+//! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`, `incumbent`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
 
@@ -27,6 +27,7 @@ mod health;
 mod inbound;
 mod incumbent;
 mod join;
+mod lag;
 mod links;
 mod policy_checks;
 mod probes;
@@ -362,6 +363,7 @@ impl Control {
         self.announce_least_w();
         self.check_warming();
         self.check_health();
+        self.check_lags();
         self.check_gathering();
         self.check_incumbent();
         self.refresh_layouts();

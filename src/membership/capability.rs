@@ -114,6 +114,8 @@ pub(crate) enum Capability {
     Waivers = 52,
     /// The round of a snapshot in which nodes confirm that they hold no write for a seat.
     CheckedSnapshots = 50,
+    /// An owner that has missed many writes ranks behind the others until it has them.
+    LaggingOwners = 43,
 }
 
 impl Capability {
@@ -166,6 +168,7 @@ impl Capability {
         Self::LockedExpiry,
         Self::Waivers,
         Self::CheckedSnapshots,
+        Self::LaggingOwners,
     ];
 
     /// The name that operators see.
@@ -218,6 +221,7 @@ impl Capability {
             Self::LockedExpiry => "locked-expiry",
             Self::Waivers => "waivers",
             Self::CheckedSnapshots => "checked-snapshots",
+            Self::LaggingOwners => "lagging-owners",
         }
     }
 

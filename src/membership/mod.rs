@@ -28,6 +28,7 @@ mod facts;
 pub(crate) mod gathering;
 mod gossip;
 mod health;
+pub(crate) mod lag;
 mod lifecycle;
 mod member;
 mod message;

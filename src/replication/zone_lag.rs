@@ -31,11 +31,8 @@ impl DataPlane {
     }
 
     /// Records the age and size of writes that have just been noted as missed. The first `fresh` were never queued on a
-    /// link. The others are as old as their link's gauge says.
+    /// link. The others are as old as their link's gauge says. The ranking of seats needs the size even in a single zone.
     pub(super) fn measure_missed(&self, noted: &[Missed], fresh: usize) {
-        if !self.node.replication.zone_lag.is_measured() {
-            return;
-        }
         let now = self.node.clock.wall();
         let writes = noted.iter().enumerate().filter_map(|(number, missed)| {
             let link = self.link_of(missed.owner).filter(|_| number >= fresh);

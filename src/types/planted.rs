@@ -213,6 +213,7 @@ wrong! {
     TtlCountsFromSlowClock "while clocks disagree, a new TTL counts from the earliest"
     NewOwnerTrustsHorizon "a new owner collects expired values before it has compared their partition"
     OwnerApprovesTwoCandidates "an owner supports both a successor and the seat that has just returned"
+    LaggingOwnerClaims "a returning owner takes its seats however many writes it has missed"
 }
 
 #[cfg(any(test, feature = "simulation"))]

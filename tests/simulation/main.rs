@@ -30,6 +30,7 @@ mod flushes;
 mod forgetting;
 mod gathering;
 mod injected_bugs;
+mod lagging_owners;
 mod large_cluster;
 mod late_applies;
 mod late_writes;

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::membership::lag::Lags;
 use crate::protocol::seat::{Effect, Input, Partitions, SeatMap, Seats, decode, encode};
 use crate::types::{Hlc, MonoMs, NodeId};
 
@@ -83,6 +84,16 @@ impl Seating {
     /// See [`Seats::set_sticky`].
     pub(crate) fn set_sticky(&mut self, is_sticky: bool) {
         self.seats.set_sticky(is_sticky);
+    }
+
+    /// See [`Seats::lags`].
+    pub(crate) fn lags(&self) -> &Lags {
+        &self.seats.lags
+    }
+
+    /// Sets the lags. A new ranking must follow.
+    pub(crate) fn set_lags(&mut self, lags: Lags) {
+        self.seats.lags = lags;
     }
 
     /// See [`Seats::incumbent`].

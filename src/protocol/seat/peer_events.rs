@@ -26,7 +26,9 @@ impl Seats {
             Message::Claim { hlc, partitions } => {
                 let epoch = Epoch { hlc, node: from };
                 for partition in partitions.iter() {
-                    if !self.defer_claim(at, partition, epoch) {
+                    if !self.defer_claim(at, partition, epoch)
+                        && !self.overrule_claim(at, partition, epoch, batch)
+                    {
                         self.handle_claim(at, partition, epoch, batch);
                     }
                 }
@@ -50,10 +52,11 @@ impl Seats {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
                         // A node's report of its own claim waits like that claim, unless it answers a pre-vote.
-                        if self.is_sticky
-                            || epoch.node != from
-                            || !self.must_defer(partition, *epoch)
-                        {
+                        let waits = !self.is_sticky
+                            && epoch.node == from
+                            && (self.must_defer(partition, *epoch)
+                                || self.overrule_claim(at, partition, *epoch, batch));
+                        if !waits {
                             self.handle_promise(at, partition, *epoch, batch);
                         }
                     }
@@ -85,6 +88,31 @@ impl Seats {
                 .is_some_and(|it| epoch > it.promise && it.can_write(it.up(&self.down)))
     }
 
+    /// Ignores the claim of a node that lags behind the first reachable owner, and returns whether it did. That node has
+    /// not heard of its rank yet. The seat claims again, so that the claimant yields. With one partition, pre-votes
+    /// prevent such claims.
+    fn overrule_claim(
+        &mut self,
+        at: StepTime,
+        partition: PartitionId,
+        epoch: Epoch,
+        batch: &mut Batch,
+    ) -> bool {
+        let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
+            return false;
+        };
+        let up = state.up(&self.down);
+        let first = state.nodes(up).next();
+        let is_overruled = !self.is_sticky
+            && epoch > state.promise
+            && state.can_write(up)
+            && first.is_some_and(|first| self.lags.get(&first) < self.lags.get(&epoch.node));
+        if let Some(claim) = state.claim.take_if(|_| is_overruled && at.hlc > epoch.hlc) {
+            self.evaluate(at, partition, Some(claim), batch);
+        }
+        is_overruled
+    }
+
     /// Handles the deferred claim of a node that is up again. Ignores a claim that was not repeated within `RESEND_MS`,
     /// because the claimant may have dropped it.
     pub(super) fn resume_claim(
@@ -98,6 +126,7 @@ impl Seats {
         let deferred = state.and_then(|it| it.deferred.take_if(|(epoch, _)| epoch.node == node));
         if let Some((epoch, arrived)) = deferred
             && at.now.0 <= arrived.0.saturating_add(RESEND_MS)
+            && !self.overrule_claim(at, partition, epoch, batch)
         {
             self.handle_claim(at, partition, epoch, batch);
         }

@@ -1,7 +1,7 @@
-//! The part of the lag between zones that waits in hints and missed lists.
+//! The size and age of the writes that wait in hints and missed lists.
 //!
 //! A `Backlog` is the size of the writes that a peer lacks, with the time of the oldest. A missed list holds only keys,
-//! so it must be told these figures. `node/replication/zone_lag.rs` adds them up.
+//! so it must be told these figures. The lag between zones and the ranking of seats use them.
 
 use super::Handoff;
 use crate::protocol::missed_keys::Effect;

@@ -162,6 +162,37 @@ fn reordering_the_owners_keeps_the_claim() {
     assert_eq!(seats.standing(P), elsewhere(2));
 }
 
+/// The claimant would be unseated until it has fetched all that it has missed.
+#[test]
+fn the_seat_overrules_the_claim_of_a_lagging_owner() {
+    let mut seats = seat_of_three();
+    seats.lags.insert(node(3), 0);
+    let effects = step(&mut seats, 0, 31, received(3, claim(30)));
+    assert!(effects.ends_with(&[send(2, claim(31)), send(3, claim(31))]));
+    let kept = Message::Kept {
+        hlc: Hlc(31),
+        partitions: one(),
+    };
+    step(&mut seats, 1, 32, received(2, kept));
+    let effects = step(&mut seats, 1, 33, received(2, yield_message(31, false)));
+    assert_eq!(effects, [Effect::Publish, seated()], "it needs no sync");
+    // A claimant that lags no more than the seat gets it.
+    seats.lags.insert(node(1), 0);
+    step(&mut seats, 2, 41, received(3, claim(40)));
+    assert_eq!(seats.standing(P), elsewhere(3));
+}
+
+#[test]
+fn a_replica_promises_a_lagging_owner_only_if_no_other_is_up() {
+    let mut seats = Seats::new(node(3));
+    seats.lags = [(node(2), 0), (node(3), 1)].into();
+    step(&mut seats, 0, 10, layout(1, 3, 3, 2));
+    assert_eq!(step(&mut seats, 0, 31, received(2, claim(30))), []);
+    step(&mut seats, 1, 32, Input::BelievedDown(node(1)));
+    let effects = step(&mut seats, 2, 33, received(2, claim(30)));
+    assert!(effects.contains(&send(2, yield_message(30, false))));
+}
+
 #[test]
 fn a_rebuilding_claimant_does_not_count_its_own_copy() {
     let mut seats = Seats::new(node(1));

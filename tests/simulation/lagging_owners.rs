@@ -1,0 +1,96 @@
+//! A node that has missed many writes takes its seats only once it has them. Short pages make a sync as slow as one of
+//! millions of keys.
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, Lowered, Wrong, deployment};
+use dynamo::types::planted::plant;
+
+use super::one_node_fails::{Outage, SETTLE_MS};
+use super::scenarios::key_of;
+
+const OUTAGE_MS: u64 = 3_000;
+const MISSED_KEYS: usize = 1_000;
+
+/// A handover takes a few round trips.
+const HANDOVER_MAX_MS: u64 = 150;
+
+async fn seats_of(cluster: &Cluster, node: u8) -> String {
+    let info = cluster.ask(node, "INFO dynamo").await;
+    let mut lines = info.lines();
+    let seats = lines.find_map(|it| it.strip_prefix("partitions_seated:"));
+    seats.unwrap().to_owned()
+}
+
+/// The longest wait of a strong write in a partition of node 0, from that node's return until it has its seats again.
+async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
+    assert_eq!(cluster.ask(0, "POLICY SET s: STRONG").await, "OK");
+    cluster.wait_ms(SETTLE_MS).await;
+    let (tag, seats) = (
+        key_of(&cluster, |owners| owners[0] == 0),
+        seats_of(&cluster, 0).await,
+    );
+    let sets = (0..MISSED_KEYS).map(|it| format!("SET {{{tag}}}{it} v"));
+    let sets: Vec<String> = sets.collect();
+    let sets: Vec<&str> = sets.iter().map(String::as_str).collect();
+    assert_eq!(cluster.ask_all(0, &sets).await, ["OK"; MISSED_KEYS]);
+    let write = async {
+        cluster.wait_ms(OUTAGE_MS / 2).await;
+        assert_eq!(cluster.ask_all(1, &sets).await, ["OK"; MISSED_KEYS]);
+    };
+    tokio::join!(outage.inflict(&cluster, OUTAGE_MS), write);
+    let (returned_ms, mut longest_ms) = (simulated_ms(), 0);
+    while simulated_ms() < returned_ms + 2_000 || seats_of(&cluster, 0).await != seats {
+        assert!(simulated_ms() < returned_ms + 30_000, "it gets no seats");
+        let began_ms = simulated_ms();
+        let reply = cluster.ask(2, &format!("INCR s:{{{tag}}}")).await;
+        let took_ms = simulated_ms() - began_ms;
+        longest_ms = longest_ms.max(took_ms);
+        assert!(
+            !reply.starts_with('-') || took_ms > HANDOVER_MAX_MS,
+            "{reply}"
+        );
+        cluster.wait_ms(50).await;
+    }
+    longest_ms
+}
+
+fn check(nodes: u8, outage: Outage) {
+    let lowered: Lowered = "PageKeys=2,SyncPageKeys=2,MissedBatchKeys=1"
+        .parse()
+        .unwrap();
+    for bug in [None, Some(Wrong::LaggingOwnerClaims)] {
+        plant(bug);
+        let run = || deployment(nodes, 1, move |cluster| longest_wait_ms(cluster, outage));
+        let (longest_ms, _) = lowered.apply(run);
+        plant(None);
+        assert_eq!(
+            longest_ms <= HANDOVER_MAX_MS,
+            bug.is_none(),
+            "{outage:?}, {bug:?}: {longest_ms} ms"
+        );
+    }
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_restarted_node_delays_no_strong_write() {
+    check(3, Outage::Kill);
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_paused_node_delays_no_strong_write() {
+    check(3, Outage::Pause);
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_node_that_was_cut_off_delays_no_strong_write() {
+    check(3, Outage::Cut);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_node_that_awaits_hints_delays_no_strong_write() {
+    check(5, Outage::Cut);
+}
