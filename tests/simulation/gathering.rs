@@ -248,7 +248,8 @@ const REQUEUE: &str = "return\t#redis.call('ZRANGEBYSCORE',KEYS[2],0,0)";
 const RESERVE: &str = "if\tredis.call('LPOP',KEYS[1])\tthen\t\
     redis.call('ZADD',KEYS[2],1,'job')\tredis.call('LPOP',KEYS[3])\tend";
 
-/// Runs the steps of Laravel's queue, with a producer, four workers and a client that only removes jobs. Returns the replies that fail or take long.
+/// Runs the steps of Laravel's queue, with a producer, four workers and a client that only removes jobs. Returns the
+/// replies that fail or take long.
 async fn troubles_of_a_queue(cluster: Cluster) -> Vec<String> {
     let [queue, reserved, notify] = [0, 1, 2].map(|at| key_of(&cluster, |owners| owners[0] == at));
     let eval = |script| format!("EVAL {script} 3 {queue} {reserved} {notify}");
