@@ -77,7 +77,9 @@ impl Control {
                 .index_of(member.id)
                 .and_then(|index| routing.node(index));
             let is_healthy = known.is_some_and(|it| {
-                !it.rests() && !it.condition.is_read_only && it.condition.impairment.is_none()
+                let condition = it.condition;
+                !(it.rests() || condition.is_read_only || condition.is_lagging)
+                    && condition.impairment.is_none()
             });
             Candidate {
                 id: member.id,

@@ -1,50 +1,59 @@
 //! Keeps the seats away from a returning owner until it has caught up. `membership/lag.rs` decides.
 
+use std::collections::BTreeSet;
+
 use super::Control;
 use crate::membership::Capability;
-use crate::membership::lag::{Held, Lags, judge, lag_fact, reported};
+use crate::membership::lag::{Held, judge, lagging, lagging_fact};
 use crate::types::planted::{Wrong, inject};
 
 impl Control {
     /// Gossips which owners lack many of this node's writes, and ranks the owners again if any report has changed.
-    pub(super) fn check_lags(&mut self) {
-        // An older node would rank the owners differently, and compete for seats. So would this one, with a report that
-        // it cannot save and therefore does not gossip.
-        let is_agreed =
-            self.node.routing().supports(Capability::LaggingOwners) && !self.memory.lags();
-        inject!(Wrong::LaggingOwnerClaims, is_agreed = false);
-        let mut lags = Lags::new();
-        if is_agreed {
-            self.report_lags();
-            lags = reported(self.gossip.state().facts(), |it| !self.is_removed(it));
+    pub(super) fn check_lagging(&mut self) {
+        // An older node would rank the owners differently, and compete for seats.
+        let is_supported = self.node.routing().supports(Capability::LaggingOwners);
+        inject!(Wrong::LaggingOwnerClaims, is_supported = false);
+        let mut owners = BTreeSet::new();
+        if is_supported {
+            self.report_lagging();
+            let (me, facts) = (self.node.id, self.gossip.state().facts());
+            owners = lagging(facts, |holder| holder != me && !self.is_removed(holder));
+            // The peers hear only of a report that this node has saved.
+            owners.extend(lagging(self.memory.state().facts(), |holder| holder == me));
         }
-        if self.seating.lags() != &lags {
-            self.seating.set_lags(lags);
+        if *self.seating.lagging() != owners {
+            self.seating.set_lagging(owners);
             self.layouts_changed();
         }
     }
 
-    fn report_lags(&mut self) {
-        let me = self.node.id;
-        let before = reported(self.gossip.state().facts(), |holder| holder == me);
-        let backlogs = self.node.keyspace.handoff.backlogs().into_iter();
+    fn report_lagging(&mut self) {
+        let (node, me) = (&self.node, self.node.id);
+        let members = self.gossip.state().members().present();
+        let reaches_majority = 2 * (self.up.len() + 1) > members.count();
+        let backlogs = node.keyspace.handoff.backlogs().into_iter();
         let held = backlogs.map(|(owner, backlog)| Held {
             owner,
             // A list that a layout change has passed on has no size yet.
             bytes: backlog.map_or(0, |it| it.bytes),
-            is_reachable: self.up.contains(&owner),
+            away_ms: if self.up.contains(&owner) {
+                0
+            } else {
+                node.mono_ms().saturating_sub(node.others.of(owner).since.0)
+            },
         });
-        let lags = judge(&before, held);
-        if lags == before {
+        let before = lagging(self.gossip.state().facts(), |holder| holder == me);
+        let owners = judge(&before, held, reaches_majority);
+        if owners == before {
             return;
         }
-        for owner in lags.keys().filter(|it| !before.contains_key(it)) {
+        for owner in owners.difference(&before) {
             let name = self.name(*owner);
             tracing::info!(
                 name,
                 "a node has missed many writes; it takes its seats again once it has them"
             );
         }
-        self.set_fact(lag_fact(me, &lags));
+        self.set_fact(lagging_fact(me, &owners));
     }
 }

@@ -363,7 +363,7 @@ impl Control {
         self.announce_least_w();
         self.check_warming();
         self.check_health();
-        self.check_lags();
+        self.check_lagging();
         self.check_gathering();
         self.check_incumbent();
         self.refresh_layouts();

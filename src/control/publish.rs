@@ -149,6 +149,7 @@ impl Control {
                 via: self.relays.get(&known.id).copied(),
                 impairment: self.impaired.get(&known.id).copied(),
                 is_read_only: read_only.contains(&known.id),
+                is_lagging: self.seating.lagging().contains(&known.id),
                 is_in_other_zone: zone.as_ref() != Some(&known.zone),
             };
             let why = drained.get(&known.id);

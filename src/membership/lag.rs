@@ -1,16 +1,16 @@
-//! Tells all members how far a returning owner is behind, so that it takes its seats only once it has caught up.
+//! Tells all members that a returning owner is far behind, so that it takes its seats only once it has caught up.
 //!
 //! A claimant must fetch all that it has missed before it is seated, and its transactions wait meanwhile. Only the
-//! nodes that hold those writes know their size. Each gossips `lagging/<holder>`, a list of `<owner>=<level>`.
+//! nodes that hold those writes know their size. Each such *holder* gossips `lagging/<holder>`, a list of owners.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::facts::Facts;
 use super::staged::{about, parse_node};
-use crate::types::NodeId;
 use crate::types::threshold::Threshold;
+use crate::types::{ColdCollect as _, NodeId};
 
 const PREFIX: &str = "lagging/";
 
@@ -19,65 +19,47 @@ const PREFIX: &str = "lagging/";
 const PAGE_KEYS: usize = 1024;
 const KEY_BYTES: usize = 256;
 
-/// Each level stands for this many times the bytes of the one below, so that an outage changes the fact only rarely.
-const LEVEL_FACTOR: u64 = 16;
+/// A holder that is cut off finds its other peers down within this time of the first.
+const AWAY_MS: u64 = 500;
 
-/// This many entries fit in a fact.
+/// This many owners fit in a fact.
 const OWNERS_MAX: usize = 256;
-
-/// The owners that lag, each with its level. Of two owners, the one with the higher level has missed more.
-pub(crate) type Lags = BTreeMap<NodeId, u32>;
 
 /// Writes that this node holds for another.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
     pub(crate) owner: NodeId,
     pub(crate) bytes: u64,
-    pub(crate) is_reachable: bool,
+    /// How long the owner has been unreachable, or 0.
+    pub(crate) away_ms: u64,
 }
 
-/// The lags that a holder should report, after it has reported `before`. A level rises only while its owner is
-/// unreachable, so load alone moves no seat. It stays until the owner has all the writes.
-pub(crate) fn judge(before: &Lags, held: impl Iterator<Item = Held>) -> Lags {
-    let least = (Threshold::SyncPageKeys.limit(0, PAGE_KEYS) * KEY_BYTES) as u64;
-    let mut lags = Lags::new();
-    for it in held {
-        let level = (it.bytes / least).checked_ilog(LEVEL_FACTOR);
-        let level = level.filter(|_| !it.is_reachable);
-        if let Some(level) = level.max(before.get(&it.owner).copied())
-            && lags.len() < OWNERS_MAX
-        {
-            raise(&mut lags, it.owner, level);
-        }
-    }
-    lags
-}
-
-fn raise(lags: &mut Lags, owner: NodeId, level: u32) {
-    let known = lags.entry(owner).or_default();
-    *known = level.max(*known);
+/// The owners that a holder should report, after it has reported those in `before`. An owner stays until it has all
+/// the writes. It is added only while it is unreachable, so that load alone moves no seat. Only a holder that reaches a
+/// majority adds one, so that a returning minority takes no seat from the others.
+pub(crate) fn judge(
+    before: &BTreeSet<NodeId>,
+    held: impl Iterator<Item = Held>,
+    reaches_majority: bool,
+) -> BTreeSet<NodeId> {
+    let least_bytes = (Threshold::SyncPageKeys.limit(0, PAGE_KEYS) * KEY_BYTES) as u64;
+    let is_far = |it: &Held| reaches_majority && it.away_ms >= AWAY_MS && it.bytes >= least_bytes;
+    let lagging = held.filter(|it| before.contains(&it.owner) || is_far(it));
+    lagging.map(|it| it.owner).take(OWNERS_MAX).cold_collect()
 }
 
 /// The name and value of the fact with a holder's report.
-pub(crate) fn lag_fact(holder: NodeId, lags: &Lags) -> (Bytes, Bytes) {
-    let entries = lags.iter().map(|(owner, level)| format!("{owner}={level}"));
-    let value = entries.collect::<Vec<_>>().join(",");
-    (format!("{PREFIX}{holder}").into(), value.into())
+pub(crate) fn lagging_fact(holder: NodeId, owners: &BTreeSet<NodeId>) -> (Bytes, Bytes) {
+    let owners: Vec<String> = owners.iter().map(NodeId::to_string).collect();
+    (format!("{PREFIX}{holder}").into(), owners.join(",").into())
 }
 
-/// The highest level that the chosen holders report for each owner. Entries in a later release's form are skipped.
-pub(crate) fn reported(facts: &Facts, is_chosen: impl Fn(NodeId) -> bool) -> Lags {
-    let parse = |entry: &[u8]| {
-        let (owner, level) = std::str::from_utf8(entry).ok()?.split_once('=')?;
-        Some((parse_node(owner)?, level.parse().ok()?))
-    };
-    let mut lags = Lags::new();
-    for (_, value) in about(facts, PREFIX.as_bytes()).filter(|(holder, _)| is_chosen(*holder)) {
-        for (owner, level) in value.split(|it| *it == b',').filter_map(parse) {
-            raise(&mut lags, owner, level);
-        }
-    }
-    lags
+/// The owners that the chosen holders report. Entries in a later release's form are skipped.
+pub(crate) fn lagging(facts: &Facts, is_chosen: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+    let reports = about(facts, PREFIX.as_bytes()).filter(|(holder, _)| is_chosen(*holder));
+    let entries = reports.flat_map(|(_, value)| value.split(|it| *it == b','));
+    let owners = entries.filter_map(|it| parse_node(std::str::from_utf8(it).ok()?));
+    owners.cold_collect()
 }
 
 #[cfg(test)]
@@ -88,49 +70,48 @@ mod tests {
 
     const OWNER: NodeId = NodeId(2);
 
-    fn held(owner: NodeId, kib: u64, is_reachable: bool) -> Held {
+    fn held(owner: NodeId, kib: u64, away_ms: u64) -> Held {
         Held {
             owner,
             bytes: kib << 10,
-            is_reachable,
+            away_ms,
         }
     }
 
     #[test]
-    fn a_level_rises_during_an_outage_and_stays_until_all_is_delivered() {
-        let mut lags = Lags::new();
-        for (kib, is_reachable, level) in [
-            (100_000, true, None),
-            (255, false, None),
-            (256, false, Some(0)),
-            (4_096, false, Some(1)),
-            (100_000, true, Some(1)),
-            (0, true, Some(1)),
+    fn an_owner_lags_from_a_long_outage_until_all_is_delivered() {
+        let mut owners = BTreeSet::new();
+        for (kib, away_ms, reaches_majority, lags) in [
+            (100_000, AWAY_MS - 1, true, false),
+            (100_000, AWAY_MS, false, false),
+            (255, AWAY_MS, true, false),
+            (256, AWAY_MS, true, true),
+            (0, 0, false, true),
         ] {
-            lags = judge(&lags, [held(OWNER, kib, is_reachable)].into_iter());
-            assert_eq!(lags.get(&OWNER).copied(), level, "{kib} KiB");
+            let held = [held(OWNER, kib, away_ms)].into_iter();
+            owners = judge(&owners, held, reaches_majority);
+            assert_eq!(owners.contains(&OWNER), lags, "{kib} KiB, {away_ms} ms");
         }
-        assert_eq!(judge(&lags, [].into_iter()), Lags::new());
+        assert_eq!(judge(&owners, [].into_iter(), true), BTreeSet::new());
     }
 
     #[test]
-    fn the_highest_report_of_the_chosen_holders_counts() {
+    fn the_reports_of_the_chosen_holders_add_up() {
         let mut facts = Facts::default();
-        for (holder, level) in [(3, 1), (4, 0), (5, 2)] {
-            let lags = Lags::from([(OWNER, level), (NodeId(holder + 10), 0)]);
-            let (name, value) = lag_fact(NodeId(holder), &lags);
+        for holder in 3..=5 {
+            let (name, value) = lagging_fact(NodeId(holder), &[OWNER, NodeId(holder + 10)].into());
             let stamp = (Hlc(1), NodeId(holder));
             facts.merge_fact(name, Fact { stamp, value });
         }
-        let expected = Lags::from([(OWNER, 1), (NodeId(13), 0), (NodeId(14), 0)]);
-        assert_eq!(reported(&facts, |holder| holder != NodeId(5)), expected);
+        let expected = BTreeSet::from([OWNER, NodeId(13), NodeId(14)]);
+        assert_eq!(lagging(&facts, |holder| holder != NodeId(5)), expected);
     }
 
     #[test]
     fn a_report_on_very_many_owners_fits_in_a_fact() {
-        let owners = (0..1_000).map(|it| held(NodeId(u128::MAX - it), u64::MAX >> 10, false));
-        let lags = judge(&Lags::new(), owners);
-        assert_eq!(lags.len(), OWNERS_MAX);
-        assert!(lag_fact(OWNER, &lags).1.len() <= MAX_VALUE_BYTES);
+        let all = (0..1_000).map(|it| held(NodeId(u128::MAX - it), 256, AWAY_MS));
+        let owners = judge(&BTreeSet::new(), all, true);
+        assert_eq!(owners.len(), OWNERS_MAX);
+        assert!(lagging_fact(OWNER, &owners).1.len() <= MAX_VALUE_BYTES);
     }
 }

@@ -63,7 +63,7 @@ fn a_seat_that_is_cut_off_strands_no_half_transfer() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn transfers_stay_whole_with_fallbacks_but_not_in_place() {
     assert_eq!(half_transfers(5, "consumers", None), 0);
     assert_eq!(half_transfers(3, "none", None), TRANSFERS.len());

@@ -52,7 +52,7 @@ fn a_fault_of_the_seat_closes_each_subscriber_once() {
 }
 
 #[test]
-#[ignore = "second tier: a long fault test"]
+#[ignore = "CI: a long fault test"]
 fn a_node_registers_before_it_acknowledges_a_message() {
     passes(3, [Trial::LonePublisher(500), Trial::HiddenPublisher(500)]);
     catches(
@@ -63,7 +63,7 @@ fn a_node_registers_before_it_acknowledges_a_message() {
 }
 
 #[test]
-#[ignore = "second tier: a long fault test"]
+#[ignore = "CI: a long fault test"]
 fn the_checker_catches_a_node_that_takes_its_seat_back() {
     catches(
         Wrong::ReturningNodeTakesSeat,

@@ -270,7 +270,7 @@ fn plain_writes_do_not_hide_a_cut() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn a_cut_catches_compound_writes_in_place() {
     let outcome = simulate_compound(2, Variant::With(Wrong::CompoundWriteRunsInPlace));
     assert!(outcome.violations.iter().any(|it| it.invariant == ONCE));

@@ -350,7 +350,7 @@ fn g7_a_returning_node_catches_up_without_reads() {
 
 /// Section 4.7 of the paper: Merkle trees find a missed write that has no hint and is never read.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn merkle_trees_find_a_missed_write_without_a_hint() {
     plant(Some(Wrong::MissedAreForgotten));
     script(3, |cluster| async move {
@@ -673,7 +673,7 @@ fn commands_on_copies_read_their_keys_together() {
 
 /// A fallback's acknowledgement counts towards W, so its hint must survive a crash. Few random runs depend on that.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn an_acknowledged_hint_survives_a_crash_of_its_holder() {
     for (wrong, expected) in [(None, "v"), (Some(Wrong::HintCountsAtOnce), "(nil)")] {
         plant(wrong);

@@ -5,10 +5,9 @@
 //! in order and for a bounded time. A timeout is safe: the acknowledgements of the remaining writes then carry a notice
 //! that the seat has moved.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::membership::lag::Lags;
 use crate::protocol::seat::{Effect, Input, Partitions, SeatMap, Seats, decode, encode};
 use crate::types::{Hlc, MonoMs, NodeId};
 
@@ -86,14 +85,14 @@ impl Seating {
         self.seats.set_sticky(is_sticky);
     }
 
-    /// See [`Seats::lags`].
-    pub(crate) fn lags(&self) -> &Lags {
-        &self.seats.lags
+    /// See [`Seats::lagging`].
+    pub(crate) fn lagging(&self) -> &BTreeSet<NodeId> {
+        &self.seats.lagging
     }
 
-    /// Sets the lags. A new ranking must follow.
-    pub(crate) fn set_lags(&mut self, lags: Lags) {
-        self.seats.lags = lags;
+    /// Sets the members that lag. A new ranking must follow.
+    pub(crate) fn set_lagging(&mut self, members: BTreeSet<NodeId>) {
+        self.seats.lagging = members;
     }
 
     /// See [`Seats::incumbent`].

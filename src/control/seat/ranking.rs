@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::control::Control;
 use crate::control::incumbent::Tenure;
-use crate::membership::lag::Lags;
 use crate::membership::{drained, refuses};
 use crate::protocol::seat::Input;
 use crate::ring::Layout;
@@ -44,16 +43,16 @@ impl Control {
         if self.layouts.live().is_empty() {
             return self.publish();
         }
-        // The seats of local keys never gather. Their writes wait for no sync, so lags do not matter either.
-        let zone_acts = self.step_zone_seats(&self.ranking(None, &Lags::new()));
-        self.step_cluster_seats(self.ranking(host, self.seating.lags()), zone_acts);
+        // The seats of local keys never gather. Their writes wait for no sync, so a lag does not matter either.
+        let zone_acts = self.step_zone_seats(&self.ranking(None, &BTreeSet::new()));
+        self.step_cluster_seats(self.ranking(host, self.seating.lagging()), zone_acts);
         self.report_rebuild_state();
         self.publish();
     }
 
     /// The live layouts for a seat machine. Healthy owners rank first, then impaired, drained and read-only ones. Among
-    /// equals, `host` is first, and those that lag most are last.
-    fn ranking(&self, host: Option<NodeId>, lags: &Lags) -> Input {
+    /// equals, `host` is first, and those that lag are last.
+    fn ranking(&self, host: Option<NodeId>, lagging: &BTreeSet<NodeId>) -> Input {
         let (live, facts) = (self.layouts.live(), self.gossip.state().facts());
         let (drained, refuses) = (drained(facts), refuses(facts));
         let owners = |layout: &Layout, partition| -> Vec<NodeId> {
@@ -65,7 +64,7 @@ impl Control {
             owners.cold_sort_by_key(|owner| {
                 let is_impaired = self.impaired.contains_key(owner);
                 let health = (refuses.contains(owner), drained.get(owner), is_impaired);
-                (health, Some(*owner) != host, lags.get(owner))
+                (health, Some(*owner) != host, lagging.contains(owner))
             });
             owners
         };

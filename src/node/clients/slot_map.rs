@@ -69,7 +69,13 @@ impl<'a> SlotMap<'a> {
         // The least rank wins, so a read-only owner comes last. An owner *rests* while it is drained or warming up.
         let rank = |it: &NodeInfo| {
             let is_impaired = it.condition.impairment.is_some();
-            (it.condition.is_read_only, it.rests(), is_impaired)
+            let is_lagging = it.condition.is_lagging && !self.0.serves_zone;
+            (
+                it.condition.is_read_only,
+                it.rests(),
+                is_impaired,
+                is_lagging,
+            )
         };
         let owners = route.owners.iter().copied().filter(|it| self.serves(*it));
         let best_owner = || owners.min_by_key(|it| self.0.node(*it).map(rank));

@@ -92,6 +92,8 @@ pub(crate) struct Condition {
     pub(crate) impairment: Option<Impairment>,
     /// Its disk is full, or its commit log has failed.
     pub(crate) is_read_only: bool,
+    /// It has missed many writes, and has not caught up yet.
+    pub(crate) is_lagging: bool,
     pub(crate) is_in_other_zone: bool,
 }
 

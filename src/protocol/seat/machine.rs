@@ -3,7 +3,7 @@
 //! One machine handles all partitions of a node. The parent module describes the protocol and its
 //! guarantees.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::batch::Batch;
@@ -43,8 +43,8 @@ pub struct Seats {
     boot: Option<Epoch>,
     /// The members that are considered down.
     pub(super) down: BTreeSet<NodeId>,
-    /// The members that have missed many writes. One with a higher level has missed more.
-    pub(crate) lags: BTreeMap<NodeId, u32>,
+    /// The members that have missed many writes.
+    pub(crate) lagging: BTreeSet<NodeId>,
     pub(super) states: Vec<SeatState>,
     pub(super) map: Arc<SeatMap>,
     resend_at: Option<MonoMs>,
@@ -64,7 +64,7 @@ impl Seats {
             me,
             boot: None,
             down: BTreeSet::new(),
-            lags: BTreeMap::new(),
+            lagging: BTreeSet::new(),
             states: Vec::new(),
             map: Arc::new(SeatMap::new(me)),
             resend_at: None,

@@ -26,10 +26,8 @@ impl Seats {
             Message::Claim { hlc, partitions } => {
                 let epoch = Epoch { hlc, node: from };
                 for partition in partitions.iter() {
-                    if !self.defer_claim(at, partition, epoch)
-                        && !self.overrule_claim(at, partition, epoch, batch)
-                    {
-                        self.handle_claim(at, partition, epoch, batch);
+                    if !self.defer_claim(at, partition, epoch) {
+                        self.consider_claim(at, partition, epoch, batch);
                     }
                 }
             }
@@ -51,12 +49,12 @@ impl Seats {
             Message::Promised { promises } => {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
-                        // A node's report of its own claim waits like that claim, unless it answers a pre-vote.
-                        let waits = !self.is_sticky
+                        // A node's report of its own claim counts no more than that claim, unless it answers a pre-vote.
+                        let is_unwanted = !self.is_sticky
                             && epoch.node == from
                             && (self.must_defer(partition, *epoch)
-                                || self.overrule_claim(at, partition, *epoch, batch));
-                        if !waits {
+                                || self.is_early(partition, *epoch));
+                        if !(is_unwanted && self.overrule(at, partition, *epoch, batch)) {
                             self.handle_promise(at, partition, *epoch, batch);
                         }
                     }
@@ -88,29 +86,43 @@ impl Seats {
                 .is_some_and(|it| epoch > it.promise && it.can_write(it.up(&self.down)))
     }
 
-    /// Ignores the claim of a node that lags behind the first reachable owner, and returns whether it did. That node has
-    /// not heard of its rank yet. The seat claims again, so that the claimant yields. With one partition, pre-votes
-    /// prevent such claims.
-    fn overrule_claim(
+    /// Whether a claim is that of a lagging node which has not heard of its rank yet. A node with a claim of its own says
+    /// so only if it ranks first, because two lagging nodes would otherwise overrule each other without end. With one
+    /// partition, pre-votes prevent such claims.
+    fn is_early(&self, partition: PartitionId, epoch: Epoch) -> bool {
+        let state = self.states.get(usize::from(partition.0));
+        let Some(state) = state.filter(|_| !self.is_sticky && self.lagging.contains(&epoch.node))
+        else {
+            return false;
+        };
+        let up = state.up(&self.down);
+        let first = state.nodes(up).next();
+        epoch > state.promise
+            && state.can_write(up)
+            && first.is_some_and(|it| {
+                !self.lagging.contains(&it) && (it == self.me || state.claim.is_none())
+            })
+    }
+
+    /// Declines to promise a later epoch, and returns whether it can. A seat must claim again above that epoch. That
+    /// makes the claimant yield, and it ends the old epoch, so that no acknowledgement with a notice confirms a write.
+    fn overrule(
         &mut self,
         at: StepTime,
         partition: PartitionId,
         epoch: Epoch,
         batch: &mut Batch,
     ) -> bool {
-        let Some(state) = self.states.get_mut(usize::from(partition.0)) else {
-            return false;
+        let state = self.states.get_mut(usize::from(partition.0));
+        let Some(state) = state.filter(|it| it.claim.is_some()) else {
+            return true;
         };
-        let up = state.up(&self.down);
-        let first = state.nodes(up).next();
-        let is_overruled = !self.is_sticky
-            && epoch > state.promise
-            && state.can_write(up)
-            && first.is_some_and(|first| self.lags.get(&first) < self.lags.get(&epoch.node));
-        if let Some(claim) = state.claim.take_if(|_| is_overruled && at.hlc > epoch.hlc) {
-            self.evaluate(at, partition, Some(claim), batch);
+        let can_claim = at.hlc > epoch.hlc;
+        if can_claim {
+            let claim = state.claim.take();
+            self.evaluate(at, partition, claim, batch);
         }
-        is_overruled
+        can_claim
     }
 
     /// Handles the deferred claim of a node that is up again. Ignores a claim that was not repeated within `RESEND_MS`,
@@ -126,8 +138,20 @@ impl Seats {
         let deferred = state.and_then(|it| it.deferred.take_if(|(epoch, _)| epoch.node == node));
         if let Some((epoch, arrived)) = deferred
             && at.now.0 <= arrived.0.saturating_add(RESEND_MS)
-            && !self.overrule_claim(at, partition, epoch, batch)
         {
+            self.consider_claim(at, partition, epoch, batch);
+        }
+    }
+
+    /// Handles the claim of a node that is up, unless it overrules it.
+    fn consider_claim(
+        &mut self,
+        at: StepTime,
+        partition: PartitionId,
+        epoch: Epoch,
+        batch: &mut Batch,
+    ) {
+        if !(self.is_early(partition, epoch) && self.overrule(at, partition, epoch, batch)) {
             self.handle_claim(at, partition, epoch, batch);
         }
     }

@@ -33,7 +33,7 @@ fn check(plan: &Plan, bug: Wrong, invariant: &str) {
 
 /// Regression: the node collected its expired copies, and its floor then set the live counters to 0.
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn a_node_that_returns_after_a_week_ends_no_extended_key() {
     check(
         &week(Layout::OnePartition, Departure::Pause),
@@ -53,7 +53,7 @@ fn a_site_that_is_cut_off_for_a_week_ends_no_extended_key() {
 }
 
 #[test]
-#[ignore = "second tier: slow"]
+#[ignore = "CI: slow"]
 fn a_site_that_starts_without_its_link_keeps_its_later_writes() {
     check(
         &week(Layout::Sites(2), Departure::Kill),

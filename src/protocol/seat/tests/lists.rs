@@ -166,7 +166,7 @@ fn reordering_the_owners_keeps_the_claim() {
 #[test]
 fn the_seat_overrules_the_claim_of_a_lagging_owner() {
     let mut seats = seat_of_three();
-    seats.lags.insert(node(3), 0);
+    seats.lagging.insert(node(3));
     let effects = step(&mut seats, 0, 31, received(3, claim(30)));
     assert!(effects.ends_with(&[send(2, claim(31)), send(3, claim(31))]));
     let kept = Message::Kept {
@@ -176,16 +176,31 @@ fn the_seat_overrules_the_claim_of_a_lagging_owner() {
     step(&mut seats, 1, 32, received(2, kept));
     let effects = step(&mut seats, 1, 33, received(2, yield_message(31, false)));
     assert_eq!(effects, [Effect::Publish, seated()], "it needs no sync");
-    // A claimant that lags no more than the seat gets it.
-    seats.lags.insert(node(1), 0);
+    // A seat that lags too yields.
+    seats.lagging.insert(node(1));
     step(&mut seats, 2, 41, received(3, claim(40)));
     assert_eq!(seats.standing(P), elsewhere(3));
 }
 
 #[test]
-fn a_replica_promises_a_lagging_owner_only_if_no_other_is_up() {
+fn two_lagging_claimants_do_not_overrule_each_other() {
+    let mut seats = seat_of_three();
+    seats.lagging = [node(1), node(3)].into();
+    let live = vec![vec![[2, 1, 3].map(node).to_vec()]];
+    step(
+        &mut seats,
+        0,
+        20,
+        Input::LayoutsChanged { live, n: 3, w: 2 },
+    );
+    step(&mut seats, 0, 31, received(3, claim(30)));
+    assert_eq!(seats.standing(P), elsewhere(3));
+}
+
+#[test]
+fn a_replica_promises_a_lagging_owner_only_if_all_others_lag_or_are_down() {
     let mut seats = Seats::new(node(3));
-    seats.lags = [(node(2), 0), (node(3), 1)].into();
+    seats.lagging = [node(2), node(3)].into();
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     assert_eq!(step(&mut seats, 0, 31, received(2, claim(30))), []);
     step(&mut seats, 1, 32, Input::BelievedDown(node(1)));
@@ -369,14 +384,18 @@ fn an_owner_reports_an_abandoned_claim_until_the_seat_has_reclaimed() {
     }
 }
 
+/// Regression: the seat ignored the report. If that was the notice in a late acknowledgement, a strong write of the old
+/// epoch counted the copy of the node that had replaced its seat.
 #[test]
-fn a_seat_ignores_the_report_of_a_claimant_that_it_considers_down() {
+fn a_seat_ends_its_epoch_for_a_claimant_that_it_considers_down() {
     let mut seats = seat_of_three();
     step(&mut seats, 1, 13, Input::BelievedDown(node(3)));
     let report = Message::Promised {
         promises: vec![(epoch(40, 3), one())],
     };
-    assert_eq!(step(&mut seats, 2, 50, received(3, report)), []);
+    step(&mut seats, 2, 50, received(3, report));
+    assert_eq!(seats.map().promised(P), epoch(50, 1));
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
 }
 
 #[test]
