@@ -31,7 +31,7 @@ impl DataPlane {
     }
 
     /// Records the age and size of writes that have just been noted as missed. The first `fresh` were never queued on a
-    /// link. The others are as old as their link's gauge says. The ranking of seats needs the size even in a single zone.
+    /// link. The others are as old as their link's gauge says. The ranking of seats needs the size even in one zone.
     pub(super) fn measure_missed(&self, noted: &[Missed], fresh: usize) {
         let now = self.node.clock.wall();
         let writes = noted.iter().enumerate().filter_map(|(number, missed)| {

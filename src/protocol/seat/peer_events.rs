@@ -49,7 +49,7 @@ impl Seats {
             Message::Promised { promises } => {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
-                        // A node's report of its own claim counts no more than that claim, unless it answers a pre-vote.
+                        // A node's report of its own claim counts like that claim, unless it answers a pre-vote.
                         let is_unwanted = !self.is_sticky
                             && epoch.node == from
                             && (self.must_defer(partition, *epoch)
@@ -86,9 +86,9 @@ impl Seats {
                 .is_some_and(|it| epoch > it.promise && it.can_write(it.up(&self.down)))
     }
 
-    /// Whether a claim is that of a lagging node which has not heard of its rank yet. A node with a claim of its own says
-    /// so only if it ranks first, because two lagging nodes would otherwise overrule each other without end. With one
-    /// partition, pre-votes prevent such claims.
+    /// Whether a claim is that of a lagging node which has not heard of its rank yet. A node with a claim of its own
+    /// says so only if it ranks first, because two lagging nodes would otherwise overrule each other without end. With
+    /// one partition, pre-votes prevent such claims.
     fn is_early(&self, partition: PartitionId, epoch: Epoch) -> bool {
         let state = self.states.get(usize::from(partition.0));
         let Some(state) = state.filter(|_| !self.is_sticky && self.lagging.contains(&epoch.node))
