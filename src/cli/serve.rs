@@ -171,8 +171,6 @@ fn run(args: &ServerArgs) -> anyhow::Result<()> {
         }
         task::local("reload", signals::reload_on(hangups, Arc::clone(&node)));
         let mut server = Server::start(Arc::clone(&node), bound)?;
-        // The threads have their stacks by now.
-        crate::node::status::headroom::reserve_page_records();
         let founds = entered.part.founds;
         take_part(&node, &server, entered, peers)
             .await

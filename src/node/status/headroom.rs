@@ -354,25 +354,6 @@ fn grow_reply(buffer: &mut Vec<u8>, capacity: usize) -> bool {
     true
 }
 
-/// Under `ulimit`, makes the allocator map the records of its pages now. It maps them apart from its arena, so it could
-/// not add any once the arena has all the address space. Allocations then fail, however much of the arena is free.
-pub(crate) fn reserve_page_records() {
-    /// Their records take 8 MiB.
-    const PAGES_MAX: usize = 1 << 16;
-    let Some(limit) = ulimit() else {
-        return;
-    };
-    // An allocation of one page has a record of its own, which the allocator keeps for reuse. No page is touched.
-    let page = rustix::param::page_size();
-    let count = (limit.saturating_sub(mapped()) / 3) as usize / page;
-    let pages = (0..count.min(PAGES_MAX)).map_while(|_| {
-        let mut buffer = Vec::<u8>::new();
-        buffer.try_reserve_exact(page).ok().map(|()| buffer)
-    });
-    drop(std::hint::black_box(pages.collect::<Vec<_>>()));
-    purge();
-}
-
 /// Bounds the replies of this process by its memory, and starts to watch that memory.
 pub(crate) fn guard_process() -> std::io::Result<()> {
     const STACK_BYTES: usize = 1 << 20;

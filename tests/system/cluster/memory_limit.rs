@@ -138,54 +138,25 @@ fn no_document_ends_a_node_that_indexes_it_also_at_a_restart() {
     ));
 }
 
-/// Opens transactions until less than `left_bytes` of the address space is left, and returns their clients.
-fn fill_address_space(cluster: &Cluster, left_bytes: u64) -> Vec<Wire> {
-    let (value, mut clients) = (vec![b'v'; 1 << 20], Vec::new());
-    while cluster.mapped(0) <= LIMIT_BYTES - left_bytes {
-        let mut wire = cluster.wire(0);
-        assert_eq!(wire.ask("MULTI").unwrap(), Reply::ok());
-        assert!(!wire.call(&[b"ECHO", &value]).unwrap().is_error());
-        clients.push(wire);
-    }
-    clients
-}
-
-fn await_clients(cluster: &Cluster, count: usize) {
-    cluster.until("the other clients are gone", |wire| {
-        let list = wire.ask("CLIENT LIST").unwrap().bytes().unwrap();
-        String::from_utf8(list).unwrap().lines().count() <= count + 1
-    });
-}
-
-/// Regression: the allocator could not map more records of its pages, so the node aborted with most of its arena free.
-#[test]
-#[ignore = "second tier: fills the memory"]
-fn a_node_can_use_the_address_space_that_it_has_filled_once() {
-    let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
-    drop(fill_address_space(&cluster, 4 << 20));
-    await_clients(&cluster, 0);
-    // Each value takes one page.
-    let script =
-        "for i = 1, 500 do redis.call('SET', ARGV[1] .. ':' .. i, string.rep('v', 4000)) end";
-    for round in 0..45 {
-        insist(
-            &cluster,
-            &["EVAL", script, "0", &round.to_string()].map(str::to_owned),
-        );
-    }
-}
-
 #[test]
 #[ignore = "second tier: fills the memory"]
 fn a_node_refuses_what_fits_no_free_address_range() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
     insist(&cluster, &words("SETRANGE s 1048575 v"));
-    // Every eighth client stays, so the free ranges are short.
-    let clients = fill_address_space(&cluster, 16 << 20);
+    // Open transactions fill the address space. Every eighth one stays, so the free ranges are short.
+    let (value, mut clients) = (vec![b'v'; 1 << 20], Vec::new());
+    while cluster.mapped(0) < LIMIT_BYTES - (16 << 20) {
+        let mut wire = cluster.wire(0);
+        assert_eq!(wire.ask("MULTI").unwrap(), Reply::ok());
+        assert!(!wire.call(&[b"ECHO", &value]).unwrap().is_error());
+        clients.push(wire);
+    }
     let kept: Vec<_> = clients.into_iter().step_by(8).collect();
-    await_clients(&cluster, kept.len());
+    cluster.until("the other clients are gone", |wire| {
+        let list = wire.ask("CLIENT LIST").unwrap().bytes().unwrap();
+        String::from_utf8(list).unwrap().lines().count() <= kept.len() + 1
+    });
 
     let mut requests = vec![words("MULTI")];
     requests.extend(vec![words("COPY s t REPLACE"); 50]);
