@@ -11,10 +11,11 @@ use super::signals::{self, Signals};
 use crate::commands::acl;
 use crate::config::load::load_and_convert;
 use crate::config::{Config, Engine, Loaded, settings};
-use crate::env::{Clock, descriptors, files, huge_pages, log, net, service, task};
+use crate::env::{Clock, arena, descriptors, files, huge_pages, log, net, service, task};
 use crate::http::{Connecting, Opening};
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::status::headroom;
 use crate::server::{Bound, EnterError, Server, enter_or_rejoin, shutdown, take_part};
 use crate::types::ShellWord;
 
@@ -99,6 +100,8 @@ pub(super) fn serve(args: &ServerArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn run(args: &ServerArgs) -> anyhow::Result<()> {
+    // This comes first, because a configuration in a pipe can be read only once.
+    let kept_mapped = headroom::ulimit().and_then(|limit| arena::restart_to_unmap(limit).err());
     let Loaded {
         mut config,
         warnings,
@@ -113,7 +116,7 @@ fn run(args: &ServerArgs) -> anyhow::Result<()> {
     log::start(&config.log.level);
     huge_pages::disable();
     super::test_build::check()?;
-    for warning in warnings {
+    for warning in warnings.into_iter().chain(kept_mapped) {
         tracing::warn!("{warning}");
     }
     let clients = &mut config.client.max_clients;
@@ -162,7 +165,7 @@ fn run(args: &ServerArgs) -> anyhow::Result<()> {
                 "without a peer port, other members cannot reach this node and will consider it down; see peer.port"
             );
         }
-        crate::node::status::headroom::guard_process()?;
+        headroom::guard_process()?;
         let storage = entered.part.storage(&config);
         let node = entered.open(config, Clock::System, storage)?;
         hint_at_dump(&node);

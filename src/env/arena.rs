@@ -1,7 +1,9 @@
-//! Lets the threads of a process share one arena of the allocator.
+//! Sets up the allocator for a `ulimit`.
 //!
 //! jemalloc returns the pages of freed memory, but keeps their address range for the arena that had them. `ulimit`
-//! counts that range. With an arena for each thread, what one client has freed would be lost to all others.
+//! counts that range. Once such ranges fill the limit, no stack, metadata or long buffer fits, however much is free.
+//! So the allocator unmaps what it frees, if the kernel allows enough mappings for that. In any case all threads share
+//! one arena, so that what one client has freed is not lost to the others.
 
 #[cfg(feature = "jemalloc")]
 use tikv_jemalloc_ctl::{Access, AsName as _};
@@ -9,6 +11,59 @@ use tikv_jemalloc_ctl::{Access, AsName as _};
 /// The shared arena's number. It also serves huge allocations, unlike the arenas that jemalloc creates by itself.
 #[cfg(feature = "jemalloc")]
 static SHARED: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
+
+/// Executes this program again, with an allocator that unmaps what it frees. jemalloc reads that option only at its
+/// start. This returns `Ok` if the option is already set, to either value, and otherwise a warning.
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
+pub(crate) fn restart_to_unmap(limit: u64) -> Result<(), String> {
+    use std::os::unix::{ffi::OsStrExt as _, process::CommandExt as _};
+    const OPTIONS: &str = "_RJEM_MALLOC_CONF";
+    /// A node's threads take at least so much of the limit.
+    const STACKS_BYTES: u64 = 128 << 20;
+    let mut options = std::env::var_os(OPTIONS).unwrap_or_default();
+    if options.to_string_lossy().contains("retain:") {
+        return Ok(());
+    }
+    let warning = |why: String| {
+        format!("under `ulimit`, freed memory stays mapped and can fill the limit: {why}")
+    };
+    // Deletes can free every second page. Each hole splits a mapping, and the node would abort at the kernel's limit.
+    let needed = limit.saturating_sub(STACKS_BYTES) / (2 * rustix::param::page_size() as u64);
+    let allowed = std::fs::read_to_string("/proc/sys/vm/max_map_count")
+        .map_err(|error| warning(format!("cannot read vm.max_map_count: {error}")))?;
+    if !allowed
+        .trim()
+        .parse()
+        .is_ok_and(|allowed: u64| needed <= allowed)
+    {
+        return Err(warning(format!(
+            "raise vm.max_map_count to {needed}, or use a cgroup's limit instead"
+        )));
+    }
+    options.push(if options.is_empty() {
+        "retain:false"
+    } else {
+        ",retain:false"
+    });
+    // This is the path as the caller gave it, so the process keeps its name if that is a link.
+    let program = std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
+    let mut words = std::env::args_os();
+    let error = std::process::Command::new(std::path::Path::new(".").join(program))
+        .arg0(words.next().unwrap_or_default())
+        .args(words)
+        .env(OPTIONS, options)
+        .exec();
+    Err(warning(format!(
+        "cannot execute {}: {error}",
+        program.display()
+    )))
+}
+
+/// Other allocators and systems unmap by themselves.
+#[cfg(not(all(feature = "jemalloc", target_os = "linux")))]
+pub(crate) fn restart_to_unmap(_limit: u64) -> Result<(), String> {
+    Ok(())
+}
 
 /// From now on, this thread and each new one of [`super::task`] allocate from one arena.
 pub(crate) fn share() {

@@ -264,7 +264,7 @@ fn used_bytes(occupied: u64) -> u64 {
 }
 
 /// The lower of `ulimit -d` and `ulimit -v`, if either is set.
-fn ulimit() -> Option<u64> {
+pub(crate) fn ulimit() -> Option<u64> {
     let limits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
     limits.into_iter().flatten().min()
 }

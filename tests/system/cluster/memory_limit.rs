@@ -3,6 +3,7 @@
 //! Each line runs alone, and then many times in one EXEC, one script and one pipeline. A node that exceeds the limit
 //! aborts.
 
+use std::path::Path;
 use std::time::Instant;
 
 use super::nodes::Cluster;
@@ -72,6 +73,22 @@ fn on_one_node() {
     );
 }
 
+/// A node whose allocator keeps its address ranges, as it does under a limit too large for `vm.max_map_count`.
+fn start_keeping_ranges(directory: &Path) -> Cluster {
+    let command = format!(
+        "ulimit -d {} && export _RJEM_MALLOC_CONF=retain:true",
+        LIMIT_BYTES / 1024
+    );
+    Cluster::start_after(directory, 1, &command, &[])
+}
+
+#[test]
+#[ignore = "second tier: a sweep of all commands"]
+fn on_one_node_that_keeps_its_address_ranges() {
+    let directory = tempfile::tempdir().unwrap();
+    sweep(&start_keeping_ranges(directory.path()), &FORMS);
+}
+
 #[test]
 #[ignore = "second tier: a sweep of all commands"]
 fn on_three_nodes() {
@@ -138,25 +155,79 @@ fn no_document_ends_a_node_that_indexes_it_also_at_a_restart() {
     ));
 }
 
-#[test]
-#[ignore = "second tier: fills the memory"]
-fn a_node_refuses_what_fits_no_free_address_range() {
-    let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
-    insist(&cluster, &words("SETRANGE s 1048575 v"));
-    // Open transactions fill the address space. Every eighth one stays, so the free ranges are short.
+/// Opens transactions until less than `left_bytes` of the address space is left, and returns their clients.
+fn fill_address_space(cluster: &Cluster, left_bytes: u64) -> Vec<Wire> {
     let (value, mut clients) = (vec![b'v'; 1 << 20], Vec::new());
-    while cluster.mapped(0) < LIMIT_BYTES - (16 << 20) {
+    while cluster.mapped(0) <= LIMIT_BYTES - left_bytes {
         let mut wire = cluster.wire(0);
         assert_eq!(wire.ask("MULTI").unwrap(), Reply::ok());
         assert!(!wire.call(&[b"ECHO", &value]).unwrap().is_error());
         clients.push(wire);
     }
-    let kept: Vec<_> = clients.into_iter().step_by(8).collect();
+    clients
+}
+
+fn await_clients(cluster: &Cluster, count: usize) {
     cluster.until("the other clients are gone", |wire| {
         let list = wire.ask("CLIENT LIST").unwrap().bytes().unwrap();
-        String::from_utf8(list).unwrap().lines().count() <= kept.len() + 1
+        String::from_utf8(list).unwrap().lines().count() <= count + 1
     });
+}
+
+/// Regression: the allocator could not map more records of its pages, so the node aborted with most of its arena free.
+#[test]
+#[ignore = "second tier: fills the memory"]
+fn a_node_can_use_the_address_space_that_it_has_filled_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_within(directory.path(), 1, LIMIT_BYTES, &[]);
+    drop(fill_address_space(&cluster, 4 << 20));
+    await_clients(&cluster, 0);
+    // Each value takes one page.
+    let script =
+        "for i = 1, 500 do redis.call('SET', ARGV[1] .. ':' .. i, string.rep('v', 4000)) end";
+    for round in 0..45 {
+        insist(
+            &cluster,
+            &["EVAL", script, "0", &round.to_string()].map(str::to_owned),
+        );
+    }
+}
+
+/// The kernel would refuse so many mappings, so the node must not unmap what it frees.
+#[test]
+#[ignore = "second tier: fills the memory"]
+fn a_node_under_a_large_limit_survives_the_delete_of_every_second_page() {
+    let allowed = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap();
+    let limit = (allowed.trim().parse::<u64>().unwrap() * 8192).max(4 << 30) + (1 << 30);
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_within(directory.path(), 1, limit, &["storage.engine=memory"]);
+    // This makes 125,000 holes, and the kernel's default is 65,530.
+    for script in [
+        "for i = 1, 500 do redis.call('SET', ARGV[1] .. ':' .. i, string.rep('v', 3900)) end",
+        "for i = 1, 500, 2 do redis.call('DEL', ARGV[1] .. ':' .. i) end",
+        "for i = 1, 20 do redis.call('SET', ARGV[1] .. '/' .. i, string.rep('v', 39000)) end",
+    ] {
+        for round in 0..500 {
+            insist(
+                &cluster,
+                &["EVAL", script, "0", &round.to_string()].map(str::to_owned),
+            );
+        }
+        insist(&cluster, &words("MEMORY PURGE"));
+    }
+    assert!(cluster.log(0).contains("raise vm.max_map_count to"));
+}
+
+#[test]
+#[ignore = "second tier: fills the memory"]
+fn a_node_refuses_what_fits_no_free_address_range() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = start_keeping_ranges(directory.path());
+    insist(&cluster, &words("SETRANGE s 1048575 v"));
+    // Every eighth client stays, so the free ranges are short.
+    let clients = fill_address_space(&cluster, 16 << 20);
+    let kept: Vec<_> = clients.into_iter().step_by(8).collect();
+    await_clients(&cluster, kept.len());
 
     let mut requests = vec![words("MULTI")];
     requests.extend(vec![words("COPY s t REPLACE"); 50]);

@@ -102,7 +102,22 @@ impl Cluster {
         bytes: u64,
         settings: &[&str],
     ) -> Self {
-        let script = format!(r#"ulimit -d {} && exec "$@""#, bytes / 1024);
+        Self::start_after(
+            directory,
+            count,
+            &format!("ulimit -d {}", bytes / 1024),
+            settings,
+        )
+    }
+
+    /// Like `start_with`, with each node started by a shell that has run this command.
+    pub(crate) fn start_after(
+        directory: &Path,
+        count: usize,
+        command: &str,
+        settings: &[&str],
+    ) -> Self {
+        let script = format!(r#"{command} && exec "$@""#);
         let wrapper = ["sh", "-c", &script, "-"];
         Self::start_wrapped(directory, count, Engine::Fjall, (None, &wrapper), settings)
     }
