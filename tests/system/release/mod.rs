@@ -5,6 +5,7 @@
 //! `RELEASE_BINARY` names a ready binary of the latest release. `.ci/build-release` builds any other from git history.
 
 mod backups;
+mod clock_lead;
 mod cluster;
 mod data;
 mod documents;
@@ -33,7 +34,10 @@ use crate::common::needs::require;
 use crate::common::wire::Reply;
 
 /// The commit of the latest release.
-const RELEASE: &str = "e9e9d991";
+const RELEASE: &str = "487dec6c";
+
+/// The commit of 0.7.0, whose clock marks do not store the course of a hybrid time that is ahead.
+const SEVENTH_RELEASE: &str = "e9e9d991";
 
 /// The commit of 0.6.0, whose nodes run by their own clocks, and which has no `dynamo init --update`.
 const SIXTH_RELEASE: &str = "e0440cff";
@@ -54,13 +58,14 @@ const SECOND_RELEASE: &str = "cbf02725";
 const FIRST_RELEASE: &str = "308fefee";
 
 /// Oldest first.
-const RELEASES: [&str; 7] = [
+const RELEASES: [&str; 8] = [
     FIRST_RELEASE,
     SECOND_RELEASE,
     THIRD_RELEASE,
     FOURTH_RELEASE,
     FIFTH_RELEASE,
     SIXTH_RELEASE,
+    SEVENTH_RELEASE,
     RELEASE,
 ];
 
@@ -85,6 +90,7 @@ fn every_release_is_recorded() {
         record(init::ARCHIVE, init::record);
         record(init::UPDATED_ARCHIVE, init::record_updated);
         record(scores_and_aliases::ARCHIVE, scores_and_aliases::record);
+        record(clock_lead::ARCHIVE, clock_lead::record);
         record("interface.txt", interface::record);
         record(restarts::ARCHIVE, restarts::record);
     }

@@ -11,8 +11,8 @@ use parking_lot::RwLock;
 
 use super::cluster::{Cluster, NODES, wait_until};
 use super::{
-    FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, RELEASE, SECOND_RELEASE, SIXTH_RELEASE,
-    THIRD_RELEASE, admin, release_binary, run, words,
+    FIFTH_RELEASE, FIRST_RELEASE, FOURTH_RELEASE, RELEASE, SECOND_RELEASE, SEVENTH_RELEASE,
+    SIXTH_RELEASE, THIRD_RELEASE, admin, release_binary, run, words,
 };
 use crate::common::needs::require;
 use crate::common::report::say;
@@ -66,8 +66,14 @@ fn a_cluster_of_the_sixth_release_is_upgraded_without_an_error_or_a_lost_write()
 
 #[test]
 #[ignore = "second tier: earlier releases"]
+fn a_cluster_of_the_seventh_release_is_upgraded_without_an_error_or_a_lost_write() {
+    upgrade(SEVENTH_RELEASE, "0.7.0");
+}
+
+#[test]
+#[ignore = "second tier: earlier releases"]
 fn a_cluster_of_the_latest_release_is_upgraded_without_an_error_or_a_lost_write() {
-    upgrade(RELEASE, "0.7.0");
+    upgrade(RELEASE, "0.8.0");
 }
 
 #[test]
