@@ -37,7 +37,7 @@ pub(crate) mod tracking;
 pub(crate) mod trimmed_blocks;
 pub(crate) mod users;
 
-/// The subscribers and blocked clients that a commit depends on (`docs/internals/transactions.md#observers`).
+/// The subscribers and blocked clients that a commit depends on (`docs/internals/observers.md`).
 #[derive(Debug, Default)]
 pub(crate) struct Observers {
     pub(crate) channel_pins: channel_pins::ChannelPins,
