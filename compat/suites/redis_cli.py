@@ -15,7 +15,7 @@ import time
 from harness import DIRECTORY, HOST, IS_DYNAMO, PORT, Skip, case, cases, equal, key, main
 
 CLI = os.path.join(DIRECTORY, "bin", "redis-cli")
-README = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "README.md")
+PAGE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "docs", "siblings.md")
 PIPED_COMMANDS = 10_000
 
 
@@ -284,9 +284,9 @@ def interactive_subscribe_shows_messages_and_comes_back():
         screen.expect(r'"news"')
 
 
-def readme_session():
-    """The redis-cli session of README.md: [(what is typed, the lines that it shows), ...]."""
-    with open(README, encoding="utf-8") as file:
+def documented_session():
+    """The redis-cli session of docs/siblings.md: [(what is typed, the lines that it shows), ...]."""
+    with open(PAGE, encoding="utf-8") as file:
         block = re.search(r"```\n\$ redis-cli\n(.*?)```", file.read(), re.DOTALL).group(1)
     session = []
     for line in block.splitlines():
@@ -299,21 +299,20 @@ def readme_session():
 
 
 @case
-def the_session_of_the_readme_gives_what_it_shows():
+def the_session_on_siblings_gives_what_it_shows():
     if not IS_DYNAMO:
         raise Skip("speaks verbs that only dynamo has")
-    cli("DEL", "cart")
-    session = readme_session()
+    cli("DEL", "basket:1")
+    session = documented_session()
     if len(session) < 5:
-        raise AssertionError(f"the README shows {len(session)} commands")
-    context = ""
+        raise AssertionError(f"the page shows {len(session)} commands")
+    contexts: dict[str, str] = {}
     with Terminal() as screen:
         for typed, shown in session:
-            screen.type(typed.replace("<context>", context) + "\r")
-            pattern = re.escape("\r\n".join(shown)).replace("<context>", r"([A-Za-z0-9_-]{20,})")
+            screen.type(re.sub(r"<(\w+)>", lambda name: contexts[name[1]], typed) + "\r")
+            pattern = re.sub(r"<(\w+)>", r"(?P<\1>[A-Za-z0-9_-]{20,})", re.escape("\r\n".join(shown)))
             screen.expect(rf"\r\n{pattern}\r\n[\d.]+:\d+> $")
-            answer = re.search(rf"\r\n{pattern}\r\n", screen.seen)
-            context = answer.group(1) if answer.re.groups else context
+            contexts |= list(re.finditer(rf"\r\n{pattern}\r\n", screen.seen))[-1].groupdict()
 
 
 @cases("-2", "-3")

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sh` | A page's blocks run in order in one bash, beside a running node. Every command must succeed |
 //! | starts with `$ redis-cli` | Typed into redis-cli, on one node per page. Replies must match |
-//! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`. Replies must match |
+//! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`, on five nodes for the README. Replies must match |
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
 //! | `js`, `python` | In the recipes for queues and for an agent's memory. Run by `compat/run_recipes.py` |
@@ -33,20 +33,19 @@ use crate::common::server::{Launch, binary, free_port};
 const REDIS_PROMPT: &str = "127.0.0.1:6379> ";
 const DEMO_PROMPT: &str = "dynamo> ";
 
-/// The program is already built, and the second tier is what runs this.
+/// The program is already built, and `cargo test` is what runs this.
 const CARGO: &str = r#"
 cargo() {
     case "$*" in
-        "run --release")
+        "run")
             DYNAMO_CLIENT_PORT=7999 dynamo &
             until redis-cli -p 7999 PING 2>/dev/null; do sleep 0.1; done
             test -d dynamo-data
             redis-cli -p 7999 SHUTDOWN ;;
-        "test" | "install --locked --path .") ;;
+        "test" | "build --release" | "install --locked --path .") ;;
         *) false ;;
     esac
 }
-tests/second-tier() { :; }
 "#;
 
 type Values = BTreeMap<String, String>;
@@ -234,7 +233,10 @@ fn shell_blocks_work_when_pasted() {
         }
     }
     for (page, lines) in [
-        ("README.md", &["members 3", "hello"][..]),
+        (
+            "README.md",
+            &["members 3", "hello", "Cluster has 3 master nodes:"][..],
+        ),
         ("docs/getting-started.md", &["hello again", "exit code 2"]),
         (
             "docs/sites.md",
@@ -308,8 +310,10 @@ fn demo_sessions_give_the_replies_shown() {
             continue;
         }
         let script: Vec<_> = expected.iter().map(|(command, _)| *command).collect();
+        let nodes = if page == "README.md" { "5" } else { "3" };
         let output = run(Command::new(binary())
-            .args(["demo", "--port", &free_ports(5).to_string()])
+            .args(["demo", "--nodes", nodes])
+            .args(["--port", &free_ports(5).to_string()])
             .args(["--exec", &script.join("\n")]));
         let replies = exchanges(&output, DEMO_PROMPT);
         assert_eq!(replies.len(), expected.len(), "{page}");
