@@ -283,6 +283,6 @@ fn report(
     }
     writeln!(
         out,
-        "\nNext, install the files: see docs/recipes/replace-redis.md."
+        "\nNext, install the files: see docs/recipes/replace-redis.md or docs/recipes/sharded.md."
     )
 }

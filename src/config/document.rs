@@ -119,7 +119,7 @@ the cluster is created, and [POLICY SET](commands.md#policy-set) changes them af
 | `w` | `cluster.w` | a whole number from 1 to 16 |
 | `dw` | `cluster.dw` | a whole number from 0 to 16 |
 | `ttl` | none | seconds, at least 1. Applies to writes that set no expiry |
-| `reads` | `\"strict\"` | strict or [available](consistency.md#reads-during-a-network-partition) |
+| `reads` | none | strict or available. [Without either](consistency.md#reads-during-a-network-partition), fallbacks count towards R |
 | `writes` | `\"global\"` | global or [local](consistency.md#which-policy-for-which-data) |
 
 ## Redis settings that have no effect

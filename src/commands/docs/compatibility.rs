@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use crate::commands::Registry;
-use crate::config::IDLE;
 
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
@@ -48,8 +47,8 @@ const INTRODUCTION: &str = "\
 
 Every command of these two servers is listed here as supported, different or absent, except those of bundled modules. A
 supported command has the options of both. [Consistency](consistency.md) describes what differs for all commands during
-a failure. Some [settings](#settings-without-effect) are accepted and have no effect, and a few
-[other differences](#other-differences) follow the table.
+a failure. Some [settings](configuration.md#redis-settings-that-have-no-effect) are accepted and have no effect, and
+a few [other differences](#other-differences) follow the table.
 
 | Command | Status | Note |
 |---|---|---|
@@ -69,13 +68,6 @@ const OTHER_DIFFERENCES: &str = "
 - `notify-keyspace-events` refuses the letters `a`, `c`, `o`, `I`, `S`, `T` and `V` of Redis 8.8.
 ";
 
-const IDLE_SETTINGS: &str = "
-## Settings without effect
-
-CONFIG SET accepts these so that setup scripts keep working, and CONFIG GET returns the last value.
-
-";
-
 /// The whole page.
 pub fn markdown() -> String {
     let mut page = String::from(INTRODUCTION);
@@ -91,10 +83,6 @@ pub fn markdown() -> String {
         let _ = writeln!(page, "| {name} | {status} | {note} |");
     }
     page.push_str(OTHER_DIFFERENCES);
-    page.push_str(IDLE_SETTINGS);
-    for setting in IDLE {
-        let _ = writeln!(page, "- `{}`", setting.names.join("`, `"));
-    }
     page
 }
 
