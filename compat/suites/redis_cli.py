@@ -302,7 +302,6 @@ def documented_session():
 def the_session_on_siblings_gives_what_it_shows():
     if not IS_DYNAMO:
         raise Skip("speaks verbs that only dynamo has")
-    cli("DEL", "basket:1")
     session = documented_session()
     if len(session) < 5:
         raise AssertionError(f"the page shows {len(session)} commands")

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sh` | A page's blocks run in order in one bash, beside a running node. Every command must succeed |
 //! | starts with `$ redis-cli` | Typed into redis-cli, on one node per page. Replies must match |
-//! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo`, on five nodes for the README. Replies must match |
+//! | starts with `dynamo> ` | A page's blocks are one session of `dynamo demo` (README: five nodes). Replies must match |
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
 //! | `js`, `python` | In the recipes for queues and for an agent's memory. Run by `compat/run_recipes.py` |
