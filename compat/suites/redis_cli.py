@@ -311,7 +311,7 @@ def the_session_on_siblings_gives_what_it_shows():
             screen.type(re.sub(r"<(\w+)>", lambda name: contexts[name[1]], typed) + "\r")
             pattern = re.sub(r"<(\w+)>", r"(?P<\1>[A-Za-z0-9_-]{20,})", re.escape("\r\n".join(shown)))
             screen.expect(rf"\r\n{pattern}\r\n[\d.]+:\d+> $")
-            contexts |= list(re.finditer(rf"\r\n{pattern}\r\n", screen.seen))[-1].groupdict()
+            contexts.update(list(re.finditer(rf"\r\n{pattern}\r\n", screen.seen))[-1].groupdict())
 
 
 @cases("-2", "-3")
