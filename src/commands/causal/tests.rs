@@ -275,6 +275,25 @@ fn contexts_of_other_keys_databases_and_clusters_write_nothing() {
     assert_eq!(bench.node.keyspace.sums.contexts_rejected.load(Relaxed), 7);
 }
 
+/// The context comes from a node whose clock is ahead. A record with its timestamps must stay fit for a restore.
+#[test]
+fn a_context_advances_the_clock_within_the_limit_of_all_timestamps() {
+    use crate::types::{Actor, Database, Hlc, WallMs};
+    use crate::version::{ActorTable, ContextKey, Dot, History, encode_context};
+
+    for (ahead_ms, is_accepted) in [(3_600_000, true), (6 * 365 * 86_400_000, false)] {
+        let (mut bench, mut actors) = (Bench::new(), ActorTable::default());
+        let time = Hlc::from_wall(WallMs(bench.node.clock.wall().0 + ahead_ms));
+        let mut history = History::default();
+        history.insert_dot(Dot::new(actors.intern(Actor(7)).0, time));
+        let secret = ContextKey(bench.node.keyspace.context_key);
+        let token = encode_context(&history, Database(0), b"k", &actors, &secret);
+        let reply = bench.run(&format!("PUTCTX k {token} v"));
+        assert_eq!(!reply.starts_with("-BADCTX"), is_accepted, "{reply}");
+        assert_eq!(bench.node.keyspace.clock.last() > time, is_accepted);
+    }
+}
+
 #[test]
 fn each_version_has_its_own_ttl() {
     let mut bench = Bench::new();

@@ -11,6 +11,9 @@ use crate::version::{ContextKey, History, decode_context, encode_context};
 const PROVISIONAL: &str = "the context is provisional, because a script read it before its \
     transaction's write to the key had committed; read the key again";
 
+const TOO_FAR_AHEAD: &str =
+    "the context has a timestamp too far in the future; check the clocks, and read the key again";
+
 /// Encodes a history of this key as a context token.
 pub(super) fn encode_token(context: &mut Context<'_>, key: &[u8], history: &History) -> String {
     let keyspace = context.keys.keyspace();
@@ -42,6 +45,10 @@ pub(super) fn decode_token(
         CommandError::from(format!("BADCTX {error}"))
     };
     let token = contexts::usable(&context.keys, token).ok_or_else(|| reject(PROVISIONAL))?;
-    decode_context(token, context.keys.database, key, &secret, intern)
-        .map_err(|error| reject(&error.to_string()))
+    let history = decode_context(token, context.keys.database, key, &secret, intern)
+        .map_err(|error| reject(&error.to_string()))?;
+    // A write stores the context's timestamps in its record, so they have the limit of any others.
+    let reached = context.node.time().advance_to(history.last());
+    reached.map_err(|_| reject(TOO_FAR_AHEAD))?;
+    Ok(history)
 }

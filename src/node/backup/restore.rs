@@ -134,8 +134,8 @@ impl<'n> Restorer<'n> {
         let copies: Vec<Portable<'_>> = copies.collect::<Result<_, _>>()?;
         for copy in &copies {
             self.check_capabilities(copy)?;
-            // Advance the clock past the copy if possible. Failure is harmless, because the versions get new dots.
-            let _ = self.node.time().advance_to(copy.latest());
+            // The versions get new dots, so the clock need not follow a copy that is far ahead.
+            self.node.time().advance_if_near(copy.latest());
         }
         // The scratch keyspace holds only this key, so its real database does not matter.
         let copies: Vec<_> = copies

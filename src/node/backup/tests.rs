@@ -60,17 +60,18 @@ fn a_portable_record_lists_exactly_its_actors() {
     assert!(Portable::parse(&saved).is_err());
 }
 
-/// The backup comes from a cluster whose clocks were a year ahead.
-#[test]
-fn a_record_from_the_future_is_restored_only_with_anew() {
+/// Restores a record whose timestamp is this many years ahead into a new node, by a merge or `is_anew`. Returns the
+/// lead of the node's clock afterwards, in whole years.
+fn lead_after_restore(years: u64, is_anew: bool) -> Result<u64, String> {
+    const YEAR_MS: u64 = 365 * 86_400_000;
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
     let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
     let now = node.clock.wall();
-    let next_year = Hlc::from_wall(WallMs(now.0 + 365 * 86_400_000));
+    let stamp = Hlc::from_wall(WallMs(now.0 + years * YEAR_MS));
     let written = Simple {
-        dot: Dot::new(ActorIndex(3), next_year),
-        stamp: next_year,
+        dot: Dot::new(ActorIndex(3), stamp),
+        stamp,
         expiry: None,
         value: Some(b"v"),
         counted: None,
@@ -81,12 +82,33 @@ fn a_record_from_the_future_is_restored_only_with_anew() {
     let mut write_batch = WriteBatch::unlogged();
     let mut keys = Locked::new(&node.keyspace, Database(0), now, &mut write_batch);
     keys.lock_one(b"k");
-    assert!(node.restore(&mut keys, b"k", &saved).is_err());
-    let written = node.write_anew(&mut keys, b"k", &[&saved]);
-    assert_eq!(written, Ok(Restored::Taken));
+    let restored = if is_anew {
+        node.write_anew(&mut keys, b"k", &[&saved])?
+    } else {
+        node.restore(&mut keys, b"k", &saved)?
+    };
+    assert_eq!(restored, Restored::Taken);
     let shown = keys.get(b"k").expect("readable");
     assert_eq!(shown.map(|shown| shown.value), Some(&b"v"[..]));
-    assert!(node.keyspace.clock.last() < next_year);
+    Ok(node.keyspace.clock.last().wall().0.saturating_sub(now.0) / YEAR_MS)
+}
+
+/// Regression: peers accepted a lead of five years, but a restore only one of a day.
+#[test]
+fn a_restore_accepts_the_same_lead_as_a_peer() {
+    let is_anew = false;
+    assert_eq!(lead_after_restore(1, is_anew), Ok(1));
+    assert_eq!(lead_after_restore(5, is_anew), Ok(5));
+    assert!(lead_after_restore(6, is_anew).is_err_and(|it| it.contains("future")));
+}
+
+#[test]
+fn a_restore_with_anew_accepts_any_lead_and_adopts_none() {
+    let is_anew = true;
+    assert_eq!(
+        [1, 6].map(|it| lead_after_restore(it, is_anew)),
+        [Ok(0), Ok(0)]
+    );
 }
 
 /// One member is only in memory, and the others are only on disk.

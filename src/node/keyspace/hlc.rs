@@ -35,6 +35,10 @@ const ROOM_MS: u64 = 1_000;
 /// downtime. One of the clocks is wrong, and the write would outrank all others for that long.
 const SKEW_MAX_MS: u64 = 24 * 60 * 60 * 1_000;
 
+/// The doctor reports a greater lead of hybrid time, and a restore that assigns new timestamps does not adopt it.
+/// Restarts and ordinary errors of clocks cause far less.
+pub(in crate::node) const LARGE_LEAD_MS: u64 = 60 * 60 * 1_000;
+
 /// The latest hybrid time assigned or seen, and its limit.
 #[derive(Debug)]
 pub struct HybridClock {
@@ -236,20 +240,20 @@ impl<'n> NodeTime<'n> {
 
     #[cold]
     fn observe_beyond_lease(self, remote: Hlc) -> bool {
-        let reached = self.advance_within(remote, self.peer_lead_max_ms());
+        let is_new = self.hybrid().doubt().is_some_and(|it| it.passed.is_none());
+        // A new node has only its unchecked clock to judge by, and must hear the members to learn the time.
+        let lead_max_ms = if is_new { u64::MAX } else { self.lead_max_ms() };
+        let reached = self.advance_within(remote, lead_max_ms);
         if let Err(error) = reached {
             tracing::error!(%error, "refusing a peer: its clock or this node's clock is or was wrong");
         }
         reached.is_ok()
     }
 
-    /// How far a peer's hybrid time may be ahead of this node's wall time.
-    fn peer_lead_max_ms(self) -> u64 {
+    /// How far a timestamp may be ahead of this node's wall time, whether a peer, a backup or a context brings it.
+    fn lead_max_ms(self) -> u64 {
         let node = self.0;
-        if self.hybrid().doubt().is_some_and(|it| it.passed.is_none()) {
-            // A new node has only its unchecked clock to judge by, and must hear the members to learn the time.
-            u64::MAX
-        } else if node.routing().has_older(Capability::EpochClock) || !node.clock.is_steerable() {
+        if node.routing().has_older(Capability::EpochClock) || !node.clock.is_steerable() {
             // Such a peer follows every jump of its machine's clock.
             SKEW_MAX_MS
         } else {
@@ -258,9 +262,26 @@ impl<'n> NodeTime<'n> {
         }
     }
 
-    /// Advances the clock to `time`, unless that is over a day ahead. It can block on the disk.
-    pub(in crate::node) fn advance_to(self, time: Hlc) -> Result<(), SkewTooLarge> {
-        self.advance_within(time, SKEW_MAX_MS)
+    /// Advances the clock to `time`, unless peers would refuse that. It can block on the disk.
+    pub(crate) fn advance_to(self, time: Hlc) -> Result<(), SkewTooLarge> {
+        if self.hybrid().observe(time) {
+            return Ok(());
+        }
+        // A member of release 0.7.0, which lacks this capability, refuses a node that is over a day ahead.
+        let has_strict_peer = self.0.routing().has_older(Capability::LockedExpiry);
+        let lead_max_ms = if has_strict_peer {
+            SKEW_MAX_MS
+        } else {
+            self.lead_max_ms()
+        };
+        self.advance_within(time, lead_max_ms)
+    }
+
+    /// Advances the clock to `time`, unless that would give it a large lead. It can block on the disk.
+    pub(in crate::node) fn advance_if_near(self, time: Hlc) {
+        if time.wall().0.saturating_sub(self.0.clock.wall().0) <= LARGE_LEAD_MS {
+            self.hybrid().reach(time);
+        }
     }
 
     fn advance_within(self, time: Hlc, lead_max_ms: u64) -> Result<(), SkewTooLarge> {
@@ -273,10 +294,15 @@ impl<'n> NodeTime<'n> {
         Ok(())
     }
 
+    /// How far hybrid time is ahead of wall time.
+    pub(in crate::node) fn lead_ms(self) -> u64 {
+        let last_ms = self.hybrid().last().wall().0;
+        last_ms.saturating_sub(self.0.clock.wall().0)
+    }
+
     /// Whether hybrid time is so far ahead that a peer with the right time refuses this node.
     pub(in crate::node) fn is_too_far_ahead(self) -> bool {
-        let last_ms = self.hybrid().last().wall().0;
-        last_ms.saturating_sub(self.0.clock.wall().0) > self.peer_lead_max_ms()
+        self.lead_ms() > self.lead_max_ms()
     }
 
     /// Converts a past [`Node::mono_us`] to wall time.

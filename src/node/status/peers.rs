@@ -20,7 +20,7 @@ const CLOCK_SAMPLES: usize = 8;
 pub(super) const STEADY_MS: u64 = 2_000;
 
 /// The `Noticed::refusal` of a peer whose hybrid clock is too far ahead.
-pub(crate) const TOO_FAR_AHEAD: &str = "its clock is, or was, more than a day ahead of ours";
+pub(crate) const TOO_FAR_AHEAD: &str = "its clock is, or was, too far ahead of ours";
 
 /// The refusal of a member at whose address a new node asks to join.
 pub(crate) const RETURNED_EMPTY: &str = "it has returned with an empty data directory";

@@ -58,9 +58,14 @@ impl Doubt {
         Hlc::from_wall(wall).max(self.pace.map_or(Hlc(0), |it| it.at(wall)))
     }
 
-    fn is_plausible(self, wall: WallMs) -> bool {
-        self.passed
-            .is_none_or(|it| wall.0 <= it.0 + DOWNTIME_MAX_MS)
+    /// The hybrid time for a write. `None`: `wall` shows too long a downtime to be right.
+    fn hybrid_for_write(self, wall: WallMs) -> Option<Hlc> {
+        let Some(passed) = self.passed else {
+            return Some(self.hybrid_at(wall));
+        };
+        // The error of this clock adds to a stored lead. Peers would refuse a sum beyond their limit.
+        let latest = WallMs(passed.0 + DOWNTIME_MAX_MS);
+        (wall <= latest).then(|| self.hybrid_at(wall).min(Hlc::from_wall(latest)))
     }
 }
 
@@ -110,8 +115,8 @@ impl HybridClock {
         if is_planted(Wrong::RestartedWritesLag) {
             return;
         }
-        if let Some(doubt) = self.doubt().filter(|it| it.is_plausible(wall)) {
-            self.reach(doubt.hybrid_at(wall));
+        if let Some(time) = self.doubt().and_then(|it| it.hybrid_for_write(wall)) {
+            self.reach(time);
         }
     }
 
@@ -195,5 +200,26 @@ impl NodeTime<'_> {
         if !self.is_heard() {
             let _ = tokio::time::timeout(HEARING_MAX, heard).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_lead_and_a_fast_clock_together_stay_within_the_limit() {
+        let (passed, year_ms) = (WallMs(1_700_000_000_000), DOWNTIME_MAX_MS / 5);
+        let after = |years: u64| WallMs(passed.0 + years * year_ms);
+        let doubt = Doubt {
+            passed: Some(passed),
+            has_heard_peers: false,
+            pace: Pace::of(Hlc::from_wall(after(4)), passed),
+        };
+        let written = |years| doubt.hybrid_for_write(after(years)).map(Hlc::wall);
+        assert_eq!(
+            [0, 4, 6].map(written),
+            [Some(after(4)), Some(after(5)), None]
+        );
     }
 }

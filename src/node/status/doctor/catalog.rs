@@ -140,6 +140,8 @@ catalog! {
     FEW_MEMBERS: Warning "few-members", "Add nodes with --seed. They receive their share of the data \
         automatically, and keys get their missing copies.";
 
+    LEAD: Note "timestamps-lead", "Have each machine set its clock before it starts the node. The lead shrinks by \
+        itself. To end it now, restore a backup into a new cluster with --if-missing.";
     ONE_MEMBER: Note "one-member", "Add nodes with --seed; they receive their share of the data automatically. \
         Until then, a backup is your only other copy.";
     FEW_PARTITIONS: Note "few-partitions", "Nothing is wrong while one machine holds the data and serves the load. To \

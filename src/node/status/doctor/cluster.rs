@@ -6,6 +6,7 @@
 use super::words::{all, counted, size, span};
 use super::{Facts, Findings, Other, catalog};
 use crate::membership::Impairment;
+use crate::node::keyspace::hlc::LARGE_LEAD_MS;
 use crate::node::status::peers::{RETURNED_EMPTY, TOO_FAR_AHEAD};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::rebalance::Step;
@@ -96,9 +97,20 @@ fn skew(name: &str, ahead_ms: i64, found: &mut Findings) {
     }
 }
 
+/// Hybrid time is far ahead of the clocks. Every node that hears this one has the same lead.
+pub(super) fn timestamps(facts: &Facts, found: &mut Findings) {
+    if facts.lead_ms > LARGE_LEAD_MS {
+        let what = format!(
+            "Timestamps are {} ahead of the cluster's time, because a clock was once wrong.",
+            span(facts.lead_ms)
+        );
+        found.add(catalog::LEAD, "cluster", what);
+    }
+}
+
 pub(super) fn far_ahead(name: &str, found: &mut Findings) {
     let what = format!(
-        "The timestamps of {name} are over a day ahead, so nodes with the right time refuse it."
+        "The timestamps of {name} are so far ahead that nodes with the right time refuse it."
     );
     found.add(catalog::FAR_AHEAD, name, what);
 }

@@ -100,6 +100,8 @@ pub struct Facts {
     pub now_seconds: u64,
     /// How far the machine's clock is ahead of the cluster's time, which the node follows.
     pub(crate) ahead_ms: i64,
+    /// How far its hybrid time is ahead of the cluster's time.
+    pub(crate) lead_ms: u64,
     /// Its hybrid time is so far ahead that peers with the right time refuse it.
     pub(crate) is_too_far_ahead: bool,
     /// When the loaded certificates expire.
@@ -277,6 +279,7 @@ impl Facts {
             machine: machine(node),
             now_seconds: now.0 / 1_000,
             ahead_ms: node.clock.machine_ahead_ms(),
+            lead_ms: node.time().lead_ms(),
             is_too_far_ahead: node.time().is_too_far_ahead(),
             certificates: node.config.load().tls.expiries(),
             is_password_overridden: node

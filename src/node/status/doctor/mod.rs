@@ -121,6 +121,7 @@ const OWN_CHECKS: &[Check] = &[
 const CLUSTER_CHECKS: &[Check] = &[
     cluster::coverage,
     cluster::peers,
+    cluster::timestamps,
     cluster::degraded,
     cluster::hints,
     cluster::tombstones,

@@ -186,6 +186,15 @@ fn clocks_may_differ_by_a_second() {
     }
 }
 
+#[test]
+fn a_lead_of_over_an_hour_is_reported() {
+    assert_eq!(after(|facts| facts.lead_ms = 60 * MINUTE), []);
+    assert_eq!(
+        after(|facts| facts.lead_ms = 61 * MINUTE),
+        [("timestamps-lead", "cluster".to_owned())]
+    );
+}
+
 /// Regression: a node with a wrong clock named its healthy peers, and offered to declare them lost.
 #[test]
 fn the_node_with_the_wrong_clock_is_named() {
