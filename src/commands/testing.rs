@@ -75,6 +75,11 @@ impl Bench {
 
     /// Removes expired hash fields as the seat does, and returns how many. A hash that ends counts as one.
     pub(super) fn reclaim_fields(&mut self) -> usize {
+        self.reclaim_fields_after(0)
+    }
+
+    /// Like [`Self::reclaim_fields`], with a grace period for counters.
+    pub(super) fn reclaim_fields_after(&mut self, grace_ms: u64) -> usize {
         let (node, now, mut due) = (&self.node, self.node.clock.wall(), Vec::new());
         reap_due(&node.keyspace, &mut self.write_batch, now, 100, &mut due);
         let mut removed = 0;
@@ -82,7 +87,7 @@ impl Bench {
             let mut keys = Locked::new(&node.keyspace, one.database, now, &mut self.write_batch);
             keys.lock_at(one.partition);
             removed += loop {
-                match keys.reclaim_fields(&one.key, usize::MAX) {
+                match keys.reclaim_fields(&one.key, usize::MAX, &|_| grace_ms) {
                     Some(count) => break count,
                     None => keys
                         .read_in_place(node, one.database, &one.key)

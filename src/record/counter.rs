@@ -19,6 +19,7 @@
 //! - A removed element has no place for notes. So an actor starts a new run of an element when a network partition
 //!   begins, and a removal on the other side takes exactly the old one (decision 9). `OWN_RUNS_MAX` limits that.
 //!   Between connected sites, the remover writes its notes when the element returns (`removed.rs`).
+//! - A change of a TTL copies only a value, never a run or a sum. So it brings back no increment that was removed.
 //! - A run is identified by its actor and start time. If a cell holds several versions of one run, the latest counts.
 //! - A version changes only when retired runs are folded (`fold.rs`), or a run's TTL ends or is replaced (`ttl.rs`).
 
@@ -258,9 +259,9 @@ pub(super) fn summed_values(kind: Kind, versions: &[Version], actors: &ActorTabl
     summed
 }
 
-/// HEXPIRE and HPERSIST write a counter's sum as a new value. This returns a hash field's versions without the sums
-/// that have lost under `lww`, so that the increments in them count again. Returns `None` if those commands wrote none
-/// of the versions.
+/// Up to release 0.8.0, HEXPIRE and HPERSIST wrote a counter's sum as a new value. This returns a hash field's versions
+/// without the values of those commands that have lost under `lww`, so that the increments in them count again. Returns
+/// `None` if those commands wrote none of the versions.
 fn without_shadowed_sums(
     kind: Kind,
     versions: &[Version],
@@ -278,14 +279,37 @@ fn without_shadowed_sums(
     Some(counting.cloned().collect())
 }
 
-/// The notes for a value that holds the sum of `versions`, while the runs and their tags stay in the cell.
-pub(super) fn sum_notes(kind: Kind, versions: &[Version], write: Dot) -> Box<[Annotation]> {
-    let values = || versions.iter().filter(|it| it.counts.run.is_none());
-    let mut notes =
-        overwrite_notes(kind, versions, &History::default(), write, Floor::NONE).into_vec();
-    notes
-        .retain(|entry| entry.tag().is_none() || values().any(|it| it.counts.seen.contains(entry)));
-    notes.into()
+/// The version that replaces all values of a hash field when its TTL changes. It has the winner's value, stamp and
+/// notes, but none of the increments, whose runs stay in the cell. The caller sets its expiry time.
+pub(super) fn retimed_base(versions: &[Version], dot: Dot, actors: &ActorTable) -> Version {
+    let kind = Kind::Hash;
+    let counting = without_shadowed_sums(kind, versions, actors);
+    let counting = counting.as_deref().unwrap_or(versions);
+    let values = counting.iter().filter(|it| it.counts.run.is_none());
+    let values: Versions = values.cloned().collect();
+    let shown = winner(&values, actors);
+    // Without a value, the sum starts where the first run did. That is 0, unless an earlier release began the run.
+    let runs = active_runs(counting);
+    let first = runs.iter().min_by_key(|it| it.version.counts.origin());
+    let start = first.map_or(0, |it| it.run.from);
+    let mut base = Version {
+        dot,
+        // A counter that was never set ranks below every value.
+        stamp: shown.map_or(Hlc(0), |it| it.stamp),
+        expiry: None,
+        value: match shown {
+            Some(shown) => shown.value.clone(),
+            None => Some(Number::from_bits(kind, start).bytes()),
+        },
+        counts: Counts {
+            run: None,
+            seen: overwrite_notes(kind, &values, &History::default(), dot, Floor::NONE),
+        },
+    };
+    if shown.map_or(start == 0, Version::is_unset_base) {
+        base.make_base(kind);
+    }
+    base
 }
 
 /// The notes for `write`, which overwrites the versions `replaced`: the state of each run that may continue

@@ -23,7 +23,7 @@ use crate::node::{Keyspace, Locked, WriteBatch};
 use crate::protocol::gc::horizon::RETENTION_MS;
 use crate::protocol::seat::Standing;
 use crate::types::planted::{Wrong, is_planted};
-use crate::types::{PartitionId, WallMs};
+use crate::types::{Hlc, PartitionId, WallMs};
 
 /// The number of expired hash fields that one call of `DataPlane::end` removes, shared among its hashes.
 const FIELDS_AT_ONCE: usize = 1_000;
@@ -75,20 +75,24 @@ impl DataPlane {
             }
             // Replicate the following changes like a command's writes.
             locked.stage.fan_out(true);
-            let grace_for_split_ms = horizon.map_or(0, |horizon| {
-                let written = locked.deadline_written(&due.key).unwrap_or_default();
-                let horizon = horizon.lock();
-                if horizon.applies_to(due.partition, written) {
-                    horizon.collection_grace_ms(now, written)
-                } else {
-                    now.0
-                }
-            });
-            let key_grace_ms = self.grace_for(due, grace_ms).max(grace_for_split_ms);
-            let mut outcome = locked.end(due, key_grace_ms);
+            let least_grace_ms = self.grace_for(due, grace_ms);
+            // How long a TTL that was written at this time may have an extension that has not arrived.
+            let grace_of = |written: Hlc| {
+                let for_split_ms = horizon.map_or(0, |horizon| {
+                    let horizon = horizon.lock();
+                    if horizon.applies_to(due.partition, written) {
+                        horizon.collection_grace_ms(now, written)
+                    } else {
+                        now.0
+                    }
+                });
+                for_split_ms.max(least_grace_ms)
+            };
+            let written = locked.deadline_written(&due.key).unwrap_or_default();
+            let mut outcome = locked.end(due, grace_of(written));
             // The collection lives on, but some of its fields may have expired.
             if outcome == Ended::Not && !keeps_fields {
-                match locked.reclaim_fields(&due.key, share) {
+                match locked.reclaim_fields(&due.key, share, &grace_of) {
                     Some(removed) => fields += removed as u64,
                     None => outcome = Ended::Cold,
                 }

@@ -1,27 +1,34 @@
 //! The schedule of the node's periodic work. One worker runs a *step* every 100 ms, and calls each job that is due.
 //!
 //! - `reclaim` expires and evicts keys, and collects tombstones.
+//! - `locked_keys` expires and evicts the keys that transactions never leave free.
+//! - `between_scripts` gives that work a turn in the partitions that slow scripts never leave free.
 //! - `tombstone_age` decides which tombstones are old enough for that.
 //! - `watermarks` logs how far this node's own writes are complete.
 //! - `stability` releases partitions that have moved, once the cluster is stable.
 //!
 //! The other jobs belong to the parts of the node whose state they maintain.
 
+mod between_scripts;
+mod locked_keys;
 mod reclaim;
 mod stability;
 mod tombstone_age;
 mod watermarks;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::locked_keys::queue_for_locks;
 use self::reclaim::{Tombstones, reclaim};
 use self::stability::StablePeriod;
 use self::tombstone_age::{TombstoneAge, expired_everywhere_ms};
 use self::watermarks::OwnWatermarks;
 use crate::config::memory_at_start;
 use crate::env::clock::sleep;
+use crate::env::task;
 use crate::node::Node;
 use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
@@ -56,7 +63,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
     let mut down = Vec::new();
     let mut steps = 0_u64;
     let (mut is_releasing, mut is_collecting) = (false, false);
-    let mut own = OwnWatermarks::begin(&node);
+    let own = Rc::new(RefCell::new(OwnWatermarks::begin(&node)));
     let mut memory_bytes = memory_at_start();
     watch_isolation(&node);
     loop {
@@ -96,7 +103,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
             node.backups.let_go(now, is_there);
         }
         if steps.is_multiple_of(WATERMARK_STEPS) {
-            own.step(&node);
+            take_watermark(&worker, &own);
             Bus(&node).prune_publishers();
             measure_unevictable(&node);
         }
@@ -118,6 +125,25 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         };
         is_collecting = reclaim(&worker, node.time().certain(), tombstones).await > 0;
         super::transaction::expire_strong_keys(&worker);
+        queue_for_locks(&worker);
+    }
+}
+
+/// Takes a watermark. If a long script is in the way, a task does that, and the upkeep that the script has held up.
+fn take_watermark(worker: &Rc<Worker>, own: &Rc<RefCell<OwnWatermarks>>) {
+    let node = &worker.node;
+    node.keyspace.tick(node.clock.wall());
+    let is_task_running = Rc::strong_count(own) > 1;
+    match node.keyspace.moment_unless_busy() {
+        Some(moment) => own.borrow_mut().step(node, moment),
+        None if is_task_running => {}
+        None => {
+            let (worker, own) = (Rc::clone(worker), Rc::clone(own));
+            task::local("upkeep between scripts", async move {
+                let moment = between_scripts::visit_all(&worker).await;
+                own.borrow_mut().step(&worker.node, moment);
+            });
+        }
     }
 }
 

@@ -854,3 +854,136 @@ fn a_counter_that_one_site_collects_while_others_increment_is_counted_once() {
         });
     }
 }
+
+/// Counts 40 times at each site with `add`, while site 0 collects. Returns the total that it has taken.
+async fn count_and_collect(cluster: &Cluster, zones: u8, add: &str, take: &str) -> usize {
+    let mut clients: Vec<_> = (0..zones).map(|it| cluster.connect(it)).collect();
+    let collect = async || {
+        let reply = local(cluster, 0, take).await.replace("(nil)", "0");
+        let count = reply.trim_start_matches('[').split([',', ']']).next();
+        count.unwrap().parse::<usize>().unwrap()
+    };
+    let mut taken = 0;
+    for turn in 0..40 {
+        for client in &mut clients {
+            client.ask_all(&add.split("; ").collect::<Vec<_>>()).await;
+        }
+        if [0, 7, 8, 9].contains(&(turn % 10)) {
+            taken += collect().await;
+        }
+        cluster.wait_ms(if turn % 13 == 6 { 300 } else { 9 }).await;
+    }
+    for _ in 0..2 {
+        cluster.wait_ms(300).await;
+        taken += collect().await;
+    }
+    taken
+}
+
+/// Regression: HEXPIRE stored a counter's sum as a value, which brought back what another site had collected.
+fn collect_with_changing_ttls(layout: Layout) {
+    const FIELD: [&str; 3] = ["HSET @ n 1000", "HINCRBY @ n 1", "HGETDEL @ FIELDS 1 n"];
+    const WHOLE: [&str; 3] = [FIELD[0], FIELD[1], "MULTI; HGET @ n; DEL @; EXEC"];
+    const STRING: [&str; 3] = ["SET @ 1000", "INCR @", "GETDEL @"];
+    let cases = [
+        (FIELD, "$; HEXPIRE @ 900 FIELDS 1 n"),
+        (FIELD, "HPEXPIRE @ 900000 FIELDS 1 n; $"),
+        (FIELD, "MULTI; $; HEXPIRE @ 900 FIELDS 1 n; EXEC"),
+        (FIELD, "$; HEXPIRE @ 900 NX FIELDS 1 n"),
+        (
+            FIELD,
+            "HGETEX @ EX 900 FIELDS 1 n; $; HPERSIST @ FIELDS 1 n",
+        ),
+        (FIELD, "EXPIRE @ 900; $; PERSIST @"),
+        (WHOLE, "$; HEXPIRE @ 900 FIELDS 1 n"),
+        (STRING, "$; EXPIRE @ 900"),
+        (STRING, "GETEX @ EX 900; $; PERSIST @"),
+        (STRING, "MULTI; $; GETEX @ EX 900; EXEC"),
+    ];
+    sites(layout, async move |cluster| {
+        for (index, ([set, add, take], frame)) in cases.into_iter().enumerate() {
+            for start in [0, 1_000] {
+                let key = format!("l:{index}:{start}");
+                let [set, add, take] =
+                    [set, &frame.replace('$', add), take].map(|it| it.replace('@', &key));
+                if start > 0 {
+                    cluster.ask(1, &set).await;
+                    cluster.wait_ms(300).await;
+                }
+                let taken = count_and_collect(cluster, layout.1, &add, &take).await;
+                let counted = start + 40 * usize::from(layout.1);
+                assert_eq!(taken, counted, "{add} on {layout:?}");
+            }
+        }
+    });
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn no_change_of_a_ttl_brings_a_collected_count_back() {
+    collect_with_changing_ttls(PAIR);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn no_change_of_a_ttl_brings_a_collected_count_back_on_more_nodes() {
+    [TWO_BY_TWO, THREE_ZONES]
+        .into_iter()
+        .for_each(collect_with_changing_ttls);
+}
+
+/// The collecting site corrects the increment before the HEXPIRE arrives, and must not outrank that.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_ttl_in_flight_applies_to_a_counter_that_was_collected() {
+    sites(PAIR, async |cluster| {
+        expect(cluster, 1, "HINCRBY l:h n 5", "5").await;
+        cluster.wait_ms(300).await;
+        expect(cluster, 0, "HGETDEL l:h FIELDS 1 n", "[5]").await;
+        expect(cluster, 1, "HINCRBY l:h n 1", "6").await;
+        cluster.wait_ms(10).await;
+        expect(cluster, 1, "HEXPIREAT l:h 4000000000 FIELDS 1 n", "[1]").await;
+        cluster.wait_ms(300).await;
+        for node in 0..2 {
+            expect(cluster, node, "HGET l:h n", "1").await;
+            expect(cluster, node, "HEXPIRETIME l:h FIELDS 1 n", "[4000000000]").await;
+        }
+    });
+}
+
+/// Regression: the increment dropped the tombstone, so the EXPIRE brought back the value to which the counter was set.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn an_expire_in_flight_brings_no_collected_string_back() {
+    sites(PAIR, async |cluster| {
+        expect(cluster, 1, "SET l:n 1000; INCR l:n", "1001").await;
+        cluster.wait_ms(300).await;
+        expect(cluster, 1, "EXPIREAT l:n 4000000000", "1").await;
+        expect(cluster, 0, "GETDEL l:n", "1001").await;
+        expect(cluster, 0, "INCR l:n", "1").await;
+        cluster.wait_ms(300).await;
+        for node in 0..2 {
+            expect(cluster, node, "GET l:n", "1").await;
+        }
+    });
+}
+
+/// The extension has none of the counter's increments, so active expiry must wait for it.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_counter_whose_ttl_is_extended_at_the_last_moment_keeps_its_count() {
+    sites(PAIR, async |cluster| {
+        cluster.set_round_trip(0, 1, 400);
+        cluster.wait_ms(3_000).await;
+        for node in 0..2 {
+            let count = format!("HSET l:{{h}}{node} a b; HINCRBY l:{{h}}{node} n 5");
+            expect(cluster, node, &count, "5").await;
+            let expire = format!("HPEXPIRE l:{{h}}{node} 1000 FIELDS 1 n");
+            expect(cluster, node, &expire, "[1]").await;
+            cluster.wait_ms(980).await;
+            expect(cluster, node, &expire.replace("1000", "9000"), "[1]").await;
+            cluster.wait_ms(1_000).await;
+            expect(cluster, 1 - node, &format!("HGET l:{{h}}{node} n"), "5").await;
+        }
+    });
+}

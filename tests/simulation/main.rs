@@ -80,6 +80,7 @@ mod thresholds;
 mod tracking;
 mod transactions;
 mod unread_keys;
+mod upkeep;
 mod visible_writes;
 mod witnesses;
 

@@ -1,5 +1,7 @@
 //! Locks the partitions of a command. If a long script holds one, decides whether the command waits or gets BUSY.
 
+use std::time::Duration;
+
 use crate::commands::registry::Command;
 use crate::commands::spec::KeySpec;
 use crate::commands::{CommandError, scripting, sort};
@@ -38,7 +40,7 @@ fn lock_by_spec(
     argv: Argv<'_>,
     place: Option<Place>,
 ) -> Result<(), Busy> {
-    match command.spec.keys {
+    let locked = match command.spec.keys {
         KeySpec::None => Ok(()),
         // The command locks one partition after the other by itself.
         KeySpec::All => node.keyspace.long_scripts.any_holder().map_or(Ok(()), Err),
@@ -53,6 +55,13 @@ fn lock_by_spec(
                 _ => keys.try_lock_many(command.keys(argv)),
             }
         }
+    };
+    match node.keyspace.long_scripts.reserved() {
+        // Upkeep has its turn first.
+        Some(id) if scripting::is_script(command) && keys.has_locked(id) => {
+            locked.and(Err(Busy(Duration::ZERO)))
+        }
+        _ => locked,
     }
 }
 
@@ -63,6 +72,6 @@ pub(in crate::commands) fn busy_error(
     Busy(age): Busy,
 ) -> Option<CommandError> {
     let threshold = node.config.load().client.busy_reply_threshold_ms;
-    // A blocked client stays blocked.
-    (age.as_millis() >= threshold.into() && !session.again).then_some(BUSY)
+    // A blocked client stays blocked. The age is zero if the command waits only for upkeep.
+    (!age.is_zero() && age.as_millis() >= threshold.into() && !session.again).then_some(BUSY)
 }

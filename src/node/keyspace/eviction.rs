@@ -253,19 +253,21 @@ impl<'k> Search<'k> {
         self.breadth == Breadth::Somewhere && self.node.is_some_and(|it| it.is_key_in_use(id, key))
     }
 
-    /// Samples keys of a partition, and keeps the best candidate. Skips the keys of prepared transactions.
+    /// Samples keys of a partition, and keeps the best candidate. Skips the keys of prepared transactions, except in a
+    /// cluster's last search: the seat can wait for such a key.
     fn sample(&mut self, id: PartitionId, sampler: &mut Sampler) {
         let Ok(partition) = self.keyspace.lock_unless_busy(id) else {
             return;
         };
         let prepared = LedgerView::of(self.keyspace, id, &partition).prepared_keys();
         let (keyspace, breadth, spaces) = (self.keyspace, self.breadth, partition.spaces());
+        let can_wait = breadth == Breadth::Everywhere && self.node.is_some();
         // The internal database holds the state of transactions, which is never evicted.
         for (database, space) in spaces.filter(|(it, _)| *it != Database::INTERNAL) {
             let mut offer = |idle, slot: &Slot| {
                 let withholds = |it: &Withheld| it.contains(self.keyspace, id, slot.entry.key());
                 let token = slot.token;
-                let is_prepared = prepared.contains(&LockId { database, token });
+                let is_prepared = !can_wait && prepared.contains(&LockId { database, token });
                 let is_idlest = self.best.as_ref().is_none_or(|best| idle > best.idle);
                 if is_idlest
                     && !is_prepared

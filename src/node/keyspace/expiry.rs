@@ -10,7 +10,7 @@
 //!
 //! A string's life ends in two steps: `reap_due` turns it into a tombstone, and `forget` later drops that. An entry has
 //! the flag `COUNTED` until the first step. A *token* is a key's hash, and a key is *prepared* while an undecided
-//! transaction may write it.
+//! transaction may write it. Expiry skips a prepared or locked key at first, and then queues for its lock.
 
 pub(in crate::node) mod cold;
 mod collections;
@@ -26,10 +26,11 @@ use super::collection::removed_counters::RemovedCounters;
 use super::events::EXPIRED;
 use super::locked::Locked;
 use super::partition::Space;
+use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::sim_hooks::copies;
 use crate::node::storage::wal::batch::WriteBatch;
-use crate::node::transaction::LedgerView;
+use crate::node::transaction::{KeyLock, LedgerView, Upkeep};
 use crate::protocol::gc::outage::OutageId;
 use crate::protocol::transaction::LockId;
 use crate::protocol::transaction::locks::Scope;
@@ -44,6 +45,9 @@ pub(crate) use fields::Expired;
 /// How often a key with losing values is checked until its delete or expiry is stable.
 const LOSERS_PERIOD_MS: u64 = 5_000;
 
+/// Expiry queues for the lock of a key that is this much overdue. Most locks end sooner, and need no task.
+const QUEUES_AFTER_MS: u64 = 200;
+
 /// Reaps up to `budget` expired keys, and returns their number. Expired collections and hashes with expired fields are
 /// added to `overdue` instead, and checked again later.
 pub fn reap_due(
@@ -53,21 +57,17 @@ pub fn reap_due(
     budget: usize,
     overdue: &mut Vec<Overdue>,
 ) -> usize {
-    let postpone_none = |_: PartitionId, _: LockId, _: WallMs| false;
-    reap_due_except(keyspace, write_batch, now, budget, overdue, &postpone_none)
+    reap_due_except(keyspace, write_batch, now, budget, overdue, None)
 }
 
-/// Says whether a transaction still needs a key that has expired at this time.
-type IsPostponed<'a> = &'a dyn Fn(PartitionId, LockId, WallMs) -> bool;
-
-/// Like [`reap_due`], but it leaves the postponed keys to a later call.
+/// Like [`reap_due`], but it leaves the keys that the transactions of `node` still need to a later call.
 pub(crate) fn reap_due_except(
     keyspace: &Keyspace,
     write_batch: &mut WriteBatch,
     now: WallMs,
     budget: usize,
     overdue: &mut Vec<Overdue>,
-    is_postponed: IsPostponed<'_>,
+    node: Option<&Node>,
 ) -> usize {
     let partitions = from_random_start(keyspace, write_batch);
     let mut pass = ExpiryPass {
@@ -75,7 +75,7 @@ pub(crate) fn reap_due_except(
         write_batch,
         now,
         budget,
-        is_postponed,
+        node,
         reaped: 0,
         overdue: Vec::new(),
     };
@@ -117,7 +117,7 @@ struct ExpiryPass<'a> {
     now: WallMs,
     /// The most keys to reap or to list as overdue.
     budget: usize,
-    is_postponed: IsPostponed<'a>,
+    node: Option<&'a Node>,
     reaped: usize,
     overdue: Vec<Overdue>,
 }
@@ -125,6 +125,21 @@ struct ExpiryPass<'a> {
 impl ExpiryPass<'_> {
     fn budget_left(&self) -> usize {
         self.budget.saturating_sub(self.reaped + self.overdue.len())
+    }
+
+    /// Whether a transaction still needs what has expired of a key at `due`. That is any holder of the lock if the
+    /// removal `is_write`, because it would then restart. Overdue work is deferred until the key is free.
+    fn must_wait(&self, lock: KeyLock, prepared: &Scope, due: WallMs, is_write: bool) -> bool {
+        let deadline = if is_write { WallMs(u64::MAX) } else { due };
+        let postpones = |node: &Node| node.postpones_expiry(lock.partition, lock.id, deadline);
+        let must_wait = prepared.contains(&lock.id) || self.node.is_some_and(postpones);
+        if must_wait
+            && self.now.0.saturating_sub(due.0) >= QUEUES_AFTER_MS
+            && let Some(node) = self.node
+        {
+            node.defer_upkeep(lock, Upkeep::Expire);
+        }
+        must_wait
     }
 
     /// Handles the keys whose TTL has ended, except those that are `prepared`.
@@ -139,8 +154,12 @@ impl ExpiryPass<'_> {
         while self.budget_left() > 0
             && let Some((due, token)) = space.expiring.pop_due(self.now)
         {
-            let lock = LockId { database, token };
-            if prepared.contains(&lock) || (self.is_postponed)(id, lock, due) {
+            let lock = KeyLock {
+                partition: id,
+                id: LockId { database, token },
+            };
+            let is_write = false;
+            if self.must_wait(lock, prepared, due, is_write) {
                 skipped.push((due, token));
                 continue;
             }
@@ -200,11 +219,14 @@ impl ExpiryPass<'_> {
         space: &mut Space,
         prepared: &Scope,
     ) {
-        // The removal of any field changes the hash, so it waits for every lock.
-        let is_postponed = self.is_postponed;
-        let is_held = |token| {
-            let lock = LockId { database, token };
-            prepared.contains(&lock) || is_postponed(id, lock, WallMs(u64::MAX))
+        let is_held = |token, due| {
+            let lock = KeyLock {
+                partition: id,
+                id: LockId { database, token },
+            };
+            // The removal of any field changes the hash.
+            let is_write = true;
+            self.must_wait(lock, prepared, due, is_write)
         };
         for (token, key) in space.check_fields(self.now, self.budget_left(), is_held) {
             space.hide_if_expired(self.keyspace, token, &key, self.now);

@@ -3,6 +3,8 @@
 //! A worker that blocks on such a partition stalls all its clients. So commands and periodic tasks lock through
 //! [`Keyspace::lock_unless_busy`], and try again later. Repair and replica reads wait a little longer, until the
 //! partition is *stuck*. A quick script on an ordinary worker is never listed here.
+//!
+//! Upkeep that has met a long script *reserves* its partition, so that it gets a turn before the next script.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::SeqCst};
@@ -114,9 +116,33 @@ pub(crate) struct LongScripts {
     /// The length of `running`, so that checking an empty list needs no lock.
     count: AtomicUsize,
     running: Mutex<Vec<Arc<LongScript>>>,
+    /// The partition in which no script may start, plus 1. 0: there is none.
+    reserved: AtomicUsize,
+}
+
+/// Keeps new scripts out of a partition until it is dropped.
+pub(crate) struct Reservation<'s>(&'s LongScripts);
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.reserved.store(0, SeqCst);
+    }
 }
 
 impl LongScripts {
+    /// Only one task reserves partitions, one at a time.
+    pub(crate) fn reserve(&self, id: PartitionId) -> Reservation<'_> {
+        let before = self.reserved.swap(usize::from(id.0) + 1, SeqCst);
+        assert_eq!(before, 0, "only one partition is reserved at a time");
+        Reservation(self)
+    }
+
+    #[inline]
+    pub(crate) fn reserved(&self) -> Option<PartitionId> {
+        let number = self.reserved.load(SeqCst).checked_sub(1)?;
+        Some(PartitionId(number as u16))
+    }
+
     pub(crate) fn add(&self, script: LongScript) -> Arc<LongScript> {
         let (script, mut running) = (Arc::new(script), self.running.lock());
         running.push(Arc::clone(&script));

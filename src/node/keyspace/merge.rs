@@ -30,6 +30,7 @@ pub use export::spelled;
 
 use self::simple::Verdict;
 use super::Place;
+use super::collection::removed_counters::KeyRemovals;
 use super::lazy_free::is_large;
 use super::locked::Locked;
 use super::partition::Residency;
@@ -248,6 +249,9 @@ impl Locked<'_> {
                 watched.presume_collected(self.keyspace, key);
             }
             watched.merged(self, key);
+        }
+        if ours.is_counted() {
+            KeyRemovals::of(self, place, key).remove_value_again(&mut ours);
         }
         Ok(Absorbed::Changed { hidden })
     }

@@ -343,6 +343,9 @@ impl Locked<'_> {
             KeyRemovals::of(self, place, key).note_all();
         }
         let mut record = header.map_or_else(|| self.record(key), Ok)?;
+        if record.is_counted() && self.stage.has_local_keys() {
+            KeyRemovals::of(self, place, key).note_string(&record);
+        }
         let string_versions = record.sibling_count();
         let mint = self.mint_for(place, key, record.history());
         let old_dots = dots(&record);

@@ -211,8 +211,8 @@ impl<'p> LedgerView<'p> {
         verdicts.collect()
     }
 
-    /// The keys that its intents may write. Expiry and eviction leave them alone. If an entry cannot be read, that is
-    /// the whole partition.
+    /// The keys that its entries may still write here. Expiry and eviction wait for them. If an entry cannot be read,
+    /// that is the whole partition.
     pub(in crate::node) fn prepared_keys(self) -> Scope {
         match self.locks() {
             Ok(locks) if !matches!(self, Self::Cold | Self::Unreadable) => Scope::Keys(locks),
@@ -220,12 +220,12 @@ impl<'p> LedgerView<'p> {
         }
     }
 
-    /// The locks of all intents, and of all records that are no stubs.
+    /// The locks of all intents and commit records that this node has not merged.
     fn locks(self) -> Result<BTreeSet<LockId>, Malformed> {
         let mut locks = BTreeSet::new();
         for entry in self.decoded() {
             let (field, value) = entry?;
-            if field.writer(value).is_some() {
+            if self.unapplied(field, value).is_some() {
                 for lock in Intent::locks(value)? {
                     locks.insert(lock?);
                 }

@@ -20,6 +20,7 @@
 //! | `bases` | keeps those versions while an intent names them |
 //! | `term` | writes the terms and records of the commit in one round |
 //! | `undecided_expiry` | finds the transactions that may change a TTL which a scan must judge |
+//! | `upkeep` | lists the expiry and eviction that wait for a key's lock |
 //! | `usage` | keeps the idle times of a transaction's keys |
 //! | `legacy` | applies the intents of releases before 0.3.0 |
 //!
@@ -44,6 +45,7 @@ mod string_excerpt;
 mod table;
 mod term;
 mod undecided_expiry;
+mod upkeep;
 mod usage;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -71,6 +73,7 @@ pub(crate) use self::string_excerpt::{LackedRanges, StringExcerpt};
 pub(crate) use self::table::{KeyTable, Known, Slot};
 pub(crate) use self::term::{Attempts, Term, is_fenced};
 pub(crate) use self::undecided_expiry::{EarlierWriter, UndecidedExpiry};
+pub(crate) use self::upkeep::{DeferredUpkeep, KeyLock, Upkeep};
 pub(crate) use self::usage::{note_reads, stored_usage};
 use super::{Keyspace, Locked, Node};
 use crate::membership::Capability;
@@ -150,6 +153,7 @@ pub(crate) struct Transactions {
     pub(crate) locks: Locks,
     pub(crate) attempts: Attempts,
     pub(crate) stats: TransactionStats,
+    pub(crate) upkeep: DeferredUpkeep,
     /// Wakes the recovery task: a request waits for an intent that has lost its executor.
     pub(crate) orphaned: Notify,
     /// The monotonic time at which a seat last moved, or a peer went up or down.
@@ -169,6 +173,7 @@ impl Transactions {
             locks: Locks::new(partitions),
             attempts: Attempts::default(),
             stats: TransactionStats::default(),
+            upkeep: DeferredUpkeep::default(),
             orphaned: Notify::new(),
             rerouted_ms: AtomicU64::new(0),
             replicas_used_until_ms: AtomicU64::new(0),

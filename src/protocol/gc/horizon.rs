@@ -245,7 +245,8 @@ impl Horizon {
     }
 
     /// Whether expired hash fields must stay, because they may outrank or end the writes of another member. An
-    /// extended field is a new version, so their removal after a long split ends none.
+    /// extended field is a new version, so their removal after a long split ends none. Counters also wait for
+    /// [`Self::collection_grace_ms`].
     pub(crate) fn keeps_fields(&self) -> bool {
         if is_planted(Wrong::ExpiryIgnoresAbsentWriters) {
             return false;

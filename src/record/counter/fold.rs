@@ -108,7 +108,7 @@ pub(in crate::record) fn fold_runs(kind: Kind, versions: &mut Versions, retired:
     if versions.len() <= SPARED + 1 || retired.is_empty() {
         return;
     }
-    // HEXPIRE and HPERSIST write a sum and leave the runs, which count again if that sum loses.
+    // Up to release 0.8.0, HEXPIRE and HPERSIST wrote a sum and left the runs, which count again if that sum loses.
     let has_or_had_ttl = |it: &Version| {
         // Those commands keep the old stamp under a new dot.
         let is_retimed = it.stamp != it.dot.hlc;

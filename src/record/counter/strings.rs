@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::number::Number;
 use super::{
-    Annotation, Counts, Increment, IntentTags, Versions, overwrite_notes, summed_values, winner,
+    Annotation, Counts, Increment, IntentTags, RemovedCount, Versions, overwrite_notes,
+    summed_values, winner,
 };
 use crate::record::{Cell, Kind, Record, Version};
 use crate::types::{Hlc, WallMs};
@@ -148,6 +149,14 @@ impl Record {
             ..shown
         });
         cell.versions.sort_by_key(Version::order);
+    }
+
+    /// Replaces the copies of a removed counter's value by a base of 0.
+    pub(crate) fn discount(&mut self, count: &RemovedCount, mint: Mint, actors: &ActorTable) {
+        self.cover(mint);
+        if let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) {
+            count.take_from(Kind::String, &mut cell.versions, mint.dot, None, actors);
+        }
     }
 
     /// Removes the values that lose under `lww`. The sum depends on their notes, so those move to the run `by`, which

@@ -71,6 +71,17 @@ pub(super) async fn reclaim(worker: &Worker, now: WallMs, tombstones: Tombstones
     checked
 }
 
+/// Removes as many expired keys and fields as one step would. The caller commits the writes.
+pub(super) async fn expire_all(worker: &Worker, now: WallMs) {
+    for _ in 0..CHUNKS_MAX {
+        if expire_chunk(worker, now).await < CHUNK_KEYS {
+            break;
+        }
+        worker.publish_events();
+        tokio::task::yield_now().await;
+    }
+}
+
 /// Removes one chunk of expired keys, and returns how many items it handled.
 async fn expire_chunk(worker: &Worker, now: WallMs) -> usize {
     let keyspace = &worker.node.keyspace;
@@ -86,7 +97,7 @@ async fn expire_chunk(worker: &Worker, now: WallMs) -> usize {
         worker.node.expiry_limit(now),
         CHUNK_KEYS,
         &mut overdue,
-        &|at, key, deadline| worker.node.postpones_expiry(at, key, deadline),
+        Some(&worker.node),
     );
     // Every replica expires its own strings. An `overdue` collection needs a replicated delete from its seat.
     let mut ended = 0;

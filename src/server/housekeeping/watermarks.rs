@@ -32,12 +32,12 @@ impl OwnWatermarks {
         Self::default()
     }
 
-    /// Takes a new watermark, and logs the latest one whose writes are all in the commit log.
-    pub(super) fn step(&mut self, node: &Node) {
-        node.keyspace.tick(node.clock.wall());
-        let Some(moment) = node.keyspace.moment_unless_busy() else {
+    /// Adds a new watermark, and logs the latest one whose writes are all in the commit log.
+    pub(super) fn step(&mut self, node: &Node, moment: Moment) {
+        // One that has waited for a long script can have been overtaken.
+        if self.watermarks.back().is_some_and(|it| it.at > moment.at) {
             return;
-        };
+        }
         self.watermarks.push_back(moment);
         // The latest fully logged watermark covers all earlier ones.
         let last = self.watermarks.iter().rfind(|moment| moment.is_logged());

@@ -41,17 +41,36 @@ pub(in crate::server) fn expire_strong_keys(worker: &Rc<Worker>) {
             let due = keys.iter().filter(|key| inspect(&worker, key, 1).is_some());
             let (held, free): (Vec<Key>, Vec<Key>) = due.cloned().partition(is_in_use);
             for key in held {
-                task::local("strong expiry", expire(Rc::clone(&worker), vec![key]));
+                task::local("strong expiry", drain(Rc::clone(&worker), vec![key]));
             }
             if !free.is_empty() {
-                expire(Rc::clone(&worker), free).await;
+                let rest = expire(&worker, &free).await;
+                if !rest.is_empty() {
+                    task::local("strong expiry", drain(Rc::clone(&worker), rest));
+                }
             }
         }
     });
 }
 
-/// The removals from these locked keys. Adds their events to `events`.
-fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k Key)>) -> Plan {
+/// Repeats the transaction while it cannot hold all expired fields. One for each step would fall behind a fast writer.
+async fn drain(worker: Rc<Worker>, mut keys: Vec<Key>) {
+    while !keys.is_empty() && !worker.node.is_paused() {
+        keys = expire(&worker, &keys).await;
+    }
+}
+
+/// What follows the commit of a plan.
+#[derive(Default)]
+struct Sequel<'k> {
+    events: Vec<(EventKind, &'k Key)>,
+    /// The hashes that have used up their share of the transaction.
+    unfinished: Vec<Key>,
+}
+
+/// The removals from these locked keys.
+fn plan<'k>(worker: &Worker, keys: &'k [Key], sequel: &mut Sequel<'k>) -> Plan {
+    let (events, share) = (&mut sequel.events, FIELDS_MAX / keys.len());
     let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     // The plan's time stays zero, so that its effects find the expired data.
     let mut plan = Plan {
@@ -59,7 +78,7 @@ fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k K
         ..Plan::default()
     };
     for key in keys {
-        let Some((fingerprint, expired)) = inspect(worker, key, FIELDS_MAX / keys.len()) else {
+        let Some((fingerprint, expired)) = inspect(worker, key, share) else {
             continue;
         };
         let operation = match expired {
@@ -73,6 +92,9 @@ fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k K
             }
             Expired::Fields(removal) => {
                 events.push((FIELD_EXPIRED, key));
+                if matches!(&removal, Operation::Remove { names, .. } if names.len() == share) {
+                    sequel.unfinished.push(key.clone());
+                }
                 removal
             }
             Expired::Cold => {
@@ -94,13 +116,14 @@ fn plan<'k>(worker: &Worker, keys: &'k [Key], events: &mut Vec<(EventKind, &'k K
     plan
 }
 
-async fn expire(worker: Rc<Worker>, keys: Vec<Key>) {
+/// Runs one transaction. Returns the keys that need another at once.
+async fn expire(worker: &Rc<Worker>, keys: &[Key]) -> Vec<Key> {
     let (node, keyspace) = (&worker.node, &worker.node.keyspace);
     let timeout_ms = node.routing().request_timeout_ms;
     let terms = Terms::internal(new_owner(node, age(node)), timeout_ms);
-    let mut events = Vec::new();
-    let outcome = Attempt::new(Rc::clone(&worker), terms, timeout_ms)
-        .run_plan(&keys, || plan(&worker, &keys, &mut events))
+    let mut sequel = Sequel::default();
+    let outcome = Attempt::new(Rc::clone(worker), terms, timeout_ms)
+        .run_plan(keys, || plan(worker, keys, &mut sequel))
         .await;
     if matches!(&outcome, Outcome::Restart(error) if error == CONTENDED) {
         worker
@@ -109,14 +132,16 @@ async fn expire(worker: Rc<Worker>, keys: Vec<Key>) {
             .borrow_mut()
             .extend(keys.iter().cloned());
     } else if let Outcome::Committed(_) = outcome {
-        for (event, key) in events {
+        for (event, key) in sequel.events {
             keyspace
                 .sums
                 .expired_keys
                 .fetch_add(u64::from(event == EXPIRED), Relaxed);
             keyspace.events.note(event, key.database, &key.name);
         }
+        return sequel.unfinished;
     }
+    Vec::new()
 }
 
 /// The fingerprint of a key whose seat is this node, and what has expired of it.

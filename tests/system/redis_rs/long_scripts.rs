@@ -117,3 +117,25 @@ fn a_script_that_may_use_any_key_holds_all_keys() {
     assert_eq!(server.connect().ask("SCRIPT KILL").unwrap(), Reply::ok());
     assert_eq!(other.read().unwrap(), Reply::ok());
 }
+
+/// Regression: housekeeping skipped a partition that a script held, so nothing expired under a pipeline of them.
+#[test]
+#[ignore = "second tier: slow or timed"]
+fn keys_expire_between_slow_scripts() {
+    let (server, _directory) = node();
+    let (mut other, mut busy) = (server.connect(), server.connect());
+    let script = "local began = redis.call('time') repeat local now = redis.call('time') \
+        until (now[1] - began[1]) * 1e6 + now[2] - began[2] > 2e5";
+    let request = encode(&["EVAL", script, "1", "held"].map(str::as_bytes));
+    for command in [
+        "CONFIG SET notify-keyspace-events Ex",
+        "SET a{held} v PX 1000",
+    ] {
+        assert_eq!(other.ask(command).unwrap(), Reply::ok());
+    }
+    ask(&mut other, "SUBSCRIBE __keyevent@0__:expired");
+    // These take two minutes.
+    busy.send(&request.repeat(600)).unwrap();
+    other.timeout(Duration::from_secs(30)).unwrap();
+    assert!(matches!(other.read().unwrap(), Reply::Array(_)));
+}

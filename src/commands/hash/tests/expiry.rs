@@ -81,14 +81,12 @@ fn concurrent_commands_merge_as_the_manual_says() {
     const SOON: &str = "HEXPIREAT h 1800000000 FIELDS 1 f";
     const LATE: &str = "HEXPIREAT h 1900000000 FIELDS 1 f";
     const ADD: &str = "HINCRBY h f 1";
-    let cases: [(&[&str], &[&str], &str, &str); 7] = [
+    let cases: [(&[&str], &[&str], &str, &str); 5] = [
         (&["HSET h f 7"], &[SOON], "7", "[:-1]"),
         (&[LATE], &[SOON], "5", "[:1800000000]"),
-        (&[SOON], &["HDEL h f"], "5", "[:1800000000]"),
         (&[SOON], &[ADD], "6", "[:1800000000]"),
         (&[ADD, SOON, ADD], &[ADD, LATE], "8", "[:1900000000]"),
         (&["HSET h f 7"], &[ADD, SOON], "8", "[:-1]"),
-        (&[SOON, "HPERSIST h FIELDS 1 f"], &["DEL h"], "5", "[:-1]"),
     ];
     for (one, other, value, deadline) in cases {
         let shown = [("HGET h f", value), ("HEXPIRETIME h FIELDS 1 f", deadline)];
@@ -98,25 +96,67 @@ fn concurrent_commands_merge_as_the_manual_says() {
     }
 }
 
-/// Two nodes have a counter at 5 with a TTL. It expires on one, while the other runs `line` in time.
-fn after_expiry_on_one_side(line: &str) -> [Bench; 2] {
+/// Regression: the new version held the counter's sum, so increments that the other node had removed came back.
+#[test]
+fn a_change_of_the_ttl_keeps_a_removed_value_but_no_removed_increment() {
+    const FIRST: &str = "HEXPIREAT h 1900000000 FIELDS 1 f";
+    for (change, deadline) in [
+        ("HEXPIREAT h 1800000000 FIELDS 1 f", "[:1800000000]"),
+        ("HGETEX h EXAT 1800000000 FIELDS 1 f", "[:1800000000]"),
+        ("HPERSIST h FIELDS 1 f", "[:-1]"),
+        ("HGETEX h PERSIST FIELDS 1 f", "[:-1]"),
+    ] {
+        for removal in ["HDEL h f", "HGETDEL h FIELDS 1 f", "DEL h"] {
+            for (start, value) in [
+                (&["HSET h f 5", FIRST][..], "5"),
+                (&["HINCRBY h f 5", FIRST], "0"),
+                (&["HSET h f 5", "HINCRBY h f 2", FIRST], "5"),
+            ] {
+                let shown = [("HGET h f", value), ("HEXPIRETIME h FIELDS 1 f", deadline)];
+                apart(start, &[change], &[removal], &shown);
+            }
+        }
+    }
+}
+
+/// Two nodes have a counter at 5 with a TTL. It expires on one, while the other runs `line` in time. The first runs
+/// active expiry with a grace period, and must remove this many fields.
+fn after_expiry_on_one_side(
+    others: &[&str],
+    line: &str,
+    grace_ms: u64,
+    removed: usize,
+) -> [Bench; 2] {
     let mut pair = Bench::apart();
-    pair[0].run("HINCRBY h f 5");
-    pair[0].run("HPEXPIRE h 100 FIELDS 1 f");
+    for command in others
+        .iter()
+        .chain(&["HINCRBY h f 5", "HPEXPIRE h 100 FIELDS 1 f"])
+    {
+        pair[0].run(command);
+    }
     Bench::meet(&mut pair);
     pair[1].run(line);
     pair.iter().for_each(|bench| bench.pass(100));
-    assert_eq!(pair[0].reclaim_fields(), 1);
+    assert_eq!(pair[0].reclaim_fields_after(grace_ms), removed);
     Bench::meet(&mut pair);
     pair
 }
 
 #[test]
-fn a_counter_survives_its_removal_only_with_a_longer_ttl() {
-    for mut bench in after_expiry_on_one_side("HPEXPIRE h 300 FIELDS 1 f") {
-        bench.check(&[("HGET h f", "5"), ("HPTTL h FIELDS 1 f", "[:200]")]);
+fn an_expired_counter_waits_for_an_extension_of_its_ttl() {
+    let beside_values = ["HSET h live 1", "HSETEX h PX 100 FIELDS 1 expired 1"];
+    for (others, removed) in [(&[][..], 0), (&beside_values, 1)] {
+        for mut bench in after_expiry_on_one_side(others, "HPEXPIRE h 300 FIELDS 1 f", 1, removed) {
+            bench.check(&[("HGET h f", "5"), ("HPTTL h FIELDS 1 f", "[:200]")]);
+            bench.pass(10_200);
+            assert_eq!(bench.reclaim_fields_after(10_000), 1);
+        }
     }
-    for mut bench in after_expiry_on_one_side("HINCRBY h f 1") {
+}
+
+#[test]
+fn an_increment_expires_with_its_field() {
+    for mut bench in after_expiry_on_one_side(&[], "HINCRBY h f 1", 0, 1) {
         bench.check(&[("EXISTS h", ":0")]);
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! An increment carries the total of its actor's *run*, and a removed element has no place for a *note* of how much of
 //! that run the removal has seen (`record/counter.rs`). So the seat that removes a counter of a local key remembers the
-//! notes for a while. If the element returns, the seat writes them on a base value of 0, under the lock of the merge.
+//! notes for a while. If the element returns, the seat adds a version with them, under the lock of the merge.
 //! Its own clients thus never see the removed count again, and other nodes only until that write arrives.
+//!
+//! A concurrent change of the TTL copies the value to which a counter was set. The seat replaces that by 0 in the same
+//! way. That applies to a string too, whose tombstone outranks the copy only until the next increment.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::record::collection::Element;
 use crate::record::counter::RemovedCount;
-use crate::record::{Cell, Kind};
+use crate::record::{Cell, Kind, Record};
 use crate::types::{WallMs, Writes};
 
 /// A removal is remembered for one or two such periods. A site that is silent for longer is cut off, and its actors
@@ -80,6 +83,32 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
         }
     }
 
+    /// Remembers a string counter that a command is about to replace. Its notes need no memory, but its value does.
+    #[cold]
+    pub(in crate::node) fn note_string(self, record: &Record) {
+        let count = RemovedCount::of(Kind::String, record.siblings());
+        if count.has_value() {
+            self.remember(Counts::from([((Kind::String, Bytes::new()), count)]));
+        }
+    }
+
+    /// Removes a string counter's old value again, if a merge has brought it back into `record`.
+    #[inline]
+    pub(in crate::node) fn remove_value_again(self, record: &mut Record) {
+        let Self { locked, place, key } = self;
+        let counts = KeyRemovals::of(locked, place, key).among(record.cells());
+        let actors = &locked.keyspace.actors;
+        let mut counts = counts.values();
+        let Some(count) = counts.find(|it| it.is_base_of(record.siblings(), &actors.read())) else {
+            return;
+        };
+        write_in_zone(locked, |locked| {
+            let mint = locked.mint_for(place, key, record.history());
+            record.discount(count, mint, &actors.read());
+            locked.put_record(place, key, record, mint.dot.hlc);
+        });
+    }
+
     fn remember(self, counts: Counts) {
         let period = self.locked.now.0 / PERIOD_MS;
         let all = &mut self.locked.space_mut(self.place.partition).removed_counters;
@@ -127,22 +156,31 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
             .filter(|it| !it.has_expired(locked.now, actors));
         let shown = live.and_then(|it| it.shown_kind(locked.now, actors));
         let shown = shown.filter(|it| matches!(it, Kind::Hash | Kind::SortedSet));
-        let (Some(kind), Some(fanout)) = (shown, &mut locked.stage.fanout) else {
+        let Some(kind) = shown else {
             return;
         };
-        let route = std::mem::replace(&mut fanout.writes, Writes::Local);
-        let was_replicating = locked.stage.set_replicating(true);
-        let mut change = locked
-            .change(key, kind)
-            .expect("the key shows a live collection of this type");
-        for ((_, element), count) in counts.iter().filter(|((of, _), _)| *of == kind) {
-            change.discount(element, count);
-        }
-        drop(change);
-        locked.stage.set_replicating(was_replicating);
-        if let Some(fanout) = &mut locked.stage.fanout {
-            fanout.writes = route;
-        }
+        write_in_zone(locked, |locked| {
+            let mut change = locked
+                .change(key, kind)
+                .expect("the key shows a live collection of this type");
+            for ((_, element), count) in counts.iter().filter(|((of, _), _)| *of == kind) {
+                change.discount(element, count);
+            }
+        });
+    }
+}
+
+/// Makes a replicated write of a local key during a merge. A single node makes none.
+fn write_in_zone(locked: &mut Locked<'_>, write: impl FnOnce(&mut Locked<'_>)) {
+    let Some(fanout) = &mut locked.stage.fanout else {
+        return;
+    };
+    let route = std::mem::replace(&mut fanout.writes, Writes::Local);
+    let was_replicating = locked.stage.set_replicating(true);
+    write(locked);
+    locked.stage.set_replicating(was_replicating);
+    if let Some(fanout) = &mut locked.stage.fanout {
+        fanout.writes = route;
     }
 }
 

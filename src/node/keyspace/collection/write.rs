@@ -178,7 +178,7 @@ impl Change<'_, '_> {
             self.parts()
                 .0
                 .discount(kind, element, count, mint, &keyspace.actors.read());
-            // The delta has the whole cell, so it must cover the versions that stay.
+            // The delta has the whole cell, so it must cover the versions that stay, and those that go.
             versions
                 .iter()
                 .for_each(|it| self.history.insert_dot(it.dot));

@@ -35,7 +35,7 @@ use crate::membership::Capability;
 use crate::node::keyspace::events::EVICTED;
 use crate::node::keyspace::expiry::{count_dead, forget_first};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::node::transaction::{Key, LedgerView, lock_id};
+use crate::node::transaction::{Key, KeyLock, LedgerView, Upkeep, lock_id};
 use crate::node::{Keyspace, Locked, Node, Place, WriteBatch};
 use crate::protocol::gc::outage::Outages;
 use crate::protocol::seat::Standing;
@@ -293,7 +293,10 @@ impl<'a> Evictor<'a> {
             let mut search = self.search(&rivals);
             match search.offer(key, &mut self.sampler) {
                 Ok(()) if search.best.is_some_and(|it| self.evict(&it)) => Verdict::Evicted,
-                Ok(()) => Verdict::Declined,
+                Ok(()) => {
+                    defer_if_held(self.node, key);
+                    Verdict::Declined
+                }
                 Err(verdict) => verdict,
             }
         };
@@ -322,7 +325,9 @@ impl<'a> Evictor<'a> {
             // A seat must never lack a key that a replica has, so check the latest routing table under the lock.
             Verdict::Declined | Verdict::Unknown => {
                 keyspace.lock_unless_busy(id).is_ok_and(|mut partition| {
+                    let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
                     !is_seat(&self.node.routing(), id)
+                        && !prepared.contains(&lock_id(keyspace, key.database, &key.name))
                         && drop_key(keyspace, &mut partition, self.write_batch, key_ref)
                 })
             }
@@ -493,7 +498,26 @@ pub(crate) fn evict_stored(
         && !node.is_key_in_use(id, lock_id(&node.keyspace, key.database, &key.name))
         && evict_everywhere(node, write_batch, routing, quorum, key.database, &key.name);
     write_batch.set_deferring(was_deferring);
+    if !is_evicted {
+        defer_if_held(node, key);
+    }
     is_evicted
+}
+
+/// If a transaction holds this victim, has its seat evict it once it is free. The caller holds no partition.
+fn defer_if_held(node: &Node, key: &Key) {
+    let keyspace = &node.keyspace;
+    let partition = keyspace.partition_of(&key.name);
+    let id = lock_id(keyspace, key.database, &key.name);
+    let is_prepared = || {
+        keyspace.lock_unless_busy(partition).is_ok_and(|held| {
+            let ledger = LedgerView::of(keyspace, partition, &held);
+            ledger.prepared_keys().contains(&id)
+        })
+    };
+    if !keyspace.is_spared(&key.name) && (node.is_key_in_use(partition, id) || is_prepared()) {
+        node.defer_upkeep(KeyLock { partition, id }, Upkeep::Evict(key.clone()));
+    }
 }
 
 /// Writes a replicated removal of a key. Returns false if the node lacks the key's quorums, or the key must stay.
@@ -537,7 +561,7 @@ fn evict_everywhere(
 }
 
 /// Whether this node is routed to as the partition's seat, and has been granted it.
-fn is_seat(routing: &RoutingTable, id: PartitionId) -> bool {
+pub(crate) fn is_seat(routing: &RoutingTable, id: PartitionId) -> bool {
     routing.route(id).seat == Some(NodeIndex::ME)
         && matches!(routing.seats.standing(id), Standing::Seated { .. })
 }

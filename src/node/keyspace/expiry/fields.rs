@@ -1,7 +1,8 @@
 //! Active expiry of hash fields.
 //!
-//! Every node hides an expired field. The seat removes it, as HDEL would. That needs no grace period: a write that has
-//! extended the TTL has a dot of its own, which the removal does not cover.
+//! Every node hides an expired field. The seat removes it, as HDEL would. A value needs no grace period: a write that
+//! has extended the TTL has a dot of its own, which the removal does not cover. But that write does not copy a counter's
+//! increments, so a counter waits as long as an expired collection.
 //!
 //! Only an unpacked hash has field TTLs, so this file looks hashes up with `tree_at`, which skips packed collections.
 //!
@@ -14,9 +15,9 @@ use crate::node::keyspace::events::{DELETED, FIELD_EXPIRED};
 use crate::node::keyspace::locked::Locked;
 use crate::node::keyspace::partition::Space;
 use crate::node::transaction::Operation;
-use crate::record::collection::{Brief, Lack, Reach, Span};
+use crate::record::collection::{Brief, Element, Lack, Reach, Span};
 use crate::record::{Collection, Kind};
-use crate::types::{Token, WallMs};
+use crate::types::{Hlc, Token, WallMs};
 
 /// The longest time until a hash is checked. It bounds how long the entry of a deleted or evicted hash stays.
 const CHECK_MAX_MS: u64 = 600_000;
@@ -81,12 +82,12 @@ impl FieldChecks {
 
 impl Space {
     /// Runs up to `budget` checks, and returns the hashes that may have expired fields. Postpones a hash if `is_held`
-    /// says that a prepared transaction holds it.
+    /// says that a transaction holds it. That also gets the hash's earliest deadline.
     pub(super) fn check_fields(
         &mut self,
         now: WallMs,
         budget: usize,
-        is_held: impl Fn(Token) -> bool,
+        is_held: impl Fn(Token, WallMs) -> bool,
     ) -> Vec<(Token, Box<[u8]>)> {
         let mut due = Vec::new();
         for _ in 0..budget {
@@ -105,9 +106,12 @@ impl Space {
                     _ => continue,
                 }
                 // Nothing may be due, because the earliest field can have been removed or extended since.
-                if hash.field_deadlines().is_none_or(|it| it.first > now) {
+                let earliest = hash.field_deadlines().map(|it| it.first);
+                let Some(earliest) = earliest.filter(|at| *at <= now) else {
                     self.field_checks.changed(token, hash, now);
-                } else if is_held(token) {
+                    continue;
+                };
+                if is_held(token, earliest) {
                     // Retry in the next pass. With `now`, this loop would pop the entry again.
                     self.field_checks.schedule(token, hash, WallMs(now.0 + 1));
                 } else {
@@ -170,8 +174,13 @@ impl Locked<'_> {
 
     /// Removes up to `limit` expired fields of a hash, and returns their number. A hash without live fields is deleted,
     /// which counts as one. Returns `None` if the key must be loaded first. The caller coordinates the partition and
-    /// holds its lock.
-    pub(crate) fn reclaim_fields(&mut self, key: &[u8], limit: usize) -> Option<usize> {
+    /// holds its lock. `grace_ms` says how long an expired counter must stay, given the time of its oldest version.
+    pub(crate) fn reclaim_fields(
+        &mut self,
+        key: &[u8],
+        limit: usize,
+        grace_ms: &dyn Fn(Hlc) -> u64,
+    ) -> Option<usize> {
         let place = self.place(key);
         let now = self.now;
         let database = self.database;
@@ -196,13 +205,27 @@ impl Locked<'_> {
         }
         let hash = self.tree_at(place, key)?;
         let events = &self.keyspace.events;
+        let before_grace = |written| WallMs(now.0.saturating_sub(grace_ms(written)));
         if hash.has_only_expired_fields(now) {
+            // The oldest counter has the longest grace period. Only if that matters are the fields visited.
+            let is_due = |written| hash.has_only_expired_fields(before_grace(written));
+            if !is_due(Hlc(0)) && !oldest_counter(hash).is_none_or(is_due) {
+                return Some(0);
+            }
             self.delete_expired_at(place, key);
             events.note(FIELD_EXPIRED, database, key);
             events.note(DELETED, database, key);
             return Some(1);
         }
-        let fields: Vec<Brief> = hash.expired_fields(now).take(limit).cloned().collect();
+        let is_due = |field: &&Brief| {
+            let counter = hash.element(Kind::Hash, field).and_then(counted_since);
+            counter.is_none_or(|written| hash.is_field_expired(field, before_grace(written)))
+        };
+        let expired = hash.expired_fields(now).take(limit);
+        let fields: Vec<Brief> = expired.filter(is_due).cloned().collect();
+        if fields.is_empty() {
+            return Some(0);
+        }
         // `change_there` opens an existing hash for writing, and never creates one.
         let Ok(Some(mut change)) = self.change_there(key, Kind::Hash) else {
             return Some(0);
@@ -210,11 +233,26 @@ impl Locked<'_> {
         for field in &fields {
             change.remove(field);
         }
-        if !fields.is_empty() {
-            events.note(FIELD_EXPIRED, database, key);
-        }
+        events.note(FIELD_EXPIRED, database, key);
         Some(fields.len())
     }
+}
+
+/// The time of a counter's oldest version. `None`: the field has no increments.
+fn counted_since(field: &Element) -> Option<Hlc> {
+    let versions = field.is_counted().then(|| field.versions())?;
+    let has_runs = versions.iter().any(|it| it.counts.run.is_some());
+    let oldest = versions.iter().map(|it| it.dot.hlc).min();
+    oldest.filter(|_| has_runs)
+}
+
+/// The least [`counted_since`] of a hash. A field that is only on disk may be a counter of any age.
+fn oldest_counter(hash: &Collection) -> Option<Hlc> {
+    if hash.is_partial() {
+        return Some(Hlc(0));
+    }
+    let counters = hash.counters();
+    counters.filter_map(|(_, it)| counted_since(it)).min()
 }
 
 /// What `reclaim_fields` must load. It reads more fields from disk only after it has removed the expired ones in

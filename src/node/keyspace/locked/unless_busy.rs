@@ -63,6 +63,10 @@ impl Locked<'_> {
         true
     }
 
+    pub(crate) fn has_locked(&self, id: PartitionId) -> bool {
+        self.guards.iter().any(|(held, _)| *held == id)
+    }
+
     /// Is every partition locked?
     #[inline]
     pub(crate) fn holds_all(&self) -> bool {

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use super::batch::WriteBatch;
 use crate::node::clients::tracking::Notices;
 use crate::node::keyspace::Keyspace;
+use crate::node::keyspace::long_scripts::Busy;
 use crate::node::storage::metadata::counts::{Reset, UnloggedChanges};
 use crate::types::{Hlc, PartitionId};
 
@@ -166,6 +167,34 @@ impl Moment {
     }
 }
 
+/// Takes a [`Keyspace::moment`] one partition at a time. The caller must visit them all.
+pub(crate) struct MomentWalk<'k> {
+    keyspace: &'k Keyspace,
+    at: Hlc,
+    limits: FloorLimits,
+}
+
+impl<'k> MomentWalk<'k> {
+    pub(crate) fn begin(keyspace: &'k Keyspace) -> Self {
+        Self {
+            keyspace,
+            at: keyspace.clock.last(),
+            limits: FloorLimits::new(),
+        }
+    }
+
+    pub(crate) fn visit(&mut self, id: PartitionId) -> Result<(), Busy> {
+        let partition = self.keyspace.lock_unless_busy(id)?;
+        let limit = partition.reservations.floor_limit();
+        self.limits.extend(limit.map(|limit| (id, limit)));
+        Ok(())
+    }
+
+    pub(crate) fn finish(self) -> Moment {
+        self.keyspace.moment_at(self.at, self.limits)
+    }
+}
+
 impl Keyspace {
     /// The released name of [`Self::write_batch`].
     #[doc(hidden)]
@@ -194,13 +223,11 @@ impl Keyspace {
 
     /// Like [`Self::moment`], but returns `None` instead of waiting for a long script.
     pub(crate) fn moment_unless_busy(&self) -> Option<Moment> {
-        let at = self.clock.last();
-        let mut limits = FloorLimits::new();
-        for id in self.partition_ids() {
-            let limit = self.lock_unless_busy(id).ok()?.reservations.floor_limit();
-            limits.extend(limit.map(|limit| (id, limit)));
-        }
-        Some(self.moment_at(at, limits))
+        let mut walk = MomentWalk::begin(self);
+        self.partition_ids()
+            .try_for_each(|id| walk.visit(id))
+            .ok()?;
+        Some(walk.finish())
     }
 
     /// The groups that are open now. They include every change that the caller has seen. This takes no partition lock,

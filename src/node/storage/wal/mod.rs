@@ -1,7 +1,7 @@
 //! The write path: per-worker batches, group commit, and appending to and fsyncing the commit log.
 
 pub(super) mod append;
-pub(in crate::node) mod barrier;
+pub(crate) mod barrier;
 pub(in crate::node) mod batch;
 pub(in crate::node) mod commit;
 pub(crate) mod patches;

@@ -3,15 +3,13 @@
 //! HEXPIRE and HPERSIST write the value again under a new dot, so they survive a removal that has not seen them. They
 //! keep the value's stamp, so they lose to a concurrent HSET. See `docs/internals/decisions/0032-hash-field-expiry.md`.
 
-use bytes::Bytes;
-
 use super::field_index::FIELD_DEADLINE_MAX;
 use crate::record::collection::memory::order;
 use crate::record::collection::{Collection, Element};
-use crate::record::counter::{Versions, sum_notes};
-use crate::record::{Counts, Kind, Version};
-use crate::types::planted::{Wrong, inject};
-use crate::types::{Hlc, WallMs};
+use crate::record::counter::{Versions, retimed_base};
+use crate::record::{Kind, Version};
+use crate::types::WallMs;
+use crate::types::planted::{Wrong, is_planted};
 use crate::version::{ActorTable, Dot, Mint};
 
 /// Reads a version's `expiry` as a field deadline. Returns `None` if it holds a creation time instead (see
@@ -61,8 +59,8 @@ impl Collection {
     /// HEXPIRE, HPERSIST: replaces the values of a field by one version with the deadline `at`. Calls `known` with each
     /// dot that the field had.
     ///
-    /// For a counter, the new value is the current sum, but the runs of increments stay. So no increment is lost if
-    /// another node concurrently makes the same kind of write, or removes the runs.
+    /// A counter keeps its runs of increments, and the new version has only the value to which they add. So it neither
+    /// hides a concurrent increment, nor brings back one that another node removes.
     pub(crate) fn retime_field(
         &mut self,
         field: &[u8],
@@ -73,27 +71,18 @@ impl Collection {
     ) {
         self.cover(mint);
         let before = self.versions(Kind::Hash, field);
-        let Some(value) = self.value(Kind::Hash, field).map(Bytes::copy_from_slice) else {
+        if before.is_empty() {
             return;
-        };
-        let is_run = |version: &&Version| version.counts.run.is_some();
-        let values = before.iter().filter(|version| !is_run(version));
-        // A counter that was never set ranks below every value.
-        let stamp = values.map(|version| version.stamp).max().unwrap_or(Hlc(0));
-        inject!(Wrong::ExpireIsAWrite, stamp = mint.dot.hlc);
+        }
+        let mut base = retimed_base(&before, mint.dot, actors);
+        if is_planted(Wrong::ExpireIsAWrite) {
+            base.stamp = mint.dot.hlc;
+        }
         let created =
             order::created(&before).and_then(|it| order::encode_created(it, mint.dot.hlc));
-        let mut versions: Versions = before.iter().filter(is_run).cloned().collect();
-        versions.push(Version {
-            dot: mint.dot,
-            stamp,
-            expiry: at.or(created),
-            value: Some(value),
-            counts: Counts {
-                run: None,
-                seen: sum_notes(Kind::Hash, &before, mint.dot),
-            },
-        });
+        base.expiry = at.or(created);
+        let runs = before.iter().filter(|it| it.counts.run.is_some());
+        let mut versions: Versions = runs.cloned().chain([base]).collect();
         versions.sort_by_key(Version::order);
         self.set_cell(Kind::Hash, field, versions, actors);
         before.iter().map(|version| version.dot).for_each(known);

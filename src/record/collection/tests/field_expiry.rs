@@ -53,13 +53,27 @@ fn field_ttls_are_written_as_the_fixture_has_them() {
     let excerpt = hash.excerpt(Kind::Hash, &[Lack::Scores(Span::expired(WallMs(1_000)))]);
     let frozen = include_str!("../../../../tests/fixtures/field_expiry_v1.hex");
     let frozen: Vec<&str> = frozen.lines().collect();
-    assert_eq!(frozen, [hex(&delta), hex(&head), hex(&excerpt)]);
+    let [with_sum, frozen_head, frozen_excerpt] = frozen[..] else {
+        panic!("the fixture has three lines");
+    };
+    let with_base = include_str!("../../../../tests/fixtures/field_expiry_base_v1.hex").trim();
+    assert_eq!(
+        [with_base, frozen_head, frozen_excerpt],
+        [hex(&delta), hex(&head), hex(&excerpt)]
+    );
 
     assert_eq!(Head::decode(&head), Ok(hash.head()));
-    let record = Delta::decode(&delta).expect("it decodes").record();
-    let copy = Collection::from_record(record, 1, [7; 16], &actors);
-    assert_eq!(copy.value(Kind::Hash, b"n"), Some(&b"5"[..]));
-    assert_eq!(copy.field_deadline(b"n"), Some(WallMs(2_000)));
+    // Up to release 0.8.0, the version with the TTL held the counter's sum.
+    let byte = |at| u8::from_str_radix(&with_sum[at..at + 2], 16).expect("two digits");
+    let with_sum: Vec<u8> = (0..with_sum.len()).step_by(2).map(byte).collect();
+    for delta in [delta, with_sum] {
+        let record = Delta::decode(&delta).expect("it decodes").record();
+        let mut copy = Collection::from_record(record, 1, [7; 16], &actors);
+        assert_eq!(copy.value(Kind::Hash, b"n"), Some(&b"5"[..]));
+        assert_eq!(copy.field_deadline(b"n"), Some(WallMs(2_000)));
+        copy.retime_field(b"n", None, mint(5), &actors, drop);
+        assert_eq!(copy.value(Kind::Hash, b"n"), Some(&b"5"[..]));
+    }
     let part = Collection::from_excerpt(&excerpt, (mint(1).dot, &actors), 1, [7; 16]);
     assert_eq!(
         part.expect("it decodes").field_deadlines(),

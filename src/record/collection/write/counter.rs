@@ -40,7 +40,7 @@ impl Collection {
         })
     }
 
-    /// Takes a removed count out of an element, and keeps all its versions.
+    /// Takes a removed count out of an element.
     pub(crate) fn discount(
         &mut self,
         kind: Kind,
@@ -52,8 +52,7 @@ impl Collection {
         self.cover(mint);
         let deadline = self.field_deadline(name).filter(|_| kind == Kind::Hash);
         let mut versions = self.versions(kind, name);
-        let index = versions.partition_point(|it| it.dot < mint.dot);
-        versions.insert(index, count.base(kind, mint.dot, deadline));
+        count.take_from(kind, &mut versions, mint.dot, deadline, actors);
         self.set_cell(kind, name, versions, actors);
     }
 

@@ -278,7 +278,7 @@ impl Cluster {
             .collection_grace_ms(since, Hlc(0));
         self.replicas[0].with_key(|keys| keys.end(&overdue, grace_ms));
         if !node.keyspace.floors.horizon.lock().keeps_fields() {
-            self.replicas[0].with_key(|keys| keys.reclaim_fields(b"k", usize::MAX));
+            self.replicas[0].with_key(|keys| keys.reclaim_fields(b"k", usize::MAX, &|_| 0));
         }
         self.post(0);
         self.send(0);

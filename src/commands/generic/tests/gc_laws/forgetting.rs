@@ -105,7 +105,7 @@ impl Owners {
                     since: seat.node.clock.wall(),
                 };
                 seat.with_key(|keys| keys.end(&overdue, 0));
-                seat.with_key(|keys| keys.reclaim_fields(b"k", usize::MAX));
+                seat.with_key(|keys| keys.reclaim_fields(b"k", usize::MAX, &|_| 0));
                 self.post();
             }
             Event::Seat(at) => {
