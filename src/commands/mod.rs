@@ -47,7 +47,7 @@ mod transaction;
 pub(crate) mod unread;
 mod zset;
 
-pub(crate) use causal::{DumpString, Exported, export_key};
+pub(crate) use causal::{DumpString, Exported, count_strings, export_key};
 pub use context::{Context, Flow, Outcome, Wait};
 pub(crate) use dispatch::{
     BatchRequest, admit_to_batch, end_caching, find_followers, report_calls, report_end,

@@ -322,7 +322,7 @@ pub(super) fn policies_of(config: &Config) -> Policies {
 /// it.
 fn in_memory(identity: &Identity, clock: &Clock, at_start: ClockAtStart) -> Arc<Keyspace> {
     let mut actors = ActorTable::default();
-    let (actor, _) = actors.intern(Actor(rng::random_u64()));
+    let (actor, _) = actors.intern(Actor::from_random(rng::random_u64()));
     let clock_from = match at_start {
         ClockAtStart::Trusted => Hlc::from_wall(clock.wall()),
         ClockAtStart::Doubted => Hlc(0),

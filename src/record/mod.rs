@@ -24,6 +24,7 @@ mod succession;
 mod view;
 mod volatile;
 mod write;
+mod write_kind;
 
 use std::fmt;
 
@@ -46,6 +47,7 @@ pub use patch::Patch;
 pub(crate) use patch::{Piece, length_with, write_pieces};
 pub use view::{SIBLINGS_MAX, SIBLINGS_WARN};
 pub use write::Payload;
+pub(crate) use write_kind::WriteKind;
 
 /// The data type of a cell. If concurrent writes give a key cells of several types, the key shows the first type in
 /// this order.

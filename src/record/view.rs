@@ -21,6 +21,15 @@ impl Cell {
         let shown = winner(values, actors);
         shown.or_else(|| winner(&self.versions, actors))
     }
+
+    /// Whether this is a string in which a live value has a sibling.
+    pub(crate) fn has_conflict(&self, now: WallMs) -> bool {
+        if self.kind != Kind::String || self.versions.len() < 2 {
+            return false;
+        }
+        let read = self.clone().into_read();
+        read.versions.len() > 1 && read.versions.iter().any(|it| it.is_live(now))
+    }
 }
 
 impl Record {
@@ -59,6 +68,14 @@ impl Record {
     /// Whether a live value has a sibling: another value, a tombstone or an expired value.
     pub(crate) fn has_conflict(&self, now: WallMs) -> bool {
         self.sibling_count() > 1 && self.live_siblings(now).next().is_some()
+    }
+
+    /// Leaves only the live versions of a string that [has a conflict](Self::has_conflict), so that no delete or expiry
+    /// hides one. The record must be one [for readers](Self::into_read), which is never stored.
+    pub(crate) fn drop_dead_siblings(&mut self, now: WallMs) {
+        for cell in self.cells.iter_mut().filter(|it| it.has_conflict(now)) {
+            cell.versions.retain(|it| it.is_live(now));
+        }
     }
 
     /// The live versions and tombstones of the string cell. Expired values are omitted, because no client deleted them.

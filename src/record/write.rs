@@ -149,6 +149,12 @@ impl Record {
         let Some(shown) = shown.map(|shown| shown.dot) else {
             return false;
         };
+        self.retime(shown, mint, expiry);
+        true
+    }
+
+    /// Like [`Self::expire`], for the live version `shown` of the record as readers see it.
+    pub(crate) fn retime(&mut self, shown: Dot, mint: Mint, expiry: Option<WallMs>) {
         self.cover(mint);
         // A write that supersedes the new version has seen these runs too, so they need no expiry time of their own.
         for cell in self.cells.iter_mut().filter(|it| it.kind == Kind::String) {
@@ -162,7 +168,7 @@ impl Record {
             if let Some(cell) = self.cells.iter_mut().find(|c| c.kind == Kind::String) {
                 cell.insert(Self::zero_base(mint, expiry));
             }
-            return true;
+            return;
         };
         if version.value.is_none() {
             version.make_base(Kind::String);
@@ -170,7 +176,6 @@ impl Record {
         version.dot = mint.dot;
         version.expiry = expiry;
         self.replace(shown, version);
-        true
     }
 
     /// Restamps a write that a replica reported as shadowed: stores the same value under a later dot. It supersedes

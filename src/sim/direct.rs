@@ -88,8 +88,8 @@ pub(super) struct Director {
 impl Director {
     async fn direct(mut self) -> Outcome {
         if self.form().await {
-            // Otherwise the values that clients write with contexts could end with a concurrent delete.
-            let reply = Link::to(0).ask(&[words("POLICY SET c: SIBLINGS")]).await;
+            // The other keys with contexts have the default policy, under which their values must stay too.
+            let reply = Link::to(0).ask(&[words("POLICY SET c:1 SIBLINGS")]).await;
             assert!(reply.is_ok_and(|it| it == [Reply::Simple("OK".to_owned())]));
             self.work().await;
             self.judge().await;

@@ -15,10 +15,13 @@ use super::machine::Machine;
 use super::oracle::Violation;
 use crate::env::clock::simulated_ms;
 use crate::env::net::simulated::Host;
-use crate::node::sim_hooks::observer::{Change, Happened, KeyCopy, Name, PreparedWrite, Stretch};
+use crate::node::sim_hooks::observer::{
+    Change, Happened, KeyCopy, Name, PreparedWrite, Stretch, take_contextual,
+};
 use crate::node::{Conflict, Node};
 use crate::record::{Record, Version};
 use crate::types::{Actor, Database, Hlc, PartitionId, WallMs};
+use crate::version::lww_order;
 
 type Key = (Database, Box<[u8]>);
 
@@ -35,7 +38,9 @@ struct Book {
     prepared: BTreeMap<(Actor, u64), (PreparedWrite, Vec<Stretch>)>,
     /// Each base value of a counter whose TTL was changed, with the last run that was seen to add to it.
     bases: BTreeMap<Name, Name>,
-    /// The values that have lost to a delete, or to a value with a TTL, in some copy.
+    /// The stamps of the versions that PUTCTX and DELCTX have written. EXPIRE keeps them.
+    contextual: BTreeSet<Hlc>,
+    /// The plain values that have lost to a plain delete, or to a plain value with a TTL, in some copy.
     losers: BTreeSet<bytes::Bytes>,
 }
 
@@ -58,7 +63,7 @@ impl Book {
         }
     }
 
-    /// Under last-writer-wins, a value may end with the delete or the TTL of a sibling that outranks it.
+    /// Under last-writer-wins, a plain value may end with the delete or the TTL of a plain write that outranks it.
     fn note_losers(&mut self, node: &Node, key: &Key, record: &Record) {
         let policies = node.keyspace.policies.load();
         if policies.of(&key.1).conflict != Conflict::Lww || policies.function_for(&key.1).is_some()
@@ -66,15 +71,13 @@ impl Book {
             return;
         }
         let (read, actors) = (record.clone().into_read(), node.keyspace.actors.lock());
-        let end = read
-            .winner(&actors)
-            .and_then(|it| it.expiry.or(it.value.is_none().then_some(WallMs(0))));
-        let winner = read.winner(&actors).map(|it| it.dot);
-        for version in record
-            .siblings()
-            .iter()
-            .filter(|it| end.is_some() && Some(it.dot) != winner)
-        {
+        let is_plain =
+            |it: &&Version| it.counts.run.is_some() || !self.contextual.contains(&it.stamp);
+        let plain = read.siblings().iter().filter(is_plain);
+        let winner = plain.max_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), &actors));
+        let end = winner.and_then(|it| it.expiry.or(it.value.is_none().then_some(WallMs(0))));
+        let loses = |it: &&Version| end.is_some() && winner.is_some_and(|won| won.dot != it.dot);
+        for version in record.siblings().iter().filter(is_plain).filter(loses) {
             self.losers.extend(version.value.clone());
             let name = actors
                 .actor(version.dot.actor)
@@ -124,6 +127,9 @@ impl Dots {
 
     /// Checks the changes made by the last step of machine `place`.
     pub(super) fn look(&mut self, machines: &[Machine], place: usize, happened: Vec<Happened>) {
+        for (key, stamp) in take_contextual() {
+            self.books.entry(key).or_default().contextual.insert(stamp);
+        }
         let Some((machine, node)) = machines.get(place).and_then(|one| Some((one, one.node()?)))
         else {
             return;

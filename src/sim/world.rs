@@ -139,7 +139,7 @@ pub(super) fn wrong_copy() -> Option<Violation> {
         .or_else(|| REPLICAS.with_borrow(|replicas| replicas.broken.clone()))
 }
 
-/// Whether a value has lost to a delete or an expiry under last-writer-wins, so that each owner may end it.
+/// Whether a plain value has lost to a plain delete or expiry under last-writer-wins, so that each owner may end it.
 pub(super) fn has_lost(key: &str, value: &str) -> bool {
     DOTS.with_borrow(|dots| dots.has_lost(key, value))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The identity under which a node writes: 64 random bits, chosen at every start. A node that has lost data thus never
+/// The identity under which a node writes, chosen at random at every start. A node that has lost data thus never
 /// continues a history that it no longer has.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actor(pub u64);
@@ -72,6 +72,22 @@ impl Database {
     /// The last of [`Self::replicated`].
     pub(crate) fn last(count: u8) -> Self {
         Self(count).max(Self::INTERNAL)
+    }
+}
+
+impl Actor {
+    /// These 12 bits are fixed since 0.9.0. That leaves 52 random ones, and one earlier ID in 4,096 has the same bits.
+    const TAG_BITS: u64 = 0xfff0_0000;
+    const TAG: u64 = 0x0900_0000;
+
+    /// The ID of a new actor.
+    pub(crate) fn from_random(bits: u64) -> Self {
+        Self(bits & !Self::TAG_BITS | Self::TAG)
+    }
+
+    /// Whether the stamps of this actor's strings show their kind of write (`record/write_kind.rs`).
+    pub(crate) fn marks_writes(self) -> bool {
+        self.0 & Self::TAG_BITS == Self::TAG
     }
 }
 

@@ -214,6 +214,7 @@ wrong! {
     NewOwnerTrustsHorizon "a new owner collects expired values before it has compared their partition"
     OwnerApprovesTwoCandidates "an owner supports both a successor and the seat that has just returned"
     LaggingOwnerClaims "a returning owner takes its seats however many writes it has missed"
+    ContextsLeaveNoMark "PUTCTX and DELCTX write versions that look like those of SET and DEL"
 }
 
 #[cfg(any(test, feature = "simulation"))]

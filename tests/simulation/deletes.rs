@@ -103,17 +103,18 @@ fn a_delete_outranks_an_earlier_write_of_an_isolated_client_with_w_1() {
     });
 }
 
-/// Regression: a single node removed it at once, before any client could reconcile it.
+/// Regression: a single node removed it after a minute, although no write had seen it.
 #[test]
-fn a_single_node_keeps_a_value_behind_a_concurrent_delete_for_a_minute() {
+fn a_single_node_keeps_a_value_behind_a_concurrent_delete() {
     script(1, async |cluster| {
         cluster.ask(0, "SET k seen").await;
         let (_, context) = cluster.versions(0, "k", false).await;
         cluster.ask(0, &format!("PUTCTX k {context} unseen")).await;
         cluster.ask(0, &format!("DELCTX k {context}")).await;
-        cluster.wait_ms(50_000).await;
-        assert_eq!(cluster.versions(0, "k", false).await.0, ["unseen"]);
-        cluster.wait_ms(20_000).await;
+        cluster.wait_ms(70_000).await;
+        let (values, context) = cluster.versions(0, "k", false).await;
+        assert_eq!(values, ["unseen"]);
+        cluster.ask(0, &format!("DELCTX k {context}")).await;
         assert_eq!(cluster.ask(0, "DBSIZE").await, "0");
     });
 }

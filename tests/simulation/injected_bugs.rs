@@ -27,6 +27,7 @@ const BUGS: &[(Wrong, &str)] = &[
     (Wrong::DotsAreIgnored, LOST),
     (Wrong::ContextCoversUnseen, LOST),
     (Wrong::ContextBeforeQuorum, LOST),
+    (Wrong::ContextsLeaveNoMark, LOST),
     (Wrong::ForwardIsRepeated, COUNTED),
     (Wrong::HistoryIsFlat, LOST),
     (Wrong::UnseenIsMintedOver, LOST),

@@ -801,6 +801,54 @@ fn a_value_that_has_lost_to_a_delete_or_an_expiry_goes_away() {
     }
 }
 
+/// Regression: GC ended these values too, although no write had seen them.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_value_stays_if_it_or_its_winner_was_written_with_a_context() {
+    sites(PAIR, async move |cluster| {
+        cluster.ask(0, "MSET l:a 1 l:b 1 l:c 1 l:d 1").await;
+        cluster.wait_ms(1_000).await;
+        let mut contexts = Vec::new();
+        for key in ["l:a", "l:b", "l:c", "l:d"] {
+            contexts.push(cluster.versions(0, key, true).await.1);
+        }
+        let [a, b, c, d] = contexts.as_slice() else {
+            panic!("four keys");
+        };
+        cluster.part(&[0]);
+        cluster.ask(0, &format!("PUTCTX l:a {a} 2")).await;
+        cluster.ask(0, "MSET l:b 2 l:c 2").await;
+        let put = format!("PUTCTX l:d {d} 2");
+        cluster
+            .ask_all(0, &["MULTI", &put, "EXPIRE l:d 900", "EXEC"])
+            .await;
+        assert_eq!(cluster.versions(0, "l:d", true).await.0, ["2"]);
+        cluster.wait_ms(1_500).await;
+        let (delete, expiring) = (
+            format!("DELCTX l:b {b}"),
+            format!("PUTCTX l:c {c} 3 PX 3000"),
+        );
+        cluster
+            .ask_all(1, &["DEL l:a", &delete, &expiring, "DEL l:d"])
+            .await;
+        cluster.heal();
+        cluster.wait_ms(2_000).await;
+        (0..2).for_each(|it| cluster.kill(it));
+        (0..2).for_each(|it| cluster.start(it));
+        cluster.wait_ms(25_000).await;
+        for node in 0..2 {
+            for key in ["l:a", "l:b", "l:c", "l:d"] {
+                assert_eq!(cluster.versions(node, key, true).await.0, ["2"], "{key}");
+                assert_eq!(
+                    cluster.ask(node, &format!("EXISTS {key}")).await,
+                    "0",
+                    "{key}"
+                );
+            }
+        }
+    });
+}
+
 /// Regression: an increment in flight brought its whole run back, so a busy counter was never reset.
 #[test]
 #[ignore = "CI: a few seconds"]

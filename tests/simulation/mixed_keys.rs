@@ -138,6 +138,47 @@ fn a_refused_commit_fails_no_ordinary_request() {
     });
 }
 
+/// Regression: a transaction's effect kept one value of a strong key, and nothing of a hidden one.
+#[test]
+#[ignore = "CI: three clusters"]
+fn strong_and_carried_restores_keep_all_versions() {
+    let back_up = |cluster: Cluster| async move {
+        for prefix in ["", "cache:"] {
+            let writes = "PUTCTX #two \"\" x; PUTCTX #two \"\" y; PUTCTX #hidden \"\" x; DELCTX #hidden \"\"; \
+                PUTCTX #one \"\" x; INCR #n";
+            replies(&cluster, 0, &writes.replace('#', prefix)).await;
+        }
+        cluster.restore_requests(0, 0).await
+    };
+    let backup = with_one_partition(|| in_other_cluster(back_up));
+    for option in ["REPLACE", "ANEW"] {
+        let requests = restores(&backup, Some(option));
+        with_policies(move |cluster, seat| async move {
+            assert_eq!(
+                cluster.connect(seat).ask_bytes(&requests).await,
+                ["taken"; 8]
+            );
+            let keys: [(&str, &[&str], &str); 4] = [
+                ("two", &["x", "y"], "1"),
+                ("hidden", &["x"], "0"),
+                ("one", &["x"], "1"),
+                ("n", &["1"], "1"),
+            ];
+            for prefix in ["", "cache:"] {
+                for (name, values, exists) in keys {
+                    let (key, node) = (format!("{prefix}{name}"), (seat + 1) % 3);
+                    assert_eq!(cluster.versions(node, &key, false).await.0, values, "{key}");
+                    assert_eq!(
+                        cluster.ask(node, &format!("EXISTS {key}")).await,
+                        exists,
+                        "{key}"
+                    );
+                }
+            }
+        });
+    }
+}
+
 #[test]
 #[ignore = "second tier: seven clusters"]
 fn a_carried_restore_equals_a_separate_one() {

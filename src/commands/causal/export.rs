@@ -52,7 +52,7 @@ pub(crate) fn export_key(
     };
     let deadline = keys.expiry_of(key)?.flatten();
     let (types, _) = keys.conflicts(key);
-    let has_siblings = !types.is_empty() || is_string && has_sibling_strings(keys, key)?;
+    let has_siblings = !types.is_empty() || count_strings(keys, key)? > usize::from(is_string);
     Ok(Some(Exported {
         payload,
         deadline,
@@ -60,9 +60,12 @@ pub(crate) fn export_key(
     }))
 }
 
-/// Concurrent increments and `HyperLogLog`s are merged into one value, so they do not count.
-fn has_sibling_strings(keys: &mut Locked<'_>, key: &[u8]) -> Result<bool, Refusal> {
-    let mut record = keys.record(key)?.into_read();
+/// The number of a key's live strings, shown or not. Concurrent increments and `HyperLogLog`s merge into one.
+pub(crate) fn count_strings(keys: &mut Locked<'_>, key: &[u8]) -> Result<usize, Refusal> {
+    let mut record = keys.versions(key)?.0.into_read();
+    if keys.keyspace().shows_sibling(key, record.cells(), keys.now) {
+        record.drop_dead_siblings(keys.now);
+    }
     record.unite_hyperloglogs(keys.now, &keys.keyspace().actors.read());
-    Ok(record.live_siblings(keys.now).count() > 1)
+    Ok(record.live_siblings(keys.now).count())
 }

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::commands::testing::Bench;
+use crate::protocol::gc::horizon::Time;
+use crate::types::Database;
 
 /// The context at the head of a reply `[context, ...]`.
 fn token(reply: &str) -> String {
@@ -436,4 +438,169 @@ fn a_prefix_has_a_bound() {
         refused.contains("a prefix can have at most 1017 bytes"),
         "{refused}"
     );
+}
+
+/// Lets two minutes pass, in which active expiry runs.
+fn wait_for_gc(bench: &mut Bench) {
+    let floors = &bench.node.keyspace.floors;
+    floors.horizon.lock().advance(Time::END);
+    for round in 0..4 {
+        bench.pass(30_000);
+        bench.reclaim_fields();
+        // Every value stays for the first minute.
+        assert!(round > 0 || rest(&bench.run("GETVERSIONS k")) != "[]");
+    }
+}
+
+/// Runs each write on a node of its own, in this order, and returns a node that has them all as siblings.
+fn after_concurrent(writes: &[&str]) -> Bench {
+    let mut all = Bench::new();
+    for (ms, write) in (1..).zip(writes) {
+        let [mut writer, _] = Bench::apart();
+        writer.pass(ms);
+        for command in write.split(';') {
+            assert!(!writer.run(command).starts_with('-'), "{command}");
+        }
+        all.pass(1);
+        all.merge_log(&writer.write_batch.log, &writer);
+    }
+    all.pass(1);
+    all
+}
+
+const DEL: &str = "SET k old;DEL k";
+const DELCTX: &str = "DELCTX k ''";
+
+/// Regression: under `LWW`, GC ended every value that had lost, even one that no context had covered.
+#[test]
+fn only_a_plain_value_ends_by_losing_to_a_plain_write() {
+    let long = format!("PUTCTX k '' {};EXPIRE k 900", "a".repeat(20_000));
+    let cases: &[(&[&str], usize)] = &[
+        (&["SET k a", DEL], 0),
+        (&["SET k a;EXPIRE k 900", DEL], 0),
+        (&["SET k a", "SET k b PX 50"], 0),
+        (&["SET k a", "SET k b;PEXPIRE k 50"], 0),
+        (&["PUTCTX k '' a;SET k b", DEL], 0),
+        (&["SET k a", DEL, DELCTX], 0),
+        (&["SET k a", DELCTX], 1),
+        (&[DEL, "SET k a", DELCTX], 1),
+        (&["SET k a", "PUTCTX k '' b PX 50"], 1),
+        (&["PUTCTX k '' a", DEL], 1),
+        (&["PUTCTX k '' a", DELCTX], 1),
+        (&["PUTCTX k '' a", "SET k b PX 50"], 1),
+        (&["PUTCTX k '' a", "PUTCTX k '' b PX 50"], 1),
+        (&["PUTCTX k '' a;EXPIRE k 900;PERSIST k", DEL], 1),
+        (&[&long, DEL], 1),
+        (&["PUTCTX k '' a", "SET k b", DEL], 1),
+        (&["PUTCTX k '' a EX 100", "SET k b", DEL], 0),
+    ];
+    for (case, (writes, left)) in cases.iter().enumerate() {
+        let mut bench = after_concurrent(writes);
+        wait_for_gc(&mut bench);
+        let versions = bench.run("GETVERSIONS k");
+        let values = rest(&versions).trim_matches(['[', ']']);
+        assert_eq!(values.split_terminator(", ").count(), *left, "case {case}");
+        assert!(!values.contains('b'), "case {case}");
+        assert_eq!(bench.run("GET k"), "nil", "case {case}");
+        assert_eq!(
+            bench.node.keyspace.count(Database(0)),
+            *left as u64,
+            "case {case}"
+        );
+    }
+}
+
+/// Regression: a later delete or expiry hid the update from every plain command.
+#[test]
+fn under_siblings_the_order_of_an_update_and_a_delete_does_not_matter() {
+    let probes = [
+        "GET k",
+        "MGET k",
+        "EXISTS k",
+        "TYPE k",
+        "TTL k",
+        "STRLEN k",
+        "TOUCH k",
+        "DUMP k",
+        "DUMPKEY k",
+        "KEYS *",
+        "SCAN 0",
+        "SCAN 0 TYPE string",
+        "RANDOMKEY",
+        "DBSIZE",
+        "OBJECT ENCODING k",
+        "SET k 9 NX",
+        "SET k 9 XX GET",
+        "SET k 9 KEEPTTL",
+        "MSETNX k 9",
+        "APPEND k 9",
+        "SETRANGE k 1 9",
+        "INCR k",
+        "INCRBYFLOAT k 1",
+        "GETDEL k",
+        "GETEX k EX 70",
+        "EXPIRE k 70",
+        "PERSIST k",
+        "DEL k",
+        "RENAME k j",
+        "COPY k j",
+        "HSET k f v",
+        "HGET k f",
+        "HDEL k g",
+        "SADD k m",
+        "LPUSH k e",
+        "PUTCTX k '' 9 KEEPTTL",
+    ];
+    let updates = ["PUTCTX k '' 5", "SET k 5 EX 500", "SET k 4;INCR k"];
+    for (update, end) in updates
+        .iter()
+        .flat_map(|it| [DELCTX, "SET k x PX 5"].map(|end| (*it, end)))
+    {
+        // Increments outlive a delete by themselves.
+        if update.contains("INCR") && end == DELCTX {
+            continue;
+        }
+        for beside in ["PING", "HSET k g w"] {
+            for probe in probes {
+                let outcome = |writes: &[&str]| {
+                    let mut bench = after_concurrent(writes);
+                    bench.pass(10);
+                    bench.check(&[("POLICY SET k SIBLINGS", "+OK"), ("GET k", "5")]);
+                    let reply = bench.run(probe);
+                    // Contexts and expiry times differ between runs.
+                    let varies = probe.starts_with("PUTCTX")
+                        || probe == "DUMPKEY k" && update.contains("EX");
+                    let versions = rest(&bench.run("GETVERSIONS k")).to_owned();
+                    (
+                        (!varies).then_some(reply),
+                        versions,
+                        ["GET k", "TTL k", "GET j", "DBSIZE"].map(|it| bench.run(it)),
+                    )
+                };
+                let (first, last) = (
+                    outcome(&[beside, end, update]),
+                    outcome(&[beside, update, end]),
+                );
+                assert_eq!(first, last, "{update}, {end}, {beside}: {probe}");
+            }
+        }
+    }
+}
+
+#[test]
+fn increments_of_an_update_beside_a_later_delete_add_up() {
+    let mut pair = Bench::apart();
+    for bench in &mut pair {
+        bench.run("POLICY SET k SIBLINGS");
+    }
+    pair[0].run("PUTCTX k '' 5");
+    pair[0].run(DELCTX);
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        bench.check(&[("INCR k", ":6")]);
+    }
+    Bench::meet(&mut pair);
+    for bench in &mut pair {
+        bench.check(&[("GET k", "7")]);
+    }
 }

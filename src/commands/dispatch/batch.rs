@@ -61,7 +61,7 @@ enum Keys {
     Undeclared,
     /// At least one is strong.
     Strong,
-    /// A strong key into which a backup's record is merged. That changes no copy, so other commands would not see it.
+    /// A strong key whose seat restores a backup's versions. That changes no copy, so other commands would not see it.
     Merged,
     /// Ordinary keys that the batch's strong commit can carry.
     Carried,
@@ -363,7 +363,14 @@ impl Rule<'_> {
             has_ordinary |= !is_strong;
         }
         let &(command, argv) = calls.first()?;
-        let keys = ring::merged_key(command, argv).map_or(Keys::Strong, |_| Keys::Merged);
+        // This decodes a restored record, which only a strong commit needs to know.
+        let is_versioned =
+            (has_strong || carrier.is_some()) && ring::versioned_key(command, argv).is_some();
+        let keys = if is_versioned {
+            Keys::Merged
+        } else {
+            Keys::Strong
+        };
         let fits = |call: &(&Command, Argv<'_>)| may_carry(node, self.session, call.0, call.1);
         if !has_strong {
             if has_ordinary && carrier == Some(keys) {
@@ -432,7 +439,7 @@ fn may_carry(node: &Node, session: &Session, command: &Command, argv: Argv<'_>) 
         && (command.write || chosen.r.is_none())
         && command.keys(argv).all(fits)
         && (!command.is(Trait::Restores)
-            || routing.supports(Capability::StrongRestores) && !ring::writes_siblings(command, argv))
+            || routing.supports(Capability::StrongRestores))
 }
 
 /// The commits that an MSET, a DEL or their like takes key by key, which is one for each strong key. It is 0 if the

@@ -88,24 +88,24 @@ pub fn write_page(reply: &mut Reply<'_>, page: &Page) {
     reply.bulk(&page.entries);
 }
 
-/// The key of a RING RESTORE that merges its record, or previews that. Only the key's seat can run it.
-pub(in crate::commands) fn merged_key<'a>(command: &Command, argv: Argv<'a>) -> Option<&'a [u8]> {
-    let merges = command.is(Trait::Restores)
-        && argv
-            .get(4)
-            .is_none_or(|it| it.eq_ignore_ascii_case(b"DRYRUN"));
-    argv.get(2).filter(|_| merges)
-}
-
-/// Whether a RING RESTORE writes siblings as new versions. The effect of a transaction would keep only one of them.
-pub(in crate::commands) fn writes_siblings(command: &Command, argv: Argv<'_>) -> bool {
-    if merged_key(command, argv).is_some() {
-        return false;
+/// The key of a RING RESTORE that only the key's seat can run, because no effect of a transaction can carry its
+/// versions. It merges its record, previews that, or writes versions that a plain write cannot.
+pub(in crate::commands) fn versioned_key<'a>(
+    command: &Command,
+    argv: Argv<'a>,
+) -> Option<&'a [u8]> {
+    let key = argv.get(2).filter(|_| command.is(Trait::Restores))?;
+    if argv
+        .get(4)
+        .is_none_or(|it| it.eq_ignore_ascii_case(b"DRYRUN"))
+    {
+        return Some(key);
     }
     let mut copies: Vec<&[u8]> = argv.from(3).iter().collect();
     // The last word is the option.
     copies.pop();
-    SavedValue::of(&copies).is_ok_and(|it| it.has_siblings())
+    let needs_versions = SavedValue::of(&copies).is_ok_and(|it| it.needs_versions());
+    needs_versions.then_some(key)
 }
 
 /// The key, if RING RESTORE must load more of it.

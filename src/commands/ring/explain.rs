@@ -55,7 +55,7 @@ pub(super) fn explain(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         targets,
         nobody_stands_in_for,
         node: name_at(&routing, NodeIndex::ME),
-        record: describe(node, &routing, &record, &floor, now),
+        record: describe(node, &routing, key, &record, &floor, now),
         kept: owed(&routing, &kept, now),
         remembered: remembered(node, &routing, place.partition, &record, &floor, now),
         policy: policy(node, key),
@@ -173,10 +173,12 @@ fn targets(routing: &RoutingTable, route: &Route) -> (Vec<String>, Vec<String>) 
 fn describe(
     node: &Node,
     routing: &RoutingTable,
+    key: &[u8],
     record: &Record,
     floor: &Floor,
     now: WallMs,
 ) -> LocalRecord {
+    let shown = node.keyspace.shown_version(key, record, now);
     let actors = &*node.keyspace.actors.lock();
     let named = |index| {
         let actor = actors.actor(index);
@@ -190,7 +192,10 @@ fn describe(
             format!("{actor}:{}-{}", interval.from.0, interval.to.0)
         }
     });
-    let winner = record.winner(actors).map(|version| version.dot);
+    let winner = shown
+        .as_ref()
+        .or_else(|| record.winner(actors))
+        .map(|version| version.dot);
     let cells = record.cells().iter();
     let versions = cells.flat_map(|cell| cell.versions.iter().map(|version| (cell.kind, version)));
     let sibling = |(kind, version): (Kind, &Version)| {

@@ -14,7 +14,7 @@ mod status;
 mod table;
 
 pub use backup::write_page;
-pub(in crate::commands) use backup::{merged_key, opens_bulk, writes_siblings};
+pub(in crate::commands) use backup::{opens_bulk, versioned_key};
 pub(crate) use others::check_report;
 pub use plan::write_plan;
 pub(super) use table::COMMANDS;

@@ -6,7 +6,7 @@
 //! | Function | Effect |
 //! |---|---|
 //! | `Node::restore` | Merges the record, which keeps its dots (`merge.rs`) |
-//! | `Restorer::replace` | Writes the record's visible value with new dots |
+//! | `Restorer::replace` | Writes the record's value and siblings with new dots |
 //! | `Node::write_anew` | Does the same, but only if the key does not exist |
 //! | `Restorer::append` | Adds one slice of a large collection with new dots |
 //!
@@ -17,10 +17,10 @@ use super::portable::Portable;
 use super::{Position, RestoreTarget};
 use crate::membership::Capability;
 use crate::node::keyspace::locked::{Locked, Refusal};
-use crate::node::keyspace::write::{Deadline, NewVersion};
+use crate::node::keyspace::write::NewVersion;
 use crate::node::keyspace::{Founding, Keyspace};
 use crate::node::{Incoming, Node, WriteBatch};
-use crate::record::{Collection, Kind, Version};
+use crate::record::{Collection, Kind, Record, Version, WriteKind};
 use crate::types::{ActorIndex, ColdSort as _, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, lww_order};
 
@@ -60,7 +60,7 @@ impl Node {
         if keys.exists(key).map_err(|refusal| refusal.to_string())? {
             return Ok(Restored::Known);
         }
-        Restorer::of(self).replace(keys, key, copies)
+        Restorer::of(self).write(keys, key, copies, Hidden::Keep)
     }
 }
 
@@ -130,6 +130,16 @@ impl<'n> Restorer<'n> {
         key: &[u8],
         copies: &[&[u8]],
     ) -> Result<Restored, String> {
+        self.write(keys, key, copies, Hidden::Replace)
+    }
+
+    fn write(
+        self,
+        keys: &mut Locked<'_>,
+        key: &[u8],
+        copies: &[&[u8]],
+        hidden: Hidden,
+    ) -> Result<Restored, String> {
         let copies = copies.iter().copied().map(parse_portable);
         let copies: Vec<Portable<'_>> = copies.collect::<Result<_, _>>()?;
         for copy in &copies {
@@ -142,11 +152,9 @@ impl<'n> Restorer<'n> {
             .into_iter()
             .map(|copy| (Database(0), key, copy))
             .collect();
-        // The scratch keyspace gets the real policies only if the key has a merge function.
-        let has_function = keys.keyspace().policies.load().function_for(key).is_some();
-        let (policies, now) = (has_function.then_some(keys.keyspace()), keys.now);
-        in_scratch(policies, now, &copies, |scratch| {
-            copy_visible(keys, key, scratch)
+        // It gets no policies, so that no merge function runs.
+        in_scratch(None, keys.now, &copies, |scratch| {
+            copy_key(keys, key, scratch, hidden)
         })
         .map_err(|refusal| refusal.to_string())
     }
@@ -250,51 +258,107 @@ fn in_scratch<T>(
     read(&mut scratch)
 }
 
-/// Copies a key's visible value or siblings from the scratch keyspace `scratch` to `keys`, with new dots.
-fn copy_visible(
+/// What a restore does with the values that a key has although it looks missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hidden {
+    Replace,
+    Keep,
+}
+
+/// Copies all that clients can read of a key from the scratch keyspace `scratch` to `keys`, with new dots.
+fn copy_key(
     keys: &mut Locked<'_>,
     key: &[u8],
     scratch: &mut Locked<'_>,
+    hidden: Hidden,
 ) -> Result<Restored, Refusal> {
-    let record = scratch.record(key)?;
-    if record.is_dead(keys.now) {
+    // A counter's versions are read as their sum.
+    let saved = scratch.versions(key)?.0.into_read();
+    let collection = scratch.whole(key)?;
+    let actors = scratch.keyspace().actors.lock();
+    let mut versions = versions_to_write(keys, key, &saved, &actors);
+    if versions.is_empty() && collection.is_none() {
         return Ok(Restored::Known);
     }
-    // A merge function also gets the concurrent deletes.
-    let siblings: Vec<&Version> = match keys.keyspace().merge_function(key, &record, keys.now) {
-        Some(_) => record.unexpired_siblings(keys.now).collect(),
-        None => record.live_siblings(keys.now).collect(),
-    };
-    // The key shows siblings, a collection or a single string. A counter's versions are read as their sum.
-    if siblings.len() > 1 && !record.is_counted() {
-        put_siblings(keys, key, siblings, &scratch.keyspace().actors.lock())?;
-    } else if let Some(collection) = scratch.whole(key)? {
-        keys.put_all(key, collection)?;
-    } else if let Some(shown) = scratch.get(key)? {
-        keys.set(key, shown.value, Deadline::exactly(shown.expiry))?;
-    } else {
+    let (mut kept, mut replaced) = (Vec::new(), History::default());
+    // A transaction's effect replaces the whole key, as every write of a strong key does.
+    if hidden == Hidden::Keep && !keys.runs_on_copies() {
+        kept.extend(
+            keys.versions(key)?
+                .0
+                .into_read()
+                .live_siblings(keys.now)
+                .cloned(),
+        );
+    }
+    let is_kept = |it: &Version| it.value.is_none() || kept.iter().any(|k| k.value == it.value);
+    let ends_hidden = versions.last().is_some_and(|it| it.value.is_none());
+    if ends_hidden && collection.is_none() && versions.iter().all(is_kept) {
+        // An earlier attempt has restored the key.
         return Ok(Restored::Known);
+    }
+    kept.retain(|it| versions.iter().all(|new| new.value != it.value));
+    if let Some(collection) = collection {
+        // This replaces every string, so the kept ones are written again, below a delete that hides them.
+        keys.put_all(key, collection)?;
+        if let Some(last) = kept.last().filter(|_| versions.is_empty()) {
+            versions.push(Version {
+                value: None,
+                expiry: None,
+                ..last.clone()
+            });
+        }
+        for version in &kept {
+            let new = NewVersion::new(version.value.as_deref(), version.expiry);
+            keys.restore_version(key, &replaced, new, WriteKind::Contextual)?;
+        }
+    } else if let ([only], []) = (versions.as_slice(), kept.as_slice())
+        && only.write_kind(&actors) != Some(WriteKind::Contextual)
+    {
+        // Unlike the writes below, this one can be the effect of a transaction.
+        keys.overwrite(key, NewVersion::new(only.value.as_deref(), only.expiry))?;
+        return Ok(Restored::Taken);
+    } else {
+        replaced = keys.versions(key)?.1;
+        replaced.subtract(kept.iter().map(|it| it.dot));
+    }
+    for version in &versions {
+        let new = NewVersion::new(version.value.as_deref(), version.expiry);
+        // An earlier release may have written it with a context.
+        let kind = version.write_kind(&actors).unwrap_or(WriteKind::Contextual);
+        // The first replaces the key. The others have an empty context, so they supersede nothing.
+        keys.restore_version(key, &std::mem::take(&mut replaced), new, kind)?;
     }
     Ok(Restored::Taken)
 }
 
-/// Writes the siblings as concurrent versions, in LWW order, so that the same one wins.
-fn put_siblings(
-    keys: &mut Locked<'_>,
+/// The live values of a string, and the deletes that decide what it shows. They are in LWW order, so that the same one
+/// wins when they are written in turn.
+fn versions_to_write(
+    keys: &Locked<'_>,
     key: &[u8],
-    mut siblings: Vec<&Version>,
+    saved: &Record,
     actors: &ActorTable,
-) -> Result<(), Refusal> {
-    siblings.cold_sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
-    for (place, version) in siblings.into_iter().enumerate() {
-        let value = version.value.as_deref();
-        // The first replaces the key. The others have an empty context, so they supersede nothing.
-        if place == 0 {
-            keys.overwrite(key, NewVersion::new(value, version.expiry))?;
-        } else {
-            let unseen = History::default();
-            keys.write_with_context(key, &unseen, value, version.expiry)?;
-        }
+) -> Vec<Version> {
+    let now = keys.now;
+    // A merge function gets all concurrent deletes, and no expired value.
+    let is_merged = keys.keyspace().merge_function(key, saved, now).is_some();
+    let mut versions: Vec<Version> = if is_merged {
+        saved.unexpired_siblings(now).cloned().collect()
+    } else {
+        saved.live_siblings(now).cloned().collect()
+    };
+    if let Some(winner) = saved.winner(actors).filter(|it| !it.is_live(now))
+        && !is_merged
+        && !versions.is_empty()
+    {
+        // Under `LWW`, it hides the values. An expired one becomes a delete.
+        versions.push(Version {
+            value: None,
+            expiry: None,
+            ..winner.clone()
+        });
     }
-    Ok(())
+    versions.cold_sort_by(|a, b| lww_order((a.stamp, a.dot), (b.stamp, b.dot), actors));
+    versions
 }

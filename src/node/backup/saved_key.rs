@@ -12,7 +12,7 @@ use super::portable::{self, NotPortable, Portable};
 use crate::node::keyspace::digest::digest_of;
 use crate::protocol::snapshot::{Piece, Position};
 use crate::record::collection::is_single;
-use crate::record::{self, Cell, Collection, Kind, Record};
+use crate::record::{self, Cell, Collection, Kind, Record, Version, WriteKind};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, Interval};
 
@@ -114,10 +114,22 @@ fn encode(record: &Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> 
 /// Whether a record is neither deleted nor expired.
 pub(super) fn is_live(record: &Record, now: WallMs, actors: &ActorTable) -> bool {
     if Collection::is_needed_for(record) {
-        record.shown_kind(now, actors).is_some()
+        record.shown_kind(now, actors).is_some() || has_string(record, now)
     } else {
         !record.is_dead(now)
     }
+}
+
+/// Whether a record has a live string, even one that a later delete hides.
+fn has_string(record: &Record, now: WallMs) -> bool {
+    let cell = record.cell(Kind::String, b"");
+    cell.is_some_and(|it| {
+        it.clone()
+            .into_read()
+            .versions
+            .iter()
+            .any(|it| it.is_live(now))
+    })
 }
 
 /// A decoded key.
@@ -153,9 +165,16 @@ impl SavedValue {
         is_live(&self.record, now, &self.actors)
     }
 
-    /// Whether the key has concurrent versions, other than the increments of a counter.
-    pub(crate) fn has_siblings(&self) -> bool {
-        self.record.siblings().len() > 1 && !self.record.is_counted()
+    /// Whether a plain write cannot restore the key, because it has siblings or the value of a PUTCTX.
+    pub(crate) fn needs_versions(&self) -> bool {
+        let is_contextual =
+            |it: &Version| it.write_kind(&self.actors) == Some(WriteKind::Contextual);
+        let mut values = self
+            .record
+            .siblings()
+            .iter()
+            .filter(|it| it.counts.run.is_none());
+        self.record.sibling_count() > 1 || values.any(is_contextual)
     }
 
     /// The value and the expiry time of a string without siblings or increments.
@@ -166,11 +185,10 @@ impl SavedValue {
         }
     }
 
-    /// Whether the key shows a string, which may hide a concurrently written collection.
-    pub(crate) fn shows_string(&self, now: WallMs) -> bool {
-        self.record
-            .shown_kind(now, &self.actors)
-            .is_some_and(is_single)
+    /// Whether the key has a live string, which may lie beside a concurrently written collection.
+    pub(crate) fn has_string(&self, now: WallMs) -> bool {
+        let shown = self.record.shown_kind(now, &self.actors);
+        shown.is_some_and(is_single) || has_string(&self.record, now)
     }
 
     /// The names and values of the elements, or the values of a string.

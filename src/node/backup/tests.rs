@@ -1,17 +1,19 @@
 //! Tests of the backup record format, and of snapshots under concurrent writes.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
 
 use super::portable::{self, Portable};
-use super::{Ask, FOLDED_IN_BACKUP, Restored};
+use super::{Ask, FOLDED_IN_BACKUP, Restored, Restorer};
 use crate::config::{Config, Engine};
 use crate::env::Clock;
 use crate::node::keyspace::partition::Residency;
-use crate::node::{Committed, Locked, Node, Refusal, WriteBatch};
-use crate::record::{self, Kind, Payload, Record, Simple};
+use crate::node::keyspace::policy::{Conflict, Policies, Policy};
+use crate::node::{Committed, Deadline, Locked, Node, Refusal, WriteBatch};
+use crate::record::{self, Kind, Payload, Record, Simple, WriteKind};
 use crate::store::log::{Body, Entries, SavedRef};
 use crate::types::{Actor, ActorIndex, Database, Hlc, WallMs};
 use crate::version::{ActorTable, Dot, Floor, History, Mint};
@@ -230,4 +232,159 @@ fn a_folded_counter_is_not_merged_over_increments_that_it_would_hide() {
         let shown = keys.get(key).expect("readable");
         assert_eq!(shown.map(|it| it.value), Some(value.as_bytes()));
     }
+}
+
+/// A node in memory whose keys have this policy.
+fn node_with(conflict: Conflict) -> Arc<Node> {
+    let mut config = Config::default();
+    config.storage.engine = Engine::Memory;
+    let node = Node::open(config, Clock::System).expect("the memory engine opens nothing");
+    let mut policies = Policies::default();
+    policies.set(
+        b"",
+        Policy {
+            conflict,
+            ..Policy::default()
+        },
+    );
+    node.keyspace.policies.store(Arc::new(policies));
+    node
+}
+
+fn with_keys<T>(node: &Node, part: impl FnOnce(&mut Locked<'_>) -> T) -> T {
+    let mut write_batch = WriteBatch::unlogged();
+    let mut keys = Locked::new(
+        &node.keyspace,
+        Database(0),
+        node.clock.wall(),
+        &mut write_batch,
+    );
+    keys.lock_one(b"k");
+    part(&mut keys)
+}
+
+/// PUTCTX or DELCTX with the empty context.
+fn write_blindly(keys: &mut Locked<'_>, value: Option<&str>, expiry: Option<WallMs>) {
+    let value = value.map(str::as_bytes);
+    keys.write_with_context(b"k", &History::default(), value, expiry)
+        .expect("there is room");
+}
+
+fn back_up(keys: &mut Locked<'_>) -> Vec<u8> {
+    let (mut bytes, mut saved) = (Vec::new(), Vec::new());
+    record::encode(&keys.record(b"k").expect("readable"), &mut bytes);
+    portable::encode(&bytes, &keys.keyspace().actors.lock(), &mut saved).expect("a record");
+    saved
+}
+
+/// The live values with the kinds of their writes, and the type that the key shows.
+fn contents(keys: &mut Locked<'_>) -> (Vec<(bytes::Bytes, Option<WriteKind>)>, Option<Kind>) {
+    let record = keys.record(b"k").expect("readable").into_read();
+    let actors = keys.keyspace().actors.lock().clone();
+    let live = record.live_siblings(keys.now);
+    let values = live.filter_map(|it| Some((it.value.clone()?, it.write_kind(&actors))));
+    (values.collect(), keys.kind(b"k").expect("readable"))
+}
+
+/// Regression: ANEW and REPLACE skipped a value whose latest sibling was a delete or had expired.
+#[test]
+fn every_mode_restores_all_live_versions() {
+    let histories: [fn(&mut Locked<'_>); 7] = [
+        |keys| write_blindly(keys, Some("a"), None),
+        |keys| keys.set(b"k", b"a", Deadline::Never).expect("sets"),
+        |keys| {
+            [Some("a"), None]
+                .into_iter()
+                .for_each(|it| write_blindly(keys, it, None));
+        },
+        |keys| {
+            [None, Some("a")]
+                .into_iter()
+                .for_each(|it| write_blindly(keys, it, None));
+        },
+        |keys| {
+            [Some("a"), Some("b"), None]
+                .into_iter()
+                .for_each(|it| write_blindly(keys, it, None));
+        },
+        |keys| {
+            keys.set(b"k", b"a", Deadline::Never).expect("sets");
+            write_blindly(keys, Some("b"), Some(WallMs(1)));
+        },
+        |keys| {
+            keys.change(b"k", Kind::Hash)
+                .expect("missing")
+                .put_field(b"f", b"v");
+            [Some("a"), None]
+                .into_iter()
+                .for_each(|it| write_blindly(keys, it, None));
+        },
+    ];
+    for conflict in [Conflict::Lww, Conflict::Siblings] {
+        for (case, history) in histories.iter().enumerate() {
+            let (saved, wanted) = with_keys(&node_with(conflict), |keys| {
+                history(keys);
+                (back_up(keys), contents(keys))
+            });
+            assert!(!wanted.0.is_empty());
+            for mode in ["merge", "anew", "replace"] {
+                let node = node_with(conflict);
+                with_keys(&node, |keys| {
+                    let restore = |keys: &mut Locked<'_>| match mode {
+                        "merge" => node.restore(keys, b"k", &saved),
+                        "anew" => node.write_anew(keys, b"k", &[&saved]),
+                        _ => Restorer::of(&node).replace(keys, b"k", &[&saved]),
+                    };
+                    let again = if mode == "replace" {
+                        Restored::Taken
+                    } else {
+                        Restored::Known
+                    };
+                    for result in [Restored::Taken, again] {
+                        assert_eq!(
+                            restore(keys),
+                            Ok(result),
+                            "{conflict:?}, case {case}, {mode}"
+                        );
+                        assert_eq!(contents(keys), wanted, "{conflict:?}, case {case}, {mode}");
+                    }
+                });
+            }
+        }
+    }
+}
+
+#[test]
+fn anew_keeps_a_value_that_a_delete_hides() {
+    let node = node_with(Conflict::Lww);
+    with_keys(&node, |keys| {
+        keys.set(b"k", b"saved", Deadline::Never).expect("sets");
+        let saved = back_up(keys);
+        keys.delete(b"k").expect("deletes");
+        write_blindly(keys, Some("later"), None);
+        write_blindly(keys, None, None);
+        assert_eq!(node.write_anew(keys, b"k", &[&saved]), Ok(Restored::Taken));
+        let values: Vec<_> = contents(keys).0.into_iter().map(|it| it.0).collect();
+        assert_eq!(values, ["later", "saved"]);
+    });
+}
+
+/// Regression: a counter's siblings were restored as one value.
+#[test]
+fn the_siblings_of_a_counter_are_restored() {
+    let node = node_with(Conflict::Lww);
+    with_keys(&node, |keys| {
+        let mut record = Record::default();
+        record.increment(mint(3, 5), 7, true, Floor::NONE, &table());
+        record.settle(mint(4, 6), &table());
+        let (seen, name) = (History::default(), bytes::Bytes::new());
+        record.write(&seen, mint(5, 8), Kind::String, name, Payload::value("x"));
+        assert!(record.is_counted());
+        let (mut bytes, mut saved) = (Vec::new(), Vec::new());
+        record::encode(&record, &mut bytes);
+        portable::encode(&bytes, &table(), &mut saved).expect("a record");
+        assert_eq!(node.write_anew(keys, b"k", &[&saved]), Ok(Restored::Taken));
+        let values: Vec<_> = contents(keys).0.into_iter().map(|it| it.0).collect();
+        assert_eq!(values, ["7", "x"]);
+    });
 }

@@ -276,8 +276,8 @@ impl Locked<'_> {
     }
 }
 
-/// Drops the expired values of one key, and those that have lost to a stable delete or expiry. Returns true if the key
-/// leaves the key count because it has expired.
+/// Drops the expired values of one key, and the plain ones that have lost to a stable delete or expiry. Returns true if
+/// the key leaves the key count because it has expired.
 fn reap(
     keyspace: &Keyspace,
     space: &mut Space,
@@ -306,7 +306,8 @@ fn reap(
         match pass.hides_values_from(at.key, &decoded) {
             Some(from) if from > now => next = Some(from),
             Some(from) if pass.end_losers(at.partition, &mut decoded, from) => {
-                (has_changed, next, was_deleted) = (true, None, from.0 == 0);
+                // A value of PUTCTX may be left, with a TTL of its own.
+                (has_changed, next, was_deleted) = (true, decoded.last_expiry(), from.0 == 0);
             }
             // Each key has its own moment in the period, so the checks spread out, and repeated ones coincide.
             Some(_) => {

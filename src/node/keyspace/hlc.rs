@@ -23,6 +23,7 @@ use tokio::sync::Notify;
 use self::doubt::{DOWNTIME_MAX_MS, Doubt};
 use crate::membership::Capability;
 use crate::node::{DiskEngine, Node};
+use crate::record::WriteKind;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, WallMs};
 use crate::version::{SkewTooLarge, lease_above, lease_needed, next_hlc, observed};
@@ -87,14 +88,20 @@ pub(crate) struct Pinned {
 impl Pinned {
     /// The timestamp to use when the clock has given out `next`.
     #[inline]
-    pub(crate) fn bound(&mut self, next: Hlc) -> Hlc {
+    pub(crate) fn bound(&mut self, next: Hlc, kind: Option<WriteKind>) -> Hlc {
         self.last = if next <= self.limit {
             next
         } else {
-            self.last.next()
+            rounded(self.last.next(), kind)
         };
         self.last
     }
+}
+
+/// The first timestamp from `time` on that suits a string's write of this kind. Any suits other writes.
+#[inline]
+fn rounded(time: Hlc, kind: Option<WriteKind>) -> Hlc {
+    kind.map_or(time, |kind| kind.round_up(time))
 }
 
 impl HybridClock {
@@ -126,21 +133,32 @@ impl HybridClock {
     /// the disk.
     #[inline]
     pub(crate) fn stamp(&self, wall: WallMs) -> Hlc {
+        self.stamp_as(wall, None)
+    }
+
+    /// Like [`Self::stamp`]. With a `kind`, the timestamp shows it.
+    #[inline]
+    pub(crate) fn stamp_as(&self, wall: WallMs, kind: Option<WriteKind>) -> Hlc {
         if Hlc::from_wall(wall).0 > self.wall_limit.load(Relaxed) {
             self.follow_despite_doubt(wall);
         }
-        self.tick(wall)
+        self.tick_as(wall, kind)
     }
 
     /// A new hybrid time, greater than every one before.
     #[inline]
     pub fn tick(&self, wall: WallMs) -> Hlc {
+        self.tick_as(wall, None)
+    }
+
+    #[inline]
+    fn tick_as(&self, wall: WallMs, kind: Option<WriteKind>) -> Hlc {
         let limit = Hlc(self.wall_limit.load(Relaxed));
         let OwnCacheLine(shared) = &self.last;
         let mut last = shared.load(Relaxed);
         loop {
             // This is the wall time, capped at `limit`, or `last + 1` if that is greater.
-            let next = next_hlc(Hlc(last), wall, limit);
+            let next = rounded(next_hlc(Hlc(last), wall, limit), kind);
             match shared.compare_exchange_weak(last, next.0, Relaxed, Relaxed) {
                 Ok(_) => return next,
                 Err(seen) => last = seen,
@@ -336,11 +354,19 @@ mod tests {
     fn a_pinned_command_does_not_follow_the_clock_through_a_pause() {
         let (clock, wall) = (HybridClock::new(at(900), at(1_000_000)), WallMs(1_000));
         let mut pinned = clock.pin(wall);
-        let first = pinned.bound(clock.tick(wall));
+        let first = pinned.bound(clock.tick(wall), None);
         assert_eq!(first, at(1_000));
         assert!(clock.observe(at(1_800)));
-        assert_eq!(pinned.bound(clock.tick(wall)), first.next());
-        assert_eq!(pinned.bound(clock.tick(wall)), first.next().next());
+        assert_eq!(pinned.bound(clock.tick(wall), None), first.next());
+        assert_eq!(pinned.bound(clock.tick(wall), None), first.next().next());
+        for kind in [WriteKind::Plain, WriteKind::Contextual] {
+            for _ in 0..2 {
+                let (before, next) = (pinned.last, clock.stamp_as(wall, Some(kind)));
+                let bound = pinned.bound(next, Some(kind));
+                assert_eq!([next, bound].map(WriteKind::of), [kind; 2]);
+                assert!(before < bound && bound < next && next == clock.last());
+            }
+        }
         assert!(clock.tick(wall) > at(1_800));
     }
 

@@ -34,7 +34,7 @@ use super::prefetch::prefetch;
 use super::{Keyspace, Place};
 use crate::env::Clock;
 use crate::node::storage::wal::batch::WriteBatch;
-use crate::record::{CodecError, Collection, Record};
+use crate::record::{CodecError, Collection, Record, WriteKind};
 use crate::store::table::{Entry, entry};
 use crate::types::{ActorIndex, Database, Hlc, PartitionId, WallMs};
 use crate::version::Dot;
@@ -171,7 +171,13 @@ impl<'a> Locked<'a> {
     /// The timestamp of the next write.
     #[inline]
     pub(crate) fn tick(&mut self) -> Hlc {
-        tick(self.keyspace, self.now, self.pinned.as_mut())
+        tick(self.keyspace, self.now, self.pinned.as_mut(), None)
+    }
+
+    /// The timestamp of the next write of a string, which shows the kind of that write.
+    #[inline]
+    pub(in crate::node) fn tick_as(&mut self, kind: WriteKind) -> Hlc {
+        tick(self.keyspace, self.now, self.pinned.as_mut(), Some(kind))
     }
 
     /// Whether the keys are a transaction's copies, so that a write changes nothing until the transaction commits.
@@ -384,7 +390,7 @@ impl<'a> Locked<'a> {
         let keyspace = self.keyspace;
         let now = self.now;
         let pinned = self.pinned.as_mut();
-        let clock = move || tick(keyspace, now, pinned);
+        let clock = move || tick(keyspace, now, pinned, None);
         #[allow(clippy::indexing_slicing, reason = "found just above")]
         (&mut self.guards[index].1, self.stage, clock)
     }
@@ -454,9 +460,14 @@ impl<'a> Locked<'a> {
 }
 
 #[inline]
-fn tick(keyspace: &Keyspace, now: WallMs, pinned: Option<&mut Pinned>) -> Hlc {
-    let next = keyspace.clock.stamp(now);
-    pinned.map_or(next, |pinned| pinned.bound(next))
+fn tick(
+    keyspace: &Keyspace,
+    now: WallMs,
+    pinned: Option<&mut Pinned>,
+    kind: Option<WriteKind>,
+) -> Hlc {
+    let next = keyspace.clock.stamp_as(now, kind);
+    pinned.map_or(next, |pinned| pinned.bound(next, kind))
 }
 
 /// The `lock` argument of `lock_partitions` that waits, and so cannot fail.

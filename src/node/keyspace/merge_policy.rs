@@ -134,6 +134,9 @@ impl Keyspace {
         record: &Record,
         now: WallMs,
     ) -> Result<Option<Kind>, Refusal> {
+        if self.shows_sibling(key, record.cells(), now) {
+            return Ok(Some(Kind::String));
+        }
         if self.merge_function(key, record, now).is_none() {
             return Ok(record.shown_kind(now, &self.actors.read()));
         }

@@ -40,6 +40,7 @@ mod repeats;
 pub(super) mod rewrites;
 mod rollback;
 pub(super) mod scan;
+mod siblings_policy;
 mod sums;
 mod watch_notes;
 pub(super) mod write;

@@ -128,7 +128,7 @@ impl Node {
 
 #[cold]
 fn take_new_actor(node: &Node) {
-    match node.intern_actor(Actor(rng::random_u64())) {
+    match node.intern_actor(Actor::from_random(rng::random_u64())) {
         Ok(actor) => {
             // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
             node.note_loss();

@@ -41,7 +41,9 @@ use super::large_values::AHEAD_BYTES;
 use super::locked::{Locked, Refusal};
 use crate::node::sim_hooks::observer;
 use crate::node::transaction::ReservedDots;
-use crate::record::{self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple};
+use crate::record::{
+    self, Collection, Kind, Payload, Peek, Record, SIBLINGS_WARN, Simple, WriteKind,
+};
 use crate::store::table::{Content, entry};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Database, Hlc, PartitionId, WallMs};
@@ -196,16 +198,20 @@ impl Locked<'_> {
         may_extend(author == Author::ThisNode, last_dropped, own_floor)
     }
 
-    /// Assigns the dot of a new write to a key with this history.
+    /// Assigns the dot of a new plain write to a key with this history.
     pub(in crate::node) fn mint_for(
         &mut self,
         place: Place,
         key: &[u8],
         history: &History,
     ) -> Mint {
+        self.mint_as(WriteKind::Plain, place, key, history)
+    }
+
+    fn mint_as(&mut self, kind: WriteKind, place: Place, key: &[u8], history: &History) -> Mint {
         let author = Author::of(self.entry_at(place, key));
         let extend = self.may_extend(place, key, author);
-        mint(history, self.keyspace.actor(), self.tick(), extend)
+        mint(history, self.keyspace.actor(), self.tick_as(kind), extend)
     }
 
     /// Replaces all local versions with one.
@@ -230,7 +236,7 @@ impl Locked<'_> {
             return self.overwrite_general(place, key, new);
         }
         if self.fits_simple_record(place, key)? {
-            let hlc = self.tick();
+            let hlc = self.tick_as(WriteKind::Plain);
             let simple = new.with_dot(Dot::new(self.keyspace.actor(), hlc));
             self.put_simple(place, key, &simple, Author::ThisNode);
         } else if !single_version::try_overwrite_plain(self, place, key, new)? {

@@ -16,7 +16,7 @@ use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::node::keyspace::partition::Residency;
 use crate::node::keyspace::policy::Conflict;
 use crate::node::keyspace::write::Trimmer;
-use crate::record::{self, Peek};
+use crate::record::{self, Peek, WriteKind};
 
 impl Locked<'_> {
     /// Restamps this node's write in `sent`, the encoded record that went to the replicas. Returns whether it has
@@ -48,6 +48,10 @@ impl Locked<'_> {
         let Some(sent_dot) = latest.filter(|it| it.counts.run.is_none()).map(|it| it.dot) else {
             return Ok(false);
         };
+        // A client's context may name the dot of a PUTCTX or DELCTX, which a later write can send along.
+        if WriteKind::of(sent_dot.hlc) == WriteKind::Contextual {
+            return Ok(false);
+        }
         // The key may have changed since the write was sent, so the rest works on its current record.
         let Some(bytes) = self.record_bytes_at(place, key) else {
             return Ok(false);

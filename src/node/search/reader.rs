@@ -238,7 +238,9 @@ fn read_content(
     let mut summary = RecordSummary::new(place.partition, keys.now);
     let mut body = None;
     if let Some(collection) = keys.collection_at(place, key) {
-        body = summary.add_collection(keys, &collection, fields);
+        let shown = keys.keyspace().shown_kind_of(key, &collection, keys.now);
+        let hash = summary.add_collection(keys, &collection, fields);
+        body = hash.filter(|_| shown == Some(Kind::Hash));
     } else if let Some(bytes) = keys.record_bytes_at(place, key) {
         // The two encodings of a string with one version are read in place. Only other records are decoded.
         if let Peek::Simple(version) = record::peek(bytes)? {

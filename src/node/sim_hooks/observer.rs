@@ -160,6 +160,27 @@ pub(in crate::node) fn has_seen(locked: &Locked<'_>, key: &[u8], context: &Histo
     }
 }
 
+/// A PUTCTX or DELCTX writes a version with this stamp.
+pub(in crate::node) fn wrote_with_context(locked: &Locked<'_>, key: &[u8], stamp: Hlc) {
+    if is_observing() {
+        CONTEXTUAL.with_borrow_mut(|all| all.push(((locked.database, key.into()), stamp)));
+    }
+}
+
+/// A key, and the stamp of a version that PUTCTX or DELCTX has written there.
+type ContextualWrite = ((Database, Box<[u8]>), Hlc);
+
+thread_local! {
+    /// These are apart from the other events, because a released enum cannot get a variant.
+    static CONTEXTUAL: RefCell<Vec<ContextualWrite>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Drains the reports of [`wrote_with_context`].
+#[cfg(feature = "simulation")]
+pub(crate) fn take_contextual() -> Vec<ContextualWrite> {
+    CONTEXTUAL.take()
+}
+
 /// A seat has computed these writes of a transaction, without applying them. Reports one event for each key, with its
 /// deltas merged. `began` precedes their dots.
 pub(in crate::node) fn prepared(

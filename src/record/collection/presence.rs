@@ -42,17 +42,21 @@ impl CellTest {
 }
 
 impl Head {
-    /// Whether the key exists at `now`, after a FLUSHDB with this marker.
-    pub(crate) fn presence(
-        mut self,
-        marker: &Floor,
-        now: WallMs,
-        actors: impl Fn() -> ActorTable,
-    ) -> Presence {
+    /// Removes the singleton versions that a FLUSHDB with this marker covers.
+    pub(crate) fn drop_flushed(&mut self, marker: &Floor) {
         self.single.retain_mut(|cell| {
             cell.versions.retain(|it| !marker.covers(it.dot));
             !cell.versions.is_empty()
         });
+    }
+
+    /// Whether the key exists at `now`, after [`Self::drop_flushed`] with this marker.
+    pub(crate) fn presence(
+        self,
+        marker: &Floor,
+        now: WallMs,
+        actors: impl Fn() -> ActorTable,
+    ) -> Presence {
         let shown = self.shown_kind(now, &actors);
         let has_expired = self.deadline(&actors).is_some_and(|at| at <= now);
         let expired = has_expired

@@ -115,12 +115,19 @@ impl Record {
     /// Replaces a counter with a value that holds its sum. A write that has not seen all increments then keeps that
     /// value as a sibling.
     pub fn settle(&mut self, mint: Mint, actors: &ActorTable) {
+        self.settle_at(mint, WallMs(0), actors);
+    }
+
+    /// Like [`Self::settle`]. The sum goes to a sibling that is live at `now`, so that an expired one cannot take the
+    /// increments with it.
+    pub(crate) fn settle_at(&mut self, mint: Mint, now: WallMs, actors: &ActorTable) {
         self.cover(mint);
         let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
             return;
         };
         let read = summed_values(Kind::String, &cell.versions, actors);
-        let Some(shown) = winner(&read, actors).cloned() else {
+        let live = winner(read.iter().filter(|it| it.is_live(now)), actors);
+        let Some(shown) = live.or_else(|| winner(&read, actors)).cloned() else {
             return;
         };
         let is_replaced =
@@ -194,13 +201,26 @@ impl Record {
         }
     }
 
-    /// Removes the copies of the winner that concurrent EXPIREs have left, unless the sum depends on their notes. The
-    /// caller must write the record under a new dot.
-    pub(crate) fn drop_retimed_copies(&mut self, actors: &ActorTable) {
+    /// Ranks the deleted and expired siblings last, so that an increment builds on a live one. The caller must then
+    /// [drop them](Self::drop_shadowed). Returns whether a live one wins, which a base value without a rank may not.
+    pub(crate) fn demote_dead_siblings(&mut self, now: WallMs, actors: &ActorTable) -> bool {
+        let live: Vec<Dot> = self.read().live_siblings(now).map(|it| it.dot).collect();
+        let strings = self.cells.iter_mut().filter(|it| it.kind == Kind::String);
+        for version in strings.flat_map(|it| &mut it.versions) {
+            if version.counts.run.is_none() && !live.contains(&version.dot) {
+                version.stamp = Hlc(0);
+            }
+        }
+        self.winner(actors).is_some_and(|it| live.contains(&it.dot))
+    }
+
+    /// Removes the copies of the version `shown` that concurrent EXPIREs have left, unless the sum depends on their
+    /// notes. The caller must write the record under a new dot.
+    pub(crate) fn drop_retimed_copies(&mut self, shown: Dot) {
         let Some(cell) = self.cells.iter_mut().find(|cell| cell.kind == Kind::String) else {
             return;
         };
-        let Some(shown) = cell.winner(actors).cloned() else {
+        let Some(shown) = cell.versions.iter().find(|it| it.dot == shown).cloned() else {
             return;
         };
         let is_copy = |loser: &Version| {

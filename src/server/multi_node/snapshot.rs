@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Subrequests, With, without_errors};
-use crate::commands::{DumpString, Exported, export_key};
+use crate::commands::{DumpString, Exported, count_strings, export_key};
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
 use crate::membership::Capability;
-use crate::node::Keyspace;
 use crate::node::backup::{Collector, Frame, NO_INSTANT, Position, SavedKey, with_scratch};
+use crate::node::{Keyspace, Refusal};
 use crate::rdb::file::{
     END_MARK_BYTES, ERROR_FIELD, FileWriter, INSTANT_FIELD, SCAN_FIELD, SIBLINGS_FIELD,
 };
@@ -166,7 +166,9 @@ async fn write_frozen(
         } else {
             convert(&keyspace, time, keys, dump_string)
         };
-        for (at, key) in exported? {
+        let converted = exported?;
+        snapshot.keys_with_siblings += converted.hidden;
+        for (at, key) in converted.keys {
             let added = snapshot
                 .file
                 .key(at.database, &at.key, &key.payload, key.deadline);
@@ -184,43 +186,43 @@ async fn write_frozen(
     Ok(())
 }
 
+/// The keys of one page of a snapshot.
+#[derive(Default)]
+struct Converted {
+    keys: Vec<(Position, Exported)>,
+    /// The number of keys that are left out although they have a value, because a sibling hides it.
+    hidden: u64,
+}
+
 /// Converts the keys that existed at `time`.
 fn convert(
     real: &Keyspace,
     time: WallMs,
     keys: Vec<SavedKey>,
     dump_string: DumpString,
-) -> Result<Vec<(Position, Exported)>, String> {
+) -> Result<Converted, String> {
     let mut records = Vec::with_capacity(keys.len());
     for mut key in keys {
         let record = key.take_record().map_err(|error| error.to_string())?;
         records.push((key.position, record));
     }
-    with_scratch(real, time, &records, |keys| -> Result<_, String> {
-        let mut all = Vec::with_capacity(records.len());
+    with_scratch(real, time, &records, |keys| -> Result<_, Refusal> {
+        let mut all = Converted::default();
         for (at, _) in &records {
             keys.database = at.database;
-            let exported =
-                export_key(keys, &at.key, dump_string).map_err(|error| error.to_string())?;
-            all.extend(exported.map(|it| (at.clone(), it)));
+            match export_key(keys, &at.key, dump_string)? {
+                Some(exported) => all.keys.push((at.clone(), exported)),
+                None => all.hidden += u64::from(count_strings(keys, &at.key)? > 0),
+            }
         }
         Ok(all)
     })?
+    .map_err(|error| error.to_string())
 }
 
 async fn write_database(sub: &mut Subrequests<'_>, snapshot: &mut Snapshot) -> Result<(), String> {
-    let mut cursor = b"0".to_vec();
-    loop {
-        let scan = request(&[b"SCAN", &cursor, b"COUNT", b"1000"]);
-        let Some(Value::Array(page)) = read_all(sub, &[scan]).await?.pop() else {
-            return Err(UNEXPECTED.to_owned());
-        };
-        let Ok([Value::Bulk(next), Value::Array(mut keys)]) = <[Value; 2]>::try_from(page) else {
-            return Err(UNEXPECTED.to_owned());
-        };
-        // A step can list a key twice, and Redis refuses a file that does.
-        keys.sort_unstable();
-        keys.dedup();
+    let mut cursor = Some(b"0".to_vec());
+    while let Some(keys) = list_keys(sub, b"SCAN", &mut cursor).await? {
         let keys: Vec<&[u8]> = keys.iter().filter_map(Value::as_bulk).collect();
         let mut rest = keys.as_slice();
         while !rest.is_empty() {
@@ -228,11 +230,41 @@ async fn write_database(sub: &mut Subrequests<'_>, snapshot: &mut Snapshot) -> R
             write_keys(sub, batch, snapshot).await?;
             rest = later;
         }
-        if next == b"0" {
-            return Ok(());
-        }
-        cursor = next;
     }
+    // SCAN omits a key whose values a sibling hides. Only a release with CONFLICTS can list it.
+    let can_list = sub.worker.node.routing().supports(Capability::Conflicts);
+    let mut cursor = can_list.then(|| b"0".to_vec());
+    while let Some(keys) = list_keys(sub, b"CONFLICTS", &mut cursor).await? {
+        let keys = keys.iter().filter_map(Value::as_bulk);
+        let requests: Vec<_> = keys.map(|key| request(&[b"EXISTS", key])).collect();
+        let replies = read_all(sub, &requests).await?;
+        let hidden = replies.iter().filter(|it| **it == Value::Integer(0));
+        snapshot.keys_with_siblings += hidden.count() as u64;
+    }
+    Ok(())
+}
+
+/// The next page of SCAN or CONFLICTS. The cursor becomes `None` at the last page.
+async fn list_keys(
+    sub: &mut Subrequests<'_>,
+    command: &[u8],
+    cursor: &mut Option<Vec<u8>>,
+) -> Result<Option<Vec<Value>>, String> {
+    let Some(from) = cursor.take() else {
+        return Ok(None);
+    };
+    let step = request(&[command, &from, b"COUNT", b"1000"]);
+    let Some(Value::Array(page)) = read_all(sub, &[step]).await?.pop() else {
+        return Err(UNEXPECTED.to_owned());
+    };
+    let Ok([Value::Bulk(next), Value::Array(mut keys)]) = <[Value; 2]>::try_from(page) else {
+        return Err(UNEXPECTED.to_owned());
+    };
+    *cursor = Some(next).filter(|next| next != b"0");
+    // A step can list a key twice, and Redis refuses a file that does.
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(Some(keys))
 }
 
 async fn write_keys(

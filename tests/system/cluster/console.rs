@@ -350,8 +350,7 @@ fn the_form_replaces_only_what_the_page_showed_and_alters_no_byte() {
     ));
     assert_eq!(visitor.data("conflicts?db=2")["counted"], 0);
 
-    // Keeping a concurrent delete deletes the key. Under `lww`, the losing value would go by itself.
-    run(&mut wire, "POLICY SET gone SIBLINGS");
+    // Keeping a concurrent delete deletes the key.
     add(&mut wire, b"gone", &[b"a"]);
     wire.call(&[b"DELCTX", b"gone", b""]).unwrap();
     let shown = visitor.data("key?key=gone&db=2");

@@ -135,6 +135,37 @@ fn mirror_every_type(source: u16, target: u16, code: i32) -> String {
     log
 }
 
+/// Regression: both left such a key out, and reported nothing.
+#[test]
+#[ignore = "CI: mirrors that wait"]
+fn a_mirror_and_an_export_report_a_value_that_a_delete_hides() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, target] =
+        ["source", "target"].map(|it| Launch::memory(&directory.path().join(it)).start());
+    let (from, to) = (&mut source.connect(), &mut target.connect());
+    run(
+        from,
+        "POLICY SET cart SIBLINGS; PUTCTX cart  milk; PUTCTX note  text",
+    );
+    for key in [b"cart", b"note"] {
+        assert!(!from.call(&[b"DELCTX", key, b""]).unwrap().is_error());
+    }
+    let export = Command::new(binary())
+        .args(["admin", "-p", &source.port.to_string(), "--json", "export"])
+        .arg(directory.path().join("dump.rdb"))
+        .output()
+        .unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&export.stdout).unwrap();
+    assert_eq!([&report["keys"], &report["keys_with_siblings"]], [1, 1]);
+
+    let mut mirror = Job::mirror(source.port, target.port, &[]);
+    mirror.expect("following");
+    let log = mirror.finish(2);
+    has(&log, "skipped the siblings of the key \"note\"");
+    assert!(!log.contains("the key \"cart\""), "{log}");
+    assert_eq!(run(to, "MGET cart note"), "milk nil");
+}
+
 #[test]
 #[ignore = "CI: mirrors that wait"]
 fn another_cluster_gets_every_type_and_definition_and_siblings_are_named() {

@@ -202,7 +202,7 @@ impl Copier {
     ) -> anyhow::Result<()> {
         for keys in keys.chunks(KEYS_PER_READ) {
             self.source
-                .send(for_each_key(database, &[b"GETVERSIONS"], keys).bytes())?;
+                .send(for_each_key(database, &[b"GETVERSIONS", b"TYPE"], keys).bytes())?;
             accepted(self.source.receive()?)?;
             for key in keys {
                 // The command refuses the kinds of key that cannot have siblings.
@@ -210,9 +210,17 @@ impl Copier {
                 let values = reply
                     .as_ref()
                     .and_then(|it| it.as_array()?.get(1)?.as_array());
-                let reason = values
-                    .filter(|it| it.len() > 1)
-                    .map(|_| "only one value can be copied; resolve them with PUTCTX");
+                let kind = of_one_key(self.source.receive()?)?;
+                let is_hidden = kind.is_ok_and(|it| {
+                    ["none", "list", "hash", "set", "zset", "stream"].contains(&it.plain().as_str())
+                });
+                let reason = match values.map_or(0, <[Value]>::len) {
+                    1.. if is_hidden => Some(
+                        "a concurrent delete or expiry hides a value; resolve that with PUTCTX or DELCTX",
+                    ),
+                    2.. => Some("only one value can be copied; resolve them with PUTCTX"),
+                    _ => None,
+                };
                 tally.record(database, key, Part::Siblings, reason);
             }
         }

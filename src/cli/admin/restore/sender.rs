@@ -188,7 +188,7 @@ impl<'c> Sender<'c> {
                 .largest_element()
                 .is_some_and(|it| it < MAX_BULK_BYTES)
         };
-        if is_large && is_divisible() && (mode == Mode::Merge || !value.shows_string(now)) {
+        if is_large && is_divisible() && (mode == Mode::Merge || !value.has_string(now)) {
             drop(records);
             self.flush()?;
             let reply = if mode == Mode::Merge {

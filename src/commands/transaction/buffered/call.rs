@@ -43,7 +43,7 @@ pub(in crate::commands) fn call(
         let noted = optimistic::lock_and_note(context, command, argv);
         noted.inspect_err(|_| context.keys.unlock())?;
     }
-    if let Some(name) = ring::merged_key(command, argv) {
+    if let Some(name) = ring::versioned_key(command, argv) {
         let replay = restore_at_seat(context, &Key::new(database, name), argv);
         return Ok((Ended::Replied, replay));
     }
@@ -137,8 +137,8 @@ fn note_write(context: &mut Context<'_>, command: &Command, argv: Argv<'_>, data
     }
 }
 
-/// Leaves the merge of a backup's record to the seat, because no effect can carry its versions. The copy stays as it
-/// is, so only other such merges may follow in the same job.
+/// Leaves a backup's record to the seat, because no effect can carry its versions. The copy stays as it is, so only
+/// other such restores may follow in the same job.
 fn restore_at_seat(context: &mut Context<'_>, key: &Key, argv: Argv<'_>) -> Option<u64> {
     if let Err(error) = context.node.routing().require(Capability::StrongRestores) {
         context.reply.error(&error);

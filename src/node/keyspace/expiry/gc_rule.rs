@@ -65,9 +65,12 @@ impl<'k> GcPass<'k> {
         }
     }
 
-    /// The time from which a key's values are all hidden for good. Only last-writer-wins gives them up.
+    /// The time from which a key's plain values are all hidden for good. Only last-writer-wins gives them up.
     pub(in crate::node) fn hides_values_from(&self, key: &[u8], record: &Record) -> Option<WallMs> {
-        let from = record.hides_values_from()?;
+        if record.sibling_count() < 2 {
+            return None;
+        }
+        let from = record.hides_values_from(&self.keyspace.actors.read())?;
         let policies = self.keyspace.policies.load();
         (policies.of(key).conflict == Conflict::Lww && policies.function_for(key).is_none())
             .then_some(from)
@@ -75,8 +78,7 @@ impl<'k> GcPass<'k> {
 
     /// Ends those values, if the resulting tombstone is as old and as stable as one that may go. Returns whether it did.
     pub(super) fn end_losers(&self, id: PartitionId, record: &mut Record, from: WallMs) -> bool {
-        let mut tombstone = record.clone();
-        tombstone.end_losers(from);
+        let tombstone = record.ended_at(from);
         let is_old = if self.old_until == Hlc(u64::MAX) {
             let ended = tombstone.last().wall().max(from);
             self.now.0.saturating_sub(ended.0) >= SINGLE_NODE_LOSERS_MS
@@ -85,7 +87,7 @@ impl<'k> GcPass<'k> {
         };
         let is_due = self.has_ended_everywhere(id, &tombstone) && is_old;
         if is_due {
-            *record = tombstone;
+            record.end_losers(from, &self.keyspace.actors.read());
         }
         is_due
     }

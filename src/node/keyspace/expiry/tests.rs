@@ -318,8 +318,8 @@ fn a_repeatedly_deleted_key_is_queued_once() {
     let look =
         |fixture: &mut Fixture| forget(&fixture.keyspace, &mut fixture.write_batch, fixture.now, 8);
     assert_eq!((look(&mut fixture), dead(&fixture)), (0, 20));
-    // The floor covers the keys' first deletes, but not their last.
-    let early = fixture.keyspace.clock.last().0 - 40;
+    // The floor covers the keys' first deletes, but not their last. Each of the last 40 writes took two ticks.
+    let early = fixture.keyspace.clock.last().0 - 80;
     fixture.keyspace.raise_own_floor(Hlc(early));
     let looked = [0; 4].map(|_| look(&mut fixture));
     assert_eq!((looked, dead(&fixture)), ([8, 8, 4, 0], 20));

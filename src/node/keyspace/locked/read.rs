@@ -82,7 +82,7 @@ impl Locked<'_> {
                     return Ok(None);
                 };
                 // After concurrent writes of different types, a collection can have a string beside it.
-                let string = match collection.shown_kind(now, || keyspace.actors.read().clone()) {
+                let string = match keyspace.shown_kind_of(key, &collection, now) {
                     None => return Ok(None),
                     Some(Kind::String) => collection.single().to_vec(),
                     Some(_) => return Err(Refusal::WrongType),
@@ -173,7 +173,7 @@ impl Locked<'_> {
             }
         };
         let actors = || keyspace.actors.read().clone();
-        let shown = collection.and_then(|collection| collection.shown_kind(now, actors));
+        let shown = collection.and_then(|collection| keyspace.shown_kind_of(key, collection, now));
         match shown {
             None => Ok(None),
             Some(shown) if shown == kind => Ok(collection.map(|it| it.visible(now, actors))),
@@ -201,6 +201,9 @@ fn show_general<'r>(
     // As in `Locked::record`, caching clients must hear when a sibling expires.
     keyspace.tracking.note_siblings(key, decoded, now);
     if decoded.has_conflict(now) {
+        if keyspace.shows_live_siblings(key) {
+            decoded.drop_dead_siblings(now);
+        }
         // Combine the siblings if they are HyperLogLogs, or if the key's policy has a merge function.
         decoded.unite_hyperloglogs(now, &keyspace.actors.read());
         keyspace.merge_siblings(key, decoded, now)?;
@@ -217,7 +220,7 @@ fn show_general<'r>(
         }
         keyspace.sums.conflicts_masked.fetch_add(1, Relaxed);
     }
-    // If the latest version is a delete or has expired, the key is missing even if an older sibling is live.
+    // Under `LWW`, if the latest version is a delete or has expired, the key is missing despite a live sibling.
     let winner = decoded.winner(&actors).filter(|it| it.is_live(now));
     let shown = winner.and_then(|it| Some((it.value.as_deref()?, it.expiry)));
     Ok(shown.map(|(value, expiry)| Shown { value, expiry }))

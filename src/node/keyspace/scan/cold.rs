@@ -136,7 +136,7 @@ impl<'a> ColdScan<'a> {
             && Head::is(&bytes)
             && let Ok(head) = Head::decode(&bytes)
         {
-            return match head.presence(&self.marker, self.now, || keyspace.actors.read().clone()) {
+            return match self.presence(key, head, self.now) {
                 Presence::Known(kind) => kind,
                 Presence::ByCells(test) => {
                     self.undecided = Some((key.to_vec(), test));
@@ -159,8 +159,7 @@ impl<'a> ColdScan<'a> {
         if matches!(self.query.select, Select::Live)
             && Head::is(&bytes)
             && let Ok(head) = Head::decode(&bytes)
-            && let Presence::ByCells(test) =
-                head.presence(&self.marker, WallMs(0), || keyspace.actors.read().clone())
+            && let Presence::ByCells(test) = self.presence(key, head, WallMs(0))
         {
             self.counted = Some(test);
             return false;
@@ -170,12 +169,22 @@ impl<'a> ColdScan<'a> {
                 return Some(Select::Live.in_tree(keyspace, key, &bytes, at).is_some());
             }
             let head = Head::decode(&bytes).ok()?;
-            match head.presence(&self.marker, at, || keyspace.actors.read().clone()) {
+            match self.presence(key, head, at) {
                 Presence::Known(kind) => Some(kind.is_some()),
                 Presence::ByCells(_) => None,
             }
         };
         exists(WallMs(0)) == Some(true) && exists(self.now) == Some(false)
+    }
+
+    /// What a collection's header says about its key at a time, under the key's policy.
+    fn presence(&self, key: &[u8], mut head: Head, at: WallMs) -> Presence {
+        let keyspace = self.keyspace;
+        head.drop_flushed(&self.marker);
+        if keyspace.shows_sibling(key, &head.single, at) {
+            return Presence::Known(Some(Kind::String));
+        }
+        head.presence(&self.marker, at, || keyspace.actors.read().clone())
     }
 
     /// The type of the current key, if this cell passes the test.

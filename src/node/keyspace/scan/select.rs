@@ -58,12 +58,10 @@ impl Select<'_> {
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
         match self {
-            Self::Live | Self::Counted => {
-                collection.shown_kind(now, || keyspace.actors.read().clone())
-            }
+            Self::Live | Self::Counted => keyspace.shown_kind_of(key, &collection, now),
             Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
             Self::Strings { .. } => {
-                let shown = collection.shown_kind(now, || keyspace.actors.read().clone());
+                let shown = keyspace.shown_kind_of(key, &collection, now);
                 shown.filter(|kind| *kind == Kind::String)?;
                 self.of_strings(keyspace, key, strings_of(collection.single())?, now)
             }
@@ -87,12 +85,16 @@ impl Select<'_> {
         let Ok(head) = Head::decode(bytes) else {
             return self.of_undecodable();
         };
+        let shown = || {
+            let string = keyspace.shows_sibling(key, &head.single, now);
+            let string = string.then_some(Kind::String);
+            string.or_else(|| head.shown_kind(now, || keyspace.actors.read().clone()))
+        };
         match self {
-            Self::Live | Self::Counted => head.shown_kind(now, || keyspace.actors.read().clone()),
+            Self::Live | Self::Counted => shown(),
             Self::Conflicts(_) => conflict_among(keyspace, &head.single, now),
             Self::Strings { .. } => {
-                let shown = head.shown_kind(now, || keyspace.actors.read().clone());
-                shown.filter(|kind| *kind == Kind::String)?;
+                shown().filter(|kind| *kind == Kind::String)?;
                 self.of_strings(keyspace, key, strings_of(&head.single)?, now)
             }
         }
@@ -124,16 +126,13 @@ impl Select<'_> {
         record: Record,
         now: WallMs,
     ) -> Option<Kind> {
-        let is_merged = keyspace.merge_function(key, &record, now).is_some();
+        if keyspace.merge_function(key, &record, now).is_none() {
+            return self.of_value(&keyspace.shown_version(key, &record, now)?.value?);
+        }
         let read = record.into_read();
-        let deciding = if is_merged {
-            let values = read.live_siblings(now).filter_map(|it| it.value.as_deref());
-            // This picks a sibling that is no document, if there is one.
-            values.min_by_key(|value| value.starts_with(MARKER))
-        } else {
-            read.winner(&keyspace.actors.read())?.value.as_deref()
-        };
-        self.of_value(deciding?)
+        let values = read.live_siblings(now).filter_map(|it| it.value.as_deref());
+        // This picks a sibling that is no document, if there is one.
+        self.of_value(values.min_by_key(|value| value.starts_with(MARKER))?)
     }
 
     /// Whether the key's name allows it to be selected.
@@ -173,6 +172,7 @@ impl Select<'_> {
         let shown = match keyspace.merge_function(key, &decoded, now) {
             // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
             Some(_) => Kind::String,
+            None if keyspace.shows_sibling(key, decoded.cells(), now) => Kind::String,
             None => decoded.shown_kind(now, &keyspace.actors.read())?,
         };
         match (self, shown) {

@@ -11,17 +11,18 @@
 
 use bytes::Bytes;
 
-use super::{Author, Trimmer, dots};
+use super::{Author, NewVersion, Trimmer, dots};
 use crate::node::keyspace::Place;
 use crate::node::keyspace::collection::finish::CollectionWrite;
 use crate::node::keyspace::locked::{Locked, Readiness, Refusal};
 use crate::node::sim_hooks::{injected_bugs, observer};
 use crate::node::storage::wal::batch::Shape;
 use crate::record::collection::Arrival;
-use crate::record::{self, Cell, Kind, Payload, Record, SIBLINGS_MAX};
+use crate::record::{self, Cell, Kind, Payload, Record, SIBLINGS_MAX, WriteKind};
 use crate::store::log::EntryKind;
+use crate::types::planted::{Wrong, inject};
 use crate::types::{Hlc, WallMs};
-use crate::version::{Dot, History};
+use crate::version::{Dot, History, Mint};
 
 /// A longer floor could make a context too long for a client to send back.
 const CONTEXT_ACTORS_MAX: usize = 2_000;
@@ -66,42 +67,84 @@ impl Locked<'_> {
         value: Option<&[u8]>,
         expiry: Option<WallMs>,
     ) -> Result<(Record, Dot), Refusal> {
+        let new = NewVersion::new(value, expiry);
+        self.write_version(key, context, new, WriteKind::Contextual, SIBLINGS_MAX)
+    }
+
+    /// Like [`Self::write_with_context`], for a version of a backup. It keeps its kind, and any number of siblings.
+    pub(in crate::node) fn restore_version(
+        &mut self,
+        key: &[u8],
+        context: &History,
+        new: NewVersion<'_>,
+        kind: WriteKind,
+    ) -> Result<(), Refusal> {
+        self.write_version(key, context, new, kind, usize::MAX)
+            .map(drop)
+    }
+
+    fn write_version(
+        &mut self,
+        key: &[u8],
+        context: &History,
+        new: NewVersion<'_>,
+        kind: WriteKind,
+        siblings_max: usize,
+    ) -> Result<(Record, Dot), Refusal> {
         let place = self.place(key);
         let large_collection = self.tree_at(place, key);
         if let Some(covered) = large_collection.filter(|it| it.is_all_seen_by(context)) {
             let clock = covered.clock().clone();
-            return Ok(self.write_over_all(place, key, clock, context, value, expiry));
+            return Ok(self.write_over_all(place, key, clock, context, new, kind));
         }
         let mut record = self.record(key)?;
         // If the key is a counter with increments that the client has not seen, they must survive. So `settle` first
         // writes the total as a value with a new dot (`mint`), which stays as a sibling.
         if record.has_runs_beyond(context) {
             let mint = self.mint_for(place, key, record.history());
-            record.settle(mint, &self.keyspace.actors.read());
+            record.settle_at(mint, self.now, &self.keyspace.actors.read());
         }
         let before = record.sibling_count();
         let after = record.sibling_count_after(context);
         // Merges can exceed the limit. A write that adds no sibling must then still succeed.
-        if after > SIBLINGS_MAX && after > before {
+        if after > siblings_max && after > before {
             return Err(Refusal::TooManySiblings(before));
         }
-        let mint = self.mint_for(place, key, record.history());
+        let (mint, stamp) = self.mint_version(kind, place, key, record.history());
         observer::has_seen(self, key, context);
         let injected = injected_bugs::context(&record, context, mint);
         let context = injected.as_ref().unwrap_or(context);
         let old_dots = dots(&record);
-        match value {
+        match new.value {
             Some(value) => {
-                let payload = Payload::value(value.to_vec()).expiring(expiry);
+                let payload = Payload::value(value.to_vec()).expiring(new.expiry);
                 record.write(context, mint, Kind::String, Bytes::new(), payload);
             }
             None => record.delete(context, mint),
         }
-        record.backdate(mint.dot, self.backdated);
+        record.backdate(mint.dot, stamp);
         self.note_siblings(key, before, after);
         Trimmer::at(self, place).trim(&mut record, &old_dots);
         self.put_exact(place, key, &record, mint.dot.hlc);
         Ok((record, mint.dot))
+    }
+
+    /// Assigns the dot of a version of this kind, and its stamp if that differs.
+    fn mint_version(
+        &mut self,
+        kind: WriteKind,
+        place: Place,
+        key: &[u8],
+        history: &History,
+    ) -> (Mint, Option<Hlc>) {
+        let mark = kind;
+        inject!(Wrong::ContextsLeaveNoMark, mark = WriteKind::Plain);
+        let mint = self.mint_as(mark, place, key, history);
+        let stamp = self.backdated.map(|stamp| mark.round_up(stamp));
+        if kind == WriteKind::Contextual {
+            observer::wrote_with_context(self, key, stamp.unwrap_or(mint.dot.hlc));
+        }
+        (mint, stamp)
     }
 
     /// Stores a write that must keep its dot, because the client's next context will name it. An ordinary write is
@@ -120,10 +163,11 @@ impl Locked<'_> {
         key: &[u8],
         mut clock: History,
         context: &History,
-        value: Option<&[u8]>,
-        expiry: Option<WallMs>,
+        new: NewVersion<'_>,
+        kind: WriteKind,
     ) -> (Record, Dot) {
-        let mint = self.mint_for(place, key, &clock);
+        let NewVersion { value, expiry, .. } = new;
+        let (mint, stamp) = self.mint_version(kind, place, key, &clock);
         observer::has_seen(self, key, context);
         clock.join(context);
         let mut record = Record::from_parts(clock, Vec::new());
@@ -132,7 +176,7 @@ impl Locked<'_> {
             // The history alone supersedes the elements, so a delete needs no tombstone.
             None => record.cover(mint),
         }
-        record.backdate(mint.dot, self.backdated);
+        record.backdate(mint.dot, stamp);
         self.put_exact(place, key, &record, mint.dot.hlc);
         (record, mint.dot)
     }

@@ -18,7 +18,7 @@ use crate::node::keyspace::Place;
 use crate::node::keyspace::locked::{Locked, Refusal};
 use crate::record::collection::Value;
 use crate::record::counter::{IntentTag, IntentTags};
-use crate::record::{self, Below, Counted, Kind, Payload, Peek, Simple};
+use crate::record::{self, Below, Counted, Kind, Payload, Peek, Simple, WriteKind};
 use crate::store::table::entry;
 use crate::types::{Hlc, WallMs};
 use crate::version::{Dot, Floor};
@@ -96,7 +96,7 @@ impl Locked<'_> {
         let total = sum(ours.and_then(|it| it.value).unwrap_or(b"0"))?;
         let expiry = ours.and_then(|it| it.expiry);
         let run = ours.as_ref().map(run_of);
-        let hlc = self.tick();
+        let hlc = self.tick_as(WriteKind::Plain);
         // A missing key starts a run from 0, without a base value.
         let mut counted = run.unwrap_or_else(|| Counted {
             last: hlc,
@@ -130,7 +130,7 @@ impl Locked<'_> {
         let actor = old.dot.actor;
         // The digits are copied, because the write replaces the record that holds them.
         let digits = smallvec::SmallVec::<[u8; 24]>::from_slice(value);
-        let hlc = self.tick();
+        let hlc = self.tick_as(WriteKind::Plain);
         // The TTL belongs to the base value, which gets a new dot and keeps its LWW timestamp. If there was none, the
         // timestamp 0 lets any concurrent SET win.
         let stamp = counted.below.map_or(Hlc(0), |below| below.stamp);
@@ -209,7 +209,12 @@ impl Locked<'_> {
         // Readers see the merge function's result, so it replaces the siblings. Without a function, dead siblings get
         // no base value: it would outrank a concurrent SET, which would then win or lose depending on when GC ran.
         let replaces_siblings = is_merged && siblings > 1;
-        let needs_base = ttl_needs_base || replaces_siblings;
+        // Under `SIBLINGS`, the total may build on a value that a later delete or expiry outranks.
+        let is_outranked = siblings > 1
+            && shown.is_some()
+            && keyspace.shows_live_siblings(key)
+            && !record.demote_dead_siblings(self.now, &keyspace.actors.read());
+        let needs_base = ttl_needs_base || replaces_siblings || is_outranked;
         if needs_base {
             let mint = self.mint_for(place, key, record.history());
             let value = Payload::value(before.to_vec()).expiring(expiry);

@@ -101,17 +101,18 @@ impl Locked<'_> {
         Ok(true)
     }
 
-    /// `set_expiry` for a counter or for siblings. Only the LWW winner gets the expiry time. The others keep their own.
+    /// `set_expiry` for a counter or for siblings. Only the shown version gets the expiry time. The others keep theirs.
     fn expire_winner(&mut self, key: &[u8], mut record: Record, expiry: Option<WallMs>) -> bool {
         let place = self.place(key);
+        let Some(shown) = self.keyspace.shown_version(key, &record, self.now) else {
+            return false;
+        };
         let mint = self.mint_for(place, key, record.history());
         let seen = dots(&record);
-        if !record.expire(mint, expiry, self.now, &self.keyspace.actors.read()) {
-            return false;
-        }
+        record.retime(shown.dot, mint, expiry);
         if record.sibling_count() > 1 {
             // Nodes that all extend a TTL would otherwise add a sibling with each round trip.
-            record.drop_retimed_copies(&self.keyspace.actors.read());
+            record.drop_retimed_copies(mint.dot);
         }
         Trimmer::at(self, place).trim(&mut record, &seen);
         self.put_record(place, key, &record, mint.dot.hlc);

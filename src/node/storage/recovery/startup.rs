@@ -414,7 +414,7 @@ fn add_new_actor(actors: &mut ActorTable) -> ActorIndex {
         return ActorIndex(0);
     }
     let actor = loop {
-        let (index, is_new) = actors.intern(Actor(rng::random_u64()));
+        let (index, is_new) = actors.intern(Actor::from_random(rng::random_u64()));
         if is_new {
             break index;
         }

@@ -69,8 +69,6 @@ fn every_helper_follows_the_rules() {
     let server = &Launch::memory(directory.path())
         .set("client.hello_as_redis=yes")
         .start();
-    let policy = server.connect().ask("POLICY SET wishes: SIBLINGS").unwrap();
-    assert!(!policy.is_error(), "{policy:?}");
     let proxy = &Proxy::start(server.port);
     let rules: [fn(Case<'_>); 8] = [
         an_update_replaces_the_siblings_that_it_has_read,

@@ -85,7 +85,9 @@ impl<'a> Locked<'a> {
         }
         let has_collection = live.is_some();
         let actors = || keyspace.actors.read().clone();
-        let shown = live.as_ref().and_then(|(_, it)| it.shown_kind(now, actors));
+        let shown = live
+            .as_ref()
+            .and_then(|(_, it)| keyspace.shown_kind_of(key, it, now));
         // Give it back if it shows another type or has expired. With survivors, an expired one still shows its type.
         if let Some((number, other)) =
             live.take_if(|(_, it)| shown != Some(kind) || it.has_expired(now, actors))
