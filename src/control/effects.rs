@@ -146,19 +146,23 @@ impl Control {
                     changed |= self.up.remove(&node);
                     self.round_trips.entry(node).or_default().interrupted(at);
                     self.skip_unseen_timestamps();
+                    self.update_opinion();
+                    self.update_disputes();
                     self.step_seats(SeatInput::BelievedDown(node));
                 }
                 DetectorEffect::BelievedUp { node } => {
                     tracing::info!(name = self.name(node), %node, "node is reachable again");
                     self.node.stats.peers.believed_up.fetch_add(1, Relaxed);
                     changed |= self.up.insert(node);
+                    self.update_opinion();
+                    self.update_disputes();
                     self.step_seats(SeatInput::BelievedUp(node));
                 }
             }
         }
         if changed {
             self.look = true;
-            self.publish();
+            self.disputes_changed();
             self.live(LifecycleInput::MembersChanged);
         }
     }

@@ -14,6 +14,7 @@ use super::{Event, probes, relay};
 use crate::env::net::Stream;
 use crate::env::{rng, task};
 use crate::membership::MemberEntry;
+use crate::membership::opinions::Opinion;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
@@ -36,8 +37,26 @@ const QUEUE: usize = 256;
 /// should treat the node as down.
 pub(super) const BLOCKED_MAX_US: u64 = 2_000_000;
 
+/// The extension of a probe or its answer that holds the sender's [`Opinion`]. It follows those of `frame_clocks`.
+const OPINION: u64 = 7;
+
 /// Encodes a control frame.
 pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
+    framed_with(node, kind, body, None)
+}
+
+/// Encodes a probe for `to`, or an answer to one.
+pub(super) fn framed_with_opinion(
+    node: &Node,
+    to: NodeId,
+    kind: FrameKind,
+    body: &[u8],
+) -> Vec<u8> {
+    let opinion = node.opinions.lock().for_peer(MonoMs(node.mono_ms()), to);
+    framed_with(node, kind, body, Some(&opinion.encode()))
+}
+
+fn framed_with(node: &Node, kind: FrameKind, body: &[u8], opinion: Option<&[u8]>) -> Vec<u8> {
     let clocks = frame_clocks::extensions(node);
     let header = Header {
         kind,
@@ -50,6 +69,7 @@ pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let extensions: Vec<(u64, &[u8])> = clocks
         .iter()
         .map(|(tag, it)| (*tag, it.as_slice()))
+        .chain(opinion.map(|it| (OPINION, it)))
         .collect();
     if let Err(error) = encode_extended(&header, &extensions, body, &mut out) {
         tracing::error!(%error, kind = kind.0, "failed to send a control frame");
@@ -142,7 +162,8 @@ async fn maintain_connection(
             Ok(mut dialled) if !node.observe(dialled.established.peer_hlc) => {
                 node.others.dialled(to, Some(TOO_FAR_AHEAD.to_owned()));
                 // This node's own time may be the wrong one. The answer shows the peer's clocks, and ends the exchange.
-                let probe = framed(&node, FrameKind::PROBE, &elapsed().0.to_le_bytes());
+                let time = elapsed().0.to_le_bytes();
+                let probe = framed_with_opinion(&node, to, FrameKind::PROBE, &time);
                 if dialled.stream.write_all(&probe).await.is_ok() {
                     let (_open, mut nothing) = mpsc::channel(1);
                     let peer = dialled.established.peer;
@@ -313,12 +334,17 @@ async fn heard(
                 return false;
             }
             node.time().observe_epoch(clocks.epoch.unwrap_or_default());
+            if !note_opinion(node, peer, &frame) {
+                tracing::warn!(%peer, "malformed probe; control connection closed");
+                return false;
+            }
             if kind == FrameKind::PROBE && is_responsive(node) {
-                // The answer depends on no state, so send it at once. If the queue is full, the peer is not reading.
+                // The answer needs no state machine, so send it at once. If the queue is full, the peer is not reading.
                 // A probe without a time, as from an older release, gets an empty answer.
                 let time = frame.body.first_chunk::<{ probes::TIME_BYTES }>();
                 let echo = time.map_or(&[][..], |time| time);
-                let _ = back.try_send(framed(node, FrameKind::PROBE_ANSWER, echo));
+                let answer = framed_with_opinion(node, peer, FrameKind::PROBE_ANSWER, echo);
+                let _ = back.try_send(answer);
             }
             let event = Event::Frame {
                 from: peer,
@@ -333,6 +359,20 @@ async fn heard(
         from += frame.consumed;
     }
     bytes.drain(..from);
+    true
+}
+
+/// Records the opinion in a probe or its answer. Returns false if it is malformed.
+fn note_opinion(node: &Node, from: NodeId, frame: &Parsed<'_>) -> bool {
+    if ![FrameKind::PROBE, FrameKind::PROBE_ANSWER].contains(&frame.header.kind) {
+        return true;
+    }
+    let told = match frame.extensions.get(OPINION).map(Opinion::decode) {
+        Some(None) => return false,
+        told => told.flatten(),
+    };
+    let now = MonoMs(node.mono_ms());
+    node.opinions.lock().heard(now, node.id, from, told);
     true
 }
 

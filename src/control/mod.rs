@@ -10,7 +10,7 @@
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
-//! - `probes`, `relay`: slow and broken links.
+//! - `probes`, `opinions`, `relay`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`, `incumbent`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
@@ -29,6 +29,7 @@ mod incumbent;
 mod join;
 mod lag;
 mod links;
+mod opinions;
 mod policy_checks;
 mod probes;
 mod publish;
@@ -141,6 +142,7 @@ pub(crate) struct Control {
     save_retry_at: MonoMs,
     events: mpsc::Sender<Event>,
     seating: Seating,
+    lease: opinions::LeaseRenewal,
     /// The seats of this node's zone, once `WRITES LOCAL` is in use.
     zone: Option<ZoneSeating>,
     /// The setting `cluster.auto_join` as the lifecycle knows it.
@@ -202,6 +204,7 @@ impl Control {
         if let Some(former) = former.filter(|_| !is_alone) {
             data_loss::detect_data_loss(&node, former.actor, Hlc(0));
         }
+        node.seats.lease.end();
         let config = node.config.load_full();
         let mut effects = Vec::new();
         let start = Start {
@@ -244,6 +247,7 @@ impl Control {
             skips_from: MonoMs(0),
             paced_from: Hlc(0),
             seating: Seating::new(node.id),
+            lease: opinions::LeaseRenewal::default(),
             zone: None,
             auto_join: config.cluster.auto_join,
             quorum_of_seats: 0,
@@ -289,6 +293,7 @@ impl Control {
                 self.gossip.deadline(),
                 self.lifecycle.deadline(),
                 self.detector.deadline(),
+                self.opinions_deadline(),
                 self.seating.deadline(),
                 self.zone.as_ref().and_then(|zone| zone.seating.deadline()),
             ];
@@ -347,6 +352,7 @@ impl Control {
             self.refresh_layouts();
             self.live(LifecycleInput::Ticked);
         }
+        self.check_opinions();
         self.check_time();
         self.measure_links();
         self.follow_silent_clocks();
@@ -424,7 +430,10 @@ impl Control {
     /// Sends a frame on this node's connection to the peer, or on the peer's own connection if that one is down. The
     /// frame may be lost.
     fn send(&self, to: NodeId, kind: FrameKind, body: &[u8]) {
-        let frame = links::framed(&self.node, kind, body);
+        self.send_frame(to, links::framed(&self.node, kind, body));
+    }
+
+    fn send_frame(&self, to: NodeId, frame: Vec<u8>) {
         let link = self.links.get(&to);
         match (link, self.return_paths.get(&to)) {
             (Some(link), None) => link.send(frame),

@@ -3,7 +3,7 @@
 //! A probe's body is the sender's time (8 bytes) and its [`Report`] (2 bytes). Its [`Load`] follows in a cluster whose
 //! seats can gather. The answer repeats the time. A peer without the capability `link-health` gets an empty probe.
 
-use super::Control;
+use super::{Control, links};
 use crate::membership::gathering::Load;
 use crate::membership::{Capability, DetectorInput, Report};
 use crate::node::clients::lease::ClientLease;
@@ -31,7 +31,8 @@ impl Control {
                 self.gathering.own_load().encode(&mut body);
             }
         }
-        self.send(to, FrameKind::PROBE, &body);
+        let frame = links::framed_with_opinion(&self.node, to, FrameKind::PROBE, &body);
+        self.send_frame(to, frame);
     }
 
     /// Whether the peer echoes a probe's time, so that this node can measure the round trip.
@@ -77,12 +78,15 @@ impl Control {
             // Both times are rounded down.
             let age_ms = now.0.saturating_sub(sent.0) + 1;
             ClientLease(&self.node).calibrate(from, age_ms * 1_000);
+            self.extend_lease(from, sent);
         }
         if let Some((sent, trips)) = sent.zip(self.round_trips.get_mut(&from))
             && trips.answered(sent, now)
         {
             self.detector.set_grace(from, trips.timing().grace_ms());
             self.publish();
+            let slowest_ms = self.node.routing().round_trip_ms();
+            self.seating.set_round_trip(slowest_ms);
         }
         self.detect(DetectorInput::ProbeAnswered(from));
     }

@@ -10,7 +10,7 @@ use super::Control;
 use super::links::{Outgoing, framed};
 use super::rebalance::placeholder_layout;
 use crate::control::routing_table::zone::ZoneSources;
-use crate::control::routing_table::{Quorums, Sources, view};
+use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
 use crate::membership::{
     Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
 };
@@ -30,7 +30,9 @@ const ROUND_TRIPS: u64 = 4;
 pub(super) struct Routed {
     layouts: Vec<LayoutId>,
     sloppy: bool,
+    w: u8,
     up: BTreeSet<NodeId>,
+    disputed: BTreeSet<NodeId>,
 }
 
 impl Control {
@@ -96,7 +98,7 @@ impl Control {
             sloppy: cluster.sloppy,
             request_timeout_ms: cluster.request_timeout_ms,
         };
-        let up = &self.up;
+        let (up, disputed) = (&self.up, self.seating.disputed());
         let seats = self.seating.map();
         let reads = self.layouts.reads().cloned();
         let is_placed = reads.is_some();
@@ -113,7 +115,9 @@ impl Control {
                 .map(|layout| layout.id())
                 .collect(),
             sloppy: quorums.sloppy,
+            w: quorums.w,
             up: up.clone(),
+            disputed: disputed.clone(),
         };
         let is_like = is_placed && self.routed.as_ref() == Some(&routed);
         let sources = Sources {
@@ -126,7 +130,7 @@ impl Control {
             seats: &seats,
             before: is_like.then_some(&*before),
         };
-        let mut next = view(before.number, &mut self.indexes, &sources);
+        let mut next = view_with_disputes(before.number, &mut self.indexes, &sources, disputed);
         self.routed = is_placed.then_some(routed);
         if !is_placed {
             next.take_no_part();
@@ -150,6 +154,7 @@ impl Control {
                 impairment: self.impaired.get(&known.id).copied(),
                 is_read_only: read_only.contains(&known.id),
                 is_lagging: self.seating.lagging().contains(&known.id),
+                is_disputed: disputed.contains(&known.id),
                 is_in_other_zone: zone.as_ref() != Some(&known.zone),
             };
             let why = drained.get(&known.id);

@@ -84,6 +84,7 @@ pub(super) async fn choose_paths(
     path::until(&node, to, |known| !is_direct(known)).await;
     loop {
         let (current, is_up) = (path::of(&node, to), path::is_reachable(&node, to));
+        let was_disputed = path::look_up(&node, to, |known| known.condition.is_disputed);
         let mut pause = RETEST;
         let chosen = if is_up && is_connected() {
             let works = trial(&node, to, None, RETEST).await;
@@ -100,7 +101,10 @@ pub(super) async fn choose_paths(
         if chosen != current && events.send(Event::Path(to, chosen)).await.is_err() {
             return;
         }
-        let turned = path::until(&node, to, |known| known.reachable != is_up);
+        // A dispute means that some peer reaches it again, and can relay.
+        let turned = path::until(&node, to, |known| {
+            known.reachable != is_up || known.condition.is_disputed && !was_disputed
+        });
         if timeout(pause, turned).await.is_ok() {
             searches = 0;
         }

@@ -2,7 +2,7 @@
 
 pub(super) mod zone;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -80,6 +80,16 @@ pub struct Sources<'a> {
 
 /// Builds the routing table with sequence number `number`.
 pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> RoutingTable {
+    view_with_disputes(number, indexes, sources, &BTreeSet::new())
+}
+
+/// Like [`view`]. The nodes in `disputed` are down, but a reachable peer may still reach them.
+pub(crate) fn view_with_disputes(
+    number: u64,
+    indexes: &mut Indexes,
+    sources: &Sources<'_>,
+    disputed: &BTreeSet<NodeId>,
+) -> RoutingTable {
     let layout = sources.layout;
     for entry in sources.members.iter() {
         indexes.of(entry.id);
@@ -124,7 +134,7 @@ pub fn view(number: u64, indexes: &mut Indexes, sources: &Sources<'_>) -> Routin
             let before = sources.before.filter(|before| is_like(before, partition));
             match before {
                 Some(before) => before.route(partition).clone(),
-                None => route(partition, indexes, sources, &is_up),
+                None => route(partition, indexes, sources, &is_up, disputed),
             }
         });
         routes.collect()
@@ -221,25 +231,35 @@ fn mark_unpromised(nodes: &mut [NodeInfo], partition: PartitionId, route: &Route
 struct Part {
     owners: SmallVec<[NodeId; 3]>,
     chosen: Targets,
+    /// This node reaches too few of the owners, and the others may still serve the partition. So it must not go on
+    /// from its own copy or with fallbacks.
+    is_outvoted: bool,
 }
 
 impl Part {
     fn of(
         layout: &Layout,
         partition: PartitionId,
-        sloppy: bool,
+        quorums: Quorums,
         is_up: &dyn Fn(NodeId) -> bool,
+        disputed: &BTreeSet<NodeId>,
     ) -> Self {
         let owners: SmallVec<[NodeId; 3]> = layout.owners(partition).collect();
-        let all_up = owners.iter().all(|owner| is_up(*owner));
+        let (n, up) = (owners.len(), owners.iter().filter(|it| is_up(**it)).count());
+        let is_outvoted = up < usize::from(quorums.w).clamp(n / 2 + 1, n.max(1))
+            && owners.iter().any(|owner| disputed.contains(owner));
         // The whole preference list is made only when an owner is down.
-        let preference = if all_up || !sloppy {
+        let preference = if up == n || !quorums.sloppy || is_outvoted {
             owners.to_vec()
         } else {
             layout.preference(partition)
         };
         let chosen = reachable(&preference, owners.len(), is_up);
-        Self { owners, chosen }
+        Self {
+            owners,
+            chosen,
+            is_outvoted,
+        }
     }
 
     fn has_same_owners(&self, other: &Layout, partition: PartitionId) -> bool {
@@ -266,8 +286,9 @@ fn route(
     indexes: &mut Indexes,
     sources: &Sources<'_>,
     is_up: &dyn Fn(NodeId) -> bool,
+    disputed: &BTreeSet<NodeId>,
 ) -> Route {
-    let part = |layout| Part::of(layout, partition, sources.quorums.sloppy, is_up);
+    let part = |layout| Part::of(layout, partition, sources.quorums, is_up, disputed);
     let mut parts: SmallVec<[Part; 1]> = SmallVec::from_iter([part(sources.layout)]);
     let is_there = |owner| !sources.members.is_removed(owner);
     // Skip a layout if all the partition's owners in it were removed. It will never be read, and no write could meet
@@ -303,7 +324,9 @@ fn route(
         let first = parts.first().and_then(|part| part.chosen.first());
         first.map(|target| target.node)
     };
-    route.seat = seat.map(|seat| indexes.of(seat));
+    let is_outvoted = parts.iter().any(|part| part.is_outvoted);
+    let seat = seat.map(|seat| indexes.of(seat));
+    route.seat = seat.filter(|seat| *seat != NodeIndex::ME || !is_outvoted);
     // W is capped by the widest live layout. If that one was skipped, the shares must cap W for the narrower ones.
     let is_narrow = |part: &Part| {
         let mut others = sources.others.iter();

@@ -94,6 +94,17 @@ impl Control {
         self.execute_seat_effects(Writes::Local, zone_acts);
     }
 
+    /// Lets the claims that have waited for a disputed owner go on, and publishes the routes.
+    pub(super) fn disputes_changed(&mut self) {
+        self.step_cluster_seats(Input::Ticked, Vec::new());
+        self.publish();
+    }
+
+    /// Renews this node's claims, because the other owners may have replaced it.
+    pub(super) fn reclaim_seats(&mut self) {
+        self.step_cluster_seats(Input::StoodStill, Vec::new());
+    }
+
     /// Promises that the control task will run again within `within_us`. If it missed the previous deadline, it first
     /// reports the stall to the state machine. Until then, workers do not trust their seats.
     pub(super) fn renew_stall_deadline(&mut self, within_us: u64) {
@@ -172,6 +183,7 @@ impl Control {
         self.detect(DetectorInput::Contacted(peer));
         let before = self.incarnations.insert(peer, actor);
         if before.is_some_and(|before| before != actor) {
+            self.node.opinions.lock().forget(peer);
             self.detect(DetectorInput::Restarted(peer));
             self.step_seats(Input::BelievedDown(peer));
             if self.up.contains(&peer) {

@@ -1,6 +1,6 @@
 //! The failure detector (the Dynamo paper, section 4.8.3). It judges peers by this node's own
-//! traffic, and by probes when needed. Its verdicts affect only routing: they are not gossiped, and
-//! change no status or layout.
+//! traffic, and by probes when needed. Its verdicts affect only routing, and change no status or
+//! layout. Peers compare them (`opinions.rs`), but no node adopts another's.
 //!
 //! ```text
 //!            silent 200 ms,            silent 400 ms,
@@ -24,6 +24,7 @@
 
 use std::collections::BTreeMap;
 
+use super::opinions::Suspects;
 use crate::types::{MonoMs, NodeId};
 
 /// Silence after which a node is probed and no longer first choice.
@@ -116,7 +117,9 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Up,
-    Suspect,
+    Suspect {
+        since: MonoMs,
+    },
     Down {
         /// Answers in a row.
         answers: u32,
@@ -157,9 +160,26 @@ impl Detector {
     pub fn belief(&self, node: NodeId) -> Belief {
         match self.peers.get(&node).map(|peer| peer.phase) {
             Some(Phase::Up) => Belief::Up,
-            Some(Phase::Suspect) => Belief::Suspect,
+            Some(Phase::Suspect { .. }) => Belief::Suspect,
             Some(Phase::Down { .. }) | None => Belief::Down,
         }
+    }
+
+    /// The peers that are down, and the suspects that have not answered their first probe in time.
+    pub(crate) fn suspects(&self, now: MonoMs) -> Suspects {
+        let verdict = |peer: &Peer| match peer.phase {
+            Phase::Up => None,
+            Phase::Suspect { since } => {
+                let grace_ms = peer.timeout_ms - DOWN_AFTER_MS;
+                (now.0 >= since.0 + SUSPECT_PROBE_MS + grace_ms).then_some(Belief::Suspect)
+            }
+            Phase::Down { .. } => Some(Belief::Down),
+        };
+        let mut suspects = Suspects::new();
+        for (node, peer) in &self.peers {
+            suspects.extend(verdict(peer).map(|it| (*node, it)));
+        }
+        suspects
     }
 
     /// The number of recent outages of a node that is down, or zero if it is up.
@@ -237,7 +257,7 @@ impl Peer {
     fn heard(&mut self, now: MonoMs) {
         self.heard = Some(now);
         match self.phase {
-            Phase::Up | Phase::Suspect => {
+            Phase::Up | Phase::Suspect { .. } => {
                 self.phase = Phase::Up;
                 self.asked = None;
             }
@@ -276,7 +296,7 @@ impl Peer {
 
     fn refused(&mut self, node: NodeId, now: MonoMs, effects: &mut Vec<Effect>) {
         match &mut self.phase {
-            Phase::Up | Phase::Suspect => self.down(node, now, effects),
+            Phase::Up | Phase::Suspect { .. } => self.down(node, now, effects),
             Phase::Down { answers, .. } => *answers = 0,
         }
     }
@@ -310,7 +330,7 @@ impl Peer {
         let silent = self.asked.map_or(0, |asked| now.0.saturating_sub(asked.0));
         let timed_out = self.asked.is_some() && silent >= self.timeout_ms;
         match &mut self.phase {
-            Phase::Up | Phase::Suspect if timed_out => self.down(node, now, effects),
+            Phase::Up | Phase::Suspect { .. } if timed_out => self.down(node, now, effects),
             Phase::Up if silent >= SUSPECT_AFTER_MS => self.suspect(node, now, effects),
             // A recent request or probe is still outstanding.
             Phase::Up if self.asked.is_some() => {
@@ -325,7 +345,7 @@ impl Peer {
                     self.due = MonoMs(now.0 + SUSPECT_AFTER_MS);
                 }
             }
-            Phase::Suspect => {
+            Phase::Suspect { .. } => {
                 self.probe(node, now, effects);
                 self.wait_for_suspect(now);
             }
@@ -362,7 +382,7 @@ impl Peer {
             matches!(self.phase, Phase::Up),
             "only probe replies bring a peer back"
         );
-        self.phase = Phase::Suspect;
+        self.phase = Phase::Suspect { since: now };
         self.probe(node, now, effects);
         self.wait_for_suspect(now);
     }

@@ -33,6 +33,7 @@ mod lifecycle;
 mod member;
 mod message;
 mod namespace;
+pub(crate) mod opinions;
 mod persist;
 mod round_trip;
 pub(crate) mod staged;

@@ -159,6 +159,7 @@ impl Node {
             cluster: identity.cluster,
             founded: identity.founded(),
             pulses: Heartbeats::default(),
+            opinions: parking_lot::Mutex::default(),
             seats: super::SeatEvents::default(),
             facts: super::control::settings::Facts::default(),
             others: super::Others::default(),

@@ -142,6 +142,8 @@ pub struct Node {
     pub pulses: Heartbeats,
     /// The observed state of peers.
     pub others: Others,
+    /// The verdicts of this node's failure detector, and of its peers'.
+    pub(crate) opinions: parking_lot::Mutex<crate::membership::opinions::Opinions>,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,
     /// The progress of replicated writes: receipts, earlier quorums and the lag of other zones.

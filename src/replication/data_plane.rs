@@ -168,6 +168,7 @@ impl DataPlane {
             if was_reachable && !node.reachable {
                 // Only at the change: a request that was sent although the peer was marked down waits for its reply.
                 link.abandon_requests();
+                link.note_outage();
             } else if !was_reachable && node.reachable {
                 self.fails_fast_until_us = 0;
                 self.reads_fail_fast_until_us = 0;

@@ -169,6 +169,7 @@ impl Link {
         stamps: impl Fn(&[u8]) -> Epochs,
     ) {
         self.up = true;
+        self.discount_stranded();
         // The peer may have restarted before its fsync, so its earlier acknowledgements count towards no majority.
         (self.writes.abstained, self.writes.is_diskless) = (self.writes.arrived, false);
         // Scripts, actors and floors are sent once for each connection, so both ends start afresh.

@@ -297,7 +297,8 @@ impl Served {
         wants_disk
     }
 
-    /// Refuses all unacknowledged operations up to `merged`, because they will never reach the commit log.
+    /// Refuses all unacknowledged operations up to `merged`, because they will never reach the commit log or must not
+    /// count.
     pub fn refuse_through(&mut self, merged: u64) {
         self.refused.retain(|number| *number > merged);
         self.refused.extend(self.acknowledged + 1..=merged);
@@ -311,18 +312,22 @@ impl Served {
             return;
         }
         let is_urgent = self.last_urgent > self.acknowledged;
-        self.acknowledged = number;
         // The flags are read before the notices. A node that has lost data abstains until it has relearned its
         // promises. In the other order, that could end in between, and the peer would count a vote that lacks its
         // notice.
         let flags = self.has_wanted_disk.then(|| majority_flags(&plane.node));
         let peer = self.peer.unwrap_or(NodeId(0));
+        let notices = self.observed.notices(&plane.node, peer);
+        if std::mem::take(&mut self.observed.has_bypassed) {
+            self.refuse_through(number);
+        }
+        self.acknowledged = number;
         let ack = Acknowledged {
             committed: number,
             synced,
             refused: std::mem::take(&mut self.refused),
             shadowed: std::mem::take(&mut self.shadowed),
-            notices: self.observed.notices(&plane.node, peer),
+            notices,
         };
         self.may_hold_ack = !is_urgent && !ack.has_objection();
         self.acknowledge_receipts(plane, &ack);

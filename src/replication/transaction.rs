@@ -463,6 +463,10 @@ impl Participant {
         if terms.is_strong && is_planted(Wrong::StrongRunsUnseated) {
             return Ok(());
         }
+        // A majority confirms each strong step. The steps that end a transaction build on no key.
+        let is_new = self.step.writes().is_some() && !self.written.may_commit();
+        let reads = self.step.only_locks() || matches!(self.step, Step::Validate { .. });
+        router.set_needs_lease(!terms.is_strong && terms.w > 1 && (is_new || reads));
         if router.check_seat(keys, &mut named) == Before::Again {
             self.consulted = router.take_consulted();
             return Err(Wait::Replicas);

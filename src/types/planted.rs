@@ -215,6 +215,11 @@ wrong! {
     OwnerApprovesTwoCandidates "an owner supports both a successor and the seat that has just returned"
     LaggingOwnerClaims "a returning owner takes its seats however many writes it has missed"
     ContextsLeaveNoMark "PUTCTX and DELCTX write versions that look like those of SET and DEL"
+    NodeTrustsItsDetector "a node goes on without owners that it has marked down, although a peer reaches them"
+    SeatNeedsNoLease "a seat that has heard from no peer builds a write on its own copy"
+    BypassedWriteCounts "a replica acknowledges a write of a seat that was replaced behind its back"
+    FallbackOutrunsOwner "a fallback completes W while a reachable owner still lacks the write"
+    SuccessorMergesUnread "a seat merges an earlier seat's transaction without the later removals of its elements"
 }
 
 #[cfg(any(test, feature = "simulation"))]

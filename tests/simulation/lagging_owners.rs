@@ -33,16 +33,30 @@ async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
     let sets: Vec<String> = sets.collect();
     let sets: Vec<&str> = sets.iter().map(String::as_str).collect();
     assert_eq!(cluster.ask_all(0, &sets).await, ["OK"; MISSED_KEYS]);
+    // A sync with an owner that has no Merkle tree yet would scan the whole partition.
+    for node in cluster.owners(&tag) {
+        let reply = cluster.ask(node, &format!("RING REPAIR KEY {tag}")).await;
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+    cluster.wait_ms(OUTAGE_MS).await;
     let write = async {
         cluster.wait_ms(OUTAGE_MS / 2).await;
         assert_eq!(cluster.ask_all(1, &sets).await, ["OK"; MISSED_KEYS]);
     };
+    let writer = cluster.owners(&tag)[2];
+    let mut fallbacks = cluster.members();
+    fallbacks.retain(|it| !cluster.owners(&tag).contains(it));
     tokio::join!(outage.inflict(&cluster, OUTAGE_MS), write);
+    // The fallbacks pause, because their hints could arrive before any claim.
+    fallbacks.iter().for_each(|node| cluster.pause(*node));
     let (returned_ms, mut longest_ms) = (simulated_ms(), 0);
     while simulated_ms() < returned_ms + 2_000 || seats_of(&cluster, 0).await != seats {
         assert!(simulated_ms() < returned_ms + 30_000, "it gets no seats");
         let began_ms = simulated_ms();
-        let reply = cluster.ask(2, &format!("INCR s:{{{tag}}}")).await;
+        if began_ms >= returned_ms + 2_000 {
+            fallbacks.drain(..).for_each(|node| cluster.resume(node));
+        }
+        let reply = cluster.ask(writer, &format!("INCR s:{{{tag}}}")).await;
         let took_ms = simulated_ms() - began_ms;
         longest_ms = longest_ms.max(took_ms);
         assert!(

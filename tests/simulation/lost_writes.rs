@@ -294,6 +294,8 @@ fn a_value_that_the_cut_off_seat_has_deleted_returns_only_if_overwrites_are_repe
 fn a_removal_is_repeated_unless_a_later_write_of_its_pipeline_has_run() {
     script(3, |cluster| async move {
         let key = set_up(&cluster, "cluster.repeat_writes safe", &[2]).await;
+        // The seat takes its lease, so that it runs the first removal at once.
+        assert_eq!(run(&cluster, 2, "DEL {$}s", &key).await, "0");
         cluster.deafen(SEAT, 2);
         let other = async {
             cluster.wait_ms(10).await;

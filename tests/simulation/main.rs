@@ -63,6 +63,7 @@ mod redis_version;
 mod report;
 mod retirement;
 mod retries;
+mod returning_node;
 mod rolling_restart;
 mod safe_writes;
 mod scenarios;

@@ -1,12 +1,13 @@
 //! Pipelined reads at an owner, which another owner confirms together.
 
-use dynamo::sim::{Cluster, Wrong, script};
+use dynamo::sim::{Cluster, Wrong, override_settings, script};
 use dynamo::types::planted::plant;
 
 use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 const SEAT: u8 = 0;
 const READER: u8 = 2;
+const LATE_KEYS: usize = 400;
 
 /// A key whose acknowledged write of `new` reaches the reader only after 50 ms.
 async fn stale_key(cluster: &Cluster) -> String {
@@ -66,49 +67,76 @@ fn a_read_that_runs_again_takes_the_later_reads_of_all_its_keys_along() {
     });
 }
 
+async fn set(cluster: &Cluster, keys: &[String]) {
+    let request = format!("MSET {} 1", keys.join(" 1 "));
+    assert_eq!(cluster.ask(SEAT, &request).await, "OK");
+}
+
+/// The reader misses keys of its own partitions, and returns on a slow link.
+async fn miss_late_keys(cluster: &Cluster) {
+    let late = (0..).map(|it| format!("late{it}"));
+    let late = late.filter(|key| cluster.owners(key)[2] == 1);
+    let late: Vec<String> = late.take(LATE_KEYS).collect();
+    cluster.part(&[READER]);
+    cluster.wait_ms(NOTICED_MS).await;
+    set(cluster, &late).await;
+    // The node that knows what the reader has missed fails, and the silent connections close.
+    cluster.kill(SEAT);
+    cluster.wait_ms(NOTICED_MS).await;
+    cluster.heal();
+    cluster.slow(1, READER, 40);
+}
+
+/// How many keys with this prefix the reader lists, once it can.
+async fn count(cluster: &Cluster, prefix: &str) -> usize {
+    for _ in 0..500 {
+        let reply = cluster.ask(READER, &format!("KEYS {prefix}*")).await;
+        if reply.starts_with('[') {
+            return reply.matches(prefix).count();
+        }
+        cluster.wait_ms(10).await;
+    }
+    panic!("the reader lists no keys");
+}
+
 /// KEYS reads a partition at one owner only if a second one has the same Merkle root.
 #[test]
 #[ignore = "CI: a few seconds"]
 fn a_long_listing_has_the_keys_that_its_node_lacks() {
+    // The reader syncs eight partitions at a time, so a listing overtakes it.
+    override_settings(Some(|config| config.cluster.partitions = 512));
+    let run = |cluster: Cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let fillers: Vec<String> = (0..2_500).map(|it| format!("filler{it}")).collect();
+        for some in fillers.chunks(100) {
+            set(&cluster, some).await;
+        }
+        cluster.wait_ms(3_000).await;
+        assert_eq!(count(&cluster, "filler").await, fillers.len());
+
+        miss_late_keys(&cluster).await;
+        let mut counts = Vec::new();
+        while counts.len() < 4 {
+            counts.push(count(&cluster, "late").await);
+        }
+        counts.into_iter().min().unwrap()
+    };
     for bug in [None, Some(Wrong::KeysIgnoresRoots)] {
         plant(bug);
-        let listed = script(3, |cluster| async move {
-            let set = async |keys: &[String]| {
-                let request = format!("MSET {} 1", keys.join(" 1 "));
-                assert_eq!(cluster.ask(SEAT, &request).await, "OK");
-            };
-            let count = async |prefix: &str| {
-                let reply = cluster.ask(READER, &format!("KEYS {prefix}*")).await;
-                reply
-                    .starts_with('[')
-                    .then(|| reply.matches(prefix).count())
-            };
-            cluster.wait_ms(HANDOVER_MS).await;
-            let fillers: Vec<String> = (0..2_500).map(|it| format!("filler{it}")).collect();
-            for some in fillers.chunks(100) {
-                set(some).await;
-            }
-            cluster.wait_ms(3_000).await;
-            assert_eq!(count("filler").await, Some(fillers.len()));
-
-            // The reader misses writes in its own partitions, and the node that has their hints fails.
-            let late = (0..).map(|it| format!("late{it}"));
-            let late = late.filter(|key| cluster.owners(key)[..2] == [READER, SEAT]);
-            let late: Vec<String> = late.take(20).collect();
-            cluster.part(&[READER]);
-            cluster.wait_ms(NOTICED_MS).await;
-            set(&late).await;
-            cluster.kill(SEAT);
-            cluster.heal();
-            cluster.slow(1, READER, 40);
-            let mut counts = Vec::new();
-            while counts.len() < 8 {
-                counts.extend(count("late").await);
-                cluster.wait_ms(10).await;
-            }
-            counts.into_iter().min().unwrap()
-        });
+        let listed = script(3, run);
         plant(None);
-        assert_eq!(listed == 20, bug.is_none(), "{listed}");
+        assert_eq!(listed == LATE_KEYS, bug.is_none(), "{listed}");
     }
+    override_settings(None);
+}
+
+/// Regression: the reader considered the other owner up, had no connection to it yet, and listed its own copy alone.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_listing_waits_for_an_owner_that_is_connecting() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        miss_late_keys(&cluster).await;
+        assert_eq!(count(&cluster, "late").await, LATE_KEYS);
+    });
 }

@@ -174,7 +174,8 @@ fn a_flapping_node_fails_nothing_but_writes_in_flight_to_it() {
         let report = seen.to_string();
         println!("{report}");
         let mut errors = report.lines().filter(|line| line.contains(" x "));
-        assert!(errors.all(|it| it.contains("NOQUORUM W=2 not met (acked 0)")));
+        // Only the flapping node has such a write, if any has.
+        assert!(errors.all(|it| it.contains("NOQUORUM W=2 not met")));
         assert_eq!(seen.reads().failures(), 0);
     });
 }

@@ -65,11 +65,15 @@ fn f5_a_clock_ten_minutes_ahead() {
             let key = key_of(&cluster, |owners| owners[1] == 0);
             let owners = cluster.owners(&key);
             cluster.set_clock(0, 600_000);
-            // The first owner receives nothing from the second. Each considers the other down and takes the seat.
-            cluster.deafen(0, owners[0]);
+            cluster.wait_ms(HANDOVER_MS).await;
+            cluster.part(&[owners[0]]);
             cluster.wait_ms(NOTICED_MS).await;
             assert_eq!(cluster.ask(0, &format!("SET {key} v1")).await, "OK");
-            let said = cluster.ask(owners[0], &format!("SET {key} v2")).await;
+            cluster.wait_ms(500).await;
+            let writes = ["QUORUM W 1", &format!("SET {key} v2")];
+            let said = cluster.ask_all(owners[0], &writes).await.remove(1);
+            cluster.heal();
+            cluster.wait_ms(NOTICED_MS).await;
             let shown = cluster.ask(owners[2], &format!("GET {key}")).await;
             (said, shown)
         });

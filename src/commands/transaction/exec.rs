@@ -17,7 +17,7 @@ use crate::commands::{Trait, scripting, sort};
 use crate::node::keyspace::long_scripts::Busy;
 use crate::node::{Locked, Node, Refusal, is_as_it_was};
 use crate::resp::{Argv, Reply};
-use crate::session::Session;
+use crate::session::{Session, Watched};
 use crate::types::Database;
 
 /// EXEC.
@@ -119,6 +119,7 @@ fn run_unit<E: Elsewhere>(
     let after = After {
         elsewhere: dispatch.elsewhere.as_deref_mut(),
         writes,
+        watched: &watched,
     };
     let context = Context {
         keys: locked,
@@ -198,6 +199,7 @@ struct After<'a, E> {
     elsewhere: Option<&'a mut E>,
     /// The write count before EXEC started.
     writes: u64,
+    watched: &'a [Watched],
 }
 
 /// Writes the immediate reply of a command that would wait, for use inside EXEC or a script.
@@ -346,11 +348,12 @@ fn run_all<E: Elsewhere>(
                 .flat_map(|(command, argv)| command.keys(*argv));
             elsewhere.ran(session, keys, &mut named, true);
         } else {
-            let mut read =
-                in_databases(node, first, planned).flat_map(|(database, command, argv)| {
-                    dispatch::named(node, command, argv, database)
-                });
-            elsewhere.ran_reads(session, keys, &mut read);
+            let read = in_databases(node, first, planned).flat_map(|(database, command, argv)| {
+                dispatch::named(node, command, argv, database)
+            });
+            // The reply also says that the watched keys have not changed.
+            let watched = after.watched.iter().map(|one| (one.database, &*one.key));
+            elsewhere.ran_reads(session, keys, &mut read.chain(watched));
         }
     }
     if close { Ended::Close } else { Ended::Replied }

@@ -62,7 +62,12 @@ impl ZoneSources<'_> {
             preference.retain(is_here);
         }
         let chosen = reachable(&preference, owners.len(), |id| self.is_up(id));
-        Part { owners, chosen }
+        // A zone serves whatever the other zones reach.
+        Part {
+            owners,
+            chosen,
+            is_outvoted: false,
+        }
     }
 
     fn route(&self, partition: PartitionId, indexes: &mut Indexes) -> Route {

@@ -95,6 +95,26 @@ impl Seating {
         self.seats.lagging = members;
     }
 
+    /// See [`Seats::disputed`].
+    pub(crate) fn disputed(&self) -> &BTreeSet<NodeId> {
+        &self.seats.disputed
+    }
+
+    /// Sets the disputed members, and returns the former ones. A step must follow.
+    pub(crate) fn set_disputed(&mut self, members: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        std::mem::replace(&mut self.seats.disputed, members)
+    }
+
+    /// See [`Seats::round_trip_ms`].
+    pub(crate) fn set_round_trip(&mut self, ms: u64) {
+        self.seats.round_trip_ms = ms;
+    }
+
+    /// See [`Seats::has_fallbacks`]. New layouts must follow.
+    pub(crate) fn set_fallbacks(&mut self, has_fallbacks: bool) {
+        self.seats.has_fallbacks = has_fallbacks;
+    }
+
     /// See [`Seats::incumbent`].
     pub(crate) fn incumbent(&self) -> Option<NodeId> {
         self.seats.incumbent()

@@ -35,6 +35,10 @@ impl Control {
         self.quorum_of_seats = self.write_quorum();
         self.tenure = self.current_tenure();
         self.seating.set_sticky(self.tenure != Tenure::ByRank);
+        let has_spare = |it: &Arc<Layout>| it.members().len() > it.replicas();
+        let is_sloppy = self.node.config.load().cluster.sloppy;
+        self.seating
+            .set_fallbacks(is_sloppy && self.layouts.live().iter().any(has_spare));
         let host = match self.tenure {
             Tenure::ByRank => self.gathered_on,
             Tenure::Sticky(incumbent) => incumbent,

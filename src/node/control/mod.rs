@@ -7,7 +7,7 @@
 //! - `heartbeats`: the last contact with each peer.
 //! - `last_backup`: the time of the cluster's last backup.
 //! - `rebalance`: the progress of a layout change.
-//! - `seat`: events for the seat machine.
+//! - `seat`, `seat_lease`: events for the seat machine, and how long a seat may trust its own copy.
 //! - `settings`: cluster-wide settings.
 
 pub(crate) mod activation;
@@ -19,4 +19,5 @@ pub(crate) mod last_backup;
 mod policy_rules;
 pub mod rebalance;
 pub(super) mod seat;
+mod seat_lease;
 pub mod settings;

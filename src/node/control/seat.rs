@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::seat_lease::SeatLease;
 use crate::protocol::seat::{Epoch, Input, Message, Partitions};
 use crate::types::{Hlc, NodeId, PartitionId};
 
@@ -38,6 +39,7 @@ pub struct SeatEvents {
     wake: Notify,
     /// The control task runs the zone's seat machine even without a local policy. This is never reset.
     is_zone_wanted: AtomicBool,
+    pub(crate) lease: SeatLease,
 }
 
 impl SeatEvents {
@@ -85,6 +87,14 @@ impl SeatEvents {
     pub(crate) fn want_zone(&self) {
         self.is_zone_wanted.store(true, Ordering::Relaxed);
         self.wake.notify_one();
+    }
+
+    /// Has the control task renew the lease, which is due. Returns whether it has ended already.
+    pub(crate) fn renew_lease(&self, now_us: u64) -> bool {
+        if self.lease.want() {
+            self.wake.notify_one();
+        }
+        self.lease.has_ended(now_us)
     }
 
     pub(crate) fn is_zone_wanted(&self) -> bool {

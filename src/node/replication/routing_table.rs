@@ -94,6 +94,8 @@ pub(crate) struct Condition {
     pub(crate) is_read_only: bool,
     /// It has missed many writes, and has not caught up yet.
     pub(crate) is_lagging: bool,
+    /// It is unreachable, but a reachable peer may still reach it (`membership/opinions.rs`).
+    pub(crate) is_disputed: bool,
     pub(crate) is_in_other_zone: bool,
 }
 
@@ -304,9 +306,18 @@ impl RoutingTable {
         self.unseated && matches!(self.seats.standing(partition), Standing::Unseated { .. })
     }
 
-    /// N − W + 1: a read of this many owners sees every write that W owners have acknowledged.
+    /// N − W + 1: a read of this many owners sees every write that W owners have acknowledged. Even with W = N, one
+    /// owner is not enough if a fallback can have stood in for it.
     pub(crate) fn overlapping_reads(&self) -> u8 {
-        self.widest.saturating_sub(self.w) + 1
+        let linked = self.nodes.iter().filter(|it| it.linked).count();
+        let has_spare = self.has_fallbacks && linked > usize::from(self.widest);
+        let least = if has_spare { self.widest.min(2) } else { 1 };
+        least.max(self.widest.saturating_sub(self.w) + 1)
+    }
+
+    /// Whether a node is reachable, or may be so for a peer. This node does not go on without such an owner.
+    pub(crate) fn may_be_up(&self, index: NodeIndex) -> bool {
+        self.is_reachable(index) || self.condition(index).is_disputed
     }
 
     /// Whether commands over several partitions run as transactions. A single node needs none.

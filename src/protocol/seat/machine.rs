@@ -21,6 +21,10 @@ pub const RESEND_MS: u64 = 500;
 /// disagree about each other's reachability thus swap the seat at most once a second.
 pub const HOLD_MS: u64 = 1000;
 
+/// A claimant that cannot reach a disputed owner waits this long after the yields of the others, apart from two round
+/// trips. They have told that owner by then, and have its last writes.
+pub(super) const NOTICE_MS: u64 = 50;
+
 /// Whether a test or the simulator has injected this bug.
 macro_rules! is_planted {
     ($machine:expr, $fault:ident) => {{
@@ -43,6 +47,12 @@ pub struct Seats {
     boot: Option<Epoch>,
     /// The members that are considered down.
     pub(super) down: BTreeSet<NodeId>,
+    /// Those of them that a reachable peer may still reach, and that may therefore still serve.
+    pub(crate) disputed: BTreeSet<NodeId>,
+    /// What a round trip between two members can take.
+    pub(crate) round_trip_ms: u64,
+    /// Fallbacks can count towards W in place of owners.
+    pub(crate) has_fallbacks: bool,
     /// The members that have missed many writes.
     pub(crate) lagging: BTreeSet<NodeId>,
     pub(super) states: Vec<SeatState>,
@@ -64,6 +74,9 @@ impl Seats {
             me,
             boot: None,
             down: BTreeSet::new(),
+            disputed: BTreeSet::new(),
+            round_trip_ms: 0,
+            has_fallbacks: false,
             lagging: BTreeSet::new(),
             states: Vec::new(),
             map: Arc::new(SeatMap::new(me)),
@@ -89,6 +102,8 @@ impl Seats {
     pub fn deadline(&self) -> Option<MonoMs> {
         let holds = self.states.iter().filter_map(|state| state.hold_until);
         let vote = self.states.first().and_then(|it| it.pre_vote.deadline());
+        let claims = self.states.iter().filter_map(|it| it.claim.as_ref());
+        let holds = holds.chain(claims.filter_map(|claim| claim.serves_from));
         holds.chain(self.resend_at).chain(vote).min()
     }
 
@@ -154,7 +169,8 @@ impl Seats {
             };
             // A claim is valid for one set of owners. Claim again if that set changes. A new claim also supersedes the
             // deferred claim of a node that has lost its rank, which would otherwise take the seat once it is up.
-            let before = if state.set_owners(&owners, n, w) || state.outranks_deferred(self.me) {
+            let has_changed = state.set_owners(&owners, n, w, self.has_fallbacks);
+            let before = if has_changed || state.outranks_deferred(self.me) {
                 state.claim.take()
             } else {
                 None
@@ -234,7 +250,8 @@ impl Seats {
     }
 
     /// Renews all claims after a stall. A superseded seat would otherwise find out only through its
-    /// next write, which it would decide on stale data.
+    /// next write, which it would decide on stale data. The node serves again once the yields show
+    /// that no other does. With W = 1 it goes on, because its writes wait for no other node.
     fn reclaim_after_stall(&mut self, at: StepTime, batch: &mut Batch) {
         if let Some(state) = self.states.first_mut().filter(|_| self.is_sticky) {
             state.pre_vote.close();
@@ -245,12 +262,12 @@ impl Seats {
         }
         for partition in partition_ids(self.states.len()) {
             let state = self.states.get_mut(usize::from(partition.0));
-            if let Some(claim) = state.and_then(|state| state.claim.take()) {
+            let Some(state) = state else { continue };
+            if let Some(mut claim) = state.claim.take() {
+                claim.may_serve &= state.can_write(state.bit(self.me));
+                claim.follows_absence = true;
                 self.evaluate(at, partition, Some(claim), batch);
             }
-        }
-        for claim in self.states.iter_mut().filter_map(|it| it.claim.as_mut()) {
-            claim.follows_stall = true;
         }
     }
 
@@ -292,10 +309,7 @@ impl Seats {
                     batch.refuse(first, state.promise, partition);
                 }
             }
-            if let Some(claim) = state.claim.as_mut().filter(|_| resend) {
-                // If no owner has yielded since a stall, the others have replaced this node and are deferring its
-                // claim. It stops coordinating and forwards to them meanwhile.
-                claim.may_serve &= !claim.follows_stall || claim.yielded != 0;
+            if let Some(claim) = state.claim.as_ref().filter(|_| resend) {
                 let hlc = claim.hlc;
                 for to in state.resends_to(self.me, state.up(&self.down)) {
                     batch.claim(to, hlc, partition);
@@ -333,15 +347,19 @@ impl Seats {
             return;
         }
         state.reconnect(me, at.now, up);
+        let disputed = state.among(&self.disputed) & !up;
         let wanted = state.claim.is_none()
             && state.is_first(me, up)
             && !state.holds(at.now)
             && (!self.is_sticky || state.is_approved(me, up));
         if wanted || before.is_some() {
             let suspended = state.pre_vote.suspended.take().filter(|it| it.may_serve);
-            let before = before.map(|claim| (claim, served));
+            let before = before.map(|claim| {
+                let served = served && claim.may_serve;
+                (claim, served)
+            });
             let before = before.or(suspended.map(|claim| (claim, true)));
-            if state.open(me, at.hlc, &self.down, before) {
+            if state.open(me, at.hlc, &self.down, disputed, before) {
                 for to in state.waits_for(me, up) {
                     batch.claim(to, at.hlc, partition);
                 }
@@ -349,7 +367,8 @@ impl Seats {
                 state.hold_until = Some(MonoMs(at.now.0.saturating_add(RESEND_MS)));
             }
         }
-        state.serve_if_all_yielded(me, up);
+        let notice_ms = NOTICE_MS + 2 * self.round_trip_ms;
+        state.serve_if_unopposed(me, up, disputed, at.now, notice_ms);
         let with = state.exchange_with(me, up);
         if let (true, Some(claim)) = (with != 0, &state.claim) {
             batch.exchange(claim.hlc, state.nodes(with).collect(), partition);
@@ -404,10 +423,7 @@ impl Seats {
         let mut entries = Vec::with_capacity(self.states.len());
         for (partition, state) in partition_ids(self.states.len()).zip(&self.states) {
             let up = state.up(&self.down);
-            let mut standing = state.standing(self.me, up, now);
-            if self.is_sticky {
-                standing = state.while_unapproved(self.me, up, standing);
-            }
+            let standing = state.standing(self.me, up, now);
             if cfg!(debug_assertions) {
                 self.assert_invariants(partition, state, standing);
             }
@@ -420,7 +436,7 @@ impl Seats {
             }
             if before && !seated {
                 let seat = match standing {
-                    Standing::Elsewhere { seat } => seat,
+                    Standing::Elsewhere { seat } if !state.follows_absence() => seat,
                     _ => self.me,
                 };
                 batch.unseated.entry(seat).or_default().insert(partition);

@@ -4,7 +4,7 @@
 //! list. `docs/internals/seats.md` explains this protocol in full.
 //!
 //! One owner of each partition, the seat, coordinates all of its writes while it is reachable. This
-//! makes a read-modify-write atomic, and ordinary clients create no siblings. There is no lease:
+//! makes a read-modify-write atomic, and ordinary clients create no siblings. There is no election:
 //! the reachable owners agree on a seat, and a write of an ordinary key does not wait for one. Only
 //! strong keys, and the pre-vote of a cluster with one partition, need a majority.
 //!

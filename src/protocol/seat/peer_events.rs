@@ -49,10 +49,10 @@ impl Seats {
             Message::Promised { promises } => {
                 for (epoch, partitions) in &promises {
                     for partition in partitions.iter() {
-                        // A node's report of its own claim counts like that claim, unless it answers a pre-vote.
+                        // A node's report of its own claim counts like that claim, unless it answers a pre-vote. An
+                        // owner that reports an early claim has not heard of the lag either.
                         let is_unwanted = !self.is_sticky
-                            && epoch.node == from
-                            && (self.must_defer(partition, *epoch)
+                            && (epoch.node == from && self.must_defer(partition, *epoch)
                                 || self.is_early(partition, *epoch));
                         if !(is_unwanted && self.overrule(at, partition, *epoch, batch)) {
                             self.handle_promise(at, partition, *epoch, batch);
@@ -176,6 +176,12 @@ impl Seats {
                 if state.promise.node == epoch.node {
                     batch.keep(epoch, partition);
                 }
+                // The claimant may not reach the present seat, which must stop all the same.
+                let is_third = |it: &NodeId| ![self.me, epoch.node].contains(it);
+                let former = state.promise.seat().filter(is_third);
+                if let Some(former) = former.filter(|it| !self.down.contains(it)) {
+                    batch.refuse(former, epoch, partition);
+                }
                 self.yield_to(at, partition, epoch, true, batch);
             }
             // Our yield was lost, or the claim came twice.
@@ -242,6 +248,10 @@ impl Seats {
         let Some(claim) = state.claim.as_mut().filter(|claim| claim.hlc == hlc) else {
             return;
         };
+        if served && claim.follows_absence && (claim.yielded | claim.kept) & bit == 0 {
+            // It may have considered this node down until now, and so has handed nothing over.
+            claim.stale |= bit;
+        }
         claim.yielded |= bit;
         claim.returned &= !bit;
         #[cfg(test)]

@@ -10,10 +10,10 @@
 
 use std::collections::BTreeSet;
 
+use super::Epoch;
 use super::batch::Batch;
 use super::machine::{RESEND_MS, Seats, StepTime};
 use super::state::{Claim, SeatState};
-use super::{Epoch, Standing};
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
 
@@ -131,15 +131,6 @@ impl SeatState {
             });
         }
         true
-    }
-
-    /// Keeps a node that has not been approved yet from coordinating beside the incumbent.
-    pub(super) fn while_unapproved(&self, me: NodeId, up: u32, standing: Standing) -> Standing {
-        let is_waiting = self.claim.is_none() && self.bit(me) != 0 && self.can_write(up);
-        match (standing, self.nodes(up & !self.bit(me)).next()) {
-            (Standing::Unseated { .. }, Some(seat)) if is_waiting => Standing::Elsewhere { seat },
-            _ => standing,
-        }
     }
 }
 

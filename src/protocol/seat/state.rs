@@ -28,13 +28,17 @@ pub(super) struct LayoutQuorum {
     pub(super) n: u32,
     /// W, clipped to N.
     pub(super) w: u32,
+    /// A fallback can count towards W in place of an owner.
+    pub(super) has_fallbacks: bool,
 }
 
 impl LayoutQuorum {
-    /// The number of owners, the seat included, that overlaps every write quorum: N − W + 1.
+    /// The number of owners, the seat included, that overlaps every write quorum: N − W + 1. Even with W = N, the
+    /// seat is not enough if a fallback can have stood in for it.
     fn read_quorum(self) -> u32 {
         debug_assert!((1..=self.n).contains(&self.w), "W is between 1 and N");
-        self.n - self.w + 1
+        let least = if self.has_fallbacks { self.n.min(2) } else { 1 };
+        least.max(self.n - self.w + 1)
     }
 
     pub(super) fn count(self, bits: u32) -> u32 {
@@ -50,6 +54,8 @@ pub(super) struct Claim {
     /// Whether this node may coordinate because no other node does. Until then it waits for a yield
     /// from the serving node, or from all reachable owners.
     pub(super) may_serve: bool,
+    /// When it stops waiting for the disputed owners, once all reachable ones have yielded.
+    pub(super) serves_from: Option<MonoMs>,
     /// The previous seat. Commands go there until it yields.
     pub(super) former: Option<NodeId>,
     /// A previous seat that has not yielded and is no longer an owner, as after a layout change.
@@ -69,8 +75,8 @@ pub(super) struct Claim {
     pub(super) known: u32,
     /// The owners that have promised no other node since then. Those also in `known` need no sync.
     pub(super) kept: u32,
-    /// The claim was renewed after a stall, so another node may be serving.
-    pub(super) follows_stall: bool,
+    /// This node has been away. So another may be serving, and may not have sent it its last writes.
+    pub(super) follows_absence: bool,
 }
 
 /// The seat state of one partition.
@@ -118,7 +124,13 @@ impl SeatState {
     /// Sets the owners of the live layouts, and returns whether the claim must be renewed. A claim
     /// depends on the set of owners, so it survives a reordering, such as the start or end of a
     /// drain.
-    pub(super) fn set_owners(&mut self, layouts: &[&[NodeId]], n: u8, w: u8) -> bool {
+    pub(super) fn set_owners(
+        &mut self,
+        layouts: &[&[NodeId]],
+        n: u8,
+        w: u8,
+        has_fallbacks: bool,
+    ) -> bool {
         let mut order: Vec<NodeId> = Vec::new();
         let mut quorums = Vec::new();
         for owners in layouts {
@@ -135,7 +147,12 @@ impl SeatState {
             let n = members.count_ones();
             if n > 0 {
                 let w = u32::from(w).clamp(1, n);
-                quorums.push(LayoutQuorum { members, n, w });
+                quorums.push(LayoutQuorum {
+                    members,
+                    n,
+                    w,
+                    has_fallbacks,
+                });
             }
         }
         let moved = |bits: u32| {
@@ -195,6 +212,11 @@ impl SeatState {
             .fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
+    /// The owners among these nodes.
+    pub(super) fn among(&self, nodes: &BTreeSet<NodeId>) -> u32 {
+        nodes.iter().fold(0, |bits, node| bits | self.bit(*node))
+    }
+
     /// Whether a write could get W owners of each live layout.
     pub(super) fn can_write(&self, up: u32) -> bool {
         !self.quorums.is_empty()
@@ -219,7 +241,12 @@ impl SeatState {
             return 1;
         }
         let reads = self.quorums.iter().map(|quorum| quorum.read_quorum() as u8);
-        reads.max().unwrap_or(1) + u8::from(self.lacks)
+        let reads = reads.max().unwrap_or(1) + u8::from(self.lacks);
+        // An owner that needs another sync may be the only one with some write.
+        match &self.claim {
+            Some(claim) if claim.stale != 0 => reads.max(self.order.len() as u8),
+            _ => reads,
+        }
     }
 
     /// Whether a claim is deferred whose node ranks behind this one.
@@ -244,6 +271,10 @@ impl SeatState {
         }
     }
 
+    pub(super) fn follows_absence(&self) -> bool {
+        self.claim.as_ref().is_some_and(|it| it.follows_absence)
+    }
+
     /// Whether this node must still wait before it claims.
     pub(super) fn holds(&self, now: MonoMs) -> bool {
         self.hold_until.is_some_and(|until| now < until)
@@ -256,6 +287,7 @@ impl SeatState {
         me: NodeId,
         hlc: Hlc,
         down: &BTreeSet<NodeId>,
+        disputed: u32,
         before: Option<(Claim, bool)>,
     ) -> bool {
         let epoch = Epoch { hlc, node: me };
@@ -264,6 +296,10 @@ impl SeatState {
         }
         let known = before.as_ref();
         let known = known.map_or(0, |(claim, _)| claim.exchanged & !claim.stale);
+        let follows_absence = match &before {
+            Some((claim, served)) => claim.follows_absence && !served,
+            None => !self.knows_seat,
+        };
         let (may_serve, former) = if let Some((claim, served)) = before {
             (served, claim.former.or(claim.former_non_owner))
         } else {
@@ -271,7 +307,8 @@ impl SeatState {
                 .promise
                 .seat()
                 .filter(|seat| *seat != me && self.knows_seat);
-            (former.is_some_and(|seat| down.contains(&seat)), former)
+            let has_failed = former.is_some_and(|seat| down.contains(&seat));
+            (has_failed && disputed == 0, former)
         };
         let former = former.filter(|seat| !may_serve && !down.contains(seat));
         let owner = former.filter(|seat| self.bit(*seat) != 0);
@@ -281,6 +318,7 @@ impl SeatState {
         self.claim = Some(Claim {
             hlc,
             may_serve,
+            serves_from: None,
             former: owner,
             former_non_owner: former.filter(|_| owner.is_none()),
             yielded: 0,
@@ -290,7 +328,7 @@ impl SeatState {
             stale: 0,
             known,
             kept: 0,
-            follows_stall: false,
+            follows_absence,
         });
         true
     }
@@ -321,12 +359,31 @@ impl SeatState {
         self.nodes(up).next().filter(|first| *first != me)
     }
 
-    /// Marks the claim `may_serve` once every reachable node has yielded. This is final: a node that
-    /// comes up later has learned of the claim by then, or was unable to write.
-    pub(super) fn serve_if_all_yielded(&mut self, me: NodeId, up: u32) {
+    /// Marks the claim `may_serve` once no other node can be serving: every reachable node has yielded, and the
+    /// `disputed` owners have had `notice_ms` to hear of it. Or W owners have promised no other node since this node's
+    /// previous claim. This is final: a node that comes up later has learned of the claim by then, or was unable to
+    /// write.
+    pub(super) fn serve_if_unopposed(
+        &mut self,
+        me: NodeId,
+        up: u32,
+        disputed: u32,
+        now: MonoMs,
+        notice_ms: u64,
+    ) {
         let waits = self.waits_for(me, up).next().is_some();
-        if let Some(claim) = self.claim.as_mut().filter(|_| !waits) {
+        let kept = self.claim.as_ref().map_or(0, |it| it.kept & it.yielded);
+        let is_kept = kept != 0 && self.can_write(kept | self.bit(me));
+        let Some(claim) = self.claim.as_mut() else {
+            return;
+        };
+        let since = claim.serves_from.take();
+        if claim.may_serve || is_kept || !waits && disputed & !claim.yielded == 0 {
             claim.may_serve = true;
+        } else if !waits {
+            let from = since.unwrap_or(MonoMs(now.0.saturating_add(notice_ms)));
+            claim.may_serve = now >= from;
+            claim.serves_from = Some(from).filter(|_| !claim.may_serve);
         }
     }
 
@@ -381,6 +438,8 @@ impl SeatState {
                 bit & up & !claim.yielded != 0
             });
             let seat = claim.former_non_owner.or(former).or_else(|| waiting.next());
+            // What is left to wait for is a disputed owner.
+            let seat = seat.or_else(|| self.nodes(!up & !claim.yielded).next());
             return seat.map_or(unseated, |seat| Standing::Elsewhere { seat });
         }
         // With too few owners for a claim, the last seat stays, whatever its rank. The others still forward to it.
@@ -395,6 +454,11 @@ impl SeatState {
         let seat = seat.or_else(|| self.nodes(up).next());
         match seat.or_else(|| self.order.first().copied()) {
             Some(seat) if seat != me => Standing::Elsewhere { seat },
+            // This node waits before it claims, so another owner may be the seat.
+            Some(_) if self.can_write(up) => {
+                let other = self.nodes(up & !self.bit(me)).next();
+                other.map_or(unseated, |seat| Standing::Elsewhere { seat })
+            }
             _ => unseated,
         }
     }

@@ -68,6 +68,8 @@ pub(super) struct Writes {
     /// The highest acknowledgement that has arrived. It is ahead of `committed` while that acknowledgement waits for
     /// the seat state machine (`quorum/acks.rs`).
     pub(super) arrived: u64,
+    /// The last operation that had been sent when the peer was last marked down.
+    pub(super) stranded: u64,
     /// The peer has no disk. It notices every restart as a loss of data, so its copies need no fsync.
     pub(super) is_diskless: bool,
     /// Operations at or below `committed` that were refused or shadowed.
@@ -146,6 +148,24 @@ impl Link {
     pub(crate) fn skip_ops(&mut self, last: u64, count: u32) {
         self.writes.last = last;
         self.writes.give_up(last + 1 - u64::from(count), last);
+    }
+
+    /// Notes that the peer is marked down.
+    pub(crate) fn note_outage(&mut self) {
+        self.writes.stranded = self.writes.last;
+    }
+
+    /// Lets no operation count that has waited through an outage. On a new connection it would carry this node's
+    /// present epoch, so the peer could not tell that another seat has served since.
+    pub(super) fn discount_stranded(&mut self) {
+        let writes = &mut self.writes;
+        let stranded = std::mem::take(&mut writes.stranded);
+        let oldest = writes.retained.front().map(|group| group.first);
+        if let Some(first) = oldest.map(|it| it.max(writes.committed + 1))
+            && first <= stranded
+        {
+            writes.give_up(first, stranded);
+        }
     }
 
     /// Abandons the unacknowledged operations and returns them, for the caller to record as missed.

@@ -205,13 +205,13 @@ impl Waits {
         match self {
             Self::Sent(sent) => live(sent.to).is_some_and(|it| it.commands.is_waiting(sent.number)),
             Self::Read(read) => read.open().any(owes_read),
+            Self::Consult(read) => read.sent.iter().copied().any(owes_read),
             Self::Votes(votes) => votes.open.iter().copied().any(owes_read),
             Self::Written { copies, wanted } => {
                 copies.iter().any(|it| owes_copy(it, wanted.dw > 0))
             }
             Self::Majority(write) => owes_copy(&write.copies, write.needs_disk),
-            Self::Consult(_)
-            | Self::SharedVotes(_)
+            Self::SharedVotes(_)
             | Self::Retry { .. }
             | Self::TooFewNodes { .. }
             | Self::Lock(_)

@@ -335,7 +335,11 @@ impl Read {
             let hedge_delay_us = SEAT_HEDGE_DELAY_US + plane.round_trip_us(seat);
             self.hedges_from_us = self.hedges_from_us.max(plane.batch_us + hedge_delay_us);
         }
-        if key.is_short() {
+        // An owner that is about to connect may have writes that no fallback has.
+        let is_connecting = |to: &NodeIndex| {
+            *to != NodeIndex::ME && routing.is_reachable(*to) && !plane.is_linked(*to)
+        };
+        if key.is_short() && !route.owners.iter().any(is_connecting) {
             key.ask_fallbacks(plane);
         }
         if key.is_short() {

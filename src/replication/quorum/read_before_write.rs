@@ -103,9 +103,10 @@ pub(crate) struct ReadBeforeWrite {
     pub(in crate::replication) digest: u64,
     /// Open requests: the owner, and the number on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 2]>,
-    /// Reachable owners without a connection. They are asked once one connects, which the write would have to wait for
-    /// anyway.
-    pub(in crate::replication) unlinked: SmallVec<[NodeIndex; 2]>,
+    /// The owners that have no open request, and have not answered. Each is asked once it is reachable and connected.
+    pub(in crate::replication) unasked: SmallVec<[NodeIndex; 2]>,
+    /// The read waits for reachable owners to connect.
+    pub(in crate::replication) awaits_links: bool,
     /// Answers that are still wanted.
     pub(in crate::replication) wanted: u8,
     /// Set if this node is a fallback or may have lost the key. The key is added to it when an owner's answer counts.
@@ -126,7 +127,8 @@ impl ReadBeforeWrite {
             // A corrupt or absent record compares as missing, so the owners send their copies.
             digest: keys.digest_at(place, key, &plane.actors).unwrap_or(0),
             sent: SmallVec::new(),
-            unlinked: SmallVec::new(),
+            unasked: SmallVec::new(),
+            awaits_links: true,
             wanted: 1,
             heard: None,
             epoch: None,
@@ -134,8 +136,21 @@ impl ReadBeforeWrite {
         }
     }
 
-    /// Asks one owner.
-    pub(in crate::replication) fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
+    /// Asks the owners that can now be asked. Returns whether any answer may still come.
+    pub(in crate::replication) fn ask_connected(&mut self, plane: &mut DataPlane) -> bool {
+        for to in std::mem::take(&mut self.unasked) {
+            if plane.is_up(to) {
+                self.ask(plane, to);
+            } else {
+                self.unasked.push(to);
+            }
+        }
+        let routing = plane.node.routing();
+        let may_connect = self.unasked.iter().any(|to| routing.is_reachable(*to));
+        !self.sent.is_empty() || self.awaits_links && may_connect
+    }
+
+    fn ask(&mut self, plane: &mut DataPlane, to: NodeIndex) {
         // Invariant 10: no owner counts twice.
         debug_assert!(to != NodeIndex::ME && self.sent.iter().all(|(other, _)| *other != to));
         let number = plane.link(to).consult(&ReadItem {
@@ -156,17 +171,6 @@ impl ReadBeforeWrite {
         plane: &mut DataPlane,
         timed_out: bool,
     ) -> bool {
-        // The wait for a connection ends with the first owner that connects, or with the timeout.
-        if timed_out || self.unlinked.iter().any(|to| plane.is_up(*to)) {
-            for to in std::mem::take(&mut self.unlinked) {
-                if plane.is_up(to) {
-                    self.ask(plane, to);
-                }
-            }
-        }
-        // An owner that has been marked down since is not awaited any more.
-        self.unlinked
-            .retain(|to| plane.node.routing().is_reachable(*to));
         for (to, number) in std::mem::take(&mut self.sent) {
             // With enough answers, the remaining requests are abandoned as after a timeout.
             let status = plane.take_read_answer(to, number, timed_out || self.wanted == 0);
@@ -187,14 +191,21 @@ impl ReadBeforeWrite {
                 }
                 // The replica has lost data, and is not authoritative until it is rebuilt.
                 Status::Answered(answer) if answer.promised == Some(Epoch::NONE) => {}
-                // This node's claim has not reached the replica yet.
-                Status::Answered(_) if self.holds_claim(plane) && !timed_out => self.ask(plane, to),
-                // The claim is superseded, the time is up or the link has failed. The read does without this owner.
-                Status::Answered(_) | Status::Lost | Status::Unsent => {}
+                // This node's claim has not reached the replica yet, or a later one has.
+                Status::Answered(answer) if self.holds_claim(plane) => {
+                    let later = answer.promised.filter(|it| Some(*it) > self.epoch);
+                    if let Some((later, peer)) = later.zip(plane.view.node(to)) {
+                        let notice = (self.place.partition, later);
+                        plane.node.seats.promised(peer.id, &[notice]);
+                    }
+                    self.unasked.push(to);
+                }
+                // The claim is superseded, so the command is routed again.
+                Status::Answered(_) => {}
+                Status::Lost | Status::Unsent => self.unasked.push(to),
             }
         }
-        let may_get_more = !self.sent.is_empty() || !self.unlinked.is_empty();
-        if self.wanted > 0 && may_get_more {
+        if self.wanted > 0 && !timed_out && self.ask_connected(plane) {
             return false;
         }
         plane.forget_reads(&mut self.sent);

@@ -6,6 +6,9 @@
 //! counted as acknowledgements arrive: [`Copies`] keeps the numbers, and compares them with the links when its reply is
 //! polled.
 //!
+//! A fallback's copy counts only in place of an owner that cannot acknowledge. Otherwise the write could end on too few
+//! owners for the next seat to find it.
+//!
 //! For example, `count` = 2 and `sent` = `[(B, 8), (C, 5)]` mean operations 7 and 8 to B, and 4 and 5 to C. A replica's
 //! copy does not count if it has refused the operation, or has a later sibling that *shadows* it. A shadowed write is
 //! sent again, and the copies of that replacement count instead (`restamp.rs`).
@@ -17,7 +20,7 @@ use smallvec::SmallVec;
 use crate::node::replication::routing_table::{NodeIndex, Route, Share};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::Settled;
-use crate::types::planted::{Wrong, inject};
+use crate::types::planted::{Wrong, inject, is_planted};
 
 /// What a write waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +49,8 @@ pub(crate) struct Copies {
     pub(in crate::replication) count: u32,
     /// Each recipient, and the number of the last operation on its link.
     pub(in crate::replication) sent: SmallVec<[(NodeIndex, u64); 3]>,
+    /// The recipients that are fallbacks, as a bit mask over `sent`.
+    pub(in crate::replication) fallbacks: u32,
     /// The nodes whose copies count in each layout. `None`: there is one layout, and all copies count.
     pub(crate) shares: Option<Arc<[Share]>>,
 }
@@ -63,9 +68,11 @@ impl Copies {
         debug_assert!(
             copies_on(NodeIndex::ME) == 0 && sent.clone().all(|it| copies_on(it.to) == 1)
         );
+        let is_fallback = sent.clone().rev().map(|it| it.stands_for.is_some());
         Self {
             own: true,
             count,
+            fallbacks: is_fallback.fold(0, |bits, it| bits << 1 | u32::from(it)),
             sent: sent.map(|target| (target.to, last(target.to))).collect(),
             shares: route.shares.clone(),
         }
@@ -143,6 +150,32 @@ impl Copies {
         short.min()
     }
 
+    /// How many of the `w` copies must still come from owners that can acknowledge, whatever the fallbacks have.
+    #[cold]
+    fn awaited_owners(
+        &self,
+        plane: &DataPlane,
+        w: u8,
+        own: bool,
+        counts: &dyn Fn(NodeIndex) -> bool,
+    ) -> u8 {
+        if is_planted(Wrong::FallbackOutrunsOwner) {
+            return 0;
+        }
+        let (mut have, mut awaited) = (u8::from(own), 0);
+        for (index, &(to, number)) in self.sent.iter().enumerate() {
+            if self.fallbacks >> index & 1 == 1 || !counts(to) {
+                continue;
+            }
+            if plane.has(to, number, false) {
+                have += 1;
+            } else if plane.node.routing().may_be_up(to) && !plane.has_ended(to, number) {
+                awaited += 1;
+            }
+        }
+        w.saturating_sub(have).min(awaited)
+    }
+
     /// Checks the quorum of one layout. `own` and `counts` say whether this node and each peer count in it.
     fn shortfall_in_layout(
         &self,
@@ -157,7 +190,10 @@ impl Copies {
                 .filter(|(to, number)| plane.has(*to, *number, synced))
                 .count() as u8
         };
-        let acked = u8::from(own) + have(false);
+        let mut acked = u8::from(own) + have(false);
+        if self.fallbacks != 0 {
+            acked = acked.min(wanted.w - self.awaited_owners(plane, wanted.w, own, &counts));
+        }
         inject!(Wrong::OneNodeCountsTwice, acked = acked + u8::from(own));
         let fsynced = match wanted.dw {
             0 => 0,
@@ -180,6 +216,17 @@ pub(crate) fn settle_write(
     };
     if !timed_out {
         return None;
+    }
+    // An owner that has not answered by now counts as failed.
+    let is_met_sloppily = |it: &Copies| {
+        let all = Copies {
+            fallbacks: 0,
+            ..it.clone()
+        };
+        all.shortfall(plane, wanted).is_none()
+    };
+    if copies.iter().all(is_met_sloppily) {
+        return Some(Settled::Final);
     }
     // The client gets an error and may write again. A later restamp would supersede that write.
     for one in copies {

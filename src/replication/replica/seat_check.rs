@@ -6,10 +6,14 @@
 //! The *promise* is the latest claim to the seat that this replica has accepted. A write from any other node is still
 //! merged, but its acknowledgement carries a *notice* with that promise, from which the sender learns that it is not
 //! the seat.
+//!
+//! A claimant that could not reach the seat has *bypassed* it: it has served without the seat's last writes. Those may
+//! conflict with its own, so the replica refuses to count them.
 
 use crate::node::Node;
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::Epochs;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 /// The number of entries above which duplicates are removed.
@@ -24,6 +28,8 @@ pub(crate) struct Observed {
     writes: Vec<(PartitionId, Option<Epoch>)>,
     /// Twice the length of `writes` after duplicates were last removed. They are not removed again below this length.
     limit: usize,
+    /// One of the writes in the last notices was made by a seat that has been bypassed.
+    pub(super) has_bypassed: bool,
 }
 
 impl Observed {
@@ -88,6 +94,16 @@ impl Observed {
             if notices.last().is_none_or(|(last, _)| last != partition) {
                 notices.push((*partition, seats.promised(*partition)));
             }
+        }
+        let is_bypassed = |&(partition, stamp): &(PartitionId, Option<Epoch>)| {
+            let promised = seats.promised(partition);
+            // Without a claim, the peer has not relied on being the seat.
+            stamp.is_none_or(|it| it != Epoch::NONE && it < promised)
+                && promised.seat().is_some_and(|seat| seat != from)
+                && node.opinions.lock().may_have_bypassed(from, promised.hlc)
+        };
+        if !is_planted(Wrong::BypassedWriteCounts) {
+            self.has_bypassed = self.writes.iter().any(is_bypassed);
         }
         node.seats.wrote_foreign(from, &self.writes);
         self.writes.clear();

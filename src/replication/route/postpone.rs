@@ -51,7 +51,9 @@ impl DataPlane {
     pub(crate) fn try_read_again(&mut self, timed_out: bool) -> bool {
         let nodes = self.view.nodes.iter();
         // A node is `linked` if it is in a layout that receives writes.
-        let down = nodes.filter(|it| it.linked && !it.reachable).count();
+        // A disputed one is about to return, to be relayed to, or to get a fallback.
+        let down = nodes.filter(|it| it.linked && !it.reachable && !it.condition.is_disputed);
+        let down = down.count();
         let may_wait = !timed_out && self.batch_us >= self.reads_fail_fast_until_us;
         match down {
             // The missing connection or node may be back in time.

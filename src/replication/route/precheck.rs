@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::quorum::OVERLOAD;
 use super::{Request, Routed, Router};
-use crate::commands::{CommandError, is_to_write, queued};
+use crate::commands::{Command, CommandError, Dependence, is_to_write, queued};
 use crate::node::replication::routing_table::{NodeIndex, Route};
 use crate::replication::codec::transaction::quorum_of;
+use crate::resp::Argv;
 use crate::session::{Quorum, Session};
 use crate::types::PartitionId;
 
@@ -34,6 +35,11 @@ impl Router<'_> {
         if self.hop.is_from_peer() && self.is_losing_seat(error.is_some()) {
             return self.hand_back();
         }
+        // The request is examined only if the lease is due.
+        let reads = |it: &Command, argv: Argv<'_>| (it.spec.dependence)(argv) != Dependence::Blind;
+        let needs_lease = self.plane.node.seats.lease.is_due(self.plane.batch_us)
+            && (!session.watched.is_empty() || request.any(session, reads));
+        self.set_needs_lease(needs_lease);
         error.map_or(Routed::Here, |error| self.retry_or_reject(session, error))
     }
 

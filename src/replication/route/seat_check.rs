@@ -11,18 +11,22 @@
 //! to the seat, under which it was made. `command.unread` collects the keys that neither this node nor any answering
 //! owner knows about. Dispatch refuses a command that depends on their values.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Declined, Origin, Router};
 use crate::commands::elsewhere::Before;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::transaction::select;
 use crate::node::{Locked, Place};
 use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Standing;
+use crate::protocol::transaction::Key;
 use crate::replication::pipeline::Waits;
 use crate::replication::quorum::read_before_write::{Heard, ReadBeforeWrite, wanted_epoch};
+use crate::replication::transaction::ColdKeys;
 use crate::types::Database;
-use crate::types::planted::{Wrong, is_planted};
+use crate::types::planted::{Wrong, inject, is_planted};
 
 impl Router<'_> {
     /// Lets a write run now, or makes it wait for the locks of transactions or the reads of an unseated coordinator.
@@ -93,6 +97,16 @@ impl Router<'_> {
         Before::Run
     }
 
+    /// Notes whether the next write builds on this node's copy. Without the lease, [`Self::check_seat`] then reads
+    /// other owners first.
+    #[inline]
+    pub(in crate::replication) fn set_needs_lease(&mut self, needs_lease: bool) {
+        let (seats, now_us) = (&self.plane.node.seats, self.plane.batch_us);
+        let has_ended = needs_lease && seats.lease.is_due(now_us) && seats.renew_lease(now_us);
+        inject!(Wrong::SeatNeedsNoLease, has_ended = false);
+        self.command.lacks_lease = has_ended;
+    }
+
     /// Whether a newer routing table exists. A handover publishes it before it takes the partition locks. So a write
     /// that holds the lock and sees the old table gets its version before the handover.
     #[inline]
@@ -138,7 +152,8 @@ impl Router<'_> {
         let plane = &*self.plane;
         let has_stalled = plane.node.heartbeats().has_stalled(plane.batch_us);
         // The usual case: this node is seated wherever it coordinates, so the loop below would skip every key.
-        if !must_wait && !has_stalled && !self.plane.view.unseated {
+        let lacks_lease = self.command.lacks_lease;
+        if !must_wait && !has_stalled && !lacks_lease && !self.plane.view.unseated {
             return Before::Run;
         }
         let routing = Arc::clone(&self.plane.view);
@@ -161,8 +176,10 @@ impl Router<'_> {
                 // The route has led here, although the seat table names another node. So this node reads only if its
                 // own copy says nothing.
                 Standing::Elsewhere { .. } => (1, self.needs_owner(keys, place, key)),
-                // Another node may have taken the seat during the stall.
-                Standing::Seated { .. } if has_stalled => (routing.overlapping_reads(), false),
+                // Another node may have taken the seat. With W = 1, a write waits for no other node.
+                Standing::Seated { .. } if has_stalled || lacks_lease && self.needs_copy(key) => {
+                    (routing.overlapping_reads(), false)
+                }
                 Standing::Seated { .. } => continue,
             };
             let promised = routing.seats.promised(place.partition);
@@ -176,7 +193,7 @@ impl Router<'_> {
                 self.command.unread.push((database, key.into()));
             }
             // An earlier read counts only under the same epoch. Otherwise a new one starts, and the write waits for it.
-            // If no owner can be asked, the write goes ahead without it.
+            // If no other owner is reachable, the route has fallbacks only because no peer reaches one either.
             let is_read = consulted.covers(place.partition, promised);
             if is_read || self.consult(keys, place, key, reads, heard) {
                 next.add(place.partition, promised);
@@ -214,6 +231,45 @@ impl Router<'_> {
         self.consult(keys, place, key, reads, Some(heard.clone()))
     }
 
+    /// Starts reading the causal histories of the keys that another seat's transaction writes. Returns false if there
+    /// is nothing to wait for.
+    ///
+    /// The transaction may have been merged, and its elements removed again. That leaves no live dot, so no sync or
+    /// comparison brings it here. Without the history, a second merge would bring the elements back.
+    pub(in crate::replication) fn read_histories<'k>(
+        &mut self,
+        keys: &mut Locked<'_>,
+        written: impl Iterator<Item = &'k Key>,
+    ) -> Result<bool, ColdKeys> {
+        if is_planted(Wrong::SuccessorMergesUnread) {
+            return Ok(false);
+        }
+        let written: BTreeSet<&Key> = written.collect();
+        let cold = written.iter().filter(|key| {
+            let name = select(keys, key);
+            keys.request_header(name).is_pending()
+        });
+        let cold: ColdKeys = cold.map(|key| (key.database, key.name.clone())).collect();
+        if !cold.is_empty() {
+            return Err(cold);
+        }
+        let mut has_asked = false;
+        for key in written {
+            let name = select(keys, key);
+            let (place, reads) = (keys.place(name), self.plane.view.overlapping_reads());
+            let mut read = self.read_of_owners(keys, place, name, reads, None);
+            // An owner sends its copy only if the digests differ.
+            read.digest = !read.digest;
+            has_asked |= self.start_read(read);
+        }
+        Ok(has_asked)
+    }
+
+    /// Whether the current write of this key waits for a second copy.
+    fn needs_copy(&self, key: &[u8]) -> bool {
+        self.w_of(self.command.quorum.and_then(|quorum| quorum.w), key) > 1
+    }
+
     /// Whether this node's copy says nothing about a key: it is a fallback, or it has lost data and finds nothing.
     fn needs_owner(&self, keys: &Locked<'_>, place: Place, key: &[u8]) -> bool {
         if is_planted(Wrong::UnreadKeyIsMissing) {
@@ -239,7 +295,18 @@ impl Router<'_> {
         reads: u8,
         heard: Option<Heard>,
     ) -> bool {
-        let routing = Arc::clone(&self.plane.view);
+        self.start_read(self.read_of_owners(keys, place, key, reads, heard))
+    }
+
+    fn read_of_owners(
+        &self,
+        keys: &Locked<'_>,
+        place: Place,
+        key: &[u8],
+        reads: u8,
+        heard: Option<Heard>,
+    ) -> ReadBeforeWrite {
+        let routing = &self.plane.view;
         // This node's copy counts only if it is an owner. At least one other owner must answer in any case.
         let own = u8::from(routing.route(place.partition).mine);
         let mut read = ReadBeforeWrite {
@@ -249,18 +316,14 @@ impl Router<'_> {
             ..ReadBeforeWrite::new(self.plane, keys, place, key)
         };
         let owners = routing.route(place.partition).owners.iter().copied();
-        let others = owners.filter(|to| *to != NodeIndex::ME && routing.is_reachable(*to));
-        for to in others.clone() {
-            if self.plane.is_linked(to) {
-                read.ask(self.plane, to);
-            }
-        }
-        // With no owner connected, wait for one if the write needs an owner's answer or a second copy anyway.
-        let of_client = self.command.quorum.and_then(|quorum| quorum.w);
-        if read.sent.is_empty() && (read.heard.is_some() || self.w_of(of_client, key) > 1) {
-            read.unlinked.extend(others);
-        }
-        if read.sent.is_empty() && read.unlinked.is_empty() {
+        read.unasked = owners.filter(|to| *to != NodeIndex::ME).collect();
+        // It waits for a connection if the write needs an owner's answer or a second copy anyway.
+        read.awaits_links = read.heard.is_some() || self.needs_copy(key);
+        read
+    }
+
+    fn start_read(&mut self, mut read: ReadBeforeWrite) -> bool {
+        if !read.ask_connected(self.plane) {
             return false;
         }
         self.push(Waits::Consult(read));

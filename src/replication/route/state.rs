@@ -102,6 +102,8 @@ pub(super) struct CommandState {
     /// The number of its pending items that have no span yet. A *span* says where the request and its reply are in the
     /// connection's buffers, and is known only after the command has run.
     pub(super) unplaced: usize,
+    /// Its effect depends on what its keys hold, and the seat lease has ended (`node/control/seat_lease.rs`).
+    pub(super) lacks_lease: bool,
     /// It is a plain read, which may join the pipeline's batch.
     pub(super) may_batch: bool,
     /// It has joined the batch, and has no span yet.

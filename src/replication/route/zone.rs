@@ -264,11 +264,8 @@ impl Router<'_> {
         // Each owner gets a read of its own, so the request waits for all. With W = 1, any may have the last write.
         for owner in owners.filter(|it| *it != NodeIndex::ME && routing.is_reachable(*it)) {
             let mut read = ReadBeforeWrite::new(self.plane, keys, place, key);
-            if self.plane.is_linked(owner) {
-                read.ask(self.plane, owner);
-            } else {
-                read.unlinked.push(owner);
-            }
+            read.unasked.push(owner);
+            read.ask_connected(self.plane);
             self.push(Waits::Consult(read));
             has_asked = true;
         }

@@ -72,9 +72,9 @@ impl Transaction {
         assert!(self.start(step).finish(&mut self.world).is_success());
     }
 
-    /// Whether a step has its quorum once only `replica` has acknowledged it.
+    /// Whether a step has its quorum at its timeout, if only `replica` has acknowledged it.
     fn has_quorum(mut self, replica: usize, step: fn(&mut Self) -> Step) -> bool {
-        let step = step(&mut self);
+        let (step, is_owner) = (step(&mut self), replica == OWNER);
         self.world.cut.extend([(SEAT, OWNER), (SEAT, FALLBACK)]);
         let mut pending = self.start(step).attempt(&mut self.world);
         self.world.pump();
@@ -85,7 +85,10 @@ impl Transaction {
             committed: fanout.batch(replica).last,
             ..Acknowledged::default()
         });
-        pending.advance(&mut seat.plane, false)
+        // A fallback may count only once the owner's time is up.
+        assert!(pending.advance(&mut seat.plane, false) || !is_owner);
+        assert!(pending.advance(&mut seat.plane, true));
+        pending.take_majorities().all(|is_met| is_met)
     }
 }
 

@@ -117,6 +117,30 @@ impl StepContext<'_> {
         keys.stage.fan_out(false);
         result
     }
+
+    /// Starts the reads that precede the merge of these records (see [`Router::read_histories`]).
+    pub(crate) fn read_histories(
+        self,
+        partition: PartitionId,
+        records: &[(TransactionId, CommitRecord)],
+    ) -> Result<(), Halt> {
+        let node = Arc::clone(&self.plane.node);
+        let mut keys = Locked::new(
+            &node.keyspace,
+            Database(0),
+            node.clock.wall(),
+            self.write_batch,
+        );
+        keys.lock_unless_stuck(partition)
+            .map_err(|_| Halt::Unable)?;
+        let writes = records.iter().filter_map(|(_, it)| it.writes.as_ref());
+        let written = writes.flat_map(|it| &it.deltas.writes).map(|it| &it.key);
+        let mut router = Router::new(self.plane, self.pending);
+        router
+            .read_histories(&mut keys, written)
+            .map_err(Halt::Cold)?;
+        Ok(())
+    }
 }
 
 impl PendingReplies {

@@ -337,7 +337,11 @@ fn reads_fewer_owners(
     let mut quorums = policies
         .under(prefix_of(options))
         .map(|it| routing.quorums(chosen, it).read);
-    quorums.all(|it| routing.is_one_owner_enough(routing.route(partition), it))
+    let route = routing.route(partition);
+    // An owner that is about to connect may have the keys that the others lack.
+    let is_connecting = owners_up(sub, partition).len() < routing.owners_up(route);
+    quorums
+        .all(|it| routing.is_one_owner_enough(route, it) && (it.is_available() || !is_connecting))
 }
 
 /// The client's R. A scan that can list only local keys does without the unreachable owners of other zones.

@@ -23,7 +23,7 @@ use crate::node::{Moment, Refusal};
 use crate::protocol::seat::Epoch;
 use crate::replication::PendingReplies;
 use crate::replication::transaction::StepContext;
-use crate::replication::transaction::term::{Halt, Urgency};
+use crate::replication::transaction::term::{Halt, Takeover, Urgency};
 use crate::types::PartitionId;
 use crate::worker::Worker;
 
@@ -49,6 +49,28 @@ impl<'w> TermWriter<'w> {
         urgency: Urgency,
         change: impl FnOnce(&mut Term<'_, '_>) -> Result<T, Halt>,
     ) -> Result<PendingReplies, Halt> {
+        self.run(|context| context.write_term(self.partition, self.epoch, urgency, change))
+    }
+
+    /// Makes the next write of a takeover. The merge first reads what other owners know about its keys.
+    async fn advance(&self, takeover: &mut Takeover) -> Result<PendingReplies, Halt> {
+        if let Takeover::Merge(records) = takeover {
+            let mut reads = self.run(|context| context.read_histories(self.partition, records))?;
+            let node = &self.worker.node;
+            let timeout = Duration::from_millis(node.routing().request_timeout_ms);
+            if !reads.is_empty() {
+                self.worker
+                    .settle(&mut reads, node.clock.now() + timeout)
+                    .await;
+            }
+        }
+        self.write(Urgency::Durable, |term| takeover.advance(term))
+    }
+
+    fn run<T>(
+        &self,
+        step: impl FnOnce(StepContext<'_>) -> Result<T, Halt>,
+    ) -> Result<PendingReplies, Halt> {
         let worker = self.worker;
         let (plane, mut pending) = (&mut *worker.refreshed(), PendingReplies::default());
         let write_batch = &mut *worker.write_batch.borrow_mut();
@@ -58,7 +80,7 @@ impl<'w> TermWriter<'w> {
             stats: &worker.stats,
             pending: &mut pending,
         };
-        let result = context.write_term(self.partition, self.epoch, urgency, change);
+        let result = step(context);
         worker.add_sums(write_batch);
         worker.want_fan_out();
         result.map(|_| pending)

@@ -47,7 +47,7 @@ pub(crate) fn local_of(node: &Node) -> Local {
     }
 }
 
-fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&NodeInfo) -> T) -> T {
+pub(crate) fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&NodeInfo) -> T) -> T {
     let routing = node.routing();
     let known = routing.index_of(id).and_then(|index| routing.node(index));
     known.map(read).unwrap_or_default()

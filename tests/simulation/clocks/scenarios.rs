@@ -155,6 +155,5 @@ fn shortened_ttls(setting: &'static str) -> Vec<i64> {
 #[ignore = "second tier: slow"]
 fn a_seat_that_wakes_has_the_time_once_it_hears_a_peer() {
     assert_eq!(shortened_ttls("close"), [0_i64; 0]);
-    // The backlog has the defect of a write that waits for the machine.
-    assert_eq!(shortened_ttls("error"), [-100]);
+    assert_eq!(shortened_ttls("error"), [0_i64; 0]);
 }

@@ -3,6 +3,7 @@
 //! They compare complete effect lists for startup, failover, handback, refusals and large rings.
 
 use super::{node, table};
+use crate::protocol::seat::machine::NOTICE_MS;
 use crate::protocol::seat::{
     Effect, Epoch, HOLD_MS, Input, Message, Notice, Partitions, RESEND_MS, Seats, Standing,
 };
@@ -126,7 +127,7 @@ fn the_first_owner_is_seated_after_claim_yield_and_sync() {
     assert_eq!(seats.standing(P), elsewhere(3));
     let effects = step(&mut seats, 2, 12, received(3, yield_message(10, true)));
     assert_eq!(effects, [Effect::Publish, exchange(10, &[3])]);
-    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 3 });
     let effects = step(&mut seats, 3, 13, exchanged(10, 3));
     assert_eq!(effects, [Effect::Publish, seated()]);
     assert_eq!(seats.deadline(), None);
@@ -276,7 +277,42 @@ fn a_restarted_claimant_waits_only_for_the_serving_node() {
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     step(&mut seats, 1, 11, received(3, yield_message(10, true)));
     // The server has yielded: node 2 need not have answered.
-    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 3 });
+}
+
+/// The former seat may have considered the claimant down, so only it is certain to have its last writes.
+#[test]
+fn a_returning_claimant_syncs_with_the_node_that_has_served() {
+    let mut seats = Seats::new(node(1));
+    step(&mut seats, 0, 10, layout(1, 3, 3, 2));
+    step(&mut seats, 1, 11, received(2, yield_message(10, false)));
+    step(&mut seats, 2, 12, exchanged(10, 2));
+    let effects = step(&mut seats, 3, 13, received(3, yield_message(10, true)));
+    assert_eq!(effects, [Effect::Publish, exchange(10, &[3])]);
+    let effects = step(&mut seats, 4, 14, exchanged(10, 3));
+    assert_eq!(effects, [Effect::Publish, seated()]);
+}
+
+#[test]
+fn a_claimant_gives_a_disputed_owner_time_to_stop() {
+    for is_confirmed in [false, true] {
+        let mut seats = Seats::new(node(2));
+        step(&mut seats, 0, 10, layout(1, 3, 3, 2));
+        step(&mut seats, 0, 11, received(1, claim(11)));
+        (seats.disputed, seats.round_trip_ms) = ([node(1)].into(), 20);
+        step(&mut seats, 100, 20, Input::BelievedDown(node(1)));
+        step(&mut seats, 110, 21, received(3, yield_message(20, false)));
+        step(&mut seats, 111, 22, exchanged(20, 3));
+        assert_eq!(seats.standing(P), elsewhere(1));
+        let due_ms = 110 + NOTICE_MS + 40;
+        assert_eq!(seats.deadline(), Some(MonoMs(due_ms)));
+        assert_eq!(step(&mut seats, due_ms - 2, 23, Input::Ticked), []);
+        seats.disputed.retain(|_| !is_confirmed);
+        let now_ms = due_ms - u64::from(is_confirmed);
+        let effects = step(&mut seats, now_ms, 24, Input::Ticked);
+        assert_eq!(effects, [Effect::Publish, seated()]);
+        assert_eq!(seats.deadline(), None);
+    }
 }
 
 #[test]
@@ -475,16 +511,27 @@ fn a_claim_is_resent_to_an_owner_that_has_returned_until_it_answers() {
 fn a_stalled_seat_forwards_while_no_owner_yields() {
     let mut seats = seat_of_three();
     step(&mut seats, 0, 20, Input::StoodStill);
-    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
-    step(&mut seats, RESEND_MS, 21, Input::Ticked);
     assert_eq!(seats.standing(P), elsewhere(2));
+    // Node 3 has promised another node meanwhile, which may still serve.
+    step(&mut seats, 1, 21, received(3, yield_message(20, false)));
+    assert_eq!(seats.standing(P), elsewhere(2));
+    step(&mut seats, 2, 22, received(2, yield_message(20, true)));
+    assert_eq!(seats.standing(P), Standing::Unseated { reads: 3 });
+}
+
+#[test]
+fn a_stalled_seat_serves_again_once_an_owner_has_kept_its_promise() {
+    let mut seats = seat_of_three();
+    step(&mut seats, 0, 20, Input::StoodStill);
+    let (hlc, partitions) = (Hlc(20), one());
     step(
         &mut seats,
-        RESEND_MS,
-        22,
-        received(2, yield_message(20, true)),
+        1,
+        21,
+        received(2, Message::Kept { hlc, partitions }),
     );
-    assert_eq!(seats.standing(P), Standing::Unseated { reads: 2 });
+    let effects = step(&mut seats, 1, 22, received(2, yield_message(20, false)));
+    assert_eq!(effects, [Effect::Publish, seated()]);
 }
 
 #[test]
@@ -562,10 +609,10 @@ fn a_replica_reports_a_foreign_write_to_the_writer_and_the_seat() {
     assert_eq!(effects, [send(2, Message::Foreign { partitions: one() })]);
     // The claim for this later epoch was lost, so the write acts as the claim.
     let effects = step(&mut seats, 2, 13, wrote(Some(epoch(12, 1)), node(1)));
-    assert_eq!(
-        effects,
-        [Effect::Publish, send(1, yield_message(12, false))]
-    );
+    let promises = vec![(epoch(12, 1), one())];
+    let told = send(2, Message::Promised { promises });
+    let yielded = send(1, yield_message(12, false));
+    assert_eq!(effects, [Effect::Publish, yielded, told]);
 }
 
 #[test]

@@ -210,6 +210,15 @@ impl<'a> Seat<'a> {
         let Some(mut deltas) = intent.deltas.take() else {
             return self.apply_legacy(state, keys, room, router, &intent, has_lease);
         };
+        if !has_lease && !state.has_asked_replicas {
+            let written = deltas.writes.iter().map(|write| &write.key);
+            state.has_asked_replicas = router
+                .read_histories(&mut keys, written)
+                .map_err(Wait::Load)?;
+            if state.has_asked_replicas {
+                return Err(Wait::Replicas);
+            }
+        }
         // Whether the intent's removal may be left to a later write. Not with a patch, which depends on the string's
         // current version.
         let may_stay = has_lease && !deltas.writes.iter().any(Write::is_patch);

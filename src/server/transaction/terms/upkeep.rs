@@ -140,7 +140,7 @@ async fn take_over(writer: TermWriter<'_>) {
     let worker = writer.worker;
     let (mut takeover, mut loads) = (Takeover::default(), Loads::default());
     while !matches!(takeover, Takeover::Done) {
-        match writer.write(Urgency::Durable, |term| takeover.advance(term)) {
+        match writer.advance(&mut takeover).await {
             Ok(mut pending) => {
                 let open = worker.node.keyspace.open_groups();
                 let is_durable = await_majorities(worker, &mut pending, &open).await

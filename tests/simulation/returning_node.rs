@@ -1,0 +1,267 @@
+//! One of five nodes is cut off, and returns link by link. No command builds on an old copy.
+
+use std::collections::BTreeSet;
+
+use dynamo::env::clock::simulated_ms;
+use dynamo::sim::{Cluster, Wrong, deployment, script};
+use dynamo::types::planted::plant;
+
+use crate::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
+
+/// The seat, the key's other owners, and a fallback.
+const SEAT: u8 = 0;
+const OWNERS: [u8; 2] = [1, 2];
+const FALLBACK: u8 = 3;
+
+/// Returns a key of those owners, which all hold `old`.
+async fn old_key(cluster: &Cluster) -> String {
+    cluster.wait_ms(HANDOVER_MS).await;
+    let key = key_of(cluster, |owners| owners == [SEAT, OWNERS[0], OWNERS[1]]);
+    let set = format!("SET {key} old");
+    assert_eq!(
+        cluster.ask_all(SEAT, &["QUORUM W 3", &set]).await,
+        ["OK"; 2]
+    );
+    key
+}
+
+async fn final_value(cluster: &Cluster, key: &str) -> String {
+    cluster.heal();
+    cluster.wait_ms(NOTICED_MS).await;
+    let get = format!("GET {key}");
+    let mut replies = cluster.ask_all(FALLBACK, &["QUORUM R 3", &get]).await;
+    replies.pop().unwrap()
+}
+
+/// Runs a scenario without the bug and with it.
+fn both<T>(bug: Wrong, run: impl Fn() -> T) -> [T; 2] {
+    [None, Some(bug)].map(|bug| {
+        plant(bug);
+        let outcome = run();
+        plant(None);
+        outcome
+    })
+}
+
+/// The seat misses a write, and then reaches only a fallback that has no hint of it. Returns its replies to commands
+/// that read the key, and the final value.
+async fn return_to_fallback(cluster: Cluster) -> (Vec<String>, String) {
+    let key = old_key(&cluster).await;
+    cluster.part(&[SEAT]);
+    cluster.wait_ms(NOTICED_MS).await;
+    let mset = format!("MSET {key} new fresh{{{key}}} new");
+    assert_eq!(cluster.ask(FALLBACK, &mset).await, "OK");
+    let fallback = (3..5).find(|node| cluster.kept(*node) == 0);
+    cluster.heal_link(SEAT, fallback.unwrap());
+    cluster.wait_ms(NOTICED_MS).await;
+    let mut replies = Vec::new();
+    for command in [
+        format!("GET {key}"),
+        format!("SET fresh{{{key}}} second NX"),
+        format!("EVAL return(redis.call('GET',KEYS[1])) 1 {key}"),
+        format!("APPEND {key} ."),
+    ] {
+        let reply = cluster.ask(SEAT, &command).await;
+        replies.push(reply.split(' ').next().unwrap().to_owned());
+    }
+    (replies, final_value(&cluster, &key).await)
+}
+
+/// Regression: the fallback completed the quorums, and the APPEND replaced the acknowledged value on all nodes.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_node_that_reaches_only_a_fallback_does_not_use_its_old_copy() {
+    let run = || script(5, return_to_fallback);
+    let [(replies, value), wrong] = both(Wrong::NodeTrustsItsDetector, run);
+    assert!(replies.iter().all(|it| it.starts_with('-')), "{replies:?}");
+    assert_eq!(value, "new");
+    assert_eq!(wrong.0, ["old", "OK", "old", "4"]);
+    assert_eq!(wrong.1, "old.");
+}
+
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_node_that_reaches_only_a_fallback_serves_through_it() {
+    let (replies, value) = deployment(5, 1, return_to_fallback);
+    assert_eq!(replies, ["new", "(nil)", "new", "4"]);
+    assert_eq!(value, "new.");
+}
+
+/// Regression: with W = N the seat trusted its own copy, although a fallback had stood in for it.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_returning_seat_reads_another_owner_even_if_w_is_n() {
+    script(5, |cluster| async move {
+        assert_eq!(cluster.ask(1, "CONFIG SET cluster.w 3").await, "OK");
+        let key = old_key(&cluster).await;
+        cluster.part(&[SEAT]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(1, &format!("SET {key} new")).await, "OK");
+        // The hint is lost.
+        for fallback in [3, 4] {
+            cluster.kill(fallback);
+            cluster.wipe(fallback);
+        }
+        cluster.heal();
+        let append = format!("APPEND {key} .");
+        while cluster.ask(SEAT, &append).await.starts_with("-CLUSTERDOWN") {
+            cluster.wait_ms(5).await;
+        }
+        assert_eq!(cluster.ask(SEAT, &format!("GET {key}")).await, "new.");
+    });
+}
+
+/// Regression: the seat had not noticed the cut yet. Its APPEND failed, but later won over the successor's write.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn an_idle_seat_that_has_been_replaced_builds_on_nothing() {
+    let run = || {
+        script(5, |cluster| async move {
+            let key = old_key(&cluster).await;
+            // The seat has just heard from all peers, so it probes them again only after a second.
+            assert_eq!(cluster.ask(SEAT, "DBSIZE").await, "1");
+            cluster.part(&[SEAT]);
+            let set = format!("SET {key} new");
+            while cluster.ask(OWNERS[0], &set).await != "OK" {}
+            let reply = cluster.ask(SEAT, &format!("APPEND {key} .")).await;
+            assert!(reply.starts_with('-'), "{reply}");
+            final_value(&cluster, &key).await
+        })
+    };
+    assert_eq!(both(Wrong::SeatNeedsNoLease, run), ["new", "old."]);
+}
+
+/// Regression: the links returned within the request's timeout, so both sides acknowledged the same number.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_write_that_the_next_seat_has_not_seen_is_not_acknowledged() {
+    let run = || {
+        script(5, |cluster| async move {
+            let incr = format!("INCR n{{{}}}", old_key(&cluster).await);
+            cluster.part(&[SEAT]);
+            let others = async {
+                // The read makes the owners notice the cut.
+                cluster.ask(OWNERS[0], &incr.replace("INCR", "GET")).await;
+                cluster.wait_ms(450).await;
+                assert_eq!(cluster.ask(OWNERS[0], &incr).await, "1");
+                cluster.heal();
+            };
+            let (reply, ()) = tokio::join!(cluster.ask(SEAT, &incr), others);
+            reply.split(' ').next().unwrap().to_owned()
+        })
+    };
+    assert_eq!(both(Wrong::BypassedWriteCounts, run), ["-NOQUORUM", "1"]);
+}
+
+/// Without a relay, two owners that cannot reach each other take the seat in turn.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn two_owners_without_a_link_never_serve_at_once() {
+    let run = || {
+        script(5, |cluster| async move {
+            let incr = format!("INCR n{{{}}}", old_key(&cluster).await);
+            cluster.set_round_trip(OWNERS[0], OWNERS[1], 30);
+            cluster.cut(SEAT, OWNERS[0]);
+            cluster.wait_ms(HANDOVER_MS).await;
+            let until_ms = simulated_ms() + NOTICED_MS;
+            let count = async |node: u8| {
+                let mut numbers = Vec::new();
+                while simulated_ms() < until_ms {
+                    numbers.push(cluster.ask(node, &incr).await.parse::<u64>().unwrap());
+                }
+                numbers
+            };
+            let counts = tokio::join!(count(SEAT), count(OWNERS[0]), count(OWNERS[1]), count(SEAT));
+            let counts = <[_; 4]>::from(counts);
+            assert!(counts.iter().all(|it| it.len() > 30), "{counts:?}");
+            let all = counts.concat();
+            all.len() - all.iter().collect::<BTreeSet<_>>().len()
+        })
+    };
+    let [repeated, wrong] = both(Wrong::NodeTrustsItsDetector, run);
+    assert!(repeated == 0 && wrong > 0, "{repeated} and {wrong}");
+}
+
+/// Regression: a fallback acknowledged first, so the returning owner could read the other one before it had the write.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_fallback_counts_only_in_place_of_an_owner_that_does_not_answer() {
+    let run = || {
+        script(5, |cluster| async move {
+            let key = old_key(&cluster).await;
+            cluster.kill(OWNERS[0]);
+            cluster.slow(SEAT, OWNERS[1], 60);
+            cluster.wait_ms(NOTICED_MS).await;
+            assert_eq!(cluster.ask(SEAT, &format!("SET {key} new")).await, "OK");
+            let (copy, _) = cluster.versions(OWNERS[1], &key, true).await;
+            cluster.pause(OWNERS[1]);
+            assert_eq!(cluster.ask(SEAT, &format!("SET {key} last")).await, "OK");
+            copy
+        })
+    };
+    assert_eq!(both(Wrong::FallbackOutrunsOwner, run), [["new"], ["old"]]);
+}
+
+/// The nodes agree on a failure within the timeout of a request that meets it, even if most of them are idle.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_side_of_two_serves_as_soon_as_it_has_noticed_the_split() {
+    deployment(5, 1, |cluster| async move {
+        let key = old_key(&cluster).await;
+        cluster.part(&[SEAT, FALLBACK]);
+        cluster.ask(SEAT, &format!("GET {key}")).await;
+        assert_eq!(cluster.ask(SEAT, &format!("APPEND {key} .")).await, "4");
+        assert_eq!(cluster.ask(FALLBACK, &format!("GET {key}")).await, "old.");
+    });
+}
+
+/// Regression: a cut-off owner checked the watched key against its own copy, and confirmed only the queued reads.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn an_exec_without_writes_confirms_its_watched_keys() {
+    script(5, |cluster| async move {
+        let key = old_key(&cluster).await;
+        let mut client = cluster.connect(SEAT);
+        assert_eq!(client.ask_all(&[&format!("WATCH {key}")]).await, ["OK"]);
+        cluster.part(&[SEAT]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(cluster.ask(FALLBACK, &format!("SET {key} new")).await, "OK");
+        let replies = client.ask_all(&["MULTI", "PING", "EXEC"]).await;
+        assert!(replies[2].starts_with("-NOQUORUM R="), "{replies:?}");
+    });
+}
+
+/// Regression: the next seat had missed a push and its pop, which leave no trace in a sync. It found the push in the
+/// ledger, and merged it again.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_successor_does_not_bring_back_what_a_transaction_has_pushed() {
+    // The commit takes one round in one partition, and two phases otherwise.
+    for has_one_partition in [true, false] {
+        let run = || {
+            script(5, move |cluster| async move {
+                let tag = old_key(&cluster).await;
+                let other = key_of(&cluster, |owners| owners[0] == FALLBACK);
+                let other = if has_one_partition { &tag } else { &other };
+                let (push, pop) = (format!("RPUSH q{{{tag}}} job"), format!("LPOP q{{{tag}}}"));
+                let round = ["MULTI", &push, &format!("SET {other} new"), "EXEC", &pop];
+                let mut client = cluster.connect(SEAT);
+                for is_last in [false, false, true] {
+                    if is_last {
+                        cluster.deafen(SEAT, OWNERS[0]);
+                    }
+                    assert_eq!(client.ask_all(&round).await[4], "job");
+                }
+                cluster.kill(SEAT);
+                // The pops of another key keep the successor's lease.
+                for _ in 0..20 {
+                    cluster.ask(OWNERS[0], &format!("LPOP idle{{{tag}}}")).await;
+                    cluster.wait_ms(50).await;
+                }
+                cluster.ask(OWNERS[0], &pop).await
+            })
+        };
+        let replies = both(Wrong::SuccessorMergesUnread, run);
+        assert_eq!(replies, ["(nil)", "job"], "{has_one_partition}");
+    }
+}
