@@ -220,6 +220,7 @@ fn the_comparison_with_one_server_catches_its_bugs() {
         (Wrong::ListingIsUnlocked, SAME_REPLIES),
         (Wrong::ClockPrecedesLocks, SAME_REPLIES),
         (Wrong::OverwriteHidesExpiry, SAME_REPLIES),
+        (Wrong::NodeTrustsItsDetector, SAME_REPLIES),
     ];
     assert_all_caught(bugs.map(|(bug, invariant)| {
         let Control { name, catches, .. } = control(Kind::OneServer, Variant::With(bug), invariant);

@@ -2,7 +2,8 @@
 //!
 //! Concurrent clients use a few keys on a simulated cluster. Some serial order that respects real time and each
 //! connection's order must give the same replies, messages and final data on our own single node. That holds for
-//! strong keys through all faults, and for ordinary keys while nothing fails, apart from the rules in `exceptions`.
+//! strong keys through all faults, and for ordinary keys through one failure at a time, apart from the rules in
+//! `exceptions`.
 
 mod agenda;
 mod balancer;
@@ -22,6 +23,8 @@ mod reply;
 mod request;
 mod schedule;
 mod search;
+mod second_pass;
+mod single_failures;
 mod step;
 mod subscriber;
 mod workload;
@@ -47,7 +50,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use self::balancer::Balancer;
 use self::client::{Client, Connection, NO_REPLY};
 use self::division::Division;
-use self::exceptions::Rules;
+use self::exceptions::{Exception, Rules};
 use self::features::{Dice, Features};
 use self::history::{Ending, Exchange};
 use self::message::{Subscription, Topic};
@@ -66,6 +69,9 @@ const SERVES: &str = "a healed cluster serves";
 
 /// The report counts the histories that exceed the limits of the search under this name.
 pub(crate) const UNDECIDED: &str = "history undecided";
+
+/// And those that only `LateWritesMerge` explains under this one.
+const SECOND_PASS: &str = "history that needs the second pass";
 
 /// The founder has handed over its seats by then.
 const SETTLE_MS: u64 = 10_000;
@@ -90,6 +96,9 @@ const DOCUMENTS_EVERY: u64 = 16;
 /// Likewise, one seed in so many mixes strong and ordinary keys.
 const MIXED_KEYS_EVERY: u64 = 16;
 
+/// And one in so many takes ordinary keys through single failures.
+const SINGLE_FAILURES_EVERY: u64 = 8;
+
 thread_local! {
     static FEATURES: Cell<Option<Features>> = const { Cell::new(None) };
 }
@@ -109,6 +118,8 @@ struct Run {
     /// When the keys became strong.
     strong_ms: Cell<u64>,
     outages_ms: RefCell<Vec<Range<u64>>>,
+    /// Each single failure, from the requests before it to the reads after its recovery.
+    rounds_ms: RefCell<Vec<Range<u64>>>,
     outcome: RefCell<Outcome>,
 }
 
@@ -129,6 +140,7 @@ impl Run {
             is_over: Cell::new(false),
             strong_ms: Cell::new(u64::MAX),
             outages_ms: RefCell::default(),
+            rounds_ms: RefCell::default(),
             workload: RefCell::new(workload),
             history: RefCell::default(),
             outcome: RefCell::new(Outcome {
@@ -300,17 +312,23 @@ impl Run {
     }
 
     async fn inflict(self: Rc<Self>, outage: Outage) {
+        self.strike(&outage).await;
+        self.end(&outage.fault);
+    }
+
+    /// Injects a fault when it is due, and returns when it should end.
+    async fn strike(&self, outage: &Outage) {
         let Outage {
-            fault,
+            ref fault,
             begins_ms,
             lasts_ms,
-        } = outage;
+        } = *outage;
         self.cluster.wait_ms(begins_ms).await;
         self.outages_ms
             .borrow_mut()
             .push(simulated_ms()..simulated_ms() + lasts_ms);
-        if self.cluster.strike(&fault) {
-            self.balancer.fault_begins(&fault);
+        if self.cluster.strike(fault) {
+            self.balancer.fault_begins(fault);
             self.log(&format!("{fault:?} for {lasts_ms} ms"));
             *self
                 .outcome
@@ -319,7 +337,7 @@ impl Run {
                 .entry(fault.name())
                 .or_default() += 1;
         }
-        match fault {
+        match *fault {
             // The clocks of a paused virtual machine can stop with it.
             Fault::Stop(node) if self.features.has_skewed_clocks && self.dice().one_in(2) => {
                 self.log("its clocks stop too");
@@ -327,8 +345,20 @@ impl Run {
             }
             _ => self.cluster.wait_ms(lasts_ms).await,
         }
-        self.cluster.end_fault(&fault);
-        self.balancer.fault_ends(&fault);
+    }
+
+    fn end(&self, fault: &Fault) {
+        self.cluster.end_fault(fault);
+        self.balancer.fault_ends(fault);
+    }
+
+    /// How long after its faults the keys of a run can still change.
+    fn late_effects_ms(&self) -> u64 {
+        if self.features.has_faults {
+            LATE_EFFECTS_MS
+        } else {
+            3_000
+        }
     }
 
     async fn change_members(self: Rc<Self>) {
@@ -440,9 +470,10 @@ impl Run {
                 Ending::Unknown(_) | Ending::Lost(_) => unknown += count,
             }
         }
-        let is_lossy = ["power loss", "data wiped"]
-            .iter()
-            .any(|it| self.outcome.borrow().faults.contains_key(it));
+        let is_lossy = !self.features.has_single_failures
+            && ["power loss", "data wiped"]
+                .iter()
+                .any(|it| self.outcome.borrow().faults.contains_key(it));
         let allowed = if is_removed || is_lossy {
             0
         } else {
@@ -480,6 +511,16 @@ impl Run {
             self.administer(words(&format!("CONFIG SET cluster.w {}", features.w)))
                 .await;
         }
+        if features.has_single_failures {
+            single_failures::run(self).await;
+        } else {
+            self.follow_schedule().await;
+        }
+        self.finish().await;
+    }
+
+    async fn follow_schedule(self: &Rc<Self>) {
+        let features = self.features;
         let Schedule { outages, bursts_ms } = Schedule::draw(&features, &mut self.dice());
         let mut tasks: Vec<_> = outages
             .into_iter()
@@ -509,13 +550,12 @@ impl Run {
             let node = self.dice().pick(&self.cluster.members());
             self.audit(node).await;
         }
-        self.cluster
-            .wait_ms(if features.has_faults {
-                LATE_EFFECTS_MS
-            } else {
-                3_000
-            })
-            .await;
+        self.cluster.wait_ms(self.late_effects_ms()).await;
+    }
+
+    /// Ends the subscribers, and reads all keys at every node.
+    async fn finish(&self) {
+        let features = self.features;
         if features.has_notifications && features.has_short_ttls && features.keeps_seats_and_keys()
         {
             subscriber::await_expiries(self).await;
@@ -590,13 +630,12 @@ fn timeline(
         .collect()
 }
 
-/// Searches for a serial order. A violation lists the last requests on the keys of the step that none explains.
-fn check_order(
+/// Searches for a serial order. A failure lists the last requests on the keys of the step that none explains.
+fn find_order(
     rules: &Rules<'_>,
     subscriptions: &[Subscription],
     workload: &Workload,
-    outcome: &mut Outcome,
-) {
+) -> Verdict<String> {
     const LISTED: usize = 40;
     let steps = Division {
         rules,
@@ -632,16 +671,35 @@ fn check_order(
     )
     .run()
     {
+        Verdict::Explained => Verdict::Explained,
+        Verdict::Undecided(frontier) => Verdict::Undecided(describe(frontier)),
+        Verdict::Stuck(frontier) => Verdict::Stuck(describe(frontier)),
+    }
+}
+
+fn check_order(
+    rules: &Rules<'_>,
+    subscriptions: &[Subscription],
+    workload: &Workload,
+    outcome: &mut Outcome,
+) {
+    let mut verdict = find_order(rules, subscriptions, workload);
+    let has_second_pass =
+        rules.allows(Exception::LateWritesMerge) && rules.allows(Exception::ReadsSkipSeat);
+    if has_second_pass && !matches!(verdict, Verdict::Explained) {
+        *outcome.faults.entry(SECOND_PASS).or_default() += 1;
+        let history = &second_pass::remainder(&rules.features, rules.history, rules.rounds_ms);
+        verdict = find_order(&Rules { history, ..*rules }, subscriptions, workload);
+    }
+    match verdict {
         Verdict::Explained => {}
-        Verdict::Undecided(frontier) => {
+        Verdict::Undecided(text) => {
             *outcome.faults.entry(UNDECIDED).or_default() += 1;
-            outcome
-                .log
-                .push(format!("{UNDECIDED}: so far, {}", describe(frontier)));
+            outcome.log.push(format!("{UNDECIDED}: so far, {text}"));
         }
-        Verdict::Stuck(frontier) => outcome.violations.push(Violation {
+        Verdict::Stuck(text) => outcome.violations.push(Violation {
             invariant: SAME_REPLIES,
-            text: describe(frontier),
+            text,
         }),
     }
 }
@@ -661,10 +719,14 @@ struct Record {
     subscriptions: Vec<Subscription>,
     strong_ms: u64,
     outages_ms: Vec<Range<u64>>,
+    rounds_ms: Vec<Range<u64>>,
 }
 
 fn draw_features(seed: u64) -> (Features, Dice) {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
+    if seed % SINGLE_FAILURES_EVERY == 3 {
+        return (Features::draw_single_failures(&mut dice), dice);
+    }
     let features = if seed % MIXED_KEYS_EVERY == 5 {
         Features::draw_mixed(&mut dice)
     } else {
@@ -711,6 +773,7 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
             subscriptions: run.subscriptions.take(),
             strong_ms: run.strong_ms.get(),
             outages_ms: run.outages_ms.take(),
+            rounds_ms: run.rounds_ms.take(),
         };
         (record, outcome)
     };
@@ -722,6 +785,7 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
         subscriptions,
         strong_ms,
         outages_ms,
+        rounds_ms,
     } = record;
     plant(None);
     history.sort_by_key(|it| (it.from_ms, it.client));
@@ -743,6 +807,7 @@ fn run_cluster(seed: u64, variant: Variant) -> Outcome {
         history: &history,
         strong_ms,
         outages_ms: &outages_ms,
+        rounds_ms: &rounds_ms,
         is_undisturbed: features.keeps_seats_and_keys()
             && !subscriptions.iter().any(|it| it.is_broken)
             && history

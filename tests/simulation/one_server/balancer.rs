@@ -1,6 +1,6 @@
 //! What a load balancer knows of the nodes: which ones get new connections, and whose connections it gives up.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use dynamo::env::clock::simulated_ms;
@@ -18,6 +18,7 @@ struct Health {
 
 pub(super) struct Balancer {
     entry: Entry,
+    favourite: Cell<Option<u8>>,
     health: RefCell<BTreeMap<u8, Health>>,
 }
 
@@ -25,8 +26,14 @@ impl Balancer {
     pub(super) fn new(entry: Entry) -> Self {
         Self {
             entry,
+            favourite: Cell::new(None),
             health: RefCell::default(),
         }
+    }
+
+    /// Sends a third of the new connections to this node, unless it has been given up.
+    pub(super) fn favour(&self, node: Option<u8>) {
+        self.favourite.set(node);
     }
 
     fn with<T>(&self, node: u8, act: impl FnOnce(&mut Health) -> T) -> T {
@@ -81,6 +88,10 @@ impl Balancer {
         let members = cluster.members();
         let mut answering = members.clone();
         answering.retain(|node| !self.gives_up(*node));
+        let favourite = self.favourite.get().filter(|it| answering.contains(it));
+        if let Some(node) = favourite.filter(|_| dice.one_in(3)) {
+            return node;
+        }
         if self.entry != Entry::AnyNode {
             let owners = cluster.owners("k").into_iter();
             let mut ready = owners.filter(|it| answering.contains(it) && cluster.is_ready(*it));

@@ -51,6 +51,7 @@ pub(crate) fn suits(bug: Wrong, seed: u64) -> bool {
         Wrong::FlushNeedsNoQuorum => {
             features.entry != Entry::Seat && features.has_faults && draws(flushes)
         }
+        Wrong::NodeTrustsItsDetector => features.has_single_failures,
         _ => true,
     }
 }

@@ -154,7 +154,11 @@ impl Division<'_> {
                             let step = &steps[*index];
                             of_client(step, exchange.from_ms)
                                 && (step.exchange == number
-                                    || self.waits_for(exchange, keys, step.keys))
+                                    || self.waits_for(exchange, keys, step.keys)
+                                        && self
+                                            .rules
+                                            .late_until_ms(&history[step.exchange])
+                                            .is_none())
                         };
                         let after = (0..first).filter(is_earlier).collect();
                         steps.push(Step {
@@ -231,6 +235,7 @@ impl Division<'_> {
             counts,
             from_ms: exchange.from_ms,
             to_ms: match exchange.ending {
+                _ if let Some(ms) = rules.late_until_ms(exchange) => ms,
                 Ending::Lost(_) => u64::MAX,
                 _ if part.role == Role::Blocks => exchange.blocked_ms.unwrap(),
                 _ => exchange.to_ms,
@@ -605,6 +610,7 @@ fn a_discarded_transaction_orders_no_partitions() {
             history: &history,
             strong_ms: 0,
             outages_ms: &[],
+            rounds_ms: &[],
             is_undisturbed: true,
         };
         let division = Division {

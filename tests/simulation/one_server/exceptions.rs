@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use super::features::{Entry, Eviction, Features};
-use super::history::Exchange;
+use super::history::{Ending, Exchange};
 use super::request::Form;
 use super::search::Evictable;
 
@@ -31,10 +31,13 @@ pub(super) enum Exception {
     NodesPublishApart,
     MessagesComeLate,
     FailoverMissesExpiry,
+    UnknownWritesComeLate,
+    LateWritesMerge,
+    ReadsSkipSeat,
 }
 
 /// The page and the sentence of each exception.
-const MANUAL: [(Exception, &str, &str); 12] = [
+const MANUAL: [(Exception, &str, &str); 15] = [
     (
         Exception::AtomicPerKey,
         "consistency.md",
@@ -95,6 +98,21 @@ const MANUAL: [(Exception, &str, &str); 12] = [
         "clients.md",
         "Around a failover, `expired`, `evicted` and `siblings` can be missed or repeated",
     ),
+    (
+        Exception::UnknownWritesComeLate,
+        "consistency.md",
+        "may exist only on the failed node, and appear when that node returns",
+    ),
+    (
+        Exception::LateWritesMerge,
+        "consistency.md",
+        "It then merges with the writes made meanwhile, as in a split",
+    ),
+    (
+        Exception::ReadsSkipSeat,
+        "consistency.md",
+        "can miss part of a transaction that is not yet acknowledged",
+    ),
 ];
 
 /// The exceptions that `SIM_ALLOW` names apply to every run. That shows which of them a violation needs.
@@ -125,6 +143,8 @@ pub(super) struct Rules<'a> {
     /// The keys are ordinary before this time.
     pub(super) strong_ms: u64,
     pub(super) outages_ms: &'a [Range<u64>],
+    /// Each single failure, up to its recovery.
+    pub(super) rounds_ms: &'a [Range<u64>],
     /// No seat has failed, no key was evicted, and no client has lost a connection or an outcome.
     pub(super) is_undisturbed: bool,
 }
@@ -141,7 +161,10 @@ impl Rules<'_> {
         let has_one_order = features.is_strong && features.partitions == 1;
         match exception {
             Exception::AtomicPerKey => features.partitions > 1 || features.has_mixed_keys,
-            Exception::ScansAreNotIsolated => features.partitions > 1,
+            // A node that reaches no majority lists ordinary keys without the partition's lock.
+            Exception::ScansAreNotIsolated => {
+                features.partitions > 1 || features.has_single_failures
+            }
             Exception::PartitionsRunConcurrently => {
                 !has_one_order && !features.has_strict_pipelines
             }
@@ -150,6 +173,9 @@ impl Rules<'_> {
             Exception::KeysAreEvicted => features.eviction.is_some() && !features.is_strong,
             Exception::BlockedClientsTakeTurns | Exception::NodesPublishApart => is_spread,
             Exception::MessagesComeLate | Exception::FailoverMissesExpiry => !self.is_undisturbed,
+            Exception::UnknownWritesComeLate
+            | Exception::LateWritesMerge
+            | Exception::ReadsSkipSeat => features.has_single_failures,
             Exception::FlushDividesExec
             | Exception::ScriptsCannotFlush
             | Exception::SwapDbIsRefused => true,
@@ -173,6 +199,14 @@ impl Rules<'_> {
                 }
                 _ => false,
             }
+    }
+
+    /// Until when a write can appear, if it is one that may come late.
+    pub(super) fn late_until_ms(&self, exchange: &Exchange) -> Option<u64> {
+        let is_late = self.allows(Exception::UnknownWritesComeLate)
+            && matches!(exchange.ending, Ending::Unknown(_) | Ending::Lost(_));
+        let mut rounds = self.rounds_ms.iter().filter(|_| is_late);
+        Some(rounds.find(|it| it.contains(&exchange.from_ms))?.end)
     }
 
     fn meets_other_node(&self, exchange: &Exchange) -> bool {

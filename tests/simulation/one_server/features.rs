@@ -1,6 +1,6 @@
 //! The features of a run. Each is drawn on its own, so that the seeds cover every pair of them.
 
-use dynamo::config::{Config, Durability, Engine};
+use dynamo::config::{Config, Durability, Engine, settings};
 use dynamo::env::rng::Sampler;
 
 /// Random choices.
@@ -53,8 +53,9 @@ pub(super) struct Features {
     pub(super) has_consumers: bool,
     pub(super) has_subscribers: bool,
     pub(super) has_tracking: bool,
-    /// Only strong keys are compared through faults.
     pub(super) has_faults: bool,
+    /// One node fails at a time. Ordinary keys are compared through no other faults.
+    pub(super) has_single_failures: bool,
     /// All faults strike one replica of the only partition, and the clients stay at the seat.
     pub(super) spares_seat: bool,
     pub(super) has_membership_changes: bool,
@@ -76,6 +77,10 @@ pub(super) struct Features {
     pub(super) durability: Durability,
     pub(super) w: u8,
     pub(super) engine: Engine,
+    /// 1: the nodes name no zone.
+    zones: u8,
+    /// `None`: the seed decides, as in other simulations.
+    relays: Option<bool>,
     cache_bytes: u64,
     workers: u8,
     is_sloppy: bool,
@@ -111,6 +116,7 @@ impl Features {
             has_subscribers: false,
             has_tracking: false,
             has_faults,
+            has_single_failures: false,
             spares_seat: false,
             has_membership_changes: has_faults && dice.one_in(3),
             has_restless_seats: has_faults && dice.one_in(5),
@@ -133,6 +139,8 @@ impl Features {
             } else {
                 Engine::Fjall
             },
+            zones: 1,
+            relays: None,
             cache_bytes: dice.pick(&[512, 4_096, 1 << 30, 1 << 30]),
             workers: if dice.one_in(6) { 2 } else { 1 },
             is_sloppy: !dice.one_in(4),
@@ -146,6 +154,29 @@ impl Features {
         Self {
             has_mixed_keys: true,
             partitions: dice.pick(&[1, 1, 8]),
+            ..ordinary.unwrap()
+        }
+    }
+
+    /// Draws a run with ordinary keys on more nodes than copies, of which one fails at a time. A wrong clock would be a
+    /// second failure. It has no observers, because their messages may come late or twice.
+    pub(super) fn draw_single_failures(dice: &mut Dice) -> Self {
+        let mut all = std::iter::repeat_with(|| Self::draw(dice));
+        let ordinary = all.find(|it| !it.is_strong && it.eviction.is_none());
+        Self {
+            nodes: dice.pick(&[4, 5, 5, 6, 7]),
+            partitions: dice.pick(&[1, 8, 8, 8, 16]),
+            zones: dice.pick(&[1, 1, 2, 3]),
+            relays: Some(!dice.one_in(4)),
+            has_faults: true,
+            has_single_failures: true,
+            // With W = N, one failure leaves a partition without a seat, as a split does.
+            w: 2,
+            has_skewed_clocks: false,
+            has_notifications: false,
+            has_early_gc: dice.one_in(4),
+            is_crowded: dice.one_in(2),
+            is_sloppy: !dice.one_in(8),
             ..ordinary.unwrap()
         }
     }
@@ -190,7 +221,9 @@ impl Features {
 
     /// Whether all clocks show the simulated time. Only runs without short TTLs have faults of clocks.
     pub(super) fn has_true_clocks(&self) -> bool {
-        self.has_short_ttls || !self.has_skewed_clocks && !self.has_faults
+        self.has_short_ttls
+            || self.has_single_failures
+            || !self.has_skewed_clocks && !self.has_faults
     }
 
     /// Whether the seats stay where they are, and keep all keys of the model.
@@ -202,6 +235,13 @@ impl Features {
     pub(super) fn configure(&self, config: &mut Config) {
         config.cluster.partitions = self.partitions;
         config.cluster.sloppy = self.is_sloppy;
+        if let Some(relays) = self.relays {
+            settings::set(config, "peer.relay", &relays.to_string()).unwrap();
+        }
+        if self.zones > 1 {
+            let host: u8 = config.node.name[1..].parse().unwrap();
+            config.node.zone = format!("z{}", host % self.zones);
+        }
         config.node.workers = self.workers.into();
         config.storage.engine = self.engine;
         config.storage.cache_bytes = self.cache_bytes;

@@ -88,12 +88,12 @@ impl fmt::Display for Objection {
     }
 }
 
-pub(super) enum Verdict {
+pub(super) enum Verdict<T = Frontier> {
     Explained,
     /// No order gets further.
-    Stuck(Frontier),
+    Stuck(T),
     /// No order has got further within the limits of the search.
-    Undecided(Frontier),
+    Undecided(T),
 }
 
 /// The first step that the longest orders leave unexplained, and their objections by step.
