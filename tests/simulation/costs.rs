@@ -168,7 +168,9 @@ impl Sweep {
     /// Both costs of a line, if the large keys cost more in each try.
     async fn growth(&mut self, line: &str, tries: usize) -> Option<[Cost; 2]> {
         let mut costs = None;
-        for _ in 0..tries {
+        for tried in 0..tries {
+            // Even intervals could keep step with the nodes' flushes.
+            self.cluster.wait_ms(17 * tried as u64).await;
             // Both figures include the background work that coincides with them, so each try measures both.
             let small = self.measure(line, SIZES[0]).await;
             let large = self.measure(line, SIZES[1]).await;
