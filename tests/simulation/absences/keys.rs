@@ -108,6 +108,8 @@ impl Expiring {
         let (invariant, replies) = match self.change {
             Change::Extend | Change::Persist if self.is_changed => (KEPT, vec!["2"]),
             Change::Shorten | Change::Delete if self.is_changed => (GONE, vec![missing]),
+            // A field's new TTL keeps the value to which it was set, but no increment that the delete has seen.
+            Change::Race if self.kind[0] == "field" => (WHOLE, vec!["2", "1", missing]),
             _ => (WHOLE, vec!["2", missing]),
         };
         Expected {
