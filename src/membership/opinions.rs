@@ -151,7 +151,7 @@ impl Opinions {
         self.challenged.extend(others.into_keys().filter(is_new));
     }
 
-    /// Forgets the opinion of a peer that has restarted, because its versions begin anew.
+    /// Forgets the opinion of a peer that has restarted, because its version numbers start again.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.witnesses.remove(&peer);
     }
