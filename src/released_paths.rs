@@ -188,7 +188,7 @@ mod sync_view {
 /// Now [`crate::replication`].
 pub mod cluster {
     pub use crate::control::routing_table as view;
-    pub use crate::control::seat::effects::{Act, Seating};
+    pub use crate::protocol::seat::seating::{Act, Seating};
     pub use crate::replication::rpc as inner;
     pub use crate::replication::*;
 }

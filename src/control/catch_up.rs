@@ -1,16 +1,16 @@
 //! Fetches the policies, index definitions and ACL users from the peers at startup, before the node accepts clients or
 //! evicts keys. Its saved state may include a user that was deleted while it was down, and an old disk may lack a
-//! strong policy. `membership/catch_up.rs` decides the steps.
+//! strong policy. The fetch begins at the reports of lags, whose names sort before all those, so that the node never
+//! says `ready` before it knows that it is far behind. `membership/catch_up.rs` decides the steps.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::oneshot;
 
 use super::{Control, gossip_bytes};
-use crate::membership::Message;
 use crate::membership::catch_up::{CatchUp, Step};
+use crate::membership::{Message, lag};
 use crate::node::clients::users;
-use crate::node::control::settings::POLICY;
 use crate::peer::FrameKind;
 
 impl Control {
@@ -19,7 +19,7 @@ impl Control {
         let (sender, receiver) = oneshot::channel();
         let peers = self.links.keys().copied();
         self.catch_up = Some((
-            CatchUp::new(self.now(), users::PREFIX, peers).starting_at(POLICY),
+            CatchUp::new(self.now(), users::PREFIX, peers).starting_at(lag::PREFIX.as_bytes()),
             sender,
         ));
         self.suspend_eviction(true);

@@ -11,7 +11,7 @@ use super::{Control, gossip_bytes, links, state_file};
 use crate::membership::{
     Capabilities, Capability, Change, DRAINED_PREFIX, DetectorEffect, DetectorInput,
     Effect as GossipEffect, Input as GossipInput, JoinAnswer, LifecycleEffect, LifecycleInput,
-    Message, Namespace, REFUSES_PREFIX, Refusal, Status, View as LifecycleView, drained, held_up,
+    Message, Namespace, Refusal, Status, View as LifecycleView, drained, held_up,
 };
 use crate::node::control::rebalance::Held;
 use crate::node::status::jobs::Job;
@@ -51,7 +51,7 @@ impl Control {
         if effects.iter().any(persists) {
             self.persist();
         }
-        let (mut members, mut changed, mut seats) = (false, BTreeSet::new(), false);
+        let (mut members, mut changed, mut drains) = (false, BTreeSet::new(), false);
         for effect in effects {
             match effect {
                 GossipEffect::LivedSince(_) | GossipEffect::Persist(_) => {}
@@ -70,10 +70,7 @@ impl Control {
                 GossipEffect::FactsChanged(names) => {
                     let progress = |name: &Bytes| name.starts_with(PROGRESS_PREFIX);
                     self.look |= names.iter().any(progress);
-                    let of_seats = |name: &Bytes| {
-                        name.starts_with(DRAINED_PREFIX) || name.starts_with(REFUSES_PREFIX)
-                    };
-                    seats |= names.iter().any(of_seats);
+                    drains |= names.iter().any(|name| name.starts_with(DRAINED_PREFIX));
                     let shared = names.iter().filter(|name| !progress(name));
                     changed.extend(shared.map(|name| Namespace::of(name)));
                 }
@@ -84,7 +81,7 @@ impl Control {
                         kept = %hex(&kept.hash),
                         lost = %hex(&lost.hash),
                         "two layouts were committed with the same number; kept the one with the smaller hash. \
-                         WriteBatch the other one's changes again; see RING STATUS and RING MAP"
+                         Stage the other one's changes again; see RING STATUS and RING MAP"
                     );
                     self.look = true;
                 }
@@ -113,11 +110,11 @@ impl Control {
             self.members_changed();
             self.live(LifecycleInput::MembersChanged);
         }
-        if seats {
+        if drains {
             self.announce_warming();
-            self.layouts_changed();
-        } else if members || facts {
-            self.publish();
+        }
+        if members || facts {
+            self.reports_changed();
         }
     }
 
@@ -321,6 +318,7 @@ impl Control {
     pub(super) fn retry_failed_save(&mut self) {
         if self.memory.lags() && self.now() >= self.save_retry_at {
             self.persist();
+            self.reports_changed();
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn start(me: NodeId) -> Gathering {
 }
 
 impl Control {
-    /// Ends a period of the decision when it is due, and ranks the owners again if the host has changed.
+    /// Ends a period of the decision when it is due.
     pub(super) fn check_gathering(&mut self) {
         let now = self.now();
         if self.gathering.is_due(now) {
@@ -39,15 +39,6 @@ impl Control {
                 None => {}
             }
         }
-        // An older node would rank the owners differently, and compete for seats.
-        let host = gathered_on(self.gossip.state().facts()).filter(|_| self.supports_gathering());
-        if std::mem::replace(&mut self.gathered_on, host) != host {
-            self.layouts_changed();
-        }
-    }
-
-    fn supports_gathering(&self) -> bool {
-        self.node.routing().supports(Capability::Gathering)
     }
 
     /// Whether one node could hold all seats.
@@ -55,7 +46,8 @@ impl Control {
         let [layout] = self.layouts.live() else {
             return false;
         };
-        (2..=layout.replicas()).contains(&layout.members().len()) && self.supports_gathering()
+        (2..=layout.replicas()).contains(&layout.members().len())
+            && self.node.routing().supports(Capability::Gathering)
     }
 
     fn load_totals(&self) -> Load {
@@ -76,16 +68,12 @@ impl Control {
             let known = routing
                 .index_of(member.id)
                 .and_then(|index| routing.node(index));
-            let is_healthy = known.is_some_and(|it| {
-                let condition = it.condition;
-                !(it.rests() || condition.is_read_only || condition.is_lagging)
-                    && condition.impairment.is_none()
-            });
             Candidate {
                 id: member.id,
                 is_up: known.is_some_and(|it| it.reachable),
                 is_near: known.is_some_and(|it| it.condition.timing.round_trip_ms == 0),
-                is_fit: is_healthy && members.iter().all(|it| it.capacity <= member.capacity),
+                is_fit: routing.preferences.is_fit(member.id)
+                    && members.iter().all(|it| it.capacity <= member.capacity),
             }
         };
         Situation {

@@ -21,7 +21,7 @@ impl Control {
         }
     }
 
-    /// Gossips this node's health if it has changed, and ranks the owners again if any node's health has changed.
+    /// Gossips this node's health if it has changed.
     pub(super) fn check_health(&mut self) {
         let waited_ms = self.node.stats.slow_commit_ms.swap(0, Relaxed);
         self.health.waited_for_disk(waited_ms);
@@ -29,8 +29,8 @@ impl Control {
         let is_supported = self.node.routing().supports(Capability::LinkHealth);
         let verdict = self.health.judge(self.now(), self.links.len());
         let verdict = verdict.filter(|_| is_supported);
-        let mut all = impaired(self.gossip.state().facts());
-        if all.get(&self.node.id).copied() != verdict {
+        let told = impaired(self.gossip.state().facts());
+        if told.get(&self.node.id).copied() != verdict {
             if let Some(reason) = verdict {
                 tracing::warn!(
                     ?reason,
@@ -40,12 +40,6 @@ impl Control {
                 tracing::info!("this node is no longer impaired");
             }
             self.set_fact(impaired_fact(self.node.id, verdict));
-            all = impaired(self.gossip.state().facts());
-        }
-        all.retain(|_, _| is_supported);
-        if all != self.impaired {
-            self.impaired = all;
-            self.layouts_changed();
         }
     }
 }

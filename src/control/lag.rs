@@ -1,33 +1,15 @@
 //! Keeps the seats away from a returning owner until it has caught up. `membership/lag.rs` decides.
 
-use std::collections::BTreeSet;
-
 use super::Control;
 use crate::membership::Capability;
 use crate::membership::lag::{Held, judge, lagging, lagging_fact};
-use crate::types::planted::{Wrong, inject};
 
 impl Control {
-    /// Gossips which owners lack many of this node's writes, and ranks the owners again if any report has changed.
+    /// Gossips which owners lack many of this node's writes.
     pub(super) fn check_lagging(&mut self) {
-        // An older node would rank the owners differently, and compete for seats.
-        let is_supported = self.node.routing().supports(Capability::LaggingOwners);
-        inject!(Wrong::LaggingOwnerClaims, is_supported = false);
-        let mut owners = BTreeSet::new();
-        if is_supported {
-            self.report_lagging();
-            let (me, facts) = (self.node.id, self.gossip.state().facts());
-            owners = lagging(facts, |holder| holder != me && !self.is_removed(holder));
-            // The peers hear only of a report that this node has saved.
-            owners.extend(lagging(self.memory.state().facts(), |holder| holder == me));
+        if !self.node.routing().supports(Capability::LaggingOwners) {
+            return;
         }
-        if *self.seating.lagging() != owners {
-            self.seating.set_lagging(owners);
-            self.layouts_changed();
-        }
-    }
-
-    fn report_lagging(&mut self) {
         let (node, me) = (&self.node, self.node.id);
         let members = self.gossip.state().members().present();
         let reaches_majority = 2 * (self.up.len() + 1) > members.count();

@@ -11,7 +11,7 @@
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
 //! - `probes`, `opinions`, `relay`: slow and broken links.
-//! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`, `incumbent`: seats.
+//! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
 
@@ -25,7 +25,6 @@ mod frame_clocks;
 mod gathering;
 mod health;
 mod inbound;
-mod incumbent;
 mod join;
 mod lag;
 mod links;
@@ -37,7 +36,7 @@ mod read_only;
 mod rebalance;
 pub(crate) mod relay;
 pub mod routing_table;
-pub(crate) mod seat;
+mod seat;
 pub(crate) mod second_cluster;
 mod seed_gossip;
 mod seeds;
@@ -59,17 +58,14 @@ pub(crate) use join::{JoinError, Joined, check_identity, enter};
 pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;
 
-use self::incumbent::Tenure;
 use self::links::{BLOCKED_MAX_US, Outgoing};
 use crate::control::routing_table::Indexes;
-use crate::control::seat::effects::Seating;
-use crate::control::seat::zone::ZoneSeating;
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::catch_up::CatchUp;
 use crate::membership::gathering::Gathering;
 use crate::membership::{
-    Belief, Detector, DetectorInput, Gossip, Health, Impairment, Input as GossipInput, Lifecycle,
+    Belief, Detector, DetectorInput, Gossip, Health, Input as GossipInput, Lifecycle,
     LifecycleInput, Message, RoundTrips, Start,
 };
 use crate::node::Node;
@@ -79,6 +75,8 @@ use crate::peer::FrameKind;
 use crate::protocol::cluster_time::ClusterTime;
 use crate::protocol::pubsub::Incarnation;
 use crate::protocol::rebalance::Input;
+use crate::protocol::seat::ZoneSeating;
+use crate::protocol::seat::seating::Seating;
 use crate::types::{Actor, Hlc, MonoMs, NodeId};
 pub(crate) use crate::worker::inbox::Event;
 use crate::worker::inbox::WorkerMessage;
@@ -110,13 +108,7 @@ pub(crate) struct Control {
     /// For each peer whose direct link is broken, the member that relays to it.
     relays: BTreeMap<NodeId, NodeId>,
     health: Health,
-    /// The members that rank last for seats because they are slow or unreliable.
-    impaired: BTreeMap<NodeId, Impairment>,
     gathering: Gathering,
-    /// The member that ranks first for all seats.
-    gathered_on: Option<NodeId>,
-    /// As in the last ranking of the owners.
-    tenure: Tenure,
     layouts: Layouts,
     /// Whether `refresh_layouts` must run, because the layouts or the members' rebalance progress may have changed.
     look: bool,
@@ -223,10 +215,7 @@ impl Control {
             round_trips: BTreeMap::new(),
             relays: BTreeMap::new(),
             health: Health::default(),
-            impaired: BTreeMap::new(),
             gathering: gathering::start(node.id),
-            gathered_on: None,
-            tenure: Tenure::ByRank,
             layouts: Layouts::new(node.id),
             look: true,
             refused_at: None,
@@ -260,6 +249,7 @@ impl Control {
         control.load_facts(begins);
         control.check_warming();
         control.members_changed();
+        control.reports_changed();
         control.refresh_layouts();
         control.layouts_changed();
         control.start_zone_seats();
@@ -371,7 +361,6 @@ impl Control {
         self.check_health();
         self.check_lagging();
         self.check_gathering();
-        self.check_incumbent();
         self.refresh_layouts();
         self.leave_when_done();
     }

@@ -11,9 +11,8 @@ use super::links::{Outgoing, framed};
 use super::rebalance::placeholder_layout;
 use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
-use crate::membership::{
-    Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips, drained, refuses,
-};
+use crate::membership::lag::lagging;
+use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips};
 use crate::node::clients::isolation::serves_zone;
 use crate::node::clients::sentinel::announce_switches;
 use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
@@ -143,25 +142,26 @@ impl Control {
             };
             next.zone = Some(zone.table(&mut self.indexes));
         }
-        let drained = drained(self.gossip.state().facts());
-        let read_only = refuses(self.gossip.state().facts());
+        next.preferences = Arc::clone(self.seating.preferences());
+        let reports = self.seating.preferences().reports();
+        let holds = |holder| holder == self.node.id || up.contains(&holder);
+        let catching_up = lagging(self.gossip.state().facts(), holds);
         let zone = next.nodes.first().map(|me| me.zone.clone());
         for known in &mut next.nodes {
             let trips = self.round_trips.get(&known.id);
             known.condition = Condition {
                 timing: trips.map(RoundTrips::timing).unwrap_or_default(),
                 via: self.relays.get(&known.id).copied(),
-                impairment: self.impaired.get(&known.id).copied(),
-                is_read_only: read_only.contains(&known.id),
-                is_lagging: self.seating.lagging().contains(&known.id),
+                impairment: reports.impaired.get(&known.id).copied(),
+                is_read_only: reports.read_only.contains(&known.id),
+                is_catching_up: catching_up.contains(&known.id),
                 is_disputed: disputed.contains(&known.id),
                 is_in_other_zone: zone.as_ref() != Some(&known.zone),
             };
-            let why = drained.get(&known.id);
+            let why = reports.drained.get(&known.id);
             known.drained = why.is_some_and(|why| *why > Drained::Warms);
             known.warms = why == Some(&Drained::Warms);
         }
-        next.gathered_on = self.gathered_on.and_then(|host| next.index_of(host));
         next.serves_zone = serves_zone(&next, &self.node.keyspace.policies.load());
         next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);

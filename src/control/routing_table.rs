@@ -174,7 +174,7 @@ pub(crate) fn view_with_disputes(
         seats: Arc::clone(sources.seats),
         zone: None,
         serves_zone: false,
-        gathered_on: None,
+        preferences: Arc::default(),
         capabilities,
     }
 }

@@ -4,37 +4,28 @@
 //! one for the cluster, and one for the zone once local writes are used. Both get an input before the effects of either
 //! run, and the cluster's effects run first.
 //!
-//! - `ranking`: turns the layouts into an input.
-//! - `effects`, `zone`: wrap the two machines, and order their effects.
+//! - `inputs`: reads the layouts and the members' reports.
 //! - `execute`: executes the effects.
 
-pub(crate) mod effects;
 mod execute;
-mod ranking;
-pub(super) mod zone;
+mod inputs;
 
 use std::collections::BTreeSet;
 
-use self::effects::{Act, Seating};
-use self::zone::ZoneSeating;
 use super::Control;
 use crate::membership::{Capability, DetectorInput};
-use crate::protocol::seat::Input;
+use crate::protocol::seat::seating::{Clocks, Event, Outcome};
+use crate::protocol::seat::{Input, ZoneSeating};
 use crate::types::{Actor, Hlc, NodeId, Writes};
 
+/// The outcomes of both machines, not executed yet.
+#[derive(Default)]
+struct Outcomes {
+    cluster: Outcome,
+    zone: Outcome,
+}
+
 impl Control {
-    fn hlc(&self) -> Hlc {
-        self.node.time().next_epoch_time()
-    }
-
-    /// The seat machine of the cluster, or that of the zone if it has started.
-    fn seat_machine(&mut self, scope: Writes) -> Option<&mut Seating> {
-        match scope {
-            Writes::Global => Some(&mut self.seating),
-            Writes::Local => self.zone.as_mut().map(|zone| &mut zone.seating),
-        }
-    }
-
     /// Starts the zone's seat machine if a policy, a session or a peer needs it.
     pub(super) fn start_zone_seats(&mut self) {
         let node = &self.node;
@@ -45,15 +36,18 @@ impl Control {
             return;
         }
         let routing = node.shared_routing();
-        self.zone = Some(ZoneSeating::new(self.node.id));
+        let (now, next_hlc) = (self.now(), &|| node.time().next_epoch_time());
+        let mut zone = ZoneSeating::new(node.id, self.seating.preferences());
         for peer in routing
             .nodes
             .iter()
             .filter(|peer| !peer.reachable && !peer.name.is_empty())
         {
             // Without a layout, the machine has no effects.
-            self.step_zone_seats(&Input::BelievedDown(peer.id));
+            let event = Event::Input(Input::BelievedDown(peer.id));
+            zone.follow(Clocks { now, next_hlc }, &event, &mut Outcome::default());
         }
+        self.zone = Some(zone);
         self.layouts_changed();
     }
 
@@ -67,42 +61,54 @@ impl Control {
         in_zone.map(|member| member.id).collect()
     }
 
-    /// Passes an input to the zone's seat machine, and returns that machine's effects.
-    fn step_zone_seats(&mut self, input: &Input) -> Vec<Act> {
-        let Some(mut zone) = self.zone.take() else {
-            return Vec::new();
-        };
-        if matches!(input, Input::LayoutsChanged { .. }) {
-            zone.members = self.zone_members();
+    /// Passes an event to the zone's seat machine and then to the cluster's.
+    fn feed_both(&mut self, event: Event<'_>, outcomes: &mut Outcomes) {
+        let (now, next_hlc) = (self.now(), &|| self.node.time().next_epoch_time());
+        let clocks = Clocks { now, next_hlc };
+        if let Some(zone) = &mut self.zone {
+            zone.follow(clocks, &event, &mut outcomes.zone);
         }
-        let acts = zone.follow(self.now(), || self.hlc(), input);
-        self.zone = Some(zone);
-        acts
+        self.seating.handle(clocks, event, &mut outcomes.cluster);
     }
 
-    /// Passes an input to the zone's seat machine and then to the cluster's. Executes the effects of both.
+    fn execute_both(&mut self, outcomes: Outcomes) {
+        self.execute_seat_effects(Writes::Global, outcomes.cluster);
+        self.execute_seat_effects(Writes::Local, outcomes.zone);
+    }
+
+    fn step_both(&mut self, event: Event<'_>) {
+        let mut outcomes = Outcomes::default();
+        self.feed_both(event, &mut outcomes);
+        self.execute_both(outcomes);
+    }
+
+    /// Passes an input to both seat machines, and executes their effects.
     pub(super) fn step_seats(&mut self, input: Input) {
-        let zone_acts = self.step_zone_seats(&input);
-        self.step_cluster_seats(input, zone_acts);
+        self.step_both(Event::Input(input));
     }
 
-    /// Steps the cluster's seat machine. Executes its effects, and then those of the zone's.
-    fn step_cluster_seats(&mut self, input: Input, zone_acts: Vec<Act>) {
-        let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
-        self.seating.step(now, hlc, input, &mut acts);
-        self.execute_seat_effects(Writes::Global, acts);
-        self.execute_seat_effects(Writes::Local, zone_acts);
+    /// Passes an event to the cluster's seat machine, or to the zone's if it has started. Executes the effects.
+    fn step_seats_of(&mut self, scope: Writes, event: Event<'_>) {
+        let (now, next_hlc) = (self.now(), &|| self.node.time().next_epoch_time());
+        let seating = match (scope, &mut self.zone) {
+            (Writes::Global, _) => &mut self.seating,
+            (Writes::Local, Some(zone)) => &mut zone.seating,
+            (Writes::Local, None) => return,
+        };
+        let mut outcome = Outcome::default();
+        seating.handle(Clocks { now, next_hlc }, event, &mut outcome);
+        self.execute_seat_effects(scope, outcome);
     }
 
     /// Lets the claims that have waited for a disputed owner go on, and publishes the routes.
     pub(super) fn disputes_changed(&mut self) {
-        self.step_cluster_seats(Input::Ticked, Vec::new());
+        self.step_seats_of(Writes::Global, Event::Input(Input::Ticked));
         self.publish();
     }
 
     /// Renews this node's claims, because the other owners may have replaced it.
     pub(super) fn reclaim_seats(&mut self) {
-        self.step_cluster_seats(Input::StoodStill, Vec::new());
+        self.step_seats_of(Writes::Global, Event::Input(Input::StoodStill));
     }
 
     /// Promises that the control task will run again within `within_us`. If it missed the previous deadline, it first
@@ -118,50 +124,28 @@ impl Control {
 
     /// Handles a seat frame.
     pub(super) fn seat_frame_received(&mut self, scope: Writes, from: NodeId, body: &[u8]) {
-        let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
-        if let Some(seating) = self.seat_machine(scope) {
-            seating.received(now, hlc, (from, body), &mut acts);
-        }
-        self.execute_seat_effects(scope, acts);
-        // The next frame may be a pre-vote, which needs the new ranking.
-        self.check_incumbent();
+        self.step_seats_of(scope, Event::Frame { from, body });
     }
 
     /// Handles the end of a handover: the workers have sent all writes made under the old seat.
     pub(super) fn handed_over(&mut self, scope: Writes, ticket: u64) {
-        let (now, mut acts) = (self.now(), Vec::new());
-        if let Some(seating) = self.seat_machine(scope) {
-            seating.handed_over(now, ticket, &mut acts);
-        }
-        self.execute_seat_effects(scope, acts);
+        self.step_seats_of(scope, Event::HandedOver(ticket));
     }
 
     /// Handles the workers' seat events and the state machine's timer.
     pub(super) fn seats_ticked(&mut self) {
         let (inputs, ticket) = self.node.seats.take();
-        let (mut acts, mut zone_acts) = (Vec::new(), Vec::new());
+        let mut outcomes = Outcomes::default();
         for input in inputs {
             // Data frames do not carry the clock of epochs.
             self.node.time().observe_epoch(input.latest_epoch().hlc);
-            zone_acts.extend(self.step_zone_seats(&input));
-            let (now, hlc) = (self.now(), self.hlc());
-            self.seating.step(now, hlc, input, &mut acts);
+            self.feed_both(Event::Input(input), &mut outcomes);
         }
-        self.execute_seat_effects(Writes::Global, acts);
-        self.execute_seat_effects(Writes::Local, zone_acts);
+        self.execute_both(outcomes);
         self.node.seats.published(ticket);
         self.start_zone_seats();
-        for scope in [Writes::Global, Writes::Local] {
-            let deadline = self.seat_machine(scope).and_then(|it| it.deadline());
-            if deadline.is_none_or(|due| due > self.now()) {
-                continue;
-            }
-            let (now, hlc, mut acts) = (self.now(), self.hlc(), Vec::new());
-            if let Some(seating) = self.seat_machine(scope) {
-                seating.ticked(now, hlc, &mut acts);
-            }
-            self.execute_seat_effects(scope, acts);
-        }
+        self.step_seats_of(Writes::Global, Event::Due);
+        self.step_seats_of(Writes::Local, Event::Due);
         if self.quorum_of_seats != self.write_quorum() {
             self.layouts_changed();
         }

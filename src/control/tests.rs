@@ -381,13 +381,12 @@ fn gathered_seats_count_only_while_every_member_supports_them() {
     with_control(|control| {
         control.set_fact(gathered_fact(Some(control.node.id)));
         let announcements = [
-            (Capabilities::all().encode(), Some(NodeIndex::ME)),
+            (Capabilities::all().encode(), Some(control.node.id)),
             (Bytes::new(), None),
         ];
         for (incarnation, (announced, host)) in (1..).zip(announcements) {
             announce(control, incarnation, announced);
-            control.check_gathering();
-            assert_eq!(control.node.routing().gathered_on, host);
+            assert_eq!(control.node.routing().preferences.reports().host, host);
         }
     });
 }

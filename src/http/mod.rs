@@ -100,6 +100,7 @@ async fn ready(State(opening): State<Opening>, uri: Uri) -> axum::response::Resp
     let verdict = match uri.query() {
         Some("fresh" | "candidate") => freshness::check(node),
         Some("seat") => one_address::check_seat(node),
+        Some("caught-up") => crate::node::status::caught_up::check(node),
         _ => node.readiness(),
     };
     match verdict {

@@ -116,6 +116,8 @@ pub(crate) enum Capability {
     CheckedSnapshots = 50,
     /// An owner that has missed many writes ranks behind the others until it has them.
     LaggingOwners = 43,
+    /// On a cluster with fallbacks, a majority of the owners keeps a seat, however high W is.
+    MajoritySeats = 39,
 }
 
 impl Capability {
@@ -169,6 +171,7 @@ impl Capability {
         Self::Waivers,
         Self::CheckedSnapshots,
         Self::LaggingOwners,
+        Self::MajoritySeats,
     ];
 
     /// The name that operators see.
@@ -222,6 +225,7 @@ impl Capability {
             Self::Waivers => "waivers",
             Self::CheckedSnapshots => "checked-snapshots",
             Self::LaggingOwners => "lagging-owners",
+            Self::MajoritySeats => "majority-seats",
         }
     }
 
@@ -237,7 +241,11 @@ pub(crate) struct Capabilities(u64);
 impl Capabilities {
     /// The capabilities of this release.
     pub(crate) fn all() -> Self {
-        Self(Capability::ALL.iter().fold(0, |all, one| all | one.bit()))
+        Self::only(Capability::ALL.iter().copied())
+    }
+
+    pub(crate) fn only(capabilities: impl Iterator<Item = Capability>) -> Self {
+        Self(capabilities.fold(0, |all, one| all | one.bit()))
     }
 
     /// The capabilities that a member has announced. Unknown bits and trailing bytes belong to later releases.

@@ -12,7 +12,7 @@ use super::staged::{about, parse_node};
 use crate::types::threshold::Threshold;
 use crate::types::{ColdCollect as _, NodeId};
 
-const PREFIX: &str = "lagging/";
+pub(crate) const PREFIX: &str = "lagging/";
 
 /// An owner lags once it has missed as many bytes as a sync's page of such keys has, which is 256 KiB. A simulated run
 /// with shorter pages so has a lower limit.

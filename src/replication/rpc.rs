@@ -116,6 +116,10 @@ fn serve(
             owner.wake_reader(node);
             Changed::reply(&(), out);
         }
+        Request::Claiming(partitions) => {
+            let seats = &node.routing().seats;
+            Claiming::reply(&partitions.iter().any(|it| seats.is_claiming(*it)), out);
+        }
         Request::SettingsHash(()) => SettingsHash::reply(&(node.facts.summary() as i64), out),
         Request::PrepareFlush(()) => PrepareFlush::reply(&node.fix(locked), out),
         Request::Flush(Markers(markers)) => match node.take_markers(locked, &markers) {

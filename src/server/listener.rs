@@ -313,6 +313,7 @@ pub(crate) fn begin(node: Arc<Node>, number: usize, spread: Arc<WorkerPool>) -> 
     task::local("silent", close_silent(Rc::clone(&worker)));
     if number == 0 {
         task::local("housekeeping", housekeeping(Rc::clone(&worker)));
+        task::local("succession", super::succession::serve(Rc::clone(&worker)));
         task::local("pubsub", super::pubsub::drive(Rc::clone(&worker)));
         task::local("tracking", super::tracking::drive(Rc::clone(&worker)));
         task::local(

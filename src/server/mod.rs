@@ -1,7 +1,7 @@
 //! The network server: client connections and the socket loops of peer links.
 //!
 //! - `startup`, `listener`, `simulated`: start a node and accept clients.
-//! - `shutdown`: stops it gracefully.
+//! - `shutdown`, `succession`: stop it gracefully, and hand its seats over.
 //! - `connection`, `socket`, `pipeline`: a client connection, its I/O and its requests.
 //! - `multi_node`, `subrequests`: commands that are made of other requests.
 //! - `transaction`: transactions across partitions.
@@ -39,6 +39,7 @@ mod snapshot;
 mod socket;
 mod startup;
 mod subrequests;
+mod succession;
 mod suspend;
 mod tracking;
 mod transaction;

@@ -5,14 +5,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::succession;
 use crate::env::clock::sleep;
 use crate::node::clients::message_bus::Bus;
-use crate::node::control::admin_queue::Request;
-use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{DiskEngine, Node};
-
-/// Timeout for the seat handover at shutdown, which normally takes only a moment.
-const HANDOVER: Duration = Duration::from_secs(5);
 
 /// How long a stopping node keeps reading, so that it runs requests that have already arrived.
 const GRACE: Duration = Duration::from_millis(100);
@@ -22,35 +18,6 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for connections to finish their current requests.
 const FINISH: Duration = Duration::from_secs(10);
-
-/// Whether this node holds a seat that another owner could take.
-fn can_hand_over_seats(routing: &RoutingTable) -> bool {
-    let takes = |owner: &NodeIndex| {
-        let known = routing.node(*owner).filter(|_| *owner != NodeIndex::ME);
-        known.is_some_and(|known| known.reachable && !known.drained)
-    };
-    let mut routes = routing.routes.iter().chain(routing.zone_routes());
-    routes.any(|route| route.seat == Some(NodeIndex::ME) && route.owners.iter().any(takes))
-}
-
-/// Hands this node's seats to other owners, so that it coordinates no write when it exits.
-async fn hand_over_seats(node: &Node) {
-    if !can_hand_over_seats(&node.routing()) {
-        return;
-    }
-    if let Err(error) = node.desk.ask(Request::Stop).await {
-        tracing::warn!(error, "failed to hand over seats before shutdown");
-        return;
-    }
-    let begun = node.clock.now();
-    while can_hand_over_seats(&node.routing()) {
-        if node.clock.now() - begun > HANDOVER {
-            tracing::warn!("no other node took over this node's seats before shutdown");
-            return;
-        }
-        sleep(Duration::from_millis(5)).await;
-    }
-}
 
 /// Flushes the writes that are only in the commit log to the LSM tree.
 async fn flush_to_tree(
@@ -105,7 +72,7 @@ pub(crate) async fn stop(
     second_signal: impl Future<Output = &'static str>,
 ) -> Result<(), String> {
     node.draining.store(true, Ordering::Relaxed);
-    hand_over_seats(node).await;
+    succession::hand_over(node).await;
     node.closing.store(true, Ordering::Relaxed);
     sleep(GRACE).await;
     for client in node.clients.all() {

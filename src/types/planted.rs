@@ -220,6 +220,8 @@ wrong! {
     BypassedWriteCounts "a replica acknowledges a write of a seat that was replaced behind its back"
     FallbackOutrunsOwner "a fallback completes W while a reachable owner still lacks the write"
     SuccessorMergesUnread "a seat merges an earlier seat's transaction without the later removals of its elements"
+    SeatNeedsAllOfW "with W = N, a partition has no seat while one owner is down"
+    SeatLeavesBeforeSync "a stopping seat exits before its successor has synced with it"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -7,6 +7,7 @@ use dynamo::types::planted::plant;
 
 use super::one_node_fails::{Outage, SETTLE_MS};
 use super::scenarios::key_of;
+use super::sites::field;
 
 const OUTAGE_MS: u64 = 3_000;
 const MISSED_KEYS: usize = 1_000;
@@ -21,14 +22,12 @@ async fn seats_of(cluster: &Cluster, node: u8) -> String {
     seats.unwrap().to_owned()
 }
 
-/// The longest wait of a strong write in a partition of node 0, from that node's return until it has its seats again.
-async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
+/// Lets node 0 miss many writes in a partition whose first owner it is. Returns that partition's hash tag, once the
+/// outage has ended.
+async fn miss_writes(cluster: &Cluster, outage: Outage) -> String {
     assert_eq!(cluster.ask(0, "POLICY SET s: STRONG").await, "OK");
     cluster.wait_ms(SETTLE_MS).await;
-    let (tag, seats) = (
-        key_of(&cluster, |owners| owners[0] == 0),
-        seats_of(&cluster, 0).await,
-    );
+    let tag = key_of(cluster, |owners| owners[0] == 0);
     let sets = (0..MISSED_KEYS).map(|it| format!("SET {{{tag}}}{it} v"));
     let sets: Vec<String> = sets.collect();
     let sets: Vec<&str> = sets.iter().map(String::as_str).collect();
@@ -43,10 +42,18 @@ async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
         cluster.wait_ms(OUTAGE_MS / 2).await;
         assert_eq!(cluster.ask_all(1, &sets).await, ["OK"; MISSED_KEYS]);
     };
-    let writer = cluster.owners(&tag)[2];
-    let mut fallbacks = cluster.members();
-    fallbacks.retain(|it| !cluster.owners(&tag).contains(it));
-    tokio::join!(outage.inflict(&cluster, OUTAGE_MS), write);
+    tokio::join!(outage.inflict(cluster, OUTAGE_MS), write);
+    tag
+}
+
+/// The longest wait of a strong write in a partition of node 0, from that node's return until it has its seats again.
+async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
+    cluster.wait_ms(SETTLE_MS).await;
+    let seats = seats_of(&cluster, 0).await;
+    let owners = cluster.owners(&key_of(&cluster, |owners| owners[0] == 0));
+    let (writer, mut fallbacks) = (owners[2], cluster.members());
+    fallbacks.retain(|it| !owners.contains(it));
+    let tag = miss_writes(&cluster, outage).await;
     // The fallbacks pause, because their hints could arrive before any claim.
     fallbacks.iter().for_each(|node| cluster.pause(*node));
     let (returned_ms, mut longest_ms) = (simulated_ms(), 0);
@@ -68,14 +75,17 @@ async fn longest_wait_ms(cluster: Cluster, outage: Outage) -> u64 {
     longest_ms
 }
 
-fn check(nodes: u8, outage: Outage) {
-    let lowered: Lowered = "PageKeys=2,SyncPageKeys=2,MissedBatchKeys=1"
+fn short_pages() -> Lowered {
+    "PageKeys=2,SyncPageKeys=2,MissedBatchKeys=1"
         .parse()
-        .unwrap();
+        .unwrap()
+}
+
+fn check(nodes: u8, outage: Outage) {
     for bug in [None, Some(Wrong::LaggingOwnerClaims)] {
         plant(bug);
         let run = || deployment(nodes, 1, move |cluster| longest_wait_ms(cluster, outage));
-        let (longest_ms, _) = lowered.apply(run);
+        let (longest_ms, _) = short_pages().apply(run);
         plant(None);
         assert_eq!(
             longest_ms <= HANDOVER_MAX_MS,
@@ -107,4 +117,54 @@ fn a_node_that_was_cut_off_delays_no_strong_write() {
 #[ignore = "second tier: slow"]
 fn a_node_that_awaits_hints_delays_no_strong_write() {
     check(5, Outage::Cut);
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_node_that_lacks_many_writes_serves_clients_but_lets_no_other_node_stop() {
+    let run = || {
+        deployment(3, 1, |cluster| async move {
+            let tag = miss_writes(&cluster, Outage::Cut).await;
+            cluster.slow(cluster.owners(&tag)[1], 0, 20);
+            let mut reasons = Vec::new();
+            while reasons.last().is_none_or(|it| it != "yes") {
+                let reason = field(&cluster, 0, "RING STATUS", "ready").await;
+                assert!(cluster.is_ready(0) || !reason.starts_with("catching up"));
+                reasons.push(reason);
+                assert!(reasons.len() < 1_000, "it never catches up");
+                cluster.wait_ms(100).await;
+            }
+            assert!(reasons.iter().any(|it| it.starts_with("catching up")));
+            assert_eq!(cluster.kept(1) + cluster.kept(2), 0);
+        });
+    };
+    short_pages().apply(run);
+}
+
+/// The longest wait of a strong write after its seat has stopped, while node 0 is far behind.
+async fn wait_after_stop_ms(cluster: Cluster) -> u64 {
+    let tag = miss_writes(&cluster, Outage::Cut).await;
+    let (seat, successor) = (cluster.owners(&tag)[1], cluster.owners(&tag)[2]);
+    cluster.slow(seat, 0, 20);
+    cluster.wait_ms(1_000).await;
+    // The sync with the seat takes longer than the seat needs to exit.
+    cluster.slow(seat, successor, 150);
+    cluster.stop(seat, 0).await;
+    let began_ms = simulated_ms();
+    let write = format!("INCR s:{{{tag}}}");
+    while cluster.ask(successor, &write).await.starts_with('-') {}
+    simulated_ms() - began_ms
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_stopping_seat_stays_until_its_successor_is_seated() {
+    let waits_ms = [None, Some(Wrong::SeatLeavesBeforeSync)].map(|bug| {
+        plant(bug);
+        let (wait_ms, _) = short_pages().apply(|| deployment(3, 1, wait_after_stop_ms));
+        plant(None);
+        wait_ms
+    });
+    let is_quick = waits_ms.map(|it| it <= HANDOVER_MAX_MS);
+    assert_eq!(is_quick, [true, false], "{waits_ms:?}");
 }

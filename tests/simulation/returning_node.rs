@@ -7,6 +7,7 @@ use dynamo::sim::{Cluster, Wrong, deployment, script};
 use dynamo::types::planted::plant;
 
 use crate::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
+use crate::transactions::info;
 
 /// The seat, the key's other owners, and a fallback.
 const SEAT: u8 = 0;
@@ -264,4 +265,40 @@ fn a_successor_does_not_bring_back_what_a_transaction_has_pushed() {
         let replies = both(Wrong::SuccessorMergesUnread, run);
         assert_eq!(replies, ["(nil)", "job"], "{has_one_partition}");
     }
+}
+
+/// Regression: no partition of the absent node had a seat. So the others opened the keys of its transaction without a
+/// verdict, and the transaction could later merge with their writes.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_majority_gives_the_verdict_even_if_w_is_n() {
+    let run = || {
+        script(5, |cluster| async move {
+            assert_eq!(cluster.ask(1, "CONFIG SET cluster.w 3").await, "OK");
+            let here = old_key(&cluster).await;
+            let there = key_of(&cluster, |it| it[0] != SEAT && it.contains(&SEAT));
+            let seat = cluster.owners(&there)[0];
+            let (first, second) = (format!("RPUSH l{{{here}}} x"), format!("RPUSH {there} x"));
+            for cut_after_ms in (25..200).step_by(40) {
+                (1..5).for_each(|peer| cluster.slow(SEAT, peer, 20));
+                let cut = async {
+                    cluster.wait_ms(cut_after_ms).await;
+                    cluster.part(&[SEAT]);
+                    cluster.wait_ms(NOTICED_MS).await;
+                };
+                let transaction = ["MULTI", &first, &second, "EXEC"];
+                tokio::join!(cluster.ask_all(SEAT, &transaction), cut);
+                if info(&cluster, seat, "transaction_intents:").await > 0 {
+                    return "undecided";
+                }
+                if info(&cluster, seat, "transaction_intents_recovered:").await > 0 {
+                    return "decided";
+                }
+                cluster.heal();
+                cluster.wait_ms(NOTICED_MS).await;
+            }
+            "never cut in flight"
+        })
+    };
+    assert_eq!(both(Wrong::SeatNeedsAllOfW, run), ["decided", "undecided"]);
 }

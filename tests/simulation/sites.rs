@@ -27,7 +27,7 @@ fn sites(nodes: u8, settings: Settings, body: impl AsyncFnOnce(&Cluster) + 'stat
 }
 
 /// A field of a reply that holds one map.
-async fn field(cluster: &Cluster, node: u8, command: &str, name: &str) -> String {
+pub(super) async fn field(cluster: &Cluster, node: u8, command: &str, name: &str) -> String {
     let reply = cluster.ask(node, command).await;
     let mut words = reply.trim_matches(['[', ']']).split(", ");
     words.find(|word| *word == name);

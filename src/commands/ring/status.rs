@@ -68,7 +68,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         let kept = kept.get(&known.id).copied().unwrap_or_default();
         member(index, known, lacking > 0, has_tls, owned, seated, kept)
     });
-    let ready = node.readiness();
+    let ready = crate::node::status::caught_up::check(node);
     let max_clients = node.config.load().client.max_clients;
     let (backups, now) = (node.facts.last_backup.times(), node.clock.wall());
     let status = Status {

@@ -4,23 +4,27 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::effects::Act;
 use crate::control::{Control, Event};
 use crate::env::task;
+use crate::membership::DetectorInput;
 use crate::peer::FrameKind;
 use crate::protocol::partition_sync::Purpose;
 use crate::protocol::seat::Partitions;
-use crate::types::{Hlc, NodeId, Writes};
+use crate::protocol::seat::seating::{Act, Outcome};
+use crate::types::{Hlc, MonoMs, NodeId, Writes};
 use crate::worker::inbox::WorkerMessage;
+
+/// A candidate has found the incumbent silent already. So the probe of a second owner gets this much less time.
+const HEAD_START_MS: u64 = 250;
 
 impl Control {
     /// Executes the effects of the cluster's or the zone's machine, in order.
-    pub(super) fn execute_seat_effects(&mut self, scope: Writes, acts: Vec<Act>) {
+    pub(super) fn execute_seat_effects(&mut self, scope: Writes, outcome: Outcome) {
         let (kind, purpose): (FrameKind, fn(Hlc) -> Purpose) = match scope {
             Writes::Global => (FrameKind::SEAT, Purpose::Claim),
             Writes::Local => (FrameKind::ZONE_SEAT, Purpose::ZoneClaim),
         };
-        for act in acts {
+        for act in outcome.acts {
             match act {
                 // The first publish includes all changes, so later ones do nothing.
                 Act::Publish => self.publish(),
@@ -53,6 +57,10 @@ impl Control {
                     tracing::info!(partitions = partitions.len(), name, %seat, "another node now coordinates");
                 }
             }
+        }
+        if let Some(incumbent) = outcome.challenged {
+            let asked = MonoMs(self.now().0.saturating_sub(HEAD_START_MS));
+            self.detect_at(asked, DetectorInput::Asked(incumbent));
         }
     }
 

@@ -73,8 +73,7 @@ impl<'a> Sentinels<'a> {
         let owners = succession(self.routing).unwrap_or_default();
         ranked.cold_sort_by_key(|known| {
             let rank = owners.iter().position(|it| *it == known.id);
-            let (is_slow, _) = known.read_rank();
-            let is_unfit = is_slow || known.condition.is_read_only;
+            let is_unfit = !self.routing.preferences.is_healthy(known.id);
             let hasher = SipHasher13::new_with_key(&known.id.0.to_le_bytes());
             (
                 is_unfit,
@@ -181,7 +180,10 @@ pub(crate) fn announce_switches(node: &Node, before: &RoutingTable, next: &Routi
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Drained;
     use crate::node::clients::slot_map::tests::three_nodes;
+    use crate::protocol::seat::{Preferences, Reports};
+    use crate::types::NodeId;
 
     fn master(routing: &RoutingTable, has_tls: bool) -> Option<u128> {
         let ranked = Sentinels { routing, has_tls }.ranked("mymaster");
@@ -194,12 +196,14 @@ mod tests {
         let first = master(&routing, false);
         routing.nodes.reverse();
         assert_eq!(master(&routing, false), first);
-        for known in &mut routing.nodes {
-            known.drained = Some(known.id.0) == first;
-        }
+        let reports = Reports {
+            drained: [(NodeId(first.unwrap()), Drained::Yes)].into(),
+            ..Reports::default()
+        };
+        routing.preferences = Preferences::new(reports, routing.capabilities, 16).into();
         assert_ne!(master(&routing, false), first);
         for known in &mut routing.nodes {
-            known.reachable = known.drained;
+            known.reachable = Some(known.id.0) == first;
         }
         assert_eq!(master(&routing, false), first);
     }

@@ -43,12 +43,20 @@ impl<'a> SlotMap<'a> {
         !known.gone && !known.cluster_address.is_empty() && !is_remote
     }
 
-    fn route(self, partition: PartitionId) -> &'a Route {
+    fn writes(self) -> Writes {
         if self.0.serves_zone {
-            self.0.route_for(Writes::Local, partition)
+            Writes::Local
         } else {
-            self.0.route(partition)
+            Writes::Global
         }
+    }
+
+    fn route(self, partition: PartitionId) -> &'a Route {
+        self.0.route_for(self.writes(), partition)
+    }
+
+    fn rank(self, owner: &NodeInfo) -> impl Ord + use<> {
+        self.0.preferences.slot_rank(owner.id, self.writes())
     }
 
     /// Whether a node may be named as a primary or a replica.
@@ -65,20 +73,10 @@ impl<'a> SlotMap<'a> {
         // owners choose it.
         let seat = route.seat.filter(|seat| route.kept() && self.serves(*seat));
         // Ignore the seats while they are all gathered on one node. Some tools refuse a cluster with one primary.
-        let seat = seat.filter(|_| self.0.gathered_on.is_none() || self.0.serves_zone);
-        // The least rank wins, so a read-only owner comes last. An owner *rests* while it is drained or warming up.
-        let rank = |it: &NodeInfo| {
-            let is_impaired = it.condition.impairment.is_some();
-            let is_lagging = it.condition.is_lagging && !self.0.serves_zone;
-            (
-                it.condition.is_read_only,
-                it.rests(),
-                is_impaired,
-                is_lagging,
-            )
-        };
+        let seat =
+            seat.filter(|_| self.0.preferences.reports().host.is_none() || self.0.serves_zone);
         let owners = route.owners.iter().copied().filter(|it| self.serves(*it));
-        let best_owner = || owners.min_by_key(|it| self.0.node(*it).map(rank));
+        let best_owner = || owners.min_by_key(|it| self.0.node(*it).map(|known| self.rank(known)));
         if let Some(primary) = seat.or_else(best_owner) {
             return primary;
         }
@@ -93,7 +91,7 @@ impl<'a> SlotMap<'a> {
         let owners = self.0.route(partition).owners.iter();
         let listed = owners.filter_map(|owner| self.nodes().find(|(index, _)| index == owner));
         let unreachable = listed.filter(|(_, known)| !known.reachable);
-        let best = unreachable.min_by_key(|(_, known)| known.rests());
+        let best = unreachable.min_by_key(|(_, known)| self.rank(known));
         best.map(|(index, _)| index)
     }
 
@@ -201,6 +199,7 @@ pub(crate) fn redis_id(known: &NodeInfo) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::protocol::seat::{Preferences, Reports};
     use crate::types::NodeId;
 
     /// Three nodes that own all 16 partitions, and take turns as seats.
@@ -268,7 +267,11 @@ pub(crate) mod tests {
         };
         routing.routes = spread.routes.iter().map(gather).collect();
         assert_eq!(SlotMap(&routing).slots_of(NodeIndex(1)), [(0, SLOTS - 1)]);
-        routing.gathered_on = Some(NodeIndex(1));
+        let reports = Reports {
+            host: Some(routing.nodes[1].id),
+            ..Reports::default()
+        };
+        routing.preferences = Preferences::new(reports, routing.capabilities, 16).into();
         assert_eq!(SlotMap(&routing).ranges(), SlotMap(&spread).ranges());
     }
 

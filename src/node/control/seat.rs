@@ -40,6 +40,9 @@ pub struct SeatEvents {
     /// The control task runs the zone's seat machine even without a local policy. This is never reset.
     is_zone_wanted: AtomicBool,
     pub(crate) lease: SeatLease,
+    /// A stopping node asks worker 0 to hand its seats over, and hears when that is done (`server/succession.rs`).
+    pub(crate) stops: Notify,
+    pub(crate) has_successors: Notify,
 }
 
 impl SeatEvents {

@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 
 use super::zone_table::ZoneTable;
 use crate::membership::{Capabilities, Capability, Impairment, LinkTiming, Namespace};
-use crate::protocol::seat::{SeatMap, Standing};
-use crate::types::planted::{Wrong, is_planted};
+use crate::protocol::seat::{Preferences, SeatMap, Standing};
+use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{NodeId, PartitionId};
 
 #[doc(hidden)]
@@ -92,8 +92,8 @@ pub(crate) struct Condition {
     pub(crate) impairment: Option<Impairment>,
     /// Its disk is full, or its commit log has failed.
     pub(crate) is_read_only: bool,
-    /// It has missed many writes, and has not caught up yet.
-    pub(crate) is_lagging: bool,
+    /// A reachable node still holds many writes for it.
+    pub(crate) is_catching_up: bool,
     /// It is unreachable, but a reachable peer may still reach it (`membership/opinions.rs`).
     pub(crate) is_disputed: bool,
     pub(crate) is_in_other_zone: bool,
@@ -230,8 +230,8 @@ pub struct RoutingTable {
     pub(crate) zone: Option<Arc<ZoneTable>>,
     /// This node's zone can serve a local policy alone, so its clients should stay in it.
     pub(crate) serves_zone: bool,
-    /// The node that takes all seats, because transactions across partitions are much of the load.
-    pub(crate) gathered_on: Option<NodeIndex>,
+    /// What the owners are ranked by for seats.
+    pub(crate) preferences: Arc<Preferences>,
     /// The capabilities that every node has announced, reachable or not. Removed nodes do not count.
     pub(crate) capabilities: Capabilities,
 }
@@ -284,7 +284,7 @@ impl RoutingTable {
             seats: Arc::default(),
             zone: None,
             serves_zone: false,
-            gathered_on: None,
+            preferences: Arc::default(),
             capabilities: Capabilities::all(),
         }
     }
@@ -309,10 +309,28 @@ impl RoutingTable {
     /// N − W + 1: a read of this many owners sees every write that W owners have acknowledged. Even with W = N, one
     /// owner is not enough if a fallback can have stood in for it.
     pub(crate) fn overlapping_reads(&self) -> u8 {
+        let least = if self.has_spare() {
+            self.widest.min(2)
+        } else {
+            1
+        };
+        least.max(self.widest.saturating_sub(self.owner_quorum()) + 1)
+    }
+
+    /// The owners that keep a seat and store the verdict of a transaction. That is W, but at most a majority if
+    /// fallbacks can supply the other copies. One failure would otherwise leave writes going on without a seat.
+    pub(crate) fn owner_quorum(&self) -> u8 {
+        let majority = self.widest / 2 + 1;
+        let is_capped =
+            self.w > majority && self.supports(Capability::MajoritySeats) && self.has_spare();
+        inject!(Wrong::SeatNeedsAllOfW, is_capped = false);
+        if is_capped { majority } else { self.w }
+    }
+
+    /// Whether a fallback can stand in for an owner.
+    fn has_spare(&self) -> bool {
         let linked = self.nodes.iter().filter(|it| it.linked).count();
-        let has_spare = self.has_fallbacks && linked > usize::from(self.widest);
-        let least = if has_spare { self.widest.min(2) } else { 1 };
-        least.max(self.widest.saturating_sub(self.w) + 1)
+        self.has_fallbacks && linked > usize::from(self.widest)
     }
 
     /// Whether a node is reachable, or may be so for a peer. This node does not go on without such an owner.

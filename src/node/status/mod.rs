@@ -10,11 +10,12 @@
 //! - `latency`, `slowlog`: LATENCY and SLOWLOG.
 //! - `obstacles`: why the node refuses or stalls requests.
 //! - `hash_tags`, `policy_advice`: what the doctor learns from sampled keys.
-//! - `readiness`, `freshness`: `/readyz`.
+//! - `readiness`, `freshness`, `caught_up`: `/readyz`.
 //! - `redis_files`: data of Redis that waits for an import.
 //! - `second_cluster`: other clusters that this node has met.
 
 pub(crate) mod audit_log;
+pub(crate) mod caught_up;
 pub mod cluster_stats;
 pub mod doctor;
 pub(crate) mod durations;

@@ -10,7 +10,7 @@ use super::batch::Batch;
 use super::map::Entry;
 use super::partitions::{MAX_PARTITIONS, Partitions};
 use super::state::{Claim, SeatState, partition_ids};
-use super::{Effect, Epoch, Input, SeatMap, Standing};
+use super::{Effect, Epoch, Input, Preferences, SeatMap, Standing};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId, planted};
 
 /// The delay before an unanswered claim is resent to a reachable owner. It exceeds a slow
@@ -48,19 +48,17 @@ pub struct Seats {
     /// The members that are considered down.
     pub(super) down: BTreeSet<NodeId>,
     /// Those of them that a reachable peer may still reach, and that may therefore still serve.
-    pub(crate) disputed: BTreeSet<NodeId>,
+    pub(super) disputed: BTreeSet<NodeId>,
     /// What a round trip between two members can take.
-    pub(crate) round_trip_ms: u64,
+    pub(super) round_trip_ms: u64,
     /// Fallbacks can count towards W in place of owners.
-    pub(crate) has_fallbacks: bool,
-    /// The members that have missed many writes.
-    pub(crate) lagging: BTreeSet<NodeId>,
+    pub(super) has_fallbacks: bool,
+    /// What the owners of the last layouts were ranked by.
+    pub(super) preferences: Arc<Preferences>,
     pub(super) states: Vec<SeatState>,
     pub(super) map: Arc<SeatMap>,
     resend_at: Option<MonoMs>,
-    /// A claim needs a pre-vote.
-    pub(super) is_sticky: bool,
-    /// See [`Self::take_challenged`].
+    /// See [`Outcome::challenged`](super::seating::Outcome::challenged).
     pub(super) challenged: Option<NodeId>,
     #[cfg(test)]
     pub(super) fault: super::tests::Fault,
@@ -77,11 +75,10 @@ impl Seats {
             disputed: BTreeSet::new(),
             round_trip_ms: 0,
             has_fallbacks: false,
-            lagging: BTreeSet::new(),
+            preferences: Arc::default(),
             states: Vec::new(),
             map: Arc::new(SeatMap::new(me)),
             resend_at: None,
-            is_sticky: false,
             challenged: None,
             #[cfg(test)]
             fault: super::tests::Fault::None,
@@ -253,7 +250,11 @@ impl Seats {
     /// next write, which it would decide on stale data. The node serves again once the yields show
     /// that no other does. With W = 1 it goes on, because its writes wait for no other node.
     fn reclaim_after_stall(&mut self, at: StepTime, batch: &mut Batch) {
-        if let Some(state) = self.states.first_mut().filter(|_| self.is_sticky) {
+        if let Some(state) = self
+            .states
+            .first_mut()
+            .filter(|_| self.preferences.is_sticky())
+        {
             state.pre_vote.close();
             if state.claim.is_some() {
                 state.pre_vote.suspended = state.claim.take();
@@ -305,7 +306,7 @@ impl Seats {
             if resend {
                 state.pre_vote.resend();
                 let first = state.reports_promise_to(self.me, state.up(&self.down));
-                if let Some(first) = first.filter(|_| !self.is_sticky) {
+                if let Some(first) = first.filter(|_| !self.preferences.is_sticky()) {
                     batch.refuse(first, state.promise, partition);
                 }
             }
@@ -351,7 +352,7 @@ impl Seats {
         let wanted = state.claim.is_none()
             && state.is_first(me, up)
             && !state.holds(at.now)
-            && (!self.is_sticky || state.is_approved(me, up));
+            && (!self.preferences.is_sticky() || state.is_approved(me, up));
         if wanted || before.is_some() {
             let suspended = state.pre_vote.suspended.take().filter(|it| it.may_serve);
             let before = before.map(|claim| {
@@ -428,7 +429,8 @@ impl Seats {
                 self.assert_invariants(partition, state, standing);
             }
             waiting |= state.resends_to(self.me, up).next().is_some() || state.pre_vote.is_open();
-            waiting |= !self.is_sticky && state.reports_promise_to(self.me, up).is_some();
+            waiting |=
+                !self.preferences.is_sticky() && state.reports_promise_to(self.me, up).is_some();
             let seated = matches!(standing, Standing::Seated { .. });
             let before = matches!(self.map.standing(partition), Standing::Seated { .. });
             if seated && !before {

@@ -140,6 +140,12 @@ impl SeatMap {
             .map_or(Standing::Unseated { reads: 1 }, |entry| entry.standing)
     }
 
+    /// Whether this node has made the latest claim that it knows of, and is not seated yet.
+    pub(crate) fn is_claiming(&self, partition: PartitionId) -> bool {
+        self.promised(partition).node == self.me
+            && !matches!(self.standing(partition), Standing::Seated { .. })
+    }
+
     /// The latest epoch that this node has promised. Every reply to an unseated coordinator's read
     /// carries it, and the coordinator counts only replies that promise its own epoch.
     pub fn promised(&self, partition: PartitionId) -> Epoch {

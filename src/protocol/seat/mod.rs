@@ -52,8 +52,8 @@
 //! Two nodes can both *believe* that they are seated only while the earlier one has received no
 //! claim or acknowledgement from the later one's N − W + 1 owners. In that time none of its writes
 //! can get W acknowledgements without a notice, and a notice unseats it. When all nodes are
-//! connected and no message is in flight, the first owner is the only seat. With one partition, the
-//! driver ranks a healthy seat first (`pre_vote`).
+//! connected and no message is in flight, the first-ranked owner is the only seat (`rank`). With
+//! one partition, a healthy seat ranks first (`pre_vote`).
 //!
 //! Not guaranteed: on a superseded seat, a command that writes nothing (GET, or SETNX returning 0)
 //! may miss the newest write. Unserialized writes, including those that count a fallback, have no
@@ -79,7 +79,10 @@ mod message;
 mod partitions;
 mod peer_events;
 mod pre_vote;
+mod rank;
+pub(crate) mod seating;
 mod state;
+mod zone;
 
 pub use codec::{BadMessage, MAX_MESSAGE_BYTES, decode, encode};
 pub use interface::{Effect, Input};
@@ -87,6 +90,8 @@ pub use machine::{HOLD_MS, RESEND_MS, Seats};
 pub use map::{SeatMap, Standing};
 pub use message::{Epoch, Message, Notice};
 pub use partitions::{MAX_PARTITIONS, Partitions};
+pub(crate) use rank::{Preferences, Reports};
+pub(crate) use zone::ZoneSeating;
 
 #[cfg(test)]
 mod tests;

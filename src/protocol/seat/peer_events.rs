@@ -51,7 +51,7 @@ impl Seats {
                     for partition in partitions.iter() {
                         // A node's report of its own claim counts like that claim, unless it answers a pre-vote. An
                         // owner that reports an early claim has not heard of the lag either.
-                        let is_unwanted = !self.is_sticky
+                        let is_unwanted = !self.preferences.is_sticky()
                             && (epoch.node == from && self.must_defer(partition, *epoch)
                                 || self.is_early(partition, *epoch));
                         if !(is_unwanted && self.overrule(at, partition, *epoch, batch)) {
@@ -91,7 +91,8 @@ impl Seats {
     /// one partition, pre-votes prevent such claims.
     fn is_early(&self, partition: PartitionId, epoch: Epoch) -> bool {
         let state = self.states.get(usize::from(partition.0));
-        let Some(state) = state.filter(|_| !self.is_sticky && self.lagging.contains(&epoch.node))
+        let Some(state) =
+            state.filter(|_| !self.preferences.is_sticky() && self.preferences.lags(epoch.node))
         else {
             return false;
         };
@@ -100,7 +101,7 @@ impl Seats {
         epoch > state.promise
             && state.can_write(up)
             && first.is_some_and(|it| {
-                !self.lagging.contains(&it) && (it == self.me || state.claim.is_none())
+                !self.preferences.lags(it) && (it == self.me || state.claim.is_none())
             })
     }
 

@@ -1,6 +1,6 @@
 //! The pre-vote, which lets a healthy seat keep the only partition of a cluster.
 //!
-//! The driver ranks the *incumbent*, the node with the latest known claim, first among equally healthy owners. But a
+//! The *incumbent*, the node with the latest known claim, ranks first among equally healthy owners. But a
 //! node that was away has an old ranking, and its claim alone would unseat the incumbent. So a node asks the other
 //! owners before it claims. An owner approves unless it reaches an incumbent that ranks before the candidate. It
 //! has one vote at a time, or both a successor and a seat that returns just then would claim.
@@ -135,19 +135,9 @@ impl SeatState {
 }
 
 impl Seats {
-    /// Turns pre-votes on or off. It takes effect with the next [`Input::LayoutsChanged`](super::Input::LayoutsChanged).
-    pub(crate) fn set_sticky(&mut self, is_sticky: bool) {
-        self.is_sticky = is_sticky;
-    }
-
     /// The node with the latest known claim on the first partition.
-    pub(crate) fn incumbent(&self) -> Option<NodeId> {
+    pub(super) fn incumbent(&self) -> Option<NodeId> {
         self.states.first()?.incumbent()
-    }
-
-    /// The incumbent, if its successor has begun to wait for this node to find it down. The driver should probe it.
-    pub(crate) fn take_challenged(&mut self) -> Option<NodeId> {
-        self.challenged.take()
     }
 
     pub(super) fn handle_request(&mut self, from: NodeId, batch: &mut Batch) {
@@ -191,10 +181,10 @@ impl Seats {
             !is_approved
         });
         state.pre_vote.candidates = candidates;
-        // This comes last, because the driver ranks a new incumbent only after the step.
+        // This comes last, because `Seating` ranks a new incumbent only after the step.
         let promise = state.promise;
         state.pre_vote.vote.take_if(|it| it.promise != promise);
-        if !self.is_sticky || !state.has_request(me, up) {
+        if !self.preferences.is_sticky() || !state.has_request(me, up) {
             return state.pre_vote.close();
         }
         let others: BTreeSet<NodeId> = state.nodes(up & !state.bit(me)).collect();

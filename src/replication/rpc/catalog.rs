@@ -126,6 +126,8 @@ rpcs! {
     PrepareFlush "fix": () => Fixed, Batch;
     /// Distributes flush markers: as the second round, and to a peer that may have missed some.
     Flush "mark": Markers => (), Batch;
+    /// Says whether the receiver has claimed any of these partitions, and is not seated yet.
+    Claiming "claiming": Vec<PartitionId> => bool, Batch;
     /// Shows that the receiver can be reached. An older release answers with an error, which shows that too.
     Ping "ping": () => (), Urgent;
     /// Returns a hash of the receiver's cluster settings.

@@ -47,6 +47,10 @@ fn requests_have_the_bytes_of_earlier_releases() {
         &[MARK, &[3, 0]],
     );
     check(&SettingsHash::call(&()), &[AGREED]);
+    check(
+        &Claiming::call(&vec![PartitionId(4)]),
+        &[b"claiming", &[1, 1, 4]],
+    );
     check(&Census::call(&()), &[b"census"]);
     check(&Activate::call(&None), &[b"activate", &[1, 0]]);
     check(&Audience::call(&vec![]), &[b"audience", &[1, 0]]);

@@ -36,7 +36,6 @@ use crate::commands::Registry;
 use crate::commands::dispatch::{Dispatch, Ended};
 use crate::config::{Config, Engine};
 use crate::control::routing_table::{Indexes, Quorums, Sources, view};
-use crate::control::seat::effects::{Act, Seating};
 use crate::env::Clock;
 use crate::membership::Members;
 use crate::node::replication::outbox::Fanout;
@@ -45,6 +44,7 @@ use crate::node::status::stats::WorkerStats;
 use crate::node::{Founded, HeldPage, Identity, Locked, Node, Part, Wanted, WriteBatch};
 use crate::peer::FrameReader;
 use crate::protocol::partition_sync::{Place, Stretch, compare};
+use crate::protocol::seat::seating::{Act, Seating};
 use crate::protocol::seat::{Input, Standing};
 use crate::resp::{OwnedArgv, Reply};
 use crate::ring::{Capacity, Layout, Member, claim};
@@ -434,7 +434,7 @@ impl World {
             seats: Arc::default(),
             zone: None,
             serves_zone: false,
-            gathered_on: None,
+            preferences: Arc::default(),
             capabilities: crate::membership::Capabilities::all(),
         };
         peer.node.view.store(Arc::new(routing));

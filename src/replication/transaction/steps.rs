@@ -242,10 +242,10 @@ impl<'a> Seat<'a> {
         router.await_copies(keys, Some(self.terms.w), Some(self.terms.dw));
     }
 
-    /// Waits for `cluster.w` owners, whatever W the client has asked for, because a claimant syncs with just enough
+    /// Waits for a quorum of owners, whatever W the client has asked for, because a claimant syncs with just enough
     /// owners to meet those. A strong step waits for a majority of the owners anyway.
     fn require_owners(&self, keys: &Locked<'_>, router: &mut Router<'_>) {
-        let w = self.routing.w;
+        let w = self.routing.owner_quorum();
         inject!(Wrong::LedgerFollowsLowW, w = w.min(self.terms.w));
         if !self.terms.is_strong {
             router.require_owners(keys, w, self.terms.w);
@@ -454,7 +454,8 @@ impl<'a> Seat<'a> {
         let reachable = routing.owners_up(routing.route(self.partition)) as u8;
         // It needs a write quorum, or the N − W + 1 owners that overlap one. With fewer, this node may lack the
         // elements, or the pop may be on the other side of a network partition.
-        if reachable < routing.w.min(routing.n.saturating_sub(routing.w) + 1) {
+        let w = routing.owner_quorum();
+        if reachable < w.min(routing.n.saturating_sub(w) + 1) {
             return Ok(Answer::retry(SEAT_MOVING));
         }
         self.acquire(keys, &mut state.ticket, popped())?;

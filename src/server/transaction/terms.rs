@@ -56,12 +56,8 @@ impl<'w> TermWriter<'w> {
     async fn advance(&self, takeover: &mut Takeover) -> Result<PendingReplies, Halt> {
         if let Takeover::Merge(records) = takeover {
             let mut reads = self.run(|context| context.read_histories(self.partition, records))?;
-            let node = &self.worker.node;
-            let timeout = Duration::from_millis(node.routing().request_timeout_ms);
-            if !reads.is_empty() {
-                self.worker
-                    .settle(&mut reads, node.clock.now() + timeout)
-                    .await;
+            if !reads.is_empty() && !settles_in_time(self.worker, &mut reads).await {
+                return Err(Halt::Unable);
             }
         }
         self.write(Urgency::Durable, |term| takeover.advance(term))
@@ -108,7 +104,6 @@ impl<'w> TermWriter<'w> {
 /// A merge may have found its deltas in another worker's write batch, so this node's copy counts only once all of those
 /// are fsynced. The caller takes `open` after its merges.
 async fn await_majorities(worker: &Worker, pending: &mut PendingReplies, open: &Moment) -> bool {
-    let timeout = Duration::from_millis(worker.node.routing().request_timeout_ms);
     if pending.is_empty() {
         return true;
     }
@@ -122,8 +117,14 @@ async fn await_majorities(worker: &Worker, pending: &mut PendingReplies, open: &
         return false;
     }
     pending.own_synced();
-    worker
-        .settle(pending, worker.node.clock.now() + timeout)
-        .await;
+    settles_in_time(worker, pending).await;
     true
+}
+
+/// Waits for `pending` for at most a request's timeout. Returns whether it has settled before that.
+async fn settles_in_time(worker: &Worker, pending: &mut PendingReplies) -> bool {
+    let timeout = Duration::from_millis(worker.node.routing().request_timeout_ms);
+    let deadline = worker.node.clock.now() + timeout;
+    worker.settle(pending, deadline).await;
+    worker.node.clock.now() < deadline
 }

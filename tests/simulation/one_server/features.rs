@@ -170,8 +170,6 @@ impl Features {
             relays: Some(!dice.one_in(4)),
             has_faults: true,
             has_single_failures: true,
-            // With W = N, one failure leaves a partition without a seat, as a split does.
-            w: 2,
             has_skewed_clocks: false,
             has_notifications: false,
             has_early_gc: dice.one_in(4),

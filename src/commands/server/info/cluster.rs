@@ -11,7 +11,8 @@ pub(super) fn fields(node: &Node, report: &Report, out: &mut String) {
     let [n, r, w] = report.quorums;
     let pace = node.pacing.report();
     let routing = node.routing();
-    let host = routing.gathered_on.and_then(|host| routing.node(host));
+    let host = routing.preferences.reports().host;
+    let host = host.and_then(|host| routing.node(routing.index_of(host)?));
     lines!(out,
         "members" => report.members,
         "reachable" => report.reachable,

@@ -3,9 +3,11 @@
 //! They compare complete effect lists for startup, failover, handback, refusals and large rings.
 
 use super::{node, table};
+use crate::membership::Capabilities;
 use crate::protocol::seat::machine::NOTICE_MS;
 use crate::protocol::seat::{
-    Effect, Epoch, HOLD_MS, Input, Message, Notice, Partitions, RESEND_MS, Seats, Standing,
+    Effect, Epoch, HOLD_MS, Input, Message, Notice, Partitions, Preferences, RESEND_MS, Reports,
+    Seats, Standing,
 };
 use crate::types::planted::{Wrong, plant};
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
@@ -163,11 +165,19 @@ fn reordering_the_owners_keeps_the_claim() {
     assert_eq!(seats.standing(P), elsewhere(2));
 }
 
+fn set_lagging(seats: &mut Seats, members: &[u8]) {
+    let reports = Reports {
+        lagging: members.iter().copied().map(node).collect(),
+        ..Reports::default()
+    };
+    seats.preferences = Preferences::new(reports, Capabilities::all(), 2).into();
+}
+
 /// The claimant would be unseated until it has fetched all that it has missed.
 #[test]
 fn the_seat_overrules_the_claim_of_a_lagging_owner() {
     let mut seats = seat_of_three();
-    seats.lagging.insert(node(3));
+    set_lagging(&mut seats, &[3]);
     let effects = step(&mut seats, 0, 31, received(3, claim(30)));
     assert!(effects.ends_with(&[send(2, claim(31)), send(3, claim(31))]));
     let kept = Message::Kept {
@@ -178,7 +188,7 @@ fn the_seat_overrules_the_claim_of_a_lagging_owner() {
     let effects = step(&mut seats, 1, 33, received(2, yield_message(31, false)));
     assert_eq!(effects, [Effect::Publish, seated()], "it needs no sync");
     // A seat that lags too yields.
-    seats.lagging.insert(node(1));
+    set_lagging(&mut seats, &[1, 3]);
     step(&mut seats, 2, 41, received(3, claim(40)));
     assert_eq!(seats.standing(P), elsewhere(3));
 }
@@ -186,7 +196,7 @@ fn the_seat_overrules_the_claim_of_a_lagging_owner() {
 #[test]
 fn two_lagging_claimants_do_not_overrule_each_other() {
     let mut seats = seat_of_three();
-    seats.lagging = [node(1), node(3)].into();
+    set_lagging(&mut seats, &[1, 3]);
     let live = vec![vec![[2, 1, 3].map(node).to_vec()]];
     step(
         &mut seats,
@@ -201,7 +211,7 @@ fn two_lagging_claimants_do_not_overrule_each_other() {
 #[test]
 fn a_replica_promises_a_lagging_owner_only_if_all_others_lag_or_are_down() {
     let mut seats = Seats::new(node(3));
-    seats.lagging = [node(2), node(3)].into();
+    set_lagging(&mut seats, &[2, 3]);
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     assert_eq!(step(&mut seats, 0, 31, received(2, claim(30))), []);
     step(&mut seats, 1, 32, Input::BelievedDown(node(1)));
@@ -735,7 +745,7 @@ fn a_reconnected_node_waits_for_higher_ranked_owners_before_it_claims() {
 /// An owner of the only partition, which has promised node 1.
 fn voter(me: u8) -> Seats {
     let mut seats = Seats::new(node(me));
-    seats.set_sticky(true);
+    seats.preferences = Preferences::new(Reports::default(), Capabilities::all(), 1).into();
     step(&mut seats, 0, 10, layout(1, 3, 3, 2));
     step(&mut seats, 0, 11, received(1, claim(20)));
     seats

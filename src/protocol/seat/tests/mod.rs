@@ -4,6 +4,8 @@
 mod codec;
 mod lists;
 mod model;
+mod progress;
+mod rank;
 mod scenarios;
 mod sim;
 

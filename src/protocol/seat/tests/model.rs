@@ -1,13 +1,15 @@
 //! A randomized model test of seats.
 //!
 //! Each run injects seeded random faults and then heals the cluster. Serialized (`clean`) writes
-//! must always be ordered. After healing, the first owners must be seated and every increment
-//! serialized.
+//! must always be ordered. After healing, each partition must have one seat, and every increment
+//! must be serialized.
 
 use proptest::prelude::*;
 
 use super::Fault;
-use super::sim::{Bug, Setting, Sim};
+use super::progress::Reason;
+use super::sim::{Bug, Setting, Sim, id};
+use crate::protocol::seat::Reports;
 
 /// The number of increments acknowledged during the faults, and how many of them were serialized.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,27 +22,27 @@ fn chaos(sim: &mut Sim) {
     let nodes = u64::from(sim.setting.nodes);
     for _ in 0..40 {
         let (a, b) = (sim.rng.below(nodes) as usize, sim.rng.below(nodes) as usize);
-        match sim.rng.below(14) {
+        match sim.rng.below(20) {
             0 => sim.crash(a),
             1..=3 => sim.restart(a),
             4 | 5 if a != b => sim.cut(a, b),
             6 if a != b => sim.cut_one_way(a, b),
             7 | 8 => sim.heal(),
             9 => sim.suspect(a, b),
-            10 => {
-                // Cut one node off from all.
-                for other in 0..nodes as usize {
-                    if other != a {
-                        sim.cut(a, other);
-                    }
-                }
+            10 => sim.isolate(a),
+            11..=13 => sim.wake(a),
+            14 => sim.stall(a),
+            15 => sim.mend(a, b),
+            16 => {
+                let reason = Reason::draw(&mut sim.rng);
+                sim.report(|reports| reason.add(reports, id(a)));
             }
-            11 => sim.wake(a),
+            17 => sim.report(|reports| *reports = Reports::default()),
             _ => {}
         }
         for _ in 0..sim.rng.below(8) {
             let origin = sim.rng.below(nodes) as usize;
-            let partition = sim.rng.below(2) as u16;
+            let partition = sim.rng.below(sim.setting.partitions.into()) as u16;
             sim.increment(origin, partition);
             let pause = sim.rng.below(30);
             sim.run_until(sim.now + pause);
@@ -63,7 +65,7 @@ fn run(setting: Setting, seed: u64) -> Result<Tally, String> {
     let before = sim.ops.len();
     for i in 0..30 {
         let origin = i % usize::from(setting.nodes);
-        sim.increment(origin, (i % 2) as u16);
+        sim.increment(origin, i as u16 % setting.partitions);
         let pause = sim.rng.below(6);
         sim.run_until(sim.now + pause);
     }
@@ -121,6 +123,17 @@ fn serialized_writes_are_ordered_with_five_owners() {
 }
 
 #[test]
+fn serialized_writes_are_ordered_in_the_only_partition() {
+    for (nodes, seeds) in [(3, 400..430), (5, 430..440)] {
+        let setting = Setting {
+            partitions: 1,
+            ..lossy(nodes, 3, 2)
+        };
+        runs(setting, seeds);
+    }
+}
+
+#[test]
 fn serialized_writes_are_ordered_with_extreme_quorums() {
     runs(lossy(3, 3, 3), 300..320);
     for seed in 320..340 {
@@ -135,9 +148,10 @@ proptest! {
     #[test]
     fn serialized_writes_are_ordered_on_any_network(
         seed in any::<u64>(), loss in 0..30u64, duplicates in 0..40u64, delay_ms in 1..200u64,
+        partitions in 1..3u16,
         (nodes, n, w) in prop_oneof![Just((3, 3, 2)), Just((5, 3, 2)), Just((5, 5, 3))],
     ) {
-        let setting = Setting { loss, duplicates, delay_ms, ..lossy(nodes, n, w) };
+        let setting = Setting { loss, duplicates, delay_ms, partitions, ..lossy(nodes, n, w) };
         let outcome = run(setting, seed);
         prop_assert!(outcome.is_ok(), "{:?}", outcome);
     }
@@ -155,94 +169,69 @@ fn a_seat_claims_again_although_a_restarted_owners_refusal_is_lost() {
     assert!(outcome.is_ok(), "{outcome:?}");
 }
 
-/// The first seed below `seeds` whose run fails.
-fn first_failing_seed(setting: Setting, seeds: u64) -> Option<u64> {
-    (0..seeds).find(|seed| run(setting, *seed).is_err())
+/// Whether any seed below `seeds` fails with this bug in the machine or in the driver.
+fn catches(fault: Fault, bug: Bug, seeds: u64) -> bool {
+    let setting = Setting {
+        fault,
+        bug,
+        ..lossy(3, 3, 2)
+    };
+    (0..seeds).any(|seed| run(setting, seed).is_err())
 }
 
 #[test]
 fn the_model_catches_serving_after_a_yield() {
-    let fault = Fault::ServeAfterYield;
-    assert!(
-        first_failing_seed(
-            Setting {
-                fault,
-                ..lossy(3, 3, 2)
-            },
-            20
-        )
-        .is_some()
-    );
+    assert!(catches(Fault::ServeAfterYield, Bug::None, 20));
+}
+
+/// The seat is replaced without hearing of it. It then writes to an owner that has just restarted.
+fn write_through_restarted_owner(fault: Fault, seed: u64) -> Result<(), String> {
+    let setting = Setting {
+        fault,
+        ..Setting::calm(3, 3, 2)
+    };
+    let mut sim = Sim::new(setting, seed);
+    sim.run_until(1_000);
+    sim.cut(0, 1);
+    for _ in 0..200 {
+        // So that owner does not tell the seat of its promise.
+        sim.suspect(2, 0);
+        sim.run_until(sim.now + 1);
+    }
+    sim.increment(1, 0);
+    sim.run_until(sim.now + 15);
+    sim.crash(2);
+    sim.restart(2);
+    sim.increment(0, 0);
+    sim.run_until(sim.now + 15);
+    sim.check_invariants()
 }
 
 #[test]
-#[ignore = "second tier: slow"]
 fn the_model_catches_promises_broken_by_a_restart() {
-    let fault = Fault::TrustAfterRestart;
-    assert!(
-        first_failing_seed(
-            Setting {
-                fault,
-                ..lossy(3, 3, 2)
-            },
-            20_000
-        )
-        .is_some()
-    );
+    let first_failure =
+        |fault| (0..40).find_map(|it| write_through_restarted_owner(fault, it).err());
+    assert_eq!(first_failure(Fault::None), None);
+    assert!(first_failure(Fault::TrustAfterRestart).is_some());
 }
 
 #[test]
 #[ignore = "second tier: slow"]
 fn the_model_catches_reuse_of_an_outdated_sync() {
-    let fault = Fault::ReuseOutdatedSync;
-    let setting = Setting {
-        fault,
-        ..lossy(3, 3, 2)
-    };
-    assert!(first_failing_seed(setting, 20_000).is_some());
+    assert!(catches(Fault::ReuseOutdatedSync, Bug::None, 20_000));
 }
 
 #[test]
 fn the_model_catches_a_skipped_sync() {
-    let bug = Bug::NoExchange;
-    assert!(
-        first_failing_seed(
-            Setting {
-                bug,
-                ..lossy(3, 3, 2)
-            },
-            100
-        )
-        .is_some()
-    );
+    assert!(catches(Fault::None, Bug::NoExchange, 100));
 }
 
 #[test]
 fn the_model_catches_replicas_that_send_no_notice() {
-    let bug = Bug::NoNotice;
-    assert!(
-        first_failing_seed(
-            Setting {
-                bug,
-                ..lossy(3, 3, 2)
-            },
-            100
-        )
-        .is_some()
-    );
+    assert!(catches(Fault::None, Bug::NoNotice, 100));
 }
 
 #[test]
 fn the_model_catches_an_unseated_claimant_that_does_not_read() {
-    let bug = Bug::NoReads;
-    assert!(
-        first_failing_seed(
-            Setting {
-                bug,
-                ..lossy(3, 3, 2)
-            },
-            100
-        )
-        .is_some()
-    );
+    assert!(catches(Fault::None, Bug::NoReads, 100));
 }

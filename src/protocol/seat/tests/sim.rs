@@ -1,7 +1,8 @@
 //! A simulated cluster for seat tests.
 //!
 //! Each partition holds one register: a set of increments, each of which returns the set's size.
-//! The run is single-threaded and determined by its seed.
+//! The run is single-threaded and determined by its seed. Each node runs a [`Seating`], and learns late of failures
+//! and of the members' reports.
 //!
 //! The checkers verify that:
 //! - the serialized increments of a partition have a total causal order that matches real time;
@@ -9,13 +10,19 @@
 //! - no epoch seats two incarnations;
 //! - W owners hold every acknowledged write.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Fault, node, table};
+use crate::membership::Capabilities;
+use crate::protocol::seat::seating::{self, Act, Clocks, Outcome, Placement, Seating};
 use crate::protocol::seat::{
-    Effect, Epoch, Input, Message, Notice, Partitions, Seats, Standing, decode, encode,
+    Epoch, Input, Message, Notice, Partitions, Preferences, Reports, Standing, decode,
 };
 use crate::types::{Hlc, MonoMs, NodeId, PartitionId};
+
+/// Gossip reaches every node within this time.
+const GOSSIP_MS: u64 = 300;
 
 /// A bug injected into the driver rather than the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,8 +138,18 @@ enum Event {
         at: usize,
         incarnation: u32,
     },
+    /// Gossip brings the reports to a node.
+    Learn {
+        at: usize,
+    },
+    HandedOver {
+        at: usize,
+        incarnation: u32,
+        ticket: u64,
+    },
     Start {
         op: usize,
+        at: usize,
     },
     ReadTimeout {
         op: usize,
@@ -164,7 +181,9 @@ pub(super) struct Op {
 }
 
 struct Machine {
-    seats: Seats,
+    seating: Seating,
+    /// The events that have waited since it stalled.
+    stalled: Option<Vec<Event>>,
     incarnation: u32,
     alive: bool,
     hlc: u64,
@@ -186,7 +205,10 @@ pub(super) struct Sim {
     pub(super) ops: Vec<Op>,
     pub(super) layouts: Vec<Vec<Vec<NodeId>>>,
     pub(super) messages: BTreeMap<(usize, usize), usize>,
-    pub(super) log: Vec<(usize, Effect)>,
+    /// What the nodes are to learn. The syncs of a lagging claimant wait until it has caught up.
+    reports: Reports,
+    /// For each partition, the nodes that have served it in turn.
+    pub(super) servers: Vec<Vec<usize>>,
     /// When the last frame of a link arrives.
     arrives: BTreeMap<(usize, usize), u64>,
     drawn: u64,
@@ -208,7 +230,8 @@ impl Sim {
             ops: Vec::new(),
             layouts: live,
             messages: BTreeMap::new(),
-            log: Vec::new(),
+            reports: Reports::default(),
+            servers: vec![Vec::new(); usize::from(setting.partitions)],
             arrives: BTreeMap::new(),
             drawn: 0,
             queue: BTreeMap::new(),
@@ -219,9 +242,9 @@ impl Sim {
             next_exchange: 0,
         };
         for at in 0..usize::from(setting.nodes) {
-            let seats = sim.fresh(at);
             sim.machines.push(Machine {
-                seats,
+                seating: sim.fresh(at),
+                stalled: None,
                 incarnation: 0,
                 alive: true,
                 hlc: 1 + at as u64,
@@ -234,34 +257,58 @@ impl Sim {
             });
         }
         for at in 0..sim.machines.len() {
+            sim.learn(at, Reports::default());
             sim.give_layouts(at);
         }
         sim
     }
 
-    fn fresh(&self, at: usize) -> Seats {
-        let mut seats = Seats::new(id(at));
-        seats.fault = self.setting.fault;
-        seats
+    fn fresh(&self, at: usize) -> Seating {
+        let mut seating = Seating::new(id(at));
+        seating.seats.fault = self.setting.fault;
+        seating
     }
 
     pub(super) fn give_layouts(&mut self, at: usize) {
-        let input = Input::LayoutsChanged {
+        let placement = Placement {
             live: self.layouts.clone(),
             n: self.setting.n,
             w: self.setting.w,
+            has_fallbacks: false,
         };
-        self.step(at, input);
+        self.react(at, seating::Event::Placed(placement));
+    }
+
+    fn learn(&mut self, at: usize, reports: Reports) {
+        let preferences = Preferences::new(reports, Capabilities::all(), self.setting.partitions);
+        self.react(at, seating::Event::Preferred(preferences));
+    }
+
+    /// Changes the members' reports. Each node learns of that on its own.
+    pub(super) fn report(&mut self, change: impl FnOnce(&mut Reports)) {
+        change(&mut self.reports);
+        self.gossip();
+    }
+
+    fn gossip(&mut self) {
+        for at in 0..self.machines.len() {
+            let after = 1 + self.rng.below(GOSSIP_MS);
+            self.schedule(after, Event::Learn { at });
+        }
     }
 
     pub(super) fn standing(&self, at: usize, partition: u16) -> Standing {
-        self.machines[at].seats.standing(PartitionId(partition))
+        self.machines[at]
+            .seating
+            .map()
+            .standing(PartitionId(partition))
     }
 
     // Faults and the network.
 
     pub(super) fn crash(&mut self, at: usize) {
         self.machines[at].alive = false;
+        self.machines[at].stalled = None;
         self.detect_all();
     }
 
@@ -269,9 +316,9 @@ impl Sim {
         if self.machines[at].alive {
             return;
         }
-        let seats = self.fresh(at);
+        let seating = self.fresh(at);
         let machine = &mut self.machines[at];
-        machine.seats = seats;
+        let saved = std::mem::replace(&mut machine.seating, seating);
         machine.incarnation += 1;
         machine.alive = true;
         machine.down.clear();
@@ -280,8 +327,10 @@ impl Sim {
         machine.tick_at = None;
         // The hybrid clock is leased, so it restarts above every time that it issued or received.
         machine.hlc += 1000;
+        self.learn(at, saved.preferences().reports().clone());
         self.give_layouts(at);
         self.detect_all();
+        self.gossip();
     }
 
     pub(super) fn cut(&mut self, a: usize, b: usize) {
@@ -298,6 +347,29 @@ impl Sim {
     pub(super) fn heal(&mut self) {
         self.cut.clear();
         self.detect_all();
+        self.gossip();
+    }
+
+    /// Brings back one link.
+    pub(super) fn mend(&mut self, a: usize, b: usize) {
+        self.cut.remove(&(a, b));
+        self.cut.remove(&(b, a));
+        self.detect_all();
+    }
+
+    /// Cuts a node off from all others.
+    pub(super) fn isolate(&mut self, at: usize) {
+        for other in (0..self.machines.len()).filter(|other| *other != at) {
+            self.cut(at, other);
+        }
+    }
+
+    /// Stops a node until [`Self::wake`]. Its frames and timers wait.
+    pub(super) fn stall(&mut self, at: usize) {
+        if self.is_alive(at) {
+            self.machines[at].stalled.get_or_insert_default();
+            self.detect_all();
+        }
     }
 
     pub(super) fn calm_down(&mut self) {
@@ -307,7 +379,11 @@ impl Sim {
         self.heal();
         for at in 0..self.machines.len() {
             self.restart(at);
+            if self.machines[at].stalled.is_some() {
+                self.wake(at);
+            }
         }
+        self.report(|reports| *reports = Reports::default());
     }
 
     fn detect_all(&mut self) {
@@ -321,16 +397,21 @@ impl Sim {
         }
     }
 
-    /// Makes a node detect a stall.
+    /// Makes a node detect a stall, and handle what has waited for it.
     pub(super) fn wake(&mut self, at: usize) {
-        if self.machines[at].alive {
-            self.step(at, Input::StoodStill);
+        if !self.machines[at].alive {
+            return;
+        }
+        self.step(at, Input::StoodStill);
+        if let Some(waiting) = self.machines[at].stalled.take() {
+            waiting.into_iter().for_each(|it| self.handle_event(it));
+            self.detect_all();
         }
     }
 
     /// Makes `by` wrongly consider `of` down for a while.
     pub(super) fn suspect(&mut self, by: usize, of: usize) {
-        if by != of && self.machines[by].alive && self.machines[by].down.insert(of) {
+        if by != of && self.is_running(by) && self.machines[by].down.insert(of) {
             self.believe(by, of, false);
         }
         let after = 20 + self.rng.below(2000);
@@ -393,6 +474,17 @@ impl Sim {
     }
 
     fn handle_event(&mut self, event: Event) {
+        let (Event::Deliver { to: at, .. }
+        | Event::Detect { by: at, .. }
+        | Event::Tick { at, .. }
+        | Event::Learn { at }
+        | Event::HandedOver { at, .. }
+        | Event::Start { at, .. }
+        | Event::ReadTimeout { at, .. }
+        | Event::AskAgain { at, .. }) = event;
+        if let Some(waiting) = &mut self.machines[at].stalled {
+            return waiting.push(event);
+        }
         match event {
             Event::Deliver {
                 from,
@@ -401,9 +493,7 @@ impl Sim {
                 hlc,
                 packet,
             } => {
-                let same =
-                    self.machines[to].incarnation == incarnations.1 && self.machines[to].alive;
-                if same
+                if self.runs(to, incarnations.1)
                     && !self.cut.contains(&(from, to))
                     && self.machines[from].incarnation == incarnations.0
                 {
@@ -411,43 +501,32 @@ impl Sim {
                     self.deliver(from, to, packet);
                 }
             }
-            Event::Detect { by, of } => {
-                let reaches = self.machines[of].alive
-                    && !self.cut.contains(&(by, of))
-                    && !self.cut.contains(&(of, by));
-                let incarnation = self.machines[of].incarnation;
-                let machine = &mut self.machines[by];
-                if !machine.alive {
-                    return;
-                }
-                let seen = machine.incarnations.insert(of, incarnation).unwrap_or(0);
-                if reaches && seen != incarnation && machine.down.insert(of) {
-                    self.believe(by, of, false);
-                }
-                let machine = &mut self.machines[by];
-                let changed = if reaches {
-                    machine.down.remove(&of)
-                } else {
-                    machine.down.insert(of)
-                };
-                if changed {
-                    self.believe(by, of, reaches);
-                }
-            }
+            Event::Detect { by, of } => self.detect(by, of),
             Event::Tick { at, incarnation } => {
-                let machine = &mut self.machines[at];
-                if machine.incarnation == incarnation
-                    && machine.alive
-                    && machine.tick_at == Some(self.now)
-                {
-                    machine.tick_at = None;
-                    self.step(at, Input::Ticked);
+                let is_due = self.machines[at].tick_at.is_some_and(|due| due <= self.now);
+                if self.runs(at, incarnation) && is_due {
+                    self.machines[at].tick_at = None;
+                    self.react(at, seating::Event::Due);
                 }
             }
-            Event::Start { op } => {
-                let origin = self.ops[op].origin;
-                if self.machines[origin].alive {
-                    self.handle(op, origin, 0);
+            Event::Learn { at } => {
+                let hears = |from| from != at && self.reaches(at, from);
+                if self.is_alive(at) && (0..self.machines.len()).any(hears) {
+                    self.learn(at, self.reports.clone());
+                }
+            }
+            Event::HandedOver {
+                at,
+                incarnation,
+                ticket,
+            } => {
+                if self.runs(at, incarnation) {
+                    self.react(at, seating::Event::HandedOver(ticket));
+                }
+            }
+            Event::Start { op, at } => {
+                if self.is_alive(at) {
+                    self.handle(op, at, 0);
                 }
             }
             Event::ReadTimeout {
@@ -455,11 +534,7 @@ impl Sim {
                 at,
                 incarnation,
             } => {
-                let machine = &self.machines[at];
-                if machine.incarnation == incarnation
-                    && machine.alive
-                    && self.ops[op].coordinator == at
-                {
+                if self.runs(at, incarnation) && self.ops[op].coordinator == at {
                     self.begin(op, at, None);
                 }
             }
@@ -468,7 +543,7 @@ impl Sim {
                 at,
                 incarnation,
             } => {
-                if self.machines[at].incarnation == incarnation && self.machines[at].alive {
+                if self.runs(at, incarnation) {
                     self.ask(id, at);
                 }
             }
@@ -477,21 +552,53 @@ impl Sim {
 
     // A node.
 
+    /// Brings a node's verdict on a peer up to date.
+    fn detect(&mut self, by: usize, of: usize) {
+        let (reaches, incarnation) = (self.reaches(by, of), self.machines[of].incarnation);
+        let machine = &mut self.machines[by];
+        if !machine.alive {
+            return;
+        }
+        let seen = machine.incarnations.insert(of, incarnation).unwrap_or(0);
+        if reaches && seen != incarnation && machine.down.insert(of) {
+            self.believe(by, of, false);
+        }
+        let machine = &mut self.machines[by];
+        let changed = if reaches {
+            machine.down.remove(&of)
+        } else {
+            machine.down.insert(of)
+        };
+        if changed {
+            self.believe(by, of, reaches);
+        }
+    }
+
     fn step(&mut self, at: usize, input: Input) {
+        self.react(at, seating::Event::Input(input));
+    }
+
+    fn react(&mut self, at: usize, event: seating::Event<'_>) {
         let machine = &mut self.machines[at];
-        machine.hlc += 1;
-        let mut effects = Vec::new();
-        let hlc = Hlc(machine.hlc);
-        machine
-            .seats
-            .step(MonoMs(self.now), hlc, input, &mut effects);
-        for effect in effects {
-            self.log.push((at, effect.clone()));
-            self.execute(at, effect);
+        let (hlc, mut outcome) = (Cell::new(machine.hlc), Outcome::default());
+        let next_hlc = &|| Hlc(hlc.replace(hlc.get() + 1) + 1);
+        let now = MonoMs(self.now);
+        let clocks = Clocks { now, next_hlc };
+        machine.seating.handle(clocks, event, &mut outcome);
+        machine.hlc = hlc.get();
+        for act in outcome.acts {
+            self.execute(at, act);
+        }
+        if let Some(of) = outcome.challenged.map(node_index) {
+            let after = 1 + self.rng.below(150);
+            self.schedule(after, Event::Detect { by: at, of });
         }
         self.check(at);
         let machine = &mut self.machines[at];
-        let due = machine.seats.deadline().map(|due| due.0.max(self.now + 1));
+        let due = machine
+            .seating
+            .deadline()
+            .map(|due| due.0.max(self.now + 1));
         if due.is_some() && machine.tick_at.is_none_or(|tick| Some(tick) != due) {
             machine.tick_at = due;
             let incarnation = machine.incarnation;
@@ -500,17 +607,14 @@ impl Sim {
         }
     }
 
-    fn execute(&mut self, at: usize, effect: Effect) {
-        match effect {
-            Effect::Send { to, message } => {
+    fn execute(&mut self, at: usize, act: Act) {
+        match act {
+            Act::Send { to, body } => {
                 if let Message::Yield {
                     hlc, partitions, ..
-                } = &message
+                } = decode(&body).unwrap()
                 {
-                    let epoch = Epoch {
-                        hlc: *hlc,
-                        node: to,
-                    };
+                    let epoch = Epoch { hlc, node: to };
                     for partition in partitions.iter() {
                         let yielded = &mut self.machines[at].yielded;
                         let latest = yielded.entry(partition.0).or_insert(epoch);
@@ -518,13 +622,14 @@ impl Sim {
                     }
                 }
                 *self.messages.entry((at, node_index(to))).or_default() += 1;
-                let mut bytes = Vec::new();
-                encode(&message, &mut bytes);
-                self.send(at, node_index(to), &Packet::Seat(bytes));
+                self.send(at, node_index(to), &Packet::Seat(body));
             }
-            Effect::HandOver { partitions, to } => {
-                for partition in partitions.iter() {
-                    let set = self.machines[at].sets[usize::from(partition.0)].clone();
+            Act::HandOver {
+                ticket,
+                partitions,
+                to,
+            } => {
+                for (partition, set) in self.sets(at, partitions.iter()) {
                     let packet = Packet::Delta {
                         op: None,
                         partition,
@@ -533,8 +638,16 @@ impl Sim {
                     };
                     self.send(at, node_index(to), &packet);
                 }
+                let incarnation = self.machines[at].incarnation;
+                let after = self.rng.below(2 * self.setting.delay_ms);
+                let event = Event::HandedOver {
+                    at,
+                    incarnation,
+                    ticket,
+                };
+                self.schedule(after, event);
             }
-            Effect::Exchange {
+            Act::Exchange {
                 claim,
                 partitions,
                 with,
@@ -543,7 +656,7 @@ impl Sim {
                     self.exchange(at, claim, &partitions, node_index(with));
                 }
             }
-            Effect::Seated { .. } | Effect::Unseated { .. } | Effect::Publish => {}
+            Act::Seated(_) | Act::Unseated(..) | Act::Publish => {}
         }
     }
 
@@ -577,7 +690,9 @@ impl Sim {
         };
         let sets = self.sets(at, partitions.iter());
         let with = *with;
-        self.send(at, with, &Packet::Ask { id, sets });
+        if !self.reports.lagging.contains(&self::id(at)) {
+            self.send(at, with, &Packet::Ask { id, sets });
+        }
         let incarnation = self.machines[at].incarnation;
         self.schedule(
             60,
@@ -609,9 +724,8 @@ impl Sim {
     fn deliver(&mut self, from: usize, to: usize, packet: Packet) {
         match packet {
             Packet::Seat(bytes) => {
-                let message = decode(&bytes).expect("we encoded it");
-                let from = id(from);
-                self.step(to, Input::Received { from, message });
+                let (from, body) = (id(from), &bytes[..]);
+                self.react(to, seating::Event::Frame { from, body });
             }
             Packet::Delta {
                 op,
@@ -629,7 +743,7 @@ impl Sim {
             }
             Packet::Read { op } => {
                 let partition = PartitionId(self.ops[op].partition);
-                let map = self.machines[to].seats.map();
+                let map = self.machines[to].seating.map();
                 let answer = Packet::Answer {
                     op,
                     set: self.machines[to].sets[usize::from(partition.0)].clone(),
@@ -678,7 +792,7 @@ impl Sim {
             origin,
             ..Op::default()
         });
-        self.schedule(0, Event::Start { op });
+        self.schedule(0, Event::Start { op, at: origin });
         op
     }
 
@@ -687,7 +801,7 @@ impl Sim {
             return;
         }
         let partition = PartitionId(self.ops[op].partition);
-        let map = self.machines[at].seats.map();
+        let map = self.machines[at].seating.map();
         match map.standing(partition) {
             Standing::Seated { epoch } => self.begin(op, at, Some(epoch)),
             Standing::Unseated { .. } if map.promised(partition).node == id(at) => {
@@ -723,7 +837,8 @@ impl Sim {
                 } else if self.ops[op].tries < 300 {
                     // The command was refused without running, so it can be retried.
                     self.ops[op].tries += 1;
-                    self.schedule(10, Event::Start { op });
+                    let at = self.ops[op].origin;
+                    self.schedule(10, Event::Start { op, at });
                 }
             }
         }
@@ -757,7 +872,7 @@ impl Sim {
         let read = self.enough(partition, &self.ops[op].reads, |n, w| n - w + 1);
         if read || self.setting.bug == Bug::NoReads {
             let epoch = self.ops[op].epoch;
-            let map = self.machines[at].seats.map();
+            let map = self.machines[at].seating.map();
             let mine = Some(map.promised(PartitionId(partition))) == epoch;
             self.begin(op, at, epoch.filter(|_| mine));
         }
@@ -777,7 +892,7 @@ impl Sim {
         record.epoch = epoch;
         record.seen = seen.clone();
         record.acks = BTreeSet::from([at]);
-        let map = self.machines[at].seats.map();
+        let map = self.machines[at].seating.map();
         for to in self.owners(partition.0) {
             if to != at {
                 let packet = Packet::Delta {
@@ -800,7 +915,7 @@ impl Sim {
         partition: PartitionId,
         stamp: Option<Epoch>,
     ) {
-        let map = self.machines[at].seats.map();
+        let map = self.machines[at].seating.map();
         let notice = map.observe_write(partition, stamp, id(from));
         let notice = notice.filter(|_| self.setting.bug != Bug::NoNotice);
         if notice.is_some() {
@@ -831,7 +946,7 @@ impl Sim {
         if record.acked.is_some() || !self.enough(partition, &record.acks, |_, w| w) {
             return;
         }
-        let map = self.machines[at].seats.map();
+        let map = self.machines[at].seating.map();
         let still = record.epoch == Some(map.promised(PartitionId(partition)));
         let record = &mut self.ops[op];
         record.clean = still && !record.noticed;
@@ -842,11 +957,16 @@ impl Sim {
 
     fn check(&mut self, at: usize) {
         let machine = &self.machines[at];
-        let map = machine.seats.map();
+        let map = machine.seating.map();
         for partition in 0..self.setting.partitions {
             let Standing::Seated { epoch } = map.standing(PartitionId(partition)) else {
                 continue;
             };
+            let servers = &mut self.servers[usize::from(partition)];
+            let is_new = !self.seated.contains_key(&(partition, epoch));
+            if is_new && servers.last() != Some(&at) {
+                servers.push(at);
+            }
             let yielded = machine.yielded.get(&partition);
             if yielded.is_some_and(|yielded| *yielded >= epoch) || epoch.node != id(at) {
                 self.violation = Some(format!(
@@ -926,29 +1046,48 @@ impl Sim {
         self.machines[at].alive
     }
 
-    /// The live nodes that are seated in `partition`.
+    fn is_running(&self, at: usize) -> bool {
+        self.is_alive(at) && self.machines[at].stalled.is_none()
+    }
+
+    fn runs(&self, at: usize, incarnation: u32) -> bool {
+        self.is_alive(at) && self.machines[at].incarnation == incarnation
+    }
+
+    fn reaches(&self, by: usize, of: usize) -> bool {
+        self.is_running(of) && !self.cut.contains(&(by, of)) && !self.cut.contains(&(of, by))
+    }
+
+    /// The running nodes that are seated in `partition`.
     pub(super) fn seats_of(&self, partition: u16) -> Vec<usize> {
         (0..self.machines.len())
-            .filter(|at| self.machines[*at].alive)
+            .filter(|at| self.is_running(*at))
             .filter(|at| matches!(self.standing(*at, partition), Standing::Seated { .. }))
             .collect()
     }
 
-    /// Checks that each partition's first owner is its only seat, as it must be in a settled
-    /// cluster.
+    /// Checks that each partition has one seat, as it must in a settled cluster, and that all owners name it. With
+    /// several partitions, that is the first owner.
     pub(super) fn quiescent(&self) -> Result<(), String> {
         for partition in 0..self.setting.partitions {
             let first = node_index(self.layouts[0][usize::from(partition)][0]);
             let seats = self.seats_of(partition);
-            if seats != [first] {
-                return Err(format!("{partition}: {seats:?} are seated, not {first}"));
+            let seat = seats.first().filter(|_| self.setting.partitions == 1);
+            let seat = seat.copied().unwrap_or(first);
+            if seats != [seat] {
+                return Err(format!("{partition}: {seats:?} are seated, not {seat}"));
+            }
+            let named = Standing::Elsewhere { seat: id(seat) };
+            let mut others = self.owners(partition).into_iter().filter(|at| *at != seat);
+            if let Some(at) = others.find(|at| self.standing(*at, partition) != named) {
+                return Err(format!("{partition}: {at} does not name {seat}"));
             }
         }
         Ok(())
     }
 }
 
-fn id(at: usize) -> NodeId {
+pub(super) fn id(at: usize) -> NodeId {
     node(at as u8 + 1)
 }
 

@@ -1,22 +1,26 @@
-//! Gives the seat state machines their view of the layouts: the ranked owners of each partition, and the write quorum.
+//! Gives the seat state machines the layouts, the write quorum and the members' reports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::control::Control;
-use crate::control::incumbent::Tenure;
-use crate::membership::{drained, refuses};
-use crate::protocol::seat::Input;
+use crate::membership::gathering::gathered_on;
+use crate::membership::lag::lagging;
+use crate::membership::{Capabilities, drained, impaired, refuses};
+use crate::protocol::seat::seating::{Event, Placement};
+use crate::protocol::seat::{Input, Preferences, Reports};
 use crate::ring::Layout;
 use crate::types::planted::{Wrong, inject};
-use crate::types::{ColdSort as _, NodeId, PartitionId};
+use crate::types::{NodeId, PartitionId};
 
 impl Control {
     /// The fewest owners that claims and partition moves assume to hold an acknowledged write. A strong write needs
-    /// only a majority, even if `cluster.w` is higher.
+    /// only a majority, even if `cluster.w` is higher. So does a write for which fallbacks can stand in.
     pub(in crate::control) fn write_quorum(&self) -> u8 {
         let w = self.node.config.load().cluster.w;
-        let needs_majorities = self.node.transactions.needs_majorities(&self.node.keyspace);
+        let routing = self.node.routing();
+        let needs_majorities = routing.owner_quorum() < routing.w
+            || self.node.transactions.needs_majorities(&self.node.keyspace);
         inject!(Wrong::StrongClaimFollowsW, needs_majorities = false);
         if !needs_majorities {
             return w;
@@ -30,58 +34,67 @@ impl Control {
         sizes.filter(|n| *n > 2).fold(w, |w, n| w.min(n / 2 + 1))
     }
 
-    /// Handles a change of the live layouts, of W or of the owners' ranking.
+    /// Handles a change of the live layouts or of W.
     pub(in crate::control) fn layouts_changed(&mut self) {
         self.quorum_of_seats = self.write_quorum();
-        self.tenure = self.current_tenure();
-        self.seating.set_sticky(self.tenure != Tenure::ByRank);
-        let has_spare = |it: &Arc<Layout>| it.members().len() > it.replicas();
-        let is_sloppy = self.node.config.load().cluster.sloppy;
-        self.seating
-            .set_fallbacks(is_sloppy && self.layouts.live().iter().any(has_spare));
-        let host = match self.tenure {
-            Tenure::ByRank => self.gathered_on,
-            Tenure::Sticky(incumbent) => incumbent,
-        };
         self.mark_removed_down();
         if self.layouts.live().is_empty() {
             return self.publish();
         }
-        // The seats of local keys never gather. Their writes wait for no sync, so a lag does not matter either.
-        let zone_acts = self.step_zone_seats(&self.ranking(None, &BTreeSet::new()));
-        self.step_cluster_seats(self.ranking(host, self.seating.lagging()), zone_acts);
+        let members = self.zone_members();
+        if let Some(zone) = &mut self.zone {
+            zone.members = members;
+        }
+        self.step_both(Event::Placed(self.placement()));
         self.report_rebuild_state();
         self.publish();
     }
 
-    /// The live layouts for a seat machine. Healthy owners rank first, then impaired, drained and read-only ones. Among
-    /// equals, `host` is first, and those that lag are last.
-    fn ranking(&self, host: Option<NodeId>, lagging: &BTreeSet<NodeId>) -> Input {
-        let (live, facts) = (self.layouts.live(), self.gossip.state().facts());
-        let (drained, refuses) = (drained(facts), refuses(facts));
+    fn placement(&self) -> Placement {
         let owners = |layout: &Layout, partition| -> Vec<NodeId> {
             let mut owners: Vec<_> = layout.owners(partition).collect();
             if owners.iter().all(|owner| self.is_removed(*owner)) {
                 // No write needs a quorum of them: see `control::routing_table`.
                 owners.clear();
             }
-            owners.cold_sort_by_key(|owner| {
-                let is_impaired = self.impaired.contains_key(owner);
-                let health = (refuses.contains(owner), drained.get(owner), is_impaired);
-                (health, Some(*owner) != host, lagging.contains(owner))
-            });
             owners
         };
         let table = |layout: &Arc<Layout>| -> Vec<Vec<NodeId>> {
             let ids = (0..layout.partitions()).map(PartitionId);
             ids.map(|partition| owners(layout, partition)).collect()
         };
+        let live = self.layouts.live();
         let n = live.iter().map(|layout| layout.replicas() as u8).max();
-        Input::LayoutsChanged {
+        let has_spare = |it: &Arc<Layout>| it.members().len() > it.replicas();
+        Placement {
             live: live.iter().map(table).collect(),
             n: n.unwrap_or(1),
             w: self.quorum_of_seats,
+            has_fallbacks: self.node.config.load().cluster.sloppy && live.iter().any(has_spare),
         }
+    }
+
+    /// Passes the members' reports to the seat machines, after gossip or a save may have changed them.
+    pub(in crate::control) fn reports_changed(&mut self) {
+        let (me, state) = (self.node.id, self.gossip.state());
+        let facts = state.facts();
+        let mut behind = lagging(facts, |holder| holder != me && !self.is_removed(holder));
+        // The peers hear only of a report that this node has saved.
+        behind.extend(lagging(self.memory.state().facts(), |holder| holder == me));
+        let reports = Reports {
+            read_only: refuses(facts),
+            drained: drained(facts),
+            impaired: impaired(facts),
+            lagging: behind,
+            host: gathered_on(facts),
+        };
+        // A start has no routing table yet, so the capabilities come from gossip.
+        let announced = state.members().present().map(Capabilities::of);
+        let capabilities = announced.fold(Capabilities::all(), Capabilities::intersection);
+        let partitions = self.node.keyspace.partition_count();
+        let preferences = Preferences::new(reports, capabilities, partitions);
+        self.step_both(Event::Preferred(preferences));
+        self.publish();
     }
 
     /// Marks removed members as down, so that no seat waits for them. They own partitions until their layouts retire,

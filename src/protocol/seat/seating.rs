@@ -1,4 +1,4 @@
-//! Orders the effects of the seat machine.
+//! The seat machine as a driver uses it: with ranked owners (`rank`), and with its effects in a safe order.
 //!
 //! A node that gives up a seat first sends its pending writes to the claimant (the *handover*), and then grants the
 //! claim (the *yield*). The yield must not overtake those writes. So the effects after a handover wait for the workers,
@@ -8,8 +8,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::protocol::seat::{Effect, Input, Partitions, SeatMap, Seats, decode, encode};
-use crate::types::{Hlc, MonoMs, NodeId};
+use super::{Effect, Input, Partitions, Preferences, SeatMap, Seats, decode, encode};
+use crate::types::{ColdSort as _, Hlc, MonoMs, NodeId};
 
 /// The longest wait for a handover, half of the failure detector's timeout. A claimant that is silent for this long is
 /// about to be marked down.
@@ -53,10 +53,56 @@ pub enum Act {
     Unseated(Partitions, NodeId),
 }
 
-/// The seat state machine, with a queue that orders its effects around handovers.
+/// The owners of the partitions, and their quorums.
+#[derive(Clone, Debug)]
+pub(crate) struct Placement {
+    /// For each live layout, the older one first, the owners of each partition in the layout's order.
+    pub(crate) live: Vec<Vec<Vec<NodeId>>>,
+    pub(crate) n: u8,
+    pub(crate) w: u8,
+    /// Fallbacks can count towards W in place of owners.
+    pub(crate) has_fallbacks: bool,
+}
+
+/// What [`Seating`] reacts to.
+#[derive(Clone, Debug)]
+pub(crate) enum Event<'a> {
+    Input(Input),
+    Placed(Placement),
+    /// The members' reports, or their capabilities, may have changed.
+    Preferred(Preferences),
+    /// A seat frame has arrived. A malformed one is logged and ignored.
+    Frame {
+        from: NodeId,
+        body: &'a [u8],
+    },
+    /// The workers have completed the handover with this ticket.
+    HandedOver(u64),
+    /// [`Seating::deadline`] has passed.
+    Due,
+}
+
+/// The time of an event.
+#[derive(Clone, Copy)]
+pub(crate) struct Clocks<'a> {
+    pub(crate) now: MonoMs,
+    /// Gives a fresh time of the node's hybrid clock at each call.
+    pub(crate) next_hlc: &'a dyn Fn() -> Hlc,
+}
+
+/// What the driver does after some events.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) acts: Vec<Act>,
+    /// The incumbent, if its successor has begun to wait for this node to find it down. The driver probes it.
+    pub(crate) challenged: Option<NodeId>,
+}
+
+/// The seat state machine, with the ranking of the owners and a queue that orders its effects around handovers.
 #[derive(Debug)]
 pub struct Seating {
-    seats: Seats,
+    pub(super) seats: Seats,
+    placement: Option<Placement>,
     /// Effects that wait for the current handover.
     waiting: VecDeque<Effect>,
     /// The ticket and the deadline of the running handover.
@@ -67,8 +113,15 @@ pub struct Seating {
 impl Seating {
     /// A node that has just started.
     pub fn new(me: NodeId) -> Self {
+        Self::with_preferences(me, Preferences::default())
+    }
+
+    pub(super) fn with_preferences(me: NodeId, preferences: Preferences) -> Self {
+        let mut seats = Seats::new(me);
+        seats.preferences = Arc::new(preferences);
         Self {
-            seats: Seats::new(me),
+            seats,
+            placement: None,
             waiting: VecDeque::new(),
             handing: None,
             tickets: 0,
@@ -80,19 +133,9 @@ impl Seating {
         self.seats.map()
     }
 
-    /// See [`Seats::set_sticky`].
-    pub(crate) fn set_sticky(&mut self, is_sticky: bool) {
-        self.seats.set_sticky(is_sticky);
-    }
-
-    /// See [`Seats::lagging`].
-    pub(crate) fn lagging(&self) -> &BTreeSet<NodeId> {
-        &self.seats.lagging
-    }
-
-    /// Sets the members that lag. A new ranking must follow.
-    pub(crate) fn set_lagging(&mut self, members: BTreeSet<NodeId>) {
-        self.seats.lagging = members;
+    /// The preferences by which the owners are ranked now.
+    pub(crate) fn preferences(&self) -> &Arc<Preferences> {
+        &self.seats.preferences
     }
 
     /// See [`Seats::disputed`].
@@ -110,40 +153,53 @@ impl Seating {
         self.seats.round_trip_ms = ms;
     }
 
-    /// See [`Seats::has_fallbacks`]. New layouts must follow.
-    pub(crate) fn set_fallbacks(&mut self, has_fallbacks: bool) {
-        self.seats.has_fallbacks = has_fallbacks;
-    }
-
-    /// See [`Seats::incumbent`].
-    pub(crate) fn incumbent(&self) -> Option<NodeId> {
-        self.seats.incumbent()
-    }
-
-    /// See [`Seats::take_challenged`].
-    pub(crate) fn take_challenged(&mut self) -> Option<NodeId> {
-        self.seats.take_challenged()
-    }
-
     /// When [`Self::ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
         let handing = self.handing.map(|(_, until)| until);
         self.seats.deadline().into_iter().chain(handing).min()
     }
 
-    /// Takes one input; `hlc` is a fresh time of the node's hybrid clock.
-    pub fn step(&mut self, now: MonoMs, hlc: Hlc, input: Input, acts: &mut Vec<Act>) {
-        let mut effects = Vec::new();
-        self.seats.step(now, hlc, input, &mut effects);
-        for effect in effects {
-            // A publish skips the queue, so that workers stop coordinating at once.
-            if effect == Effect::Publish {
-                acts.push(Act::Publish);
-            } else {
-                self.waiting.push_back(effect);
+    /// Handles an event, and ranks the owners again if it has changed their order.
+    pub(crate) fn handle(&mut self, clocks: Clocks<'_>, event: Event<'_>, outcome: &mut Outcome) {
+        let acts = &mut outcome.acts;
+        match event {
+            Event::Input(input) => self.step_machine(clocks, input, acts),
+            Event::Placed(placement) => {
+                self.placement = Some(placement);
+                self.rank(clocks, acts);
+            }
+            Event::Preferred(mut preferences) => {
+                preferences.follow(self.seats.incumbent());
+                if preferences != *self.seats.preferences {
+                    self.seats.preferences = Arc::new(preferences);
+                    self.rank(clocks, acts);
+                }
+            }
+            Event::Frame { from, body } => match decode(body) {
+                Ok(message) => self.step_machine(clocks, Input::Received { from, message }, acts),
+                Err(error) => tracing::warn!(%from, %error, "malformed seat message"),
+            },
+            Event::HandedOver(ticket) => self.handed_over(clocks.now, ticket, acts),
+            Event::Due => {
+                self.handing.take_if(|(_, until)| *until <= clocks.now);
+                self.drain_effects(clocks.now, acts);
+                if self.seats.deadline().is_some_and(|due| due <= clocks.now) {
+                    self.step_machine(clocks, Input::Ticked, acts);
+                }
             }
         }
-        self.drain_effects(now, acts);
+        // A new ranking can make this node claim, and so make it the incumbent.
+        while !self.seats.preferences.follows(self.seats.incumbent()) {
+            let incumbent = self.seats.incumbent();
+            Arc::make_mut(&mut self.seats.preferences).follow(incumbent);
+            self.rank(clocks, acts);
+        }
+        outcome.challenged = self.seats.challenged.take().or(outcome.challenged);
+    }
+
+    /// Takes one input; `hlc` is a fresh time of the node's hybrid clock.
+    pub fn step(&mut self, now: MonoMs, hlc: Hlc, input: Input, acts: &mut Vec<Act>) {
+        self.handle_at(now, hlc, Event::Input(input), acts);
     }
 
     /// Handles a seat frame. A malformed one is logged and ignored.
@@ -155,29 +211,53 @@ impl Seating {
         acts: &mut Vec<Act>,
     ) {
         let (from, body) = message;
-        match decode(body) {
-            Ok(message) => self.step(now, hlc, Input::Received { from, message }, acts),
-            Err(error) => tracing::warn!(%from, %error, "malformed seat message"),
-        }
+        self.handle_at(now, hlc, Event::Frame { from, body }, acts);
     }
 
     /// Handles expired deadlines.
     pub fn ticked(&mut self, now: MonoMs, hlc: Hlc, acts: &mut Vec<Act>) {
-        if self.handing.is_some_and(|(_, until)| until <= now) {
-            self.handing = None;
-            self.drain_effects(now, acts);
-        }
-        if self.seats.deadline().is_some_and(|due| due <= now) {
-            self.step(now, hlc, Input::Ticked, acts);
-        }
+        self.handle_at(now, hlc, Event::Due, acts);
     }
 
     /// Completes a handover and releases the effects queued after it.
     pub fn handed_over(&mut self, now: MonoMs, ticket: u64, acts: &mut Vec<Act>) {
-        if self.handing.is_some_and(|(number, _)| number == ticket) {
-            self.handing = None;
-            self.drain_effects(now, acts);
+        self.handing.take_if(|(number, _)| *number == ticket);
+        self.drain_effects(now, acts);
+    }
+
+    /// Without preferences, an event steps the machine at most once, so one hybrid time is enough.
+    fn handle_at(&mut self, now: MonoMs, hlc: Hlc, event: Event<'_>, acts: &mut Vec<Act>) {
+        let (next_hlc, mut outcome) = (&|| hlc, Outcome::default());
+        self.handle(Clocks { now, next_hlc }, event, &mut outcome);
+        acts.append(&mut outcome.acts);
+    }
+
+    /// Gives the machine the owners in the order of their ranks.
+    fn rank(&mut self, clocks: Clocks<'_>, acts: &mut Vec<Act>) {
+        let Some(mut placement) = self.placement.clone() else {
+            return;
+        };
+        for owners in placement.live.iter_mut().flatten() {
+            owners.cold_sort_by_key(|owner| self.seats.preferences.rank(*owner));
         }
+        self.seats.has_fallbacks = placement.has_fallbacks;
+        let Placement { live, n, w, .. } = placement;
+        self.step_machine(clocks, Input::LayoutsChanged { live, n, w }, acts);
+    }
+
+    fn step_machine(&mut self, clocks: Clocks<'_>, input: Input, acts: &mut Vec<Act>) {
+        let mut effects = Vec::new();
+        self.seats
+            .step(clocks.now, (clocks.next_hlc)(), input, &mut effects);
+        for effect in effects {
+            // A publish skips the queue, so that workers stop coordinating at once.
+            if effect == Effect::Publish {
+                acts.push(Act::Publish);
+            } else {
+                self.waiting.push_back(effect);
+            }
+        }
+        self.drain_effects(clocks.now, acts);
     }
 
     /// Turns queued effects into actions, up to and including the next handover.
