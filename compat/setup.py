@@ -59,6 +59,10 @@ SIDEKIQ_PACKAGES = [
     "ruby-sidekiq", "ruby-redis", "ruby-connection-pool", "ruby-rack", "ruby-rubygems",
     "ruby3.1", "libruby3.1", "libyaml-0-2", "libssl3",
 ]  # fmt: skip
+# PHP, phpredis, and their shared libraries that apt itself does not need.
+PHP_PACKAGES = [
+    "php8.2-cli", "php8.2-igbinary", "php8.2-redis", "libargon2-1", "libicu72", "libsodium23", "libssl3", "libxml2",
+]  # fmt: skip
 MAVEN_COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 # These programs run for seconds, so optimising them costs more than it saves.
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
@@ -66,7 +70,7 @@ GO_OPTIONS = ["-gcflags=all=-N -l -dwarf=false"]
 # It has no module of its own, and uses the pins of the suites.
 GO_BENCHMARK = HERE.parent / "benches" / "drivers" / "rueidis.go"
 # These take minutes to compile, so they are installed only with --only.
-ON_REQUEST = {"java", "go", "helpers"}
+ON_REQUEST = {"java", "go", "helpers", "java-helper"}
 STEP_TIMEOUT_S = 900
 
 
@@ -177,6 +181,14 @@ class Apt:
         for archive in sorted(folder.glob("*.deb")):
             run(["dpkg-deb", "-x", archive, into])
 
+    def unpack_or_refresh(self, packages: list[str], into: Path) -> None:
+        """Unpacks packages, with new lists if there are none or their packages are gone."""
+        try:
+            self.unpack(packages, into)
+        except Unavailable:
+            self.refresh()
+            self.unpack(packages, into)
+
     def unpack_redis(self, into):
         version = self.redis_version()
         self.unpack([f"{name}={version}" for name in DEBIAN_PACKAGES], into)
@@ -260,13 +272,19 @@ def make_sidekiq(root):
 
 def make_haproxy(root: Path) -> None:
     apt, into = Apt(root), root / "haproxy"
-    try:
-        apt.unpack(HAPROXY_PACKAGES, into)
-    except Unavailable:
-        apt.refresh()
-        apt.unpack(HAPROXY_PACKAGES, into)
+    apt.unpack_or_refresh(HAPROXY_PACKAGES, into)
     wrap(root, "haproxy", into / "usr" / "sbin" / "haproxy", ":".join(library_folders(into)))
     run([root / "bin" / "haproxy", "-v"])
+
+
+def make_php(root: Path) -> None:
+    apt, into = Apt(root), root / "php"
+    shutil.rmtree(into, ignore_errors=True)
+    apt.unpack_or_refresh(PHP_PACKAGES, into)
+    extensions = [next(into.glob(f"usr/lib/php/*/{name}.so")) for name in ("igbinary", "redis")]
+    (into / "php.ini").write_text("".join(f'extension="{path}"\n' for path in extensions))
+    wrap(root, "php", into / "usr" / "bin" / "php8.2", ":".join(library_folders(into)), PHPRC=into, PHP_INI_SCAN_DIR="")
+    run([root / "bin" / "php", "-r", "new Redis();"])
 
 
 def use_installed_programs(root):
@@ -326,11 +344,7 @@ def make_search(root: Path) -> None:
 def make_dashboards(root: Path) -> None:
     pip_install(root, "dashboards.txt")
     apt, into = Apt(root), root / "exporter"
-    try:
-        apt.unpack([EXPORTER_PACKAGE], into)
-    except Unavailable:
-        apt.refresh()
-        apt.unpack([EXPORTER_PACKAGE], into)
+    apt.unpack_or_refresh([EXPORTER_PACKAGE], into)
     wrap(root, "redis_exporter", into / "usr" / "bin" / EXPORTER_PACKAGE)
 
 
@@ -407,22 +421,30 @@ def require_programs(advice: str, *programs: str) -> None:
             raise Unavailable(f"there is no {program} on this machine: install {advice}")
 
 
+def run_maven(pom: Path, *arguments: str) -> None:
+    environment = dict(os.environ, MAVEN_OPTS=" ".join([*JVM_OPTIONS, os.environ.get("MAVEN_OPTS", "")]))
+    run(["mvn", "--quiet", "--batch-mode", "--file", pom, *arguments], env=environment, timeout=None)
+
+
+def compile_java(sources: Path, folder: Path) -> None:
+    """Compiles a folder's sources into the folder of their jars. A warning is an error."""
+    # The two excluded categories are about the contents of the jars.
+    run([
+        "javac", *(f"-J{option}" for option in JVM_OPTIONS), "-Xlint:all,-classfile,-path", "-Werror", "-proc:none",
+        "-cp", folder / "*", "-d", folder, *sorted(sources.glob("*.java")),
+    ], timeout=None)  # fmt: skip
+
+
 def make_java(root: Path) -> None:
-    """Downloads the jars if their pins have changed, and compiles the suites. A warning is an error."""
+    """Downloads the jars if their pins have changed, and compiles the suites."""
     require_programs("a JDK (17 or later) and Maven", "java", "javac", "mvn")
     pins, folder = HERE / "java" / "pom.xml", root / "java"
     installed = folder / "pom.xml"
     if not installed.is_file() or installed.read_text() != pins.read_text():
         shutil.rmtree(folder, ignore_errors=True)
-        options = " ".join([*JVM_OPTIONS, os.environ.get("MAVEN_OPTS", "")])
-        command = ["mvn", "--quiet", "--batch-mode", "--file", pins, MAVEN_COPY, f"-DoutputDirectory={folder}"]
-        run(command, env=dict(os.environ, MAVEN_OPTS=options), timeout=None)
+        run_maven(pins, MAVEN_COPY, f"-DoutputDirectory={folder}")
         shutil.copy(pins, installed)
-    # The two excluded categories are about the contents of the jars.
-    run([
-        "javac", *(f"-J{option}" for option in JVM_OPTIONS), "-Xlint:all,-classfile,-path", "-Werror", "-proc:none",
-        "-cp", folder / "*", "-d", folder, *sorted(HERE.glob("java/*.java")),
-    ], timeout=None)  # fmt: skip
+    compile_java(HERE / "java", folder)
     wrap(root, "java-clients", "java", CLASSPATH=f"{folder}:{folder}/*")
 
 
@@ -456,8 +478,25 @@ def make_helpers(root: Path) -> None:
     ])  # fmt: skip
 
     environment = dict(os.environ, CGO_ENABLED="0", GOGC="800")
-    for verb, *options in ["vet", ".", "dynamo/siblings"], ["build", "-ldflags=-s", "-o", folder / "go-driver"]:
+    for verb, *options in ["vet", ".", "dynamo/siblings/..."], ["build", "-ldflags=-s", "-o", folder / "go-driver"]:
         run(["go", verb, *GO_OPTIONS, "-buildvcs=false", *options], cwd=drivers, env=environment, timeout=None)
+
+
+def make_java_helper(root: Path) -> None:
+    """Packages the Java helper, and compiles its driver. A warning is an error."""
+    require_programs("a JDK (17 or later) and Maven", "java", "javac", "mvn")
+    folder = root / "java-helper"
+    shutil.rmtree(folder, ignore_errors=True)
+    package = shutil.copytree(CLIENTS / "java", folder / "source", ignore=shutil.ignore_patterns("target"))
+    options = ["-Dmaven.compiler.failOnWarning", f"-DoutputDirectory={folder}"]
+    run_maven(package / "pom.xml", "package", MAVEN_COPY, *options)
+    shutil.copy(next(package.glob("target/*.jar")), folder)
+    compile_java(HERE / "helpers", folder)
+    # Like an application, each driver has only the clients that it uses.
+    for library in "jedis", "lettuce", "spring-jedis", "spring-lettuce":
+        unused = tuple({"jedis", "lettuce", "spring"} - set(library.split("-")))
+        jars = [str(jar) for jar in sorted(folder.glob("*.jar")) if not jar.name.startswith(unused)]
+        wrap(root, f"java-{library}", "java", CLASSPATH=":".join([str(folder), *jars]))
 
 
 def parts(root):
@@ -475,8 +514,9 @@ def parts(root):
     node = [text("nodejs/package.json"), text("nodejs/package-lock.json")]
     sidekiq = [SIDEKIQ_VERSION, str(root), *SIDEKIQ_PACKAGES]
     helpers = sources("helpers")
-    for package in "python", "python/dynamo_siblings", "typescript", "go":
+    for package in "python", "python/dynamo_siblings", "typescript", "go", "go/cart":
         helpers += sources(f"../clients/{package}")
+    java_helper = [*sources("../clients/java"), *sources("../clients/java/src/main/java/dynamo/siblings")]
     # The pinned Sidekiq and Ruby are those of Debian 12.
     is_bookworm = Path("/etc/debian_version").is_file() and text("/etc/debian_version").startswith("12.")
     return [
@@ -491,10 +531,12 @@ def parts(root):
         Part(root, "sidekiq", sidekiq, make_sidekiq, optional=not is_bookworm),
         Part(root, "dashboards", [*clients, text("python/dashboards.txt")], make_dashboards, optional=not is_bookworm),
         Part(root, "haproxy", [str(root), *HAPROXY_PACKAGES], make_haproxy, optional=not is_bookworm),
+        Part(root, "php", [str(root), *PHP_PACKAGES], make_php, optional=not is_bookworm),
         Part(root, "synapse", [*python, POSTGRESQL, text("python/synapse.txt")], make_synapse, optional=True),
         Part(root, "java", sources("java"), make_java),
         Part(root, "go", [*sources("go"), GO_BENCHMARK.read_text()], make_go),
         Part(root, "helpers", [*node, *helpers], make_helpers),
+        Part(root, "java-helper", [*sources("helpers"), *java_helper], make_java_helper),
     ]
 
 

@@ -1,5 +1,5 @@
 #!lua name=cart
--- Merges the siblings of a shopping cart on the server. README.md describes the format.
+-- Merges the siblings of a shopping cart on the server. clients/README.md describes the format.
 --
 --     redis-cli -x FUNCTION LOAD < examples/cart.lua
 --     redis-cli POLICY SET basket: MERGE cart_merge

@@ -14,9 +14,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-import cart
 import redis
-from dynamo_siblings import is_transient
+from cart import carts
+from dynamo_siblings import cart, is_transient
 
 T = TypeVar("T")
 
@@ -96,10 +96,10 @@ class VersionedCart:
         self.update(cart.remove(item))
 
     def update(self, change: cart.Change) -> None:
-        cart.carts(self.client).update(self.key, change)
+        carts(self.client).update(self.key, change)
 
     def items(self) -> list[str]:
-        return cart.items(cart.carts(self.client).get(self.key))
+        return cart.items(carts(self.client).get(self.key))
 
 
 class Cluster:

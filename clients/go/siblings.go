@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +26,7 @@ var (
 
 // Store holds the keys that share one resolver. Goroutines may share it once its fields are set.
 type Store[T any] struct {
-	// Encode and Decode use JSON by default.
+	// Encode and Decode use JSON by default. A value that is a nil map or a nil slice is stored as an empty one.
 	Encode func(T) ([]byte, error)
 	Decode func([]byte) (T, error)
 	// TTL is the TTL that each update sets. With zero, the key keeps its own.
@@ -41,7 +42,7 @@ type Store[T any] struct {
 // affect the result.
 func New[T any](client redis.UniversalClient, resolve func([]T) T) *Store[T] {
 	return &Store[T]{
-		Encode: func(value T) ([]byte, error) { return json.Marshal(value) },
+		Encode: func(value T) ([]byte, error) { return json.Marshal(emptyIfNil(value)) },
 		Decode: func(stored []byte) (value T, err error) {
 			err = json.Unmarshal(stored, &value)
 			return value, err
@@ -50,6 +51,20 @@ func New[T any](client redis.UniversalClient, resolve func([]T) T) *Store[T] {
 		client:   client,
 		resolve:  resolve,
 	}
+}
+
+// emptyIfNil keeps a nil map or slice from being stored as null, which resolvers in other languages do not expect.
+func emptyIfNil(value any) any {
+	if _, hasOwnEncoding := value.(json.Marshaler); hasOwnEncoding {
+		return value
+	}
+	switch held := reflect.ValueOf(value); {
+	case held.Kind() == reflect.Map && held.IsNil():
+		return reflect.MakeMap(held.Type()).Interface()
+	case held.Kind() == reflect.Slice && held.IsNil():
+		return reflect.MakeSlice(held.Type(), 0, 0).Interface()
+	}
+	return value
 }
 
 // Get returns the merged value, or the error redis.Nil for a missing key. It writes nothing.

@@ -1,5 +1,7 @@
 // Reads, merges and writes the siblings of dynamo over ioredis or node-redis. docs/siblings.md has the rules.
 
+export * as cart from './cart.js';
+
 /** An ioredis `Redis` or `Cluster`. */
 export interface IoRedis {
   options: { keyPrefix?: string | undefined };

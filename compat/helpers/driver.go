@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dynamo/siblings"
+	"dynamo/siblings/cart"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -19,7 +20,39 @@ func union(lists [][]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
+func runCart(ctx context.Context, client redis.UniversalClient, verb, key, item string) ([]string, error) {
+	carts := siblings.New(client, cart.Merge)
+	carts.Encode, carts.Decode = cart.Encode, cart.Decode
+	var err error
+	switch verb {
+	case "cart-add":
+		_, err = carts.Update(ctx, key, cart.Add(item))
+	case "cart-remove":
+		_, err = carts.Update(ctx, key, cart.Remove(item))
+	case "cart-clear":
+		_, err = carts.Update(ctx, key, cart.Clear())
+	default:
+		found, err := carts.Get(ctx, key)
+		if errors.Is(err, redis.Nil) {
+			err = nil
+		}
+		items := found.Items()
+		return items, err
+	}
+	return nil, err
+}
+
+// storeZero stores the value that a change gets for a missing key.
+func storeZero[T any](ctx context.Context, client redis.UniversalClient, key string) error {
+	store := siblings.New(client, func(values []T) T { return values[0] })
+	_, err := store.Update(ctx, key, func(old T) (T, error) { return old, nil })
+	return err
+}
+
 func run(ctx context.Context, client redis.UniversalClient, words []string) (items []string, err error) {
+	if strings.HasPrefix(words[2], "cart-") {
+		return runCart(ctx, client, words[2], words[3], strings.ReplaceAll(words[4], "|", "\n"))
+	}
 	wishes := siblings.New(client, union)
 	if wishes.RetryFor, err = time.ParseDuration(words[0] + "ms"); err != nil {
 		return nil, err
@@ -30,6 +63,10 @@ func run(ctx context.Context, client redis.UniversalClient, words []string) (ite
 	switch verb, key := words[2], words[3]; verb {
 	case "delete":
 		err = wishes.Delete(ctx, key)
+	case "nil-map":
+		err = storeZero[map[string]int](ctx, client, key)
+	case "nil-slice":
+		err = storeZero[[]string](ctx, client, key)
 	case "get":
 		items, err = wishes.Get(ctx, key)
 	default:
@@ -40,7 +77,7 @@ func run(ctx context.Context, client redis.UniversalClient, words []string) (ite
 }
 
 func main() {
-	mode, address := os.Args[1], "127.0.0.1:"+os.Args[2]
+	mode, address := os.Args[2], "127.0.0.1:"+os.Args[3]
 	options := redis.UniversalOptions{Addrs: []string{address}, IsClusterMode: mode == "cluster"}
 	options.ReadTimeout = time.Minute
 	if mode == "resp2" {
@@ -48,7 +85,7 @@ func main() {
 	}
 	client := redis.NewUniversalClient(&options)
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		switch items, err := run(context.Background(), client, strings.Fields(lines.Text())); {
+		switch items, err := run(context.Background(), client, strings.Split(lines.Text(), " ")); {
 		case err == nil:
 			fmt.Println("ok", strings.Join(items, " "))
 		case errors.Is(err, redis.Nil):

@@ -3,7 +3,7 @@
 
 import { createInterface } from 'node:readline';
 
-import { Siblings } from 'dynamo-siblings';
+import { Siblings, cart } from 'dynamo-siblings';
 import { type IoRedis, type NodeRedis, OutcomeUnknownError, WrongTypeError } from 'dynamo-siblings';
 import { Cluster, Redis } from 'ioredis';
 import { createClient } from 'redis';
@@ -26,6 +26,16 @@ async function connect(library: string, mode: string, port: number): Promise<IoR
   return new Redis({ ...socket, keyPrefix, protocol }).on('error', ignore);
 }
 
+async function runCart(verb: string, key: string, item: string): Promise<string[]> {
+  const carts = new Siblings(client, cart.merge, { encode: cart.encode, decode: cart.decode });
+  if (verb === 'cart-add') await carts.update(key, cart.add(item));
+  if (verb === 'cart-remove') await carts.update(key, cart.remove(item));
+  if (verb === 'cart-clear') await carts.update(key, cart.clear());
+  if (verb !== 'cart-get') return [];
+  const items = cart.items(await carts.get(key));
+  return items;
+}
+
 async function run([retryMs, ttlMs, verb, fullKey, item]: string[]): Promise<string> {
   const options = { retryForMs: Number(retryMs), ttlMs: Number(ttlMs) || undefined };
   const wishes = new Siblings(client, union, options);
@@ -34,6 +44,7 @@ async function run([retryMs, ttlMs, verb, fullKey, item]: string[]): Promise<str
     // Concurrent calls share pipelines, and these keys have several nodes.
     await Promise.all(Array.from({ length: 30 }, (_, number) => wishes.update(`other:${number}`, () => ['item'])));
   }
+  if (verb.startsWith('cart-')) return ['ok', ...(await runCart(verb, key, item.replaceAll('|', '\n')))].join(' ');
   if (verb === 'delete') {
     await wishes.delete(key);
     return 'ok';

@@ -6,6 +6,8 @@
     reason = "an application uses the real clock"
 )]
 
+pub mod cart;
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};

@@ -8,7 +8,7 @@
 //! | starts with `$ dynamo demo` | Run by `tests/system/demo.rs` |
 //! | `toml` | Must pass `dynamo check --config` |
 //! | `js`, `python` | In the recipes for queues and for an agent's memory. Run by `compat/run_recipes.py` |
-//! | `python`, `ts`, `go`, `rust` | In the page on siblings. Each line must come from that helper's test driver |
+//! | A helper's language | In the page on siblings and `clients/README.md`. The helpers' tests must run each line |
 //! | `console`, `ini`, `text` | Not run: these need real machines, or are not commands |
 //!
 //! In an expected reply, `<name>` matches any text, which a later command can use. `...` matches any lines.
@@ -344,15 +344,34 @@ fn configuration_files_are_valid() {
 
 /// Whether the tests of the sibling helpers run each line of a block, if only as part of a longer one.
 fn is_in_driver(language: &str, block: &str) -> bool {
-    let path = match language {
-        "python" => "compat/helpers/driver.py",
-        "ts" => "compat/helpers/driver.mts",
-        "go" => "compat/helpers/driver.go",
-        _ => "tests/system/compat/helpers/driver.rs",
+    let paths: &[&str] = match language {
+        "python" => &[
+            "compat/helpers/driver.py",
+            "clients/python/dynamo_siblings/cart.py",
+        ],
+        "ts" => &["compat/helpers/driver.mts"],
+        "go" => &["compat/helpers/driver.go"],
+        "java" => &["compat/helpers/Driver.java", "compat/helpers/Clients.java"],
+        "ruby" => &["compat/helpers/driver.rb"],
+        "php" => &["compat/helpers/driver.php"],
+        "rust" => &["tests/system/compat/helpers/driver.rs", "examples/cart.rs"],
+        _ => return false,
     };
-    let driver = fs::read_to_string(root().join(path)).unwrap();
+    let read = |path: &&str| fs::read_to_string(root().join(path)).unwrap();
+    let driver: String = paths.iter().map(read).collect();
     let mut lines = block.lines().map(|line| line.trim_matches([' ', ';']));
     lines.all(|line| driver.contains(line.trim_start_matches("let mut ")))
+}
+
+#[test]
+fn the_tests_of_the_helpers_run_the_code_of_their_page() {
+    let mut blocks = all_blocks("clients/README.md");
+    blocks.retain(|(language, _)| !["sh", "text"].contains(&language.as_str()));
+    assert!(blocks.len() >= 7, "{blocks:?}");
+    for (language, text) in blocks {
+        let is_run = is_in_driver(&language, &text);
+        assert!(is_run, "no test runs this block:\n{text}");
+    }
 }
 
 /// The reference once replaced the strong policy of sessions with `LWW W 1`.

@@ -1,23 +1,74 @@
-//! One interface to the helpers of all languages. Each keeps JSON lists of words, and merges them by union.
+//! One interface to the helpers of all languages. Each keeps JSON lists of words, which it merges by union, and carts.
 //!
-//! The Rust helper runs in this process. The programs of `compat/helpers` take a mode (`resp2`, `resp3` or `cluster`)
-//! and a port. They read lines of `RETRY_MS TTL_MS get|add|delete KEY [ITEM]`, and answer each with `ok [ITEM...]`,
-//! `missing`, `wrongtype`, `unknown` or `error TEXT`. `add` appends, so a change that is applied twice shows.
+//! The Rust helper runs in this process. The programs of `compat/helpers` take a library, a mode and a port. They read
+//! lines of `RETRY_MS TTL_MS VERB KEY [ITEM]`, and answer each with `ok [ITEM...]`, `missing`, `wrongtype`, `unknown`
+//! or `error TEXT`.
 //!
-//! redis-py also has the mode `cached`, with its client-side cache. ioredis has `pipelined`: a cluster client with
-//! automatic pipelining, which runs further updates beside each other.
+//! - The verbs for lists are `get`, `add` and `delete`. `add` appends, so a change that is applied twice shows.
+//! - Those for carts are `cart-get`, `cart-add`, `cart-remove` and `cart-clear`. Only the first answers with items.
+//!   In a cart's item, `|` stands for a line break.
+//! - Go also has `nil-map` and `nil-slice`, which store such a value.
+//!
+//! Besides its [`modes`], a library can have the mode `cluster`. There, asyncio runs further updates beside each other.
+//! So does ioredis in the mode `pipelined`: a cluster client with automatic pipelining.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use dynamo_siblings::cart::{self, Cart};
 use dynamo_siblings::{Error, Siblings};
 
+use crate::common::needs::require;
 use crate::compat::root;
 
-pub(super) const LIBRARIES: [&str; 5] =
-    ["redis-py", "ioredis", "node-redis", "go-redis", "redis-rs"];
+pub(super) const LIBRARIES: [&str; 12] = [
+    "redis-py",
+    "jedis",
+    "ioredis",
+    "lettuce",
+    "go-redis",
+    "node-redis",
+    "spring-lettuce",
+    "redis-rs",
+    "redis-rb",
+    "spring-jedis",
+    "phpredis",
+    "asyncio",
+];
+
+pub(super) const CLUSTER_LIBRARIES: [&str; 8] = [
+    "redis-py",
+    "asyncio",
+    "ioredis",
+    "go-redis",
+    "jedis",
+    "lettuce",
+    "spring-jedis",
+    "spring-lettuce",
+];
+
+/// The modes for a single server. `cached` uses a client-side cache, and `pool` a `JedisPool`.
+pub(super) fn modes(library: &str) -> &'static [&'static str] {
+    match library {
+        "redis-py" => &["resp3", "resp2", "cached"],
+        "jedis" => &["default", "resp2", "cached", "pool"],
+        "lettuce" => &["default", "resp2"],
+        "spring-jedis" | "spring-lettuce" | "redis-rb" | "phpredis" => &["default"],
+        _ => &["resp3", "resp2"],
+    }
+}
+
+/// Ruby and its client come with Sidekiq.
+pub(super) fn install_helpers() {
+    require!(
+        Part("helpers"),
+        Part("java-helper"),
+        Part("sidekiq"),
+        Part("php")
+    );
+}
 
 pub(super) struct Driver {
     pub(super) name: String,
@@ -27,7 +78,7 @@ pub(super) struct Driver {
 }
 
 enum Helper {
-    Rust(Box<Siblings<Vec<String>>>),
+    Rust(Box<Siblings<Vec<String>>>, Box<Siblings<Cart>>),
     Process(Child),
 }
 
@@ -41,11 +92,14 @@ impl Driver {
         let helper = if library == "redis-rs" {
             let url = format!("redis://127.0.0.1:{port}/?protocol={mode}");
             let client = redis::Client::open(url).unwrap();
-            let wishes = Siblings::new(move || client.get_connection(), union);
-            Helper::Rust(Box::new(wishes))
+            let other = client.clone();
+            let wishes = Siblings::new(move || other.get_connection(), union);
+            let connect = move || client.get_connection();
+            let carts = Siblings::with_codec(connect, cart::merge, cart::CODEC);
+            Helper::Rust(Box::new(wishes), Box::new(carts))
         } else {
             let mut command = program(library);
-            command.args([mode, &port.to_string()]);
+            command.args([library, mode, &port.to_string()]);
             command.stdin(Stdio::piped()).stdout(Stdio::piped());
             Helper::Process(command.spawn().unwrap())
         };
@@ -57,17 +111,23 @@ impl Driver {
         }
     }
 
-    /// `request` is `get`, `delete` or `add ITEM`.
+    /// `request` is a verb, with its item if it takes one.
     pub(super) fn call(&mut self, key: &str, request: &str) -> String {
         let (verb, item) = request.split_once(' ').unwrap_or((request, ""));
         let outcome = match &mut self.helper {
-            Helper::Rust(wishes) => {
+            Helper::Rust(wishes, carts) => {
                 (wishes.retry_for, wishes.ttl) = (self.retry_for, self.ttl);
-                match call_rust(wishes, verb, key, item) {
+                (carts.retry_for, carts.ttl) = (self.retry_for, self.ttl);
+                let result = match verb.strip_prefix("cart-") {
+                    Some(verb) => call_rust_cart(carts, verb, key, &item.replace('|', "\n")),
+                    None => call_rust(wishes, verb, key, item),
+                };
+                match result {
                     Ok(Some(items)) => format!("ok {}", items.join(" ")),
                     Ok(None) => "missing".to_owned(),
                     Err(Error::WrongType) => "wrongtype".to_owned(),
                     Err(Error::OutcomeUnknown(_)) => "unknown".to_owned(),
+                    Err(Error::Codec(error)) => format!("error {error}"),
                     Err(error) => format!("error {error}"),
                 }
             }
@@ -104,21 +164,45 @@ impl Drop for Driver {
 }
 
 fn program(library: &str) -> Command {
-    let installed = root().join("target/compat");
-    match library {
-        "redis-py" => {
-            let mut python = Command::new(installed.join("venv/bin/python"));
-            python.env("PYTHONPATH", installed.join("helpers/python"));
-            python.arg(root().join("compat/helpers/driver.py"));
-            python
-        }
-        "go-redis" => Command::new(installed.join("helpers/go-driver")),
-        _ => {
+    let (installed, drivers) = (root().join("target/compat"), root().join("compat/helpers"));
+    let (program, arguments) = match library {
+        "redis-py" | "asyncio" => ("venv/bin/python".into(), vec![drivers.join("driver.py")]),
+        "go-redis" => ("helpers/go-driver".into(), Vec::new()),
+        "redis-rb" => ("bin/ruby".into(), vec![drivers.join("driver.rb")]),
+        "phpredis" => ("bin/php".into(), vec![drivers.join("driver.php")]),
+        "ioredis" | "node-redis" => {
             let mut node = Command::new("node");
-            node.arg(installed.join("helpers/driver.mjs")).arg(library);
-            node
+            node.arg(installed.join("helpers/driver.mjs"));
+            return node;
         }
-    }
+        _ => {
+            // Optimising a short run costs more than it saves.
+            let words = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Driver"];
+            (format!("bin/java-{library}"), words.map(Into::into).into())
+        }
+    };
+    let mut command = Command::new(installed.join(program));
+    command.env("PYTHONPATH", installed.join("helpers/python"));
+    command.args(arguments);
+    command
+}
+
+fn call_rust_cart(
+    carts: &mut Siblings<Cart>,
+    verb: &str,
+    key: &str,
+    item: &str,
+) -> Result<Option<Vec<String>>, Error> {
+    match verb {
+        "add" => {
+            let change = cart::add(item).map_err(|error| Error::Codec(error.into()))?;
+            carts.update(key, change)?
+        }
+        "remove" => carts.update(key, cart::remove(item))?,
+        "clear" => carts.update(key, cart::clear())?,
+        _ => return Ok(Some(cart::items(carts.get(key)?))),
+    };
+    Ok(Some(Vec::new()))
 }
 
 fn call_rust(

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use redis::{Cmd, FromRedisValue};
 
-use super::driver::{Driver, LIBRARIES};
+use super::driver::{Driver, LIBRARIES, install_helpers, modes};
 use super::proxy::{Fault, Proxy};
 use crate::common::needs::require;
 use crate::common::server::{Launch, Server};
-use crate::compat::carts::connect;
+use crate::compat::carts::{ask, connect};
 
 const UNACKNOWLEDGED: Fault = Fault::Error("NOQUORUM W=2 not met (acked 1)");
 const FULL: Fault = Fault::Error("OOM command not allowed");
@@ -55,6 +55,13 @@ impl Case<'_> {
     }
 
     #[track_caller]
+    fn check_error(&mut self, request: &str, text: &str) {
+        let outcome = self.driver.call(&self.key, request);
+        let is_expected = outcome.starts_with("error ") && outcome.contains(text);
+        assert!(is_expected, "{}: {request}: {outcome}", self.key);
+    }
+
+    #[track_caller]
     fn check_ttl(&self, about_s: i64) {
         let ttl_s: i64 = self.ask("TTL");
         assert!((ttl_s - about_s).abs() < 500, "the TTL is {ttl_s}");
@@ -64,13 +71,13 @@ impl Case<'_> {
 #[test]
 #[ignore = "second tier: outside programs"]
 fn every_helper_follows_the_rules() {
-    require!(Part("helpers"));
+    install_helpers();
     let directory = tempfile::tempdir().unwrap();
     let server = &Launch::memory(directory.path())
         .set("client.hello_as_redis=yes")
         .start();
     let proxy = &Proxy::start(server.port);
-    let rules: [fn(Case<'_>); 8] = [
+    let rules: [fn(Case<'_>); 11] = [
         an_update_replaces_the_siblings_that_it_has_read,
         concurrent_writes_survive,
         a_collection_is_refused,
@@ -79,10 +86,12 @@ fn every_helper_follows_the_rules() {
         a_retry_does_not_repeat_the_change,
         too_many_siblings_are_merged,
         an_unknown_outcome_is_reported,
+        a_cart_has_one_stored_format,
+        a_removal_wins_in_either_order,
+        a_cart_refuses_other_values_and_bad_items,
     ];
     for library in LIBRARIES {
-        let cached = (library == "redis-py").then_some("cached");
-        for mode in ["resp2", "resp3"].into_iter().chain(cached) {
+        for mode in modes(library) {
             let driver = &mut Driver::start(library, mode, proxy.port);
             println!("{}", driver.name);
             for (number, rule) in rules.iter().enumerate() {
@@ -200,5 +209,62 @@ fn an_unknown_outcome_is_reported(mut case: Case<'_>) {
         case.proxy.inject(&[UNACKNOWLEDGED]);
         case.check(request, "unknown");
         case.driver.retry_for = retry_for;
+    }
+}
+
+fn a_cart_has_one_stored_format(mut case: Case<'_>) {
+    case.check("cart-get", "ok");
+    // Go passes a nil map to these changes.
+    for change in ["cart-remove milk", "cart-clear"] {
+        case.check(change, "ok");
+        assert_eq!(case.ask::<String>("GET"), "");
+        case.run(&["DEL"]);
+    }
+    case.check("cart-add café=2", "ok");
+    let stored: String = case.ask("GET");
+    let tag = stored.strip_suffix("=café=2\n").unwrap();
+    assert!(tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok());
+    // Some languages would take these tags and items for numbers, or for several lines.
+    case.run(&["SET 9=0\n10=00\nb=café=2\na=0\nc=x\ry\u{2028}z\n"]);
+    case.check("cart-get", "ok 0 00 café=2 x\ry\u{2028}z");
+    case.check("cart-remove 0", "ok");
+    let stored = "10=00\n9=\na=\nb=café=2\nc=x\ry\u{2028}z\n";
+    assert_eq!(case.ask::<String>("GET"), stored);
+    case.check("cart-clear", "ok");
+    assert_eq!(case.ask::<String>("GET"), "10=\n9=\na=\nb=\nc=\n");
+}
+
+fn a_removal_wins_in_either_order(mut case: Case<'_>) {
+    case.run(&["SET 1=milk\n2=\n3=0\n", "PUTCTX '' 1=\n2=tea\n4=eggs\n"]);
+    case.check("cart-get", "ok 0 eggs");
+    case.check("cart-add milk", "ok");
+    case.check("cart-get", "ok 0 eggs milk");
+    assert_eq!(case.sibling_count(), 1);
+}
+
+fn a_cart_refuses_other_values_and_bad_items(mut case: Case<'_>) {
+    for value in ["null", r#"{"a":"b=c"}"#, "a=b\nc\n", "=b\n", "a=b\n\n"] {
+        case.run(&[&format!("SET {value}")]);
+        case.check_error("cart-add milk", "the value is not a cart");
+        assert_eq!(case.ask::<String>("GET"), value);
+    }
+    case.run(&["SET a=milk\n"]);
+    for request in ["cart-add", "cart-add tea|a=", "cart-add tea|"] {
+        case.check_error(request, "an item is one line of text");
+    }
+    assert_eq!(case.ask::<String>("GET"), "a=milk\n");
+}
+
+/// Regression: Go stored `null`, on which the resolvers of other languages failed.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn go_stores_a_nil_map_or_slice_as_an_empty_one() {
+    require!(Part("helpers"));
+    let directory = tempfile::tempdir().unwrap();
+    let server = Launch::memory(directory.path()).start();
+    let mut go = Driver::start("go-redis", "resp3", server.port);
+    for (verb, stored) in [("nil-map", "{}"), ("nil-slice", "[]")] {
+        go.check(verb, verb, "ok");
+        assert_eq!(ask::<String>(&server, &["GET", verb]).unwrap(), stored);
     }
 }

@@ -1,0 +1,46 @@
+package dynamo.siblings;
+
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.springframework.data.redis.connection.RedisClusterConnection;
+import org.springframework.data.redis.connection.RedisConnectionFactory;
+import org.springframework.data.redis.connection.jedis.JedisConnection;
+import org.springframework.data.redis.connection.lettuce.LettuceConnection;
+
+/**
+ * Sends commands through Spring Data Redis, on Lettuce or on Jedis. Each command gets a connection from the factory, so
+ * it is no part of a template's pipeline or transaction.
+ */
+public final class SpringTransport implements Transport {
+    private final RedisConnectionFactory factory;
+
+    public SpringTransport(RedisConnectionFactory factory) {
+        this.factory = Objects.requireNonNull(factory, "factory");
+    }
+
+    @Override
+    public Object send(String command, byte[] key, List<byte[]> arguments) {
+        byte[][] words = Stream.concat(Stream.of(key), arguments.stream()).toArray(byte[][]::new);
+        try (var connection = factory.getConnection()) {
+            if (connection instanceof LettuceConnection lettuce) {
+                return OnLettuce.execute(lettuce, command, words);
+            }
+            if (connection instanceof RedisClusterConnection cluster) {
+                return cluster.execute(command, key, arguments);
+            }
+            if (connection instanceof JedisConnection jedis) {
+                return jedis.execute(command, words);
+            }
+            throw new UnsupportedOperationException("expected Lettuce or Jedis, but got " + connection.getClass());
+        }
+    }
+
+    /** This is a class of its own, so that an application on Jedis does not load Lettuce. */
+    private static final class OnLettuce {
+        /** Without an output, Spring keeps only the last string of an unknown command's reply. */
+        static Object execute(LettuceConnection connection, String command, byte[][] words) {
+            return LettuceTransport.readWholeReply(output -> connection.execute(command, output, words));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+"""The commands and retries of one call, for both the blocking and the asyncio helper.
+
+These coroutines suspend only in the `send` and `sleep` that they are given, so the blocking helper needs no event loop.
+"""
+
+import random
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from ._errors import CLIENT_ERRORS, OutcomeUnknownError, WrongTypeError, is_transient
+
+
+@dataclass(frozen=True)
+class Versions:
+    """What a read has seen. The values and their TTLs are those of the live siblings, newest first."""
+
+    context: bytes
+    values: list[bytes]
+    ttls_ms: list[int]
+
+
+class Call:
+    """Sends the commands of one get, update or delete, and retries them until one deadline."""
+
+    def __init__(
+        self,
+        key: str | bytes,
+        retry_for: timedelta,
+        send: Callable[..., Awaitable[Any]],
+        sleep: Callable[[float], Awaitable[None]],
+    ) -> None:
+        self._key, self._send, self._sleep = key, send, sleep
+        self._deadline = time.monotonic() + retry_for.total_seconds()
+        self._pause_s = 0.05
+
+    async def read(self) -> Versions:
+        context, entries = await self._query("GETVERSIONS", "WITHMETA")
+        versions = Versions(context, [], [])
+        for entry in entries:
+            fields = entry if isinstance(entry, dict) else dict(zip(entry[::2], entry[1::2], strict=True))
+            if b"type" in fields:
+                raise WrongTypeError(self._key)
+            if not fields[b"tombstone"]:
+                versions.values.append(fields[b"value"])
+                versions.ttls_ms.append(fields[b"ttl"])
+        # A collection has no values, but its context covers its elements.
+        # In lower case, the command bypasses redis-py's client-side cache, whose answer could be stale.
+        if context and not versions.values and await self._query("type") not in (b"none", b"string"):
+            raise WrongTypeError(self._key)
+        return versions
+
+    async def expiry(self, ttl: timedelta | None, ttls_ms: list[int]) -> list[str | int]:
+        """The options of PUTCTX. KEEPTTL alone would drop the TTL of a key that ends before the write."""
+        if ttl is not None:
+            return ["PX", ttl // timedelta(milliseconds=1)]
+        if not ttls_ms or -1 in ttls_ms:
+            return ["KEEPTTL"]
+        # An absolute time does not drift with each update, but the server reports only the newest sibling's.
+        if ttls_ms[0] == max(ttls_ms) and (at_ms := await self._query("PEXPIRETIME")) > 0:
+            return ["PXAT", at_ms]
+        return ["PX", max(1, *ttls_ms)]
+
+    async def delete(self) -> None:
+        while True:
+            versions = await self.read()
+            if not versions.values or await self.write("DELCTX", versions.context):
+                return
+
+    async def write(self, command: str, *arguments: str | bytes | int) -> bool:
+        """Repeats the same write, which at worst adds an equal sibling. False: the caller must read again."""
+        may_be_written = False
+        while True:
+            try:
+                await self._send(command, self._key, *arguments)
+                return True
+            except CLIENT_ERRORS as error:
+                # Even CLUSTERDOWN proves nothing, because the client may have sent the command twice.
+                may_be_written |= is_transient(error)
+                if is_transient(error) and await self._pause():
+                    continue
+                if may_be_written:
+                    raise OutcomeUnknownError(f"the write may still take effect: {error}") from error
+                if str(error).startswith("TOOMANYSIBLINGS ") and await self._pause():
+                    return False
+                raise
+
+    async def _query(self, command: str, *arguments: str) -> Any:
+        while True:
+            try:
+                return await self._send(command, self._key, *arguments, NEVER_DECODE=True, keys=[self._key])
+            except CLIENT_ERRORS as error:
+                if not (is_transient(error) and await self._pause()):
+                    raise
+
+    async def _pause(self) -> bool:
+        """Pauses before the next attempt, or returns False if the time is up."""
+        left_s = self._deadline - time.monotonic()
+        if left_s <= 0:
+            return False
+        await self._sleep(min(left_s, self._pause_s * random.uniform(0.5, 1)))
+        self._pause_s = min(2 * self._pause_s, 1)
+        return True
