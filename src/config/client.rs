@@ -70,6 +70,8 @@ pub struct ClientConfig {
     pub protected_mode: bool,
     /// Close idle connections after this many seconds; 0: never.
     pub timeout_seconds: u64,
+    /// Probe a silent connection after this many seconds; 0: never.
+    pub(crate) tcp_keepalive_seconds: u64,
     /// Longest bulk string.
     pub max_bulk_bytes: u64,
     /// DEBUG SLEEP is allowed.
@@ -147,6 +149,7 @@ impl Default for ClientConfig {
             password_file: String::new(),
             protected_mode: true,
             timeout_seconds: 0,
+            tcp_keepalive_seconds: 120,
             max_bulk_bytes: 512 * 1024 * 1024,
             enable_debug: false,
             acl_file: String::new(),

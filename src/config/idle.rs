@@ -56,7 +56,6 @@ pub const IDLE: &[Idle] = &[
     idle(&["set-max-listpack-entries"], "128"),
     idle(&["set-max-listpack-value"], "64"),
     idle(&["stop-writes-on-bgsave-error"], "yes"),
-    idle(&["tcp-keepalive"], "300"),
     idle(
         &["zset-max-listpack-entries", "zset-max-ziplist-entries"],
         "128",

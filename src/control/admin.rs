@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Control;
-use super::links::Outgoing;
 use super::rebalance::ring_member;
 use crate::membership::{
     Change, Drained, Input as GossipInput, Staged, Status, drained_fact, staged,
@@ -385,8 +384,7 @@ impl Control {
         // A flapping node stays marked down for a while even though it answers.
         let heard = self.node.others.of(node).heard;
         let ago = self.node.mono_ms().saturating_sub(heard.0);
-        let link = self.links.get(&node);
-        let answers = ago < ANSWERS_MS && link.is_some_and(Outgoing::is_connected);
+        let answers = ago < ANSWERS_MS && self.node.links.is_connected(node);
         if node == self.node.id || answers || self.up.contains(&node) {
             return Err(format!(
                 "ERR {name} is reachable; remove a running member with RING STAGE LEAVE"

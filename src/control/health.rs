@@ -3,17 +3,101 @@
 //! Each node judges its own health (`membership/health.rs`) and gossips the result. All nodes then rank an impaired
 //! owner after the healthy ones when they choose a seat.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::Control;
-use crate::membership::{Capability, impaired, impaired_fact};
+use crate::membership::{Capability, DetectorInput, Report, impaired, impaired_fact};
+use crate::node::control::links::Trouble;
+use crate::types::{MonoMs, NodeId};
 
 /// A timer that is later than this has waited for a CPU. The control task mostly sleeps, so the kernel runs it promptly
 /// however busy the workers are.
 const LATE: Duration = Duration::from_millis(25);
 
+/// The links are checked at most this often.
+const LINK_CHECK_MS: u64 = 50;
+
+/// The trouble of each link at the last check.
+#[derive(Debug, Default)]
+pub(super) struct LinkFaults {
+    troubles: BTreeMap<NodeId, Trouble>,
+    next_check: MonoMs,
+}
+
+impl LinkFaults {
+    pub(super) fn has_fault(&self, peer: NodeId) -> bool {
+        matches!(self.troubles.get(&peer), Some(Trouble::Link(_)))
+    }
+
+    /// What a probe tells the peer of a fault of its link, in place of the number of outages.
+    pub(super) fn report(&self, peer: NodeId, is_relayed: bool) -> Option<u8> {
+        match self.troubles.get(&peer)? {
+            Trouble::Link(fault) if fault.blocks_requests() && !is_relayed => {
+                Some(Report::UNREACHED)
+            }
+            Trouble::Link(_) => Some(Report::LINK_FAULT),
+            Trouble::Name(_) => None,
+        }
+    }
+}
+
 impl Control {
+    /// Logs each change in the trouble of a link, tells the peer, and counts the faults towards this node's health.
+    fn check_links(&mut self) {
+        let (now, mono) = (self.now(), MonoMs(self.node.mono_ms()));
+        if now < self.link_faults.next_check {
+            return;
+        }
+        self.link_faults.next_check = MonoMs(now.0 + LINK_CHECK_MS);
+        let mut before = std::mem::take(&mut self.link_faults.troubles);
+        let (mut changed, mut stalled) = (Vec::new(), Vec::new());
+        for (peer, link) in &self.links {
+            let (old, new) = (
+                before.remove(peer),
+                self.node.links.with(*peer, |it| it.trouble(mono)),
+            );
+            let wants_probe = self
+                .node
+                .links
+                .with(*peer, |it| std::mem::take(&mut it.state.wants_probe));
+            if wants_probe && self.up.contains(peer) {
+                stalled.push(*peer);
+            }
+            let is_fault = |it: &Option<Trouble>| matches!(it, Some(Trouble::Link(_)));
+            if old != new && (is_fault(&old) || is_fault(&new)) {
+                changed.push(*peer);
+            }
+            let Some(trouble) = new else {
+                if old.is_some() && self.up.contains(peer) {
+                    tracing::info!(
+                        name = self.name(*peer),
+                        "the link to a node is healthy again"
+                    );
+                }
+                continue;
+            };
+            if old.as_ref() != Some(&trouble) {
+                let (me, name) = (self.name(self.node.id), self.name(*peer));
+                tracing::warn!("{}", trouble.describe(&me, &name, &link.address));
+            }
+            if let Trouble::Link(_) = trouble {
+                self.health.link_failed(now, *peer);
+            }
+            self.link_faults.troubles.insert(*peer, trouble);
+        }
+        for peer in changed {
+            if !self.carries_requests(peer) {
+                self.detect(DetectorInput::ConnectRefused(peer));
+            }
+            self.probe(peer);
+        }
+        for peer in stalled {
+            self.probe(peer);
+        }
+    }
+
     /// Records that the control task woke `by` after its timer was due.
     pub(super) fn woke_late(&mut self, by: Duration) {
         if by > LATE {
@@ -23,6 +107,7 @@ impl Control {
 
     /// Gossips this node's health if it has changed.
     pub(super) fn check_health(&mut self) {
+        self.check_links();
         let waited_ms = self.node.stats.slow_commit_ms.swap(0, Relaxed);
         self.health.waited_for_disk(waited_ms);
         // An older node would rank the owners differently, and compete for seats.

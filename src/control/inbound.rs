@@ -70,7 +70,7 @@ impl Control {
             self.told.insert(known.id, contact);
             self.busy_until = MonoMs(self.now().0 + BUSY_MS);
             let (asked, heard) = contact;
-            if heard != told.1 {
+            if heard != told.1 && self.carries_requests(known.id) {
                 self.detect(DetectorInput::Heard(known.id));
             }
             if asked != told.0 && asked > heard {

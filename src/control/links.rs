@@ -2,21 +2,25 @@
 //!
 //! This node dials one connection to each member for sending, and receives on the connections that members dial.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::frame_clocks::{self, FrameClocks};
-use super::{Event, probes, relay};
+use super::{Event, link_test, names, probes, relay};
+use crate::config::PeerTls;
+use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::env::{rng, task};
 use crate::membership::MemberEntry;
+use crate::membership::link::LinkState;
 use crate::membership::opinions::Opinion;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
+use crate::node::control::links::PeerLink;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::peers::TOO_FAR_AHEAD;
 use crate::peer::{
@@ -25,6 +29,7 @@ use crate::peer::{
 };
 use crate::protocol::cluster_time::TOLERANCE_US;
 use crate::types::{MonoMs, NodeId};
+use crate::worker::net::dead::{Opener, Watch};
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 pub(crate) use crate::worker::net::path::local_of;
 use crate::worker::net::path::{self, Dialled};
@@ -40,9 +45,15 @@ pub(super) const BLOCKED_MAX_US: u64 = 2_000_000;
 /// The extension of a probe or its answer that holds the sender's [`Opinion`]. It follows those of `frame_clocks`.
 const OPINION: u64 = 7;
 
+/// The extension that makes a probe large. The answer gets as much.
+const PADDING: u64 = 8;
+
+/// After a failed dial, a peer whose frames arrive is dialled again this soon.
+const REDIAL: Duration = Duration::from_millis(100);
+
 /// Encodes a control frame.
 pub(super) fn framed(node: &Node, kind: FrameKind, body: &[u8]) -> Vec<u8> {
-    framed_with(node, kind, body, None)
+    framed_with(node, kind, body, &[])
 }
 
 /// Encodes a probe for `to`, or an answer to one.
@@ -52,11 +63,24 @@ pub(super) fn framed_with_opinion(
     kind: FrameKind,
     body: &[u8],
 ) -> Vec<u8> {
-    let opinion = node.opinions.lock().for_peer(MonoMs(node.mono_ms()), to);
-    framed_with(node, kind, body, Some(&opinion.encode()))
+    framed_with_padding(node, to, kind, body, 0)
 }
 
-fn framed_with(node: &Node, kind: FrameKind, body: &[u8], opinion: Option<&[u8]>) -> Vec<u8> {
+/// Like [`framed_with_opinion`], for a frame that tests whether large packets arrive.
+pub(super) fn framed_with_padding(
+    node: &Node,
+    to: NodeId,
+    kind: FrameKind,
+    body: &[u8],
+    padding_bytes: usize,
+) -> Vec<u8> {
+    let opinion = node.opinions.lock().for_peer(MonoMs(node.mono_ms()), to);
+    let mut more = vec![(OPINION, opinion.encode())];
+    more.extend((padding_bytes > 0).then(|| (PADDING, vec![0; padding_bytes])));
+    framed_with(node, kind, body, &more)
+}
+
+fn framed_with(node: &Node, kind: FrameKind, body: &[u8], more: &[(u64, Vec<u8>)]) -> Vec<u8> {
     let clocks = frame_clocks::extensions(node);
     let header = Header {
         kind,
@@ -69,7 +93,7 @@ fn framed_with(node: &Node, kind: FrameKind, body: &[u8], opinion: Option<&[u8]>
     let extensions: Vec<(u64, &[u8])> = clocks
         .iter()
         .map(|(tag, it)| (*tag, it.as_slice()))
-        .chain(opinion.map(|it| (OPINION, it)))
+        .chain(more.iter().map(|(tag, it)| (*tag, it.as_slice())))
         .collect();
     if let Err(error) = encode_extended(&header, &extensions, body, &mut out) {
         tracing::error!(%error, kind = kind.0, "failed to send a control frame");
@@ -81,8 +105,7 @@ fn framed_with(node: &Node, kind: FrameKind, body: &[u8], opinion: Option<&[u8]>
 pub(super) struct Outgoing {
     pub(super) address: String,
     frames: mpsc::Sender<Vec<u8>>,
-    is_connected: Arc<AtomicBool>,
-    tasks: [tokio::task::JoinHandle<()>; 2],
+    tasks: [tokio::task::JoinHandle<()>; 4],
 }
 
 impl Drop for Outgoing {
@@ -100,36 +123,26 @@ impl Outgoing {
         events: mpsc::Sender<Event>,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let is_connected = Arc::new(AtomicBool::new(false));
-        let paths = relay::choose_paths(
-            Arc::clone(node),
-            member.id,
-            Arc::clone(&is_connected),
-            events.clone(),
-        );
-        let run = maintain_connection(
-            Arc::clone(node),
-            member.id,
-            member.peer_address.clone(),
-            began,
-            Arc::clone(&is_connected),
-            receiver,
-            events,
-        );
+        let (to, address) = (member.id, &member.peer_address);
+        let link = PeerLink {
+            advertised: address.clone(),
+            state: LinkState::new(MonoMs(node.mono_ms())),
+            addresses: names::first_addresses(address),
+        };
+        node.links.insert(to, link);
+        let paths = relay::choose_paths(Arc::clone(node), to, events.clone());
+        let run = maintain_connection(Arc::clone(node), to, began, receiver, events);
+        let resolve = names::keep_resolved(Arc::clone(node), to, address.clone());
         Self {
-            address: member.peer_address.clone(),
+            address: address.clone(),
             frames: sender,
-            is_connected,
             tasks: [
                 task::local("control link", run),
                 task::local("paths", paths),
+                task::local("name", resolve),
+                task::local("link test", link_test::test_on_doubt(Arc::clone(node), to)),
             ],
         }
-    }
-
-    /// Whether the connection is open.
-    pub(super) fn is_connected(&self) -> bool {
-        self.is_connected.load(Ordering::Relaxed)
     }
 
     pub(super) fn send(&self, frame: Vec<u8>) {
@@ -143,24 +156,33 @@ impl Outgoing {
 async fn maintain_connection(
     node: Arc<Node>,
     to: NodeId,
-    address: String,
     began: Instant,
-    is_connected: Arc<AtomicBool>,
     mut frames: mpsc::Receiver<Vec<u8>>,
     events: mpsc::Sender<Event>,
 ) {
     let elapsed = || MonoMs((node.clock.now() - began).as_millis() as u64);
+    let now = || MonoMs(node.mono_ms());
+    let address = node.links.with(to, |it| it.advertised.clone());
     let mut backoff = Backoff::default();
     let mut successor = None;
     loop {
         until_sent(&node, to).await;
+        let dial_began = now();
         let dialled = match successor.take() {
             Some(dialled) => Ok(dialled),
-            None => path::connect(&node, to, &address, (Class::Control, 0)).await,
+            None => path::connect(&node, to, (Class::Control, 0)).await,
         };
+        let is_unanswered = matches!(
+            dialled,
+            Err(DialError::Unreachable(_) | DialError::TimedOut(_))
+        );
+        if let Err(error) = &dialled {
+            note_failure(&node, to, error);
+        }
         match dialled {
             Ok(mut dialled) if !node.observe(dialled.established.peer_hlc) => {
                 node.others.dialled(to, Some(TOO_FAR_AHEAD.to_owned()));
+                node.links.with(to, |it| it.state.dial_declined());
                 // This node's own time may be the wrong one. The answer shows the peer's clocks, and ends the exchange.
                 let time = elapsed().0.to_le_bytes();
                 let probe = framed_with_opinion(&node, to, FrameKind::PROBE, &time);
@@ -178,9 +200,11 @@ async fn maintain_connection(
             }) if established.peer == to => {
                 backoff.connected(elapsed());
                 let _ = events.send(Event::Incarnation(to, established.actor)).await;
+                node.links.with(to, |it| it.state.connected(now()));
                 let _ = events.send(Event::Connected(to)).await;
-                is_connected.store(true, Ordering::Relaxed);
                 node.others.dialled(to, None);
+                let watch = stream.gauge().detach();
+                let watch = watch.map(|gauge| Watch::new(&node, to, Opener::ThisNode, gauge));
                 tokio::select! {
                     biased;
                     () = exchange(&node, to, stream, &mut frames, &events) => {}
@@ -189,13 +213,22 @@ async fn maintain_connection(
                         successor = Some(next);
                         continue;
                     }
+                    // Without a descriptor for the gauge, only the socket's own timeout applies.
+                    Some(next) = async { Some(replace_when_dead(&node, to, watch.ok()?).await) } => {
+                        successor = Some(next);
+                        continue;
+                    }
+                    // A test of the link has found that no new connection can be opened.
+                    () = node.links.until(to, |it| it.state.connected_since().is_none()) => {}
                 }
-                is_connected.store(false, Ordering::Relaxed);
+                node.links.with(to, |it| it.state.disconnected(now()));
                 let _ = events.send(Event::Unlinked(to)).await;
             }
             Ok(_) => {
                 tracing::warn!(%to, address, "a different node answers at this member's address");
                 let reason = format!("a different node answers at its address {address}");
+                node.links
+                    .with(to, |it| it.state.dial_failed(now(), reason.clone()));
                 node.others.dialled(to, Some(reason));
             }
             Err(DialError::Unreachable(_)) => {
@@ -214,7 +247,50 @@ async fn maintain_connection(
         let wait = backoff.lost(elapsed(), rng::random_u64());
         // Queued frames would be stale by the time of the reconnect.
         while frames.try_recv().is_ok() {}
-        reconnect::rest(&node, to, wait).await;
+        tokio::select! {
+            biased;
+            () = reconnect::rest(&node, to, wait) => {}
+            () = until_heard(&node, to, dial_began), if is_unanswered => {}
+        }
+    }
+}
+
+fn note_failure(node: &Node, to: NodeId, error: &DialError) {
+    // The certificates of a TLS handshake need large packets.
+    let may_be_too_large =
+        matches!(error, DialError::TimedOut(_)) && node.config.load().peer.tls != PeerTls::No;
+    node.links.update(to, |link| {
+        link.state
+            .dial_failed(MonoMs(node.mono_ms()), error.to_string());
+        if may_be_too_large {
+            link.state.doubt();
+        }
+    });
+}
+
+/// Waits until a frame has arrived from the peer since this time.
+async fn until_heard(node: &Node, from: NodeId, since: MonoMs) {
+    loop {
+        sleep(REDIAL).await;
+        if node.links.with(from, |it| it.state.last_heard()) >= Some(since) {
+            return;
+        }
+    }
+}
+
+/// Waits until the control connection is dead, and returns its successor. No probe can overtake this connection, so a
+/// new handshake shows that the link works.
+async fn replace_when_dead(node: &Node, to: NodeId, mut watch: Watch<'_, OwnedFd>) -> Dialled {
+    loop {
+        watch.until_stalled().await;
+        node.links.update(to, |it| it.addresses.doubt());
+        match path::connect(node, to, (Class::Control, 0)).await {
+            Ok(next) if next.established.peer == to && watch.poll_stalled() => {
+                watch.give_up();
+                return next;
+            }
+            _ => reconnect::rest(node, to, path::RETRY.as_millis() as u64).await,
+        }
     }
 }
 
@@ -267,6 +343,7 @@ pub(crate) async fn accepted(
         // Report the peer's incarnation before any of its frames.
         let incarnation = Event::Incarnation(established.peer, established.actor);
         let _ = events.send(incarnation).await;
+        names::note_caller(&node, established.peer, &stream);
     }
     let (back, mut backwards) = mpsc::channel::<Vec<u8>>(QUEUE);
     let mut bytes = Vec::new();
@@ -343,7 +420,9 @@ async fn heard(
                 // A probe without a time, as from an older release, gets an empty answer.
                 let time = frame.body.first_chunk::<{ probes::TIME_BYTES }>();
                 let echo = time.map_or(&[][..], |time| time);
-                let answer = framed_with_opinion(node, peer, FrameKind::PROBE_ANSWER, echo);
+                let padding_bytes = frame.extensions.get(PADDING).map_or(0, <[u8]>::len);
+                let answer =
+                    framed_with_padding(node, peer, FrameKind::PROBE_ANSWER, echo, padding_bytes);
                 let _ = back.try_send(answer);
             }
             let event = Event::Frame {
@@ -389,6 +468,8 @@ fn note_clocks(
         .map(|it| (it.machine.0 as i64).saturating_sub(ours));
     node.others
         .heard(from, frame.header.layout, ahead_ms, MonoMs(node.mono_ms()));
+    node.links
+        .with(from, |it| it.state.heard(MonoMs(node.mono_ms())));
     let answers_probe = frame.header.kind == FrameKind::PROBE_ANSWER;
     ClientLease(node).heard(from, clocks.uptime_us, answers_probe);
     let asked = probes::time_in(frame.body).filter(|_| answers_probe);
@@ -402,6 +483,8 @@ fn note_clocks(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;

@@ -10,7 +10,7 @@
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
 //! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
-//! - `probes`, `opinions`, `relay`: slow and broken links.
+//! - `probes`, `opinions`, `relay`, `link_test`, `names`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`: seats.
 //! - `rebalance`, `admin`, `settings`: layout changes and cluster-wide settings.
 //! - `routing_table`, `publish`: the routing table.
@@ -27,7 +27,9 @@ mod health;
 mod inbound;
 mod join;
 mod lag;
+mod link_test;
 mod links;
+mod names;
 mod opinions;
 mod policy_checks;
 mod probes;
@@ -108,6 +110,7 @@ pub(crate) struct Control {
     /// For each peer whose direct link is broken, the member that relays to it.
     relays: BTreeMap<NodeId, NodeId>,
     health: Health,
+    link_faults: health::LinkFaults,
     gathering: Gathering,
     layouts: Layouts,
     /// Whether `refresh_layouts` must run, because the layouts or the members' rebalance progress may have changed.
@@ -215,6 +218,7 @@ impl Control {
             round_trips: BTreeMap::new(),
             relays: BTreeMap::new(),
             health: Health::default(),
+            link_faults: health::LinkFaults::default(),
             gathering: gathering::start(node.id),
             layouts: Layouts::new(node.id),
             look: true,
@@ -424,9 +428,10 @@ impl Control {
 
     fn send_frame(&self, to: NodeId, frame: Vec<u8>) {
         let link = self.links.get(&to);
+        let is_connected = || self.node.links.is_connected(to);
         match (link, self.return_paths.get(&to)) {
             (Some(link), None) => link.send(frame),
-            (Some(link), Some(_)) if link.is_connected() => link.send(frame),
+            (Some(link), Some(_)) if is_connected() => link.send(frame),
             // The frame is dropped if the queue is full, which gossip tolerates.
             (link, Some(back)) => {
                 if let (Err(mpsc::error::TrySendError::Closed(frame)), Some(link)) =

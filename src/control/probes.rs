@@ -5,9 +5,10 @@
 
 use super::{Control, links};
 use crate::membership::gathering::Load;
-use crate::membership::{Capability, DetectorInput, Report};
+use crate::membership::{Capability, DetectorInput, Report, RoundTrips};
 use crate::node::clients::lease::ClientLease;
 use crate::peer::FrameKind;
+use crate::types::planted::{Wrong, is_planted};
 use crate::types::{MonoMs, NodeId};
 
 /// The length of the time in a probe.
@@ -25,7 +26,15 @@ impl Control {
         let mut body = Vec::new();
         if self.times_probes(to) {
             body.extend(now.0.to_le_bytes());
-            body.push(u8::try_from(self.detector.outages(to)).unwrap_or(u8::MAX));
+            let outages = self
+                .detector
+                .outages(to)
+                .min(u32::from(Report::LINK_FAULT - 1));
+            body.push(
+                self.link_faults
+                    .report(to, self.relays.contains_key(&to))
+                    .unwrap_or(outages as u8),
+            );
             body.push(self.health.delay_percent());
             if self.can_gather() {
                 self.gathering.own_load().encode(&mut body);
@@ -47,7 +56,9 @@ impl Control {
     pub(super) fn measure_links(&mut self) {
         let now = self.now();
         let all = self.round_trips.iter();
-        let due = all.filter(|(peer, trips)| trips.is_due(now) && self.up.contains(peer));
+        // A peer behind a faulty link is alive, and must keep hearing of the fault.
+        let is_alive = |peer: &NodeId| self.up.contains(peer) || self.link_faults.has_fault(*peer);
+        let due = all.filter(|(peer, trips)| trips.is_due(now) && is_alive(peer));
         let due = due
             .map(|(peer, _)| *peer)
             .filter(|peer| self.times_probes(*peer));
@@ -64,7 +75,14 @@ impl Control {
                 outages,
                 delay_percent,
             };
-            self.health.reported(self.now(), from, report);
+            let is_unreached = outages == Report::UNREACHED;
+            self.node
+                .links
+                .with(from, |it| it.state.is_unreached = is_unreached);
+            if self.health.reported(self.now(), from, report) {
+                // This node's own connections may have the same fault.
+                self.node.links.update(from, |it| it.state.doubt());
+            }
             if let Some(load) = Load::decode(load) {
                 self.gathering.reported(self.now(), from, load);
             }
@@ -74,10 +92,12 @@ impl Control {
     pub(super) fn probe_answered(&mut self, from: NodeId, body: &[u8]) {
         let now = self.now();
         let sent = time_in(body);
+        let age_ms = sent.map_or(0, |sent| now.0.saturating_sub(sent.0));
+        let left = MonoMs(self.node.mono_ms().saturating_sub(age_ms));
+        self.node.links.with(from, |it| it.state.confirm(left));
         if let Some(sent) = sent {
             // Both times are rounded down.
-            let age_ms = now.0.saturating_sub(sent.0) + 1;
-            ClientLease(&self.node).calibrate(from, age_ms * 1_000);
+            ClientLease(&self.node).calibrate(from, (age_ms + 1) * 1_000);
             self.extend_lease(from, sent);
         }
         if let Some((sent, trips)) = sent.zip(self.round_trips.get_mut(&from))
@@ -88,6 +108,23 @@ impl Control {
             let slowest_ms = self.node.routing().round_trip_ms();
             self.seating.set_round_trip(slowest_ms);
         }
-        self.detect(DetectorInput::ProbeAnswered(from));
+        let timing = self.round_trips.get(&from).map(RoundTrips::timing);
+        self.node
+            .links
+            .with(from, |it| it.state.timing = timing.unwrap_or_default());
+        if self.carries_requests(from) {
+            self.detect(DetectorInput::ProbeAnswered(from));
+        }
+    }
+
+    /// Whether requests can reach a peer. Otherwise its answers do not show the failure detector that it is up.
+    pub(super) fn carries_requests(&self, peer: NodeId) -> bool {
+        let (now, is_relayed) = (MonoMs(self.node.mono_ms()), self.relays.contains_key(&peer));
+        if is_planted(Wrong::ProbesHideBrokenLink) {
+            return true;
+        }
+        self.node
+            .links
+            .with(peer, |it| it.state.carries_requests(now, is_relayed))
     }
 }

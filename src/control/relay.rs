@@ -5,7 +5,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, BufReader};
@@ -17,12 +16,19 @@ use super::{Control, Event};
 use crate::config::PeerTls;
 use crate::env::net::Stream;
 use crate::membership::Capability;
+use crate::membership::link::Packets;
 use crate::node::Node;
+use crate::node::control::links::PeerLink;
 use crate::node::replication::routing_table::NodeInfo;
 use crate::peer::dial::connect;
 use crate::peer::{Class, HANDSHAKE_TIMEOUT, Secrets};
 use crate::types::NodeId;
+use crate::worker::net::dead::{Opener, Watch};
 use crate::worker::net::path::{self, Path};
+use crate::worker::net::rare::rare;
+
+/// The member that relays connections to a peer. `None`: they are direct.
+type Via = Option<NodeId>;
 
 /// Relays that are tried at once.
 const CANDIDATES: usize = 4;
@@ -49,9 +55,9 @@ fn is_direct(known: &NodeInfo) -> bool {
 
 impl Control {
     /// Moves all connections to a peer to another path.
-    pub(super) fn set_path(&mut self, peer: NodeId, path: Path) {
+    pub(super) fn set_path(&mut self, peer: NodeId, via: Via) {
         let name = self.name(peer);
-        if let Some(relay) = path {
+        if let Some(relay) = via {
             tracing::warn!(
                 name,
                 via = self.name(relay),
@@ -67,23 +73,15 @@ impl Control {
 }
 
 /// Chooses the path to one peer, for as long as it is a member.
-///
-/// `is_connected` tells whether this node's own control connection is open. Being reachable is not enough: a peer that
-/// has found a relay first answers probes on its connection, while this node still cannot dial it.
-pub(super) async fn choose_paths(
-    node: Arc<Node>,
-    to: NodeId,
-    is_connected: Arc<AtomicBool>,
-    events: mpsc::Sender<Event>,
-) {
+pub(super) async fn choose_paths(node: Arc<Node>, to: NodeId, events: mpsc::Sender<Event>) {
     if !node.config.load().peer.relay {
         return;
     }
-    let is_connected = || is_connected.load(Ordering::Relaxed);
+    let is_connected = || node.links.is_connected(to);
     let (mut searches, mut good_tests) = (0, 0);
     path::until(&node, to, |known| !is_direct(known)).await;
     loop {
-        let (current, is_up) = (path::of(&node, to), path::is_reachable(&node, to));
+        let (current, is_up) = (path::of(&node, to).via, path::is_reachable(&node, to));
         let was_disputed = path::look_up(&node, to, |known| known.condition.is_disputed);
         let mut pause = RETEST;
         let chosen = if is_up && is_connected() {
@@ -115,7 +113,7 @@ pub(super) async fn choose_paths(
 }
 
 /// Returns a working path to the peer, or the direct path (`None`) if none works. Each `round` tries different relays.
-async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
+async fn search(node: &Arc<Node>, to: NodeId, current: Via, round: usize) -> Via {
     let limit = Duration::from_millis(TRIAL_MS);
     let mut direct = pin!(trial(node, to, None, RETEST));
     match timeout(limit + handshake_time(node, to, None), &mut direct).await {
@@ -130,7 +128,7 @@ async fn search(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Pa
     }
 }
 
-async fn find_relay(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -> Path {
+async fn find_relay(node: &Arc<Node>, to: NodeId, current: Via, round: usize) -> Via {
     let limit = Duration::from_millis(TRIAL_MS);
     if current.is_some() && trial(node, to, current, limit).await {
         return current;
@@ -162,18 +160,27 @@ async fn find_relay(node: &Arc<Node>, to: NodeId, current: Path, round: usize) -
 }
 
 /// Whether a handshake with the peer succeeds on this path, within `limit` plus its round trips.
-async fn trial(node: &Node, to: NodeId, via: Path, limit: Duration) -> bool {
+async fn trial(node: &Node, to: NodeId, via: Via, limit: Duration) -> bool {
     // An injected fault cuts two nodes off from each other on every path.
     if !node.faults.may_send(to) {
         return false;
     }
-    let limit = limit + handshake_time(node, to, via);
-    let dialled = path::dial(node, to, via, (Class::Control, 0), limit).await;
+    if node
+        .links
+        .with(via.unwrap_or(to), |it| carries_no_requests(it))
+    {
+        return false;
+    }
+    let (path, limit) = (
+        Path::through(node, to, via),
+        limit + handshake_time(node, to, via),
+    );
+    let dialled = path::dial(node, to, path, (Class::Control, 0), limit).await;
     dialled.is_ok_and(|dialled| dialled.established.peer == to)
 }
 
 /// The time that the round trips of a handshake take on this path.
-fn handshake_time(node: &Node, to: NodeId, via: Path) -> Duration {
+pub(super) fn handshake_time(node: &Node, to: NodeId, via: Via) -> Duration {
     let round_trip_ms = {
         let routing = node.routing();
         let own = routing
@@ -193,9 +200,14 @@ fn handshake_time(node: &Node, to: NodeId, via: Path) -> Duration {
     Duration::from_millis(round_trips * round_trip_ms)
 }
 
+/// A handshake is small enough to cross such a link, but requests are not.
+fn carries_no_requests(link: &PeerLink) -> bool {
+    link.state.packets == Packets::Tiny
+}
+
 /// Relays one connection of a member, until either end closes it. The target must be a member that this node reaches
 /// directly, so a relay opens no other address and paths have no loops.
-pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
+pub(crate) async fn serve(node: Arc<Node>, from: NodeId, mut caller: Stream) {
     let open = async {
         let target = NodeId(caller.read_u128_le().await.ok()?);
         let routing = node.shared_routing();
@@ -204,10 +216,19 @@ pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
         if !may_relay || !is_direct(known) {
             return None;
         }
-        let secrets = Secrets::of(&node.config.load());
-        connect(&known.peer_address, &secrets).await.ok()
+        let mut secrets = Secrets::of(&node.config.load());
+        secrets.expect_host_of(&known.peer_address);
+        let address = node
+            .links
+            .with(target, |it| it.addresses.answered().cloned())?;
+        let hop = path::of(&node, target).hop(&address);
+        Some((target, connect(hop, &secrets).await.ok()?))
     };
-    let Ok(Some(target)) = timeout(HANDSHAKE_TIMEOUT, open).await else {
+    let Ok(Some((to, target))) = timeout(HANDSHAKE_TIMEOUT, open).await else {
+        return;
+    };
+    // Without a descriptor for each gauge, the caller has to try another relay.
+    let (Ok(inward), Ok(outward)) = (caller.gauge().detach(), target.gauge().detach()) else {
         return;
     };
     let (from_caller, mut to_caller) = tokio::io::split(caller);
@@ -216,7 +237,12 @@ pub(crate) async fn serve(node: Arc<Node>, mut caller: Stream) {
     let mut from_target = BufReader::with_capacity(BUFFER_BYTES, from_target);
     tokio::select! {
         biased;
+        // Only the control connection would go on working, and the ends would take each other for up.
+        () = rare(node.links.until(from, carries_no_requests)) => {}
+        () = rare(node.links.until(to, carries_no_requests)) => {}
         _ = tokio::io::copy_buf(&mut from_target, &mut to_caller) => {}
         _ = tokio::io::copy_buf(&mut from_caller, &mut to_target) => {}
+        () = Watch::new(&node, from, Opener::Peer, inward).until_dead() => {}
+        () = Watch::new(&node, to, Opener::ThisNode, outward).until_dead() => {}
     }
 }

@@ -168,6 +168,7 @@ impl Control {
         let before = self.incarnations.insert(peer, actor);
         if before.is_some_and(|before| before != actor) {
             self.node.opinions.lock().forget(peer);
+            self.node.links.with(peer, |it| it.state.restarted());
             self.detect(DetectorInput::Restarted(peer));
             self.step_seats(Input::BelievedDown(peer));
             if self.up.contains(&peer) {

@@ -16,7 +16,6 @@ static SHARED: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
 /// start. This returns `Ok` if the option is already set, to either value, and otherwise a warning.
 #[cfg(all(feature = "jemalloc", target_os = "linux"))]
 pub(crate) fn restart_to_unmap(limit: u64) -> Result<(), String> {
-    use std::os::unix::{ffi::OsStrExt as _, process::CommandExt as _};
     const OPTIONS: &str = "_RJEM_MALLOC_CONF";
     /// A node's threads take at least so much of the limit.
     const STACKS_BYTES: u64 = 128 << 20;
@@ -45,18 +44,46 @@ pub(crate) fn restart_to_unmap(limit: u64) -> Result<(), String> {
     } else {
         ",retain:false"
     });
-    // This is the path as the caller gave it, so the process keeps its name if that is a link.
-    let program = std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
-    let mut words = std::env::args_os();
-    let error = std::process::Command::new(std::path::Path::new(".").join(program))
-        .arg0(words.next().unwrap_or_default())
-        .args(words)
-        .env(OPTIONS, options)
-        .exec();
+    let Err(error) = execute_again(OPTIONS, options);
     Err(warning(format!(
-        "cannot execute {}: {error}",
-        program.display()
+        "cannot execute this program again: {error}"
     )))
+}
+
+/// Replaces this process with a copy that has one more environment variable. Unlike the standard library's `exec`, a
+/// failure leaves SIGPIPE ignored.
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
+fn execute_again(
+    name: &str,
+    value: std::ffi::OsString,
+) -> std::io::Result<std::convert::Infallible> {
+    use std::ffi::{CStr, CString, OsStr};
+    use std::os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _};
+    let identity = |path: &CStr| {
+        let file = std::fs::metadata(OsStr::from_bytes(path.to_bytes()))?;
+        Ok::<_, std::io::Error>((file.dev(), file.ino()))
+    };
+    // With the path that the caller gave, the process keeps its name if that is a link. If the caller ran the dynamic
+    // loader, only /proc still shows that program and its arguments.
+    let (given, running) = (rustix::param::linux_execfn(), c"/proc/self/exe");
+    let program = if identity(given)? == identity(running)? {
+        given
+    } else {
+        running
+    };
+    let line = std::fs::read("/proc/self/cmdline")?;
+    let words = line
+        .split_inclusive(|byte| *byte == 0)
+        .map(CStr::from_bytes_with_nul);
+    let words: Vec<&CStr> = words
+        .collect::<Result<_, _>>()
+        .map_err(std::io::Error::other)?;
+    let others = std::env::vars_os().filter(|(other, _)| other != name);
+    let variables = others.chain([(name.into(), value)]);
+    let variables = variables
+        .map(|(name, value)| CString::new([name.as_bytes(), value.as_bytes()].join(&b'=')));
+    let variables: Vec<CString> = variables.collect::<Result<_, _>>()?;
+    Ok(nix::unistd::execve(program, &words, &variables)?)
 }
 
 /// Other allocators and systems unmap by themselves.

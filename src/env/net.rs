@@ -1,13 +1,14 @@
 //! Sockets: real ones, with or without TLS, and the in-memory connections of the simulator. All drivers use these
 //! types, so the same code runs over each.
 
+pub(crate) mod delivery;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod stream;
 pub(crate) mod tls;
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, ToSocketAddrs as _};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -26,6 +27,9 @@ pub use tls::{HandedTls, TlsStream};
 /// The address reported for both ends of a Unix socket. Its clients count as local.
 pub(crate) const UNIX_ADDRESS: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+
+/// The segment size on a link that loses large packets. Every IP network must carry it.
+const SMALL_SEGMENT_BYTES: u32 = 536;
 
 /// Listens on all addresses of IPv4 and IPv6 with one socket, or on those of IPv4 if the system has no IPv6.
 pub(crate) fn bind_all(port: u16) -> io::Result<std::net::TcpListener> {
@@ -55,20 +59,30 @@ pub(crate) fn unmapped(mut address: SocketAddr) -> SocketAddr {
 
 /// Every address of `host:port`, each as `ip:port`.
 pub(crate) async fn resolve(address: &str) -> io::Result<Vec<String>> {
+    /// The modules of the system's resolver keep their buffers on the stack.
+    const STACK_BYTES: usize = 1 << 20;
     if !needs_lookup(address) {
         return Ok(vec![address.to_owned()]);
     }
-    let mut found: Vec<_> = tokio::net::lookup_host(address).await?.collect();
+    #[cfg(feature = "simulation")]
+    if simulated::is_installed() {
+        return simulated::resolve(address).await;
+    }
+    // A runtime waits for its own blocking threads when it ends, so a slow name server would delay a restart.
+    let (name, (sender, receiver)) = (address.to_owned(), tokio::sync::oneshot::channel());
+    let look_up = move || drop(sender.send(name.to_socket_addrs()));
+    super::task::thread_with_stack("resolver", STACK_BYTES, Box::new(look_up))?;
+    let mut found: Vec<_> = receiver.await.map_err(io::Error::other)??.collect();
     found.cold_sort();
     found.dedup();
     Ok(found.iter().map(ToString::to_string).collect())
 }
 
-/// Whether the host in `host:port` is a name. The simulated network takes names as they are.
+/// Whether the host in `host:port` is a name.
 pub(crate) fn needs_lookup(address: &str) -> bool {
     #[cfg(feature = "simulation")]
     if simulated::is_installed() {
-        return false;
+        return simulated::needs_lookup(address);
     }
     address.parse::<SocketAddr>().is_err()
 }
@@ -93,18 +107,22 @@ pub fn end_when_unheard(stream: &Stream, time: Duration) -> io::Result<()> {
     with_socket(stream, |socket| set_user_timeout(socket, time))
 }
 
-/// Discards unacknowledged data when the stream is dropped, instead of retransmitting it. In the simulated network,
-/// that data arrives before anything sent on a new stream.
+/// Discards unacknowledged data when the stream is dropped, instead of retransmitting it.
 pub fn forget_unsent(stream: &Stream) -> io::Result<()> {
-    with_socket(stream, |socket| socket.set_linger(Some(Duration::ZERO)))
+    stream.gauge().forget_unsent()
 }
 
 /// Enables `TCP_NODELAY`, linear retransmission timeouts and keepalive.
 pub fn set_options(stream: &Stream, keepalive: &TcpKeepalive) -> io::Result<()> {
+    send_promptly(stream)?;
+    with_socket(stream, |socket| socket.set_tcp_keepalive(keepalive))
+}
+
+/// Enables `TCP_NODELAY` and linear retransmission timeouts.
+pub(crate) fn send_promptly(stream: &Stream) -> io::Result<()> {
     with_socket(stream, |socket| {
-        socket.set_tcp_nodelay(true)?;
         retransmit_linearly(socket);
-        socket.set_tcp_keepalive(keepalive)
+        socket.set_tcp_nodelay(true)
     })
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::Https;
+use crate::env::Clock;
 use crate::env::clock::sleep;
 use crate::env::net::tls::{self, Port};
 use crate::env::net::{Stream, unmapped};
@@ -25,12 +26,22 @@ const CONNECTIONS_MAX: usize = 64;
 /// The maximum age of a connection. A page takes milliseconds, and a scraper that uses keep-alive reconnects.
 const LIFETIME: Duration = Duration::from_secs(30);
 
+/// A connection keeps its slot for at least this long. After a stall, more health checks can be waiting than there are
+/// slots, and each needs a moment for its answer.
+const GRACE: Duration = Duration::from_millis(100);
+
 /// A listener that accepts every connection, and closes the oldest at the limit.
 pub(super) struct Bounded {
     listener: TcpListener,
     https: Option<Https>,
-    /// The open connections, oldest first. Dropping a sender closes its connection.
-    visits: VecDeque<oneshot::Sender<()>>,
+    /// The open connections, oldest first.
+    visits: VecDeque<Slot>,
+}
+
+struct Slot {
+    taken: Instant,
+    /// Dropping it closes the connection.
+    stays: oneshot::Sender<()>,
 }
 
 impl Bounded {
@@ -43,13 +54,19 @@ impl Bounded {
     }
 
     /// Registers a new connection, and returns a future that completes when it must close.
-    fn take_place(&mut self) -> End {
-        self.visits.retain(|visit| !visit.is_closed());
-        if self.visits.len() >= CONNECTIONS_MAX {
-            self.visits.pop_front();
+    async fn take_place(&mut self) -> End {
+        let clock = Clock::System;
+        loop {
+            self.visits.retain(|visit| !visit.stays.is_closed());
+            let is_old = |oldest: &mut Slot| clock.now() >= oldest.taken + GRACE;
+            if self.visits.len() < CONNECTIONS_MAX || self.visits.pop_front_if(is_old).is_some() {
+                break;
+            }
+            sleep(Duration::from_millis(1)).await;
         }
         let (stays, goes) = oneshot::channel();
-        self.visits.push_back(stays);
+        let taken = clock.now();
+        self.visits.push_back(Slot { taken, stays });
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -68,7 +85,7 @@ impl axum::serve::Listener for Bounded {
         loop {
             // If accept fails, the client has to retry.
             if let Ok((stream, from)) = self.listener.accept().await {
-                let end = Some(self.take_place());
+                let end = Some(self.take_place().await);
                 let state = match &self.https {
                     Some(https) => {
                         let handshake = tls::accept(stream.into(), https.config(), Port::Http);

@@ -153,4 +153,23 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         drop(silent);
     }
+
+    /// Regression: after a stall, the node closed all but the last 64 of the waiting health checks.
+    #[test]
+    fn more_waiting_requests_than_slots_are_all_answered() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let ask = |_| {
+            let mut check = TcpStream::connect(address).expect("connects");
+            let asked = check.write_all(b"GET /healthz HTTP/1.0\r\n\r\n");
+            asked.map(|()| check).expect("sent")
+        };
+        let waiting: Vec<TcpStream> = (0..100).map(ask).collect();
+        serve(Opening::default(), listener).expect("serves");
+        for mut check in waiting {
+            let mut answer = String::new();
+            check.read_to_string(&mut answer).expect("an answer");
+            assert!(answer.contains(" 200 "), "{answer}");
+        }
+    }
 }

@@ -49,7 +49,7 @@ pub(crate) enum Impairment {
     Disk,
     /// The process is not scheduled when it is due.
     Cpu,
-    /// Most peers keep losing contact with it.
+    /// Most peers keep losing contact with it, or its links to most have faults.
     Links,
 }
 
@@ -110,6 +110,15 @@ pub(crate) struct Report {
     pub(crate) delay_percent: u8,
 }
 
+impl Report {
+    /// As the number of outages, this says that the sender's link to this node has a fault (`link.rs`). Releases up to
+    /// 0.8.0 take it for many outages.
+    pub(crate) const LINK_FAULT: u8 = 254;
+
+    /// Likewise, for a fault that keeps the sender's requests from reaching this node.
+    pub(crate) const UNREACHED: u8 = 255;
+}
+
 /// Collects this node's delays and its peers' reports, from which the control task judges the node's health. Times
 /// count from the start of the process.
 #[derive(Clone, Debug, Default)]
@@ -117,7 +126,7 @@ pub(crate) struct Health {
     period_began: MonoMs,
     disk: Delays,
     cpu: Delays,
-    /// When each peer last reported repeated outages of this node.
+    /// When each peer last reported repeated outages of this node, or either end saw a fault of their link.
     outages: BTreeMap<NodeId, MonoMs>,
     /// When each peer last reported its own delays, and their share.
     peer_delays: BTreeMap<NodeId, (MonoMs, u8)>,
@@ -143,12 +152,22 @@ impl Health {
         all.max().map_or(0, |percent| *percent as u8)
     }
 
-    pub(crate) fn reported(&mut self, now: MonoMs, from: NodeId, report: Report) {
+    /// Records a peer's report. Returns whether it is the first sign of a fault of the link to that peer.
+    pub(crate) fn reported(&mut self, now: MonoMs, from: NodeId, report: Report) -> bool {
+        self.peer_delays.insert(from, (now, report.delay_percent));
+        if report.outages >= Report::LINK_FAULT {
+            return self.outages.insert(from, now).is_none();
+        }
         // Just after a start, a report may be about the process before this one.
         if report.outages >= OUTAGES && now.0 > REPORT_MS {
             self.outages.insert(from, now);
         }
-        self.peer_delays.insert(from, (now, report.delay_percent));
+        false
+    }
+
+    /// Records that this node sees a fault of its link to a peer.
+    pub(crate) fn link_failed(&mut self, now: MonoMs, peer: NodeId) {
+        self.outages.insert(peer, now);
     }
 
     /// Whether most peers that have reported are much faster than a node with this share of delays.
@@ -268,5 +287,17 @@ mod tests {
         assert_eq!(verdict(9_000, &[9], 1), None);
         assert_eq!(verdict(9_000, &[9, 9], 4), None);
         assert_eq!(verdict(1_000, &[9, 9], 2), None, "just started");
+        let faults = [Report::LINK_FAULT; 2];
+        assert_eq!(verdict(1_000, &faults, 2), Some(Impairment::Links));
+    }
+
+    #[test]
+    fn a_faulty_link_counts_once_whichever_end_sees_it() {
+        let mut health = Health::default();
+        report(&mut health, 100, 1, Report::LINK_FAULT, 0);
+        health.link_failed(MonoMs(100), NodeId(1));
+        assert_eq!(health.judge(MonoMs(100), 2), None);
+        health.link_failed(MonoMs(100), NodeId(2));
+        assert_eq!(health.judge(MonoMs(100), 2), Some(Impairment::Links));
     }
 }

@@ -18,6 +18,7 @@
 //! reordered or repeated (the Dynamo paper, section 4.8). The detector never changes the state, so
 //! an outage does not change membership.
 
+pub(crate) mod addresses;
 pub(crate) mod bootstrap;
 mod capability;
 pub(crate) mod catch_up;
@@ -30,6 +31,7 @@ mod gossip;
 mod health;
 pub(crate) mod lag;
 mod lifecycle;
+pub(crate) mod link;
 mod member;
 mod message;
 mod namespace;

@@ -160,6 +160,7 @@ impl Node {
             founded: identity.founded(),
             pulses: Heartbeats::default(),
             opinions: parking_lot::Mutex::default(),
+            links: super::control::links::PeerLinks::default(),
             seats: super::SeatEvents::default(),
             facts: super::control::settings::Facts::default(),
             others: super::Others::default(),

@@ -144,6 +144,8 @@ pub struct Node {
     pub others: Others,
     /// The verdicts of this node's failure detector, and of its peers'.
     pub(crate) opinions: parking_lot::Mutex<crate::membership::opinions::Opinions>,
+    /// The state of the connections to each peer, and its addresses.
+    pub(crate) links: control::links::PeerLinks,
     /// Events from workers for the seat machine.
     pub seats: SeatEvents,
     /// The progress of replicated writes: receipts, earlier quorums and the lag of other zones.

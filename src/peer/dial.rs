@@ -26,7 +26,7 @@ pub(crate) const BOOTSTRAP: u16 = u16::MAX - 1;
 ///
 /// The failure detector depends on these connections. TCP retransmits with exponential backoff, so after a network
 /// partition they could stay silent for as long as the partition lasted. Other classes have no such timeout: it also
-/// closes a connection whose reader is merely busy, and that work would then be sent again.
+/// closes a connection whose reader is merely busy. `worker/net/dead.rs` watches them instead.
 const CONTROL_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why dialling failed. Nothing but the handshake was sent.
@@ -67,6 +67,15 @@ impl From<io::Error> for DialError {
     }
 }
 
+/// The first hop of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hop<'a> {
+    /// `host:port`, or `ip:port` for small segments.
+    pub(crate) address: &'a str,
+    /// The link loses large packets.
+    pub(crate) has_small_segments: bool,
+}
+
 /// Connects to `address` (host:port) and authenticates both sides, within `limit`. The caller can then write frames
 /// immediately.
 pub async fn dial(
@@ -76,34 +85,38 @@ pub async fn dial(
     worker: u16,
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
-    let shake = async {
-        let mut stream = open(address, &local.secrets, class).await?;
-        let established = handshake(&mut stream, local, class, worker).await?;
-        Ok((stream, established))
+    let hop = Hop {
+        address,
+        has_small_segments: false,
     };
-    within(limit, address, shake).await
+    dial_hop(hop, None, local, class, worker, limit).await
 }
 
-/// Like [`dial`], through the relay at `address`. The caller authenticates to the relay and names the target. The relay
+/// Like [`dial`]. With a `target`, the hop is a relay: the caller authenticates to it and names the target. The relay
 /// then forwards the handshake with the target, and all later bytes. TLS covers each hop, so the relay sees the frames.
-pub(crate) async fn dial_via(
-    address: &str,
-    target: NodeId,
+pub(crate) async fn dial_hop(
+    hop: Hop<'_>,
+    target: Option<NodeId>,
     local: &Local,
     class: Class,
     worker: u16,
     limit: Duration,
 ) -> Result<(Stream, Established), DialError> {
     let shake = async {
-        let mut stream = open(address, &local.secrets, class).await?;
-        handshake(&mut stream, local, Class::Control, RELAY).await?;
-        stream.write_all(&target.0.to_le_bytes()).await?;
+        let mut stream = connect(hop, &local.secrets).await?;
+        if class == Class::Control {
+            end_when_unheard(&stream, CONTROL_ACK_TIMEOUT)?;
+        }
+        if let Some(target) = target {
+            handshake(&mut stream, local, Class::Control, RELAY).await?;
+            stream.write_all(&target.0.to_le_bytes()).await?;
+        }
         let established = handshake(&mut stream, local, class, worker).await?;
         Ok((stream, established))
     };
-    match within(limit, address, shake).await {
+    match within(limit, hop.address, shake).await {
         // The relay closes the connection if it does not reach the target.
-        Err(DialError::Closed) => Err(DialError::Unreachable(
+        Err(DialError::Closed) if target.is_some() => Err(DialError::Unreachable(
             io::ErrorKind::HostUnreachable.into(),
         )),
         dialled => dialled,
@@ -124,27 +137,23 @@ async fn within<T>(
 }
 
 /// A connection to a peer port, with TLS as `peer.tls` requires, and before the handshake with the secret.
-pub(crate) async fn connect(address: &str, secrets: &Secrets) -> Result<Stream, DialError> {
+pub(crate) async fn connect(hop: Hop<'_>, secrets: &Secrets) -> Result<Stream, DialError> {
     if let Some(tls) = &secrets.tls
-        && let Some(stream) = tls.connect(connect_plain(address).await?, address).await?
+        && let Some(stream) = tls.connect(connect_plain(hop).await?, hop.address).await?
     {
         return Ok(stream);
     }
-    connect_plain(address).await
+    connect_plain(hop).await
 }
 
-async fn connect_plain(address: &str) -> Result<Stream, DialError> {
-    let stream = Stream::connect(address).await;
+async fn connect_plain(hop: Hop<'_>) -> Result<Stream, DialError> {
+    let stream = if hop.has_small_segments {
+        Stream::connect_with_small_segments(hop.address).await
+    } else {
+        Stream::connect(hop.address).await
+    };
     let stream = stream.map_err(DialError::Unreachable)?;
     prepare(&stream)?;
-    Ok(stream)
-}
-
-async fn open(address: &str, secrets: &Secrets, class: Class) -> Result<Stream, DialError> {
-    let stream = connect(address, secrets).await?;
-    if class == Class::Control {
-        end_when_unheard(&stream, CONTROL_ACK_TIMEOUT)?;
-    }
     Ok(stream)
 }
 

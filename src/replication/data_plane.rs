@@ -301,9 +301,8 @@ impl DataPlane {
         let Some(known) = routing.node(to) else {
             return true;
         };
-        let is_idle = self.link_of(to).is_none_or(Link::is_idle);
         // `linked` means that the peer is in a layout that receives writes. An unreachable peer will not answer.
-        !known.linked && (is_idle || !known.reachable)
+        !known.linked && (self.is_idle(to) || !known.reachable)
     }
 
     /// Whether the peer is connected and considered reachable. A paused process keeps its connections, so both matter.

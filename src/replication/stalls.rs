@@ -4,7 +4,10 @@
 //! link that has owed an answer for a moment sends a ping, and no more commands until a frame arrives. If the failure
 //! detector marks the peer down instead, only the writes of that first moment fail.
 
+use std::time::Duration;
+
 use super::data_plane::DataPlane;
+use super::link::Link;
 use crate::membership::{Capability, DOWN_AFTER_MS};
 use crate::node::replication::routing_table::NodeIndex;
 
@@ -16,6 +19,18 @@ const STALLED_AFTER_MS: u64 = 20;
 const VERDICT_MS: u64 = 100;
 
 impl DataPlane {
+    /// Whether no operation or request is in flight to a peer.
+    pub(crate) fn is_idle(&self, to: NodeIndex) -> bool {
+        self.link_of(to).is_none_or(Link::is_idle)
+    }
+
+    /// Whether a peer has owed an answer for this long, and has sent nothing.
+    pub(crate) fn is_owed(&self, to: NodeIndex, time: Duration) -> bool {
+        let since_us = self.link_of(to).and_then(|link| link.silent_since_us);
+        let has_lasted = |since_us| self.node.mono_us() >= since_us + time.as_micros() as u64;
+        !self.is_idle(to) && since_us.is_some_and(has_lasted)
+    }
+
     /// Finds the links that are stalled. Returns whether there is something to send.
     pub(crate) fn check_stalls(&mut self) -> bool {
         // Without the capability, round trips are unknown.

@@ -59,10 +59,13 @@ async fn keep_dialled(worker: Rc<Worker>, to: NodeIndex, id: NodeId, events: mps
         );
         let dialled = match successor.take() {
             Some(dialled) => Ok(*dialled),
-            None => path::connect(&worker.node, id, &address, purpose).await,
+            None => path::connect(&worker.node, id, purpose).await,
         };
         if dialled.is_ok() {
             worker.node.time().until_heard().await;
+        } else if path::is_reachable(&worker.node, id) {
+            // Probes use an older connection, which a firewall may still let through.
+            worker.node.links.update(id, |it| it.state.doubt());
         }
         match dialled {
             Ok(dialled) if !worker.node.observe(dialled.established.peer_hlc) => {}

@@ -45,8 +45,11 @@ const HANDOVER: usize = 1_024;
 /// The limit on script workers. It is low because each has a link to every peer.
 const SCRIPT_WORKERS_MAX: usize = 4;
 
-/// Redis's `tcp-keepalive`.
-const KEEPALIVE: Duration = Duration::from_mins(5);
+/// Linux refuses a longer keepalive time.
+const KEEPALIVE_MAX_SECONDS: u64 = 32_767;
+
+/// As in Redis, a connection closes after this many unanswered probes, which together take the keepalive time again.
+const KEEPALIVE_PROBES: u32 = 3;
 
 /// The longest wait for the layout and the peer links before accepting clients. Without them, the first requests would
 /// miss their quorums.
@@ -180,7 +183,7 @@ async fn accept_on(listener: &TcpListener, shared: &Shared) {
     loop {
         match listener.accept().await {
             Ok((socket, peer)) => {
-                if let Ok(stream) = prepare(socket) {
+                if let Ok(stream) = prepare(socket, keepalive_seconds(&shared.node)) {
                     admit(&shared.node, &shared.spread, stream, peer).await;
                 }
             }
@@ -419,9 +422,60 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
     }
 }
 
-fn prepare(stream: tokio::net::TcpStream) -> std::io::Result<Stream> {
-    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
+fn keepalive_seconds(node: &Node) -> u64 {
+    node.config.load().client.tcp_keepalive_seconds
+}
+
+fn prepare(stream: tokio::net::TcpStream, keepalive_seconds: u64) -> std::io::Result<Stream> {
     let stream = net::of_tcp(stream);
+    if keepalive_seconds == 0 {
+        net::send_promptly(&stream)?;
+        return Ok(stream);
+    }
+    let time = Duration::from_secs(keepalive_seconds.min(KEEPALIVE_MAX_SECONDS));
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(time)
+        .with_interval((time / KEEPALIVE_PROBES).max(Duration::from_secs(1)))
+        .with_retries(KEEPALIVE_PROBES);
     net::set_options(&stream, &keepalive)?;
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, settings};
+
+    /// Regression: CONFIG SET accepted the setting, and the time stayed 300 s. Azure drops idle flows after 240 s.
+    #[test]
+    fn a_client_connection_gets_the_configured_keepalive() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build();
+        runtime.expect("a runtime").block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let address = listener.local_addr().expect("bound above");
+            let mut config = Config::default();
+            for (value, expected) in [
+                (None, Some(120)),
+                (Some("1"), Some(1)),
+                (Some("0"), None),
+                (Some("32768"), Some(32_767)),
+            ] {
+                if let Some(value) = value {
+                    settings::set(&mut config, "tcp-keepalive", value).expect("allowed");
+                }
+                let socket = tokio::net::TcpStream::connect(address)
+                    .await
+                    .expect("it listens");
+                let stream = prepare(socket, config.client.tcp_keepalive_seconds).expect("open");
+                let socket = socket2::SockRef::from(stream.socket().expect("TCP"));
+                let seconds = socket.tcp_keepalive_time().expect("open").as_secs();
+                assert_eq!(
+                    socket.keepalive().expect("open").then_some(seconds),
+                    expected
+                );
+            }
+        });
+    }
 }

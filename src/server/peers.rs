@@ -21,6 +21,7 @@ use crate::repair::read_repair;
 use crate::replication::{Malformed, put_farewell};
 use crate::types::{Actor, Hlc, NodeId};
 use crate::worker::Worker;
+use crate::worker::net::dead::{self, Opener};
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 use crate::worker::net::path::{Dialled, Path};
 use crate::worker::net::rare::rare;
@@ -44,6 +45,8 @@ pub(crate) enum Broken {
     Needless,
     #[error("the peer has been unreachable for too long")]
     Silent,
+    #[error("its bytes are not acknowledged")]
+    Dead,
     #[error("no memory for a frame")]
     NoMemory,
     #[error("replaced by a connection on another path")]
@@ -125,6 +128,8 @@ pub(crate) async fn run_outgoing(
             () = until_send_cut(&worker.node, id) => Broken::Cut,
             () = needless(worker, to) => Broken::Needless,
             () = reconnect::silent(worker, to) => Broken::Silent,
+            () = dead::until_dead(&worker.node, id, Opener::ThisNode, &wire) => Broken::Dead,
+            () = dead::nudge(worker, to, id, &wire) => Broken::Closed,
             next = worker.next_connection(to, id, path) => Broken::Replaced(Box::new(next)),
         }
     });
@@ -231,6 +236,7 @@ pub(crate) async fn serve(
             () = until_receive_cut(&worker.node, peer) => Broken::Cut,
             () = part(worker, &wire) => Broken::Closed,
             () = connected.replaced() => Broken::Closed,
+            () = dead::until_dead(&worker.node, peer, Opener::Peer, &wire) => Broken::Dead,
         }
     };
     let broken = tokio::select! {

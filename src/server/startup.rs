@@ -222,7 +222,8 @@ async fn dispatch_peers(
         match established.class {
             Class::Control if established.worker == RELAY => {
                 if established.peer_belongs {
-                    task::local("relay", control::relay::serve(Arc::clone(&node), stream));
+                    let run = control::relay::serve(Arc::clone(&node), established.peer, stream);
+                    task::local("relay", run);
                 }
             }
             Class::Control => {

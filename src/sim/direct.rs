@@ -289,6 +289,11 @@ impl Director {
             .log
             .push(format!("{:>7} ms: healed", simulated_ms()));
         let count = self.plan.shape.machines + self.plan.shape.spares;
+        for strike in &self.plan.strikes {
+            if let Fault::Network(fault) = strike.fault {
+                fault.end(count);
+            }
+        }
         for from in 0..count {
             for to in 0..count {
                 with(|network| {

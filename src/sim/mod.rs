@@ -28,6 +28,7 @@ mod link;
 mod load;
 mod lowered;
 mod machine;
+pub mod network_faults;
 pub mod operate;
 pub mod oracle;
 mod parts;

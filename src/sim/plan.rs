@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::machine::Shape;
+use super::network_faults::{NetworkFault, has_network_faults};
 use super::operate::Change;
 use crate::config::Durability;
 use crate::env::net::simulated::{Delay, Host};
@@ -33,6 +34,8 @@ pub enum Fault {
     OldCopy(Host),
     /// The node is killed, and its data is gone.
     Wipe(Host),
+    /// A fault of the network that is no cut.
+    Network(NetworkFault),
 }
 
 impl Fault {
@@ -50,6 +53,7 @@ impl Fault {
             Self::BrokenLog(_) => "log failed",
             Self::OldCopy(_) => "old copy of the disk",
             Self::Wipe(_) => "data wiped",
+            Self::Network(fault) => fault.name(),
         }
     }
 }
@@ -156,7 +160,7 @@ impl Plan {
         let each = BROKEN.as_millis() as usize / count;
         // W = 2 survives one lost disk, but not two.
         let mut losses = 1;
-        let strikes = (0..count)
+        let mut strikes: Vec<Strike> = (0..count)
             .map(|_| Strike {
                 after: Duration::from_millis((each / 2 + rng.below(each)) as u64),
                 fault: fault(&mut rng, machines + joining, durability, &mut losses),
@@ -167,6 +171,13 @@ impl Plan {
                 } as u64),
             })
             .collect();
+        if has_network_faults(seed) {
+            let mut rng = Sampler::seeded(seed ^ 0x0e70);
+            for strike in strikes.iter_mut().step_by(2) {
+                let node = rng.below(usize::from(machines)) as Host;
+                strike.fault = Fault::Network(NetworkFault::draw(&mut rng, node, machines));
+            }
+        }
         let lost = (losses > 0 && rng.below(2) == 0).then(|| {
             let host = rng.below(usize::from(machines)) as Host;
             let other = (host + 1 + rng.below(4) as Host) % machines;

@@ -65,6 +65,7 @@ pub(super) fn strike(machines: &Machines, fault: &Fault) -> bool {
             machine.kill();
             machine.wipe();
         }),
+        Fault::Network(fault) => fault.begin(&mut machines),
     }
     is_found
 }
@@ -77,6 +78,7 @@ fn finds(machines: &[Machine], fault: &Fault) -> bool {
     };
     match fault {
         Fault::Split(side) => side.iter().any(is_member),
+        Fault::Network(fault) => is_member(&fault.node),
         Fault::OneWay(one, other) | Fault::Slow(one, other, _) | Fault::Reset(one, other) => {
             is_member(one) && is_member(other)
         }
@@ -118,6 +120,7 @@ pub(super) fn end_fault(machines: &Machines, fault: &Fault) {
             network.set_delay(*other, *one, None);
         }),
         Fault::Reset(..) | Fault::Clock(..) => {}
+        Fault::Network(fault) => fault.end(count),
         Fault::BrokenLog(host) => at(*host, &mut |machine| {
             machine.kill();
             machine.restart();

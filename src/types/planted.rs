@@ -222,6 +222,8 @@ wrong! {
     SuccessorMergesUnread "a seat merges an earlier seat's transaction without the later removals of its elements"
     SeatNeedsAllOfW "with W = N, a partition has no seat while one owner is down"
     SeatLeavesBeforeSync "a stopping seat exits before its successor has synced with it"
+    ProbesHideBrokenLink "a peer that answers probes is up, although requests cannot reach it"
+    DeadConnectionIsKept "a connection whose bytes stay unacknowledged is never replaced"
 }
 
 #[cfg(any(test, feature = "simulation"))]

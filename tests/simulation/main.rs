@@ -42,6 +42,7 @@ mod lost_writes;
 mod merge_forms;
 mod merges;
 mod mixed_keys;
+mod network_faults;
 mod no_quorum;
 mod observers;
 mod one_address;

@@ -38,6 +38,7 @@ use dynamo::config::Engine;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::net::simulated::{Delay, with};
 use dynamo::env::rng::{Sampler, seed_thread};
+use dynamo::sim::network_faults::has_network_faults;
 use dynamo::sim::operate::Change;
 use dynamo::sim::plan::Fault;
 use dynamo::sim::{
@@ -724,15 +725,16 @@ struct Record {
 
 fn draw_features(seed: u64) -> (Features, Dice) {
     let mut dice = Dice(Sampler::seeded(seed ^ 0x01e5));
-    if seed % SINGLE_FAILURES_EVERY == 3 {
-        return (Features::draw_single_failures(&mut dice), dice);
-    }
-    let features = if seed % MIXED_KEYS_EVERY == 5 {
-        Features::draw_mixed(&mut dice)
+    let mut features = if seed % SINGLE_FAILURES_EVERY == 3 {
+        Features::draw_single_failures(&mut dice)
+    } else if seed % MIXED_KEYS_EVERY == 5 {
+        Features::draw_mixed(&mut dice).with_observers(&mut dice)
     } else {
-        Features::draw(&mut dice)
+        Features::draw(&mut dice).with_observers(&mut dice)
     };
-    (features.with_observers(&mut dice), dice)
+    features.has_network_faults =
+        features.has_faults && !features.spares_seat && has_network_faults(seed);
+    (features, dice)
 }
 
 /// Also seeds this thread's randomness.

@@ -500,6 +500,19 @@ pub(super) const ROWS: &[Setting] = &[
         ..PLAIN
     },
     Setting {
+        name: "client.tcp_keepalive_seconds",
+        aliases: &["tcp-keepalive"],
+        default: "120",
+        allowed: "a whole number from 0 to 2147483647",
+        unit: "seconds",
+        doc: "Probe a client connection that is silent for this long, so that balancers keep it. 0 sends no probes. \
+              A change applies to new connections.",
+        mutable: true,
+        get: |c| c.client.tcp_keepalive_seconds.to_string(),
+        put: |c, text| number(text, 0..=0x7fff_ffff).map(|n| c.client.tcp_keepalive_seconds = n),
+        ..PLAIN
+    },
+    Setting {
         name: "client.max_bulk_bytes",
         aliases: &["proto-max-bulk-len"],
         default: "\"512mb\"",

@@ -11,6 +11,7 @@
 )]
 
 mod ends;
+mod faults;
 mod loss;
 mod sides;
 
@@ -20,7 +21,10 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::task::Waker;
 
+pub(super) use ends::connect_with;
 pub use ends::{connect, listen};
+pub use faults::NameServer;
+pub(super) use faults::{needs_lookup, resolve};
 
 use crate::env::rng::Sampler;
 
@@ -35,6 +39,13 @@ pub type Host = u8;
 pub struct End {
     connection: u64,
     /// 0: dialled; 1: accepted.
+    side: usize,
+}
+
+/// Names an [`End`] without keeping it open.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EndId {
+    connection: u64,
     side: usize,
 }
 
@@ -62,6 +73,8 @@ struct Direction {
     /// The latest scheduled arrival. Later parcels must not overtake it.
     last_ms: u64,
     arrived: Vec<u8>,
+    /// The number of parcels that have arrived.
+    delivered: u64,
     /// The sender is done.
     closed: bool,
     wakers: Vec<Waker>,
@@ -74,6 +87,11 @@ struct Connection {
     directions: [Direction; 2],
     open: [bool; 2],
     reset: [bool; 2],
+    is_between_peers: bool,
+    /// All its packets are lost.
+    is_dead: bool,
+    /// No packet carries more.
+    segment_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -107,6 +125,7 @@ pub struct Network {
     delays: BTreeMap<(Host, Host), Delay>,
     /// Packet loss, in percent.
     losses: BTreeMap<(Host, Host), usize>,
+    faults: faults::Faults,
     usual: Delay,
     rng: Sampler,
     /// A running hash of all that was delivered, and when.
@@ -132,6 +151,7 @@ pub fn install(seed: u64, usual: Delay) {
         gone: BTreeSet::new(),
         delays: BTreeMap::new(),
         losses: BTreeMap::new(),
+        faults: faults::Faults::default(),
         usual,
         rng: Sampler::seeded(seed),
         trace: 0,
@@ -193,6 +213,10 @@ impl Network {
     /// Unblocks a direction, and reschedules the parcels that were waiting.
     pub fn heal(&mut self, from: Host, to: Host) {
         self.cut.remove(&(from, to));
+        self.retransmit(from, to);
+    }
+
+    fn retransmit(&mut self, from: Host, to: Host) {
         let mut again = Vec::new();
         for (id, connection) in &self.connections {
             for (side, direction) in connection.directions.iter().enumerate() {
@@ -232,18 +256,18 @@ impl Network {
     /// Restores power, and resets the machine's old connections. Returns the tasks to wake.
     pub fn regain_power(&mut self, host: Host) -> Vec<Waker> {
         self.gone.remove(&host);
-        self.reset_if(|hosts| hosts.contains(&host))
+        self.reset_if(|it| it.hosts.contains(&host))
     }
 
     /// Resets all connections between two machines, dropping the data in transit. Returns the tasks to wake.
     pub fn reset(&mut self, one: Host, other: Host) -> Vec<Waker> {
-        self.reset_if(|hosts| hosts == [one, other] || hosts == [other, one])
+        self.reset_if(|it| it.hosts == [one, other] || it.hosts == [other, one])
     }
 
-    fn reset_if(&mut self, which: impl Fn([Host; 2]) -> bool) -> Vec<Waker> {
+    fn reset_if(&mut self, which: impl Fn(&Connection) -> bool) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for connection in self.connections.values_mut() {
-            if which(connection.hosts) {
+            if which(connection) {
                 connection.reset = [true, true];
                 for direction in &mut connection.directions {
                     direction.flight.clear();
@@ -278,7 +302,8 @@ impl Network {
         let Some(connection) = self.connections.get(&id) else {
             return;
         };
-        let passes = self.passes(connection.hosts[side], connection.hosts[1 - side]);
+        let passes = self.passes(connection.hosts[side], connection.hosts[1 - side])
+            && !self.faults.holds_back(connection, side);
         let now = self.now_ms;
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -292,6 +317,7 @@ impl Network {
         let Some(parcel) = direction.flight.pop_front() else {
             return;
         };
+        direction.delivered += 1;
         let mark = match &parcel {
             Packet::Bytes(bytes) => crc32fast::hash(bytes),
             Packet::Closed => 1,
@@ -341,7 +367,12 @@ impl Network {
         }
     }
 
-    fn establish(&mut self, from: Host, address: &str) -> Option<(End, Option<Waker>)> {
+    fn establish(
+        &mut self,
+        from: Host,
+        address: &str,
+        segment_bytes: usize,
+    ) -> Option<(End, Option<Waker>)> {
         let host = self.listening.get(address)?.host;
         let id = self.number();
         let connection = Connection {
@@ -349,6 +380,9 @@ impl Network {
             directions: [Direction::default(), Direction::default()],
             open: [true, true],
             reset: [false, false],
+            is_between_peers: faults::is_peer_port(address),
+            is_dead: false,
+            segment_bytes,
         };
         self.connections.insert(id, connection);
         let port = self.listening.get_mut(address)?;

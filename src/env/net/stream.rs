@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use bytes::BufMut;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
 
 #[cfg(feature = "simulation")]
 use super::simulated::{self, End, Port};
@@ -146,6 +146,33 @@ impl Stream {
             return simulated::connect(address).await.map(Self::Simulated);
         }
         TcpStream::connect(address).await.map(Self::Tcp)
+    }
+
+    /// Connects to `ip:port`, and has both sides send only small segments.
+    pub(crate) async fn connect_with_small_segments(address: &str) -> io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if simulated::is_installed() {
+            let connected = simulated::connect_with(address, true).await;
+            return connected.map(Self::Simulated);
+        }
+        let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+        let socket = match address {
+            SocketAddr::V4(_) => TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        socket2::SockRef::from(&socket).set_tcp_mss(super::SMALL_SEGMENT_BYTES)?;
+        socket.connect(address).await.map(Self::Tcp)
+    }
+
+    /// The other side's IP address, with the port of `name`, which is `host:port`.
+    pub(crate) fn caller_with_port_of(&self, name: &str) -> Option<String> {
+        #[cfg(feature = "simulation")]
+        if let Self::Simulated(end) = self {
+            return end.caller_with_port_of(name);
+        }
+        let mut address = self.peer_addr().ok()?;
+        address.set_port(name.rsplit_once(':')?.1.parse().ok()?);
+        Some(address.to_string())
     }
 
     /// The TCP socket, for its options.

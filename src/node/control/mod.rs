@@ -6,6 +6,7 @@
 //! - `fault_injection`: `RING CUT`.
 //! - `heartbeats`: the last contact with each peer.
 //! - `last_backup`: the time of the cluster's last backup.
+//! - `links`: the state of the connections to each peer, and its addresses.
 //! - `rebalance`: the progress of a layout change.
 //! - `seat`, `seat_lease`: events for the seat machine, and how long a seat may trust its own copy.
 //! - `settings`: cluster-wide settings.
@@ -16,6 +17,7 @@ pub(crate) mod credentials;
 pub mod fault_injection;
 pub mod heartbeats;
 pub(crate) mod last_backup;
+pub(crate) mod links;
 mod policy_rules;
 pub mod rebalance;
 pub(super) mod seat;

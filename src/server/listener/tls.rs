@@ -86,7 +86,8 @@ async fn accept_any(listeners: &mut [TcpListener]) -> io::Result<(TcpStream, Soc
 
 async fn handshake(node: Arc<Node>, spread: Arc<WorkerPool>, socket: TcpStream, peer: SocketAddr) {
     let credentials = node.config.load().tls.credentials.clone();
-    let (Some(credentials), Ok(stream)) = (credentials, prepare(socket)) else {
+    let stream = prepare(socket, super::keepalive_seconds(&node));
+    let (Some(credentials), Ok(stream)) = (credentials, stream) else {
         return;
     };
     let accept = tls::accept(stream, Arc::clone(&credentials.clients), Port::Client);

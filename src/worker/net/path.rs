@@ -1,26 +1,64 @@
 //! Dials a peer on the path that the control task has chosen, and replaces a connection when that path changes.
 
+use std::io;
 use std::time::Duration;
+
+use tokio::task::JoinSet;
 
 use crate::env::clock::sleep;
 use crate::env::net::Stream;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo};
-use crate::peer::dial::dial_via;
-use crate::peer::{
-    self, Class, DialError, Established, HANDSHAKE_TIMEOUT, Local, Secrets, Versions,
-};
+use crate::peer::dial::{Hop, dial_hop};
+use crate::peer::{Class, DialError, Established, HANDSHAKE_TIMEOUT, Local, Secrets, Versions};
 use crate::types::NodeId;
 use crate::worker::Worker;
 
 /// The pause before another attempt to replace a connection.
-const RETRY: Duration = Duration::from_millis(500);
+pub(crate) const RETRY: Duration = Duration::from_millis(500);
 
 /// How long a link may hold commands back while it waits for earlier ones, apart from round trips.
 const DRAIN_MS: u64 = 100;
 
-/// The member that relays connections to a peer. `None`: they are direct.
-pub(crate) type Path = Option<NodeId>;
+/// The head start of each address of a peer over the next one, unless its dial fails sooner.
+const HEAD_START: Duration = Duration::from_millis(50);
+
+/// How connections reach a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Path {
+    /// The member that relays them. `None`: they are direct.
+    pub(crate) via: Option<NodeId>,
+    /// The first hop loses large packets.
+    has_small_segments: bool,
+}
+
+impl Path {
+    pub(crate) const DIRECT: Self = Self {
+        via: None,
+        has_small_segments: false,
+    };
+
+    pub(crate) const SMALL_SEGMENTS: Self = Self {
+        via: None,
+        has_small_segments: true,
+    };
+
+    /// The path to a peer through this relay, or the direct one.
+    pub(crate) fn through(node: &Node, to: NodeId, via: Option<NodeId>) -> Self {
+        let first = via.unwrap_or(to);
+        Self {
+            via,
+            has_small_segments: node.links.with(first, |it| it.needs_small_segments()),
+        }
+    }
+
+    pub(crate) fn hop(self, address: &str) -> Hop<'_> {
+        Hop {
+            address,
+            has_small_segments: self.has_small_segments,
+        }
+    }
+}
 
 /// What a connection is for, and the number of its worker.
 type Purpose = (Class, u16);
@@ -55,7 +93,7 @@ pub(crate) fn look_up<T: Default>(node: &Node, id: NodeId, read: impl FnOnce(&No
 
 /// The current path to a peer.
 pub(crate) fn of(node: &Node, id: NodeId) -> Path {
-    look_up(node, id, |known| known.condition.via)
+    Path::through(node, id, look_up(node, id, |known| known.condition.via))
 }
 
 pub(crate) fn is_reachable(node: &Node, id: NodeId) -> bool {
@@ -74,7 +112,32 @@ pub(crate) async fn until(node: &Node, id: NodeId, holds: impl Fn(&NodeInfo) -> 
     }
 }
 
-/// Dials a peer on the given path.
+/// The current path to a peer, and a number that changes when its first hop has a new address.
+pub(crate) fn with_addresses(node: &Node, id: NodeId) -> (Path, u64) {
+    let path = of(node, id);
+    let first = path.via.unwrap_or(id);
+    (path, node.links.with(first, |it| it.addresses.version()))
+}
+
+/// Waits until `holds`, which may depend on the routing table and on the state of the link to this peer.
+async fn until_links(node: &Node, id: NodeId, holds: impl Fn() -> bool) {
+    let signal = node.links.signal(id);
+    loop {
+        // Made before the check, so that no change is missed.
+        let (rerouted, changed) = (node.viewed.notified(), signal.notified());
+        if holds() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = rerouted => {}
+            () = changed => {}
+        }
+    }
+}
+
+/// Dials a peer on the given path, at all known addresses of the first hop side by side. It waits for no name server.
+/// If the peer answers at none, the result is that of the most promising address.
 pub(crate) async fn dial(
     node: &Node,
     to: NodeId,
@@ -82,52 +145,90 @@ pub(crate) async fn dial(
     purpose: Purpose,
     limit: Duration,
 ) -> Result<Dialled, DialError> {
-    let address = look_up(node, path.unwrap_or(to), |known| known.peer_address.clone());
-    dial_at(node, &address, to, path, purpose, limit).await
-}
-
-/// Like `dial`, given the address of the first hop: the relay, or else the peer.
-async fn dial_at(
-    node: &Node,
-    address: &str,
-    to: NodeId,
-    path: Path,
-    purpose: Purpose,
-    limit: Duration,
-) -> Result<Dialled, DialError> {
-    let (class, worker) = purpose;
-    let local = local_of(node);
-    let (stream, established) = match path {
-        None => peer::dial(address, &local, class, worker, limit).await?,
-        Some(_) => dial_via(address, to, &local, class, worker, limit).await?,
+    let (first, mut local) = (path.via.unwrap_or(to), local_of(node));
+    let addresses = node.links.with(first, |link| {
+        local.secrets.expect_host_of(&link.advertised);
+        link.addresses.candidates()
+    });
+    let attempt = |address: &String| {
+        let (address, local, (class, worker)) = (address.clone(), local.clone(), purpose);
+        async move {
+            let target = path.via.map(|_| to);
+            let dialled = dial_hop(path.hop(&address), target, &local, class, worker, limit);
+            let (stream, established) = dialled.await?;
+            Ok(Dialled {
+                stream,
+                established,
+                path,
+            })
+        }
     };
-    Ok(Dialled {
-        stream,
-        established,
-        path,
-    })
+    let is_peer = |it: &Result<Dialled, _>| it.as_ref().is_ok_and(|it| it.established.peer == to);
+    let (place, dialled) = match addresses.as_slice() {
+        [] => return Err(without_address(node, first, limit).await),
+        [address] => (0, attempt(address).await),
+        _ => race(addresses.iter().map(attempt), is_peer).await,
+    };
+    match addresses.into_iter().nth(place) {
+        Some(address) if is_peer(&dialled) => {
+            node.links
+                .with(first, |it| it.addresses.answered_at(address));
+        }
+        _ => node.links.update(first, |it| it.addresses.doubt()),
+    }
+    dialled
 }
 
-/// Dials a peer on the current path, and starts again if that changes. `address` is the peer's own, which the routing
-/// table may not have yet.
+/// The outcome of a dial before any address is known.
+async fn without_address(node: &Node, id: NodeId, limit: Duration) -> DialError {
+    if let Some(error) = node.links.with(id, |it| it.addresses.lookup_error()) {
+        return DialError::Unreachable(io::Error::other(error));
+    }
+    sleep(limit).await;
+    DialError::TimedOut(limit)
+}
+
+/// Runs at least one attempt, each with a head start over the next. Returns the place and the result of the first that
+/// is good, or else those of attempt 0.
+async fn race<T: 'static>(
+    attempts: impl Iterator<Item = impl Future<Output = T> + 'static>,
+    is_good: impl Fn(&T) -> bool,
+) -> (usize, T) {
+    let (mut waiting, mut running) = (attempts.enumerate().peekable(), JoinSet::new());
+    let mut first = None;
+    loop {
+        if let Some((place, attempt)) = waiting.next() {
+            running.spawn_local(async move { (place, attempt.await) });
+        }
+        let ended = tokio::select! {
+            biased;
+            ended = running.join_next() => ended,
+            () = sleep(HEAD_START), if waiting.peek().is_some() => continue,
+        };
+        match ended {
+            Some(Ok((place, result))) if is_good(&result) => return (place, result),
+            Some(Ok((0, result))) => first = Some(result),
+            Some(Ok(_)) => {}
+            // A task is cancelled only when the runtime shuts down.
+            Some(Err(_)) => std::future::pending().await,
+            None => return (0, first.expect("attempt 0 has ended")),
+        }
+    }
+}
+
+/// Dials a peer on the current path, and starts again if that changes or a new address is known.
 pub(crate) async fn connect(
     node: &Node,
     to: NodeId,
-    address: &str,
     purpose: Purpose,
 ) -> Result<Dialled, DialError> {
     loop {
-        let path = of(node, to);
-        let dialling = async {
-            match path {
-                None => dial_at(node, address, to, None, purpose, HANDSHAKE_TIMEOUT).await,
-                Some(_) => dial(node, to, path, purpose, 2 * HANDSHAKE_TIMEOUT).await,
-            }
-        };
+        let (path, version) = with_addresses(node, to);
+        let hops = 1 + u32::from(path.via.is_some());
         tokio::select! {
             biased;
-            dialled = dialling => return dialled,
-            () = until(node, to, |known| known.condition.via != path) => {}
+            dialled = dial(node, to, path, purpose, hops * HANDSHAKE_TIMEOUT) => return dialled,
+            () = until_links(node, to, || with_addresses(node, to) != (path, version)) => {}
         }
     }
 }
@@ -135,8 +236,8 @@ pub(crate) async fn connect(
 /// Waits until a connection on the path `current` is outdated, and returns its successor.
 pub(crate) async fn successor(node: &Node, to: NodeId, current: Path, purpose: Purpose) -> Dialled {
     loop {
-        until(node, to, |known| known.condition.via != current).await;
-        match dial(node, to, of(node, to), purpose, 2 * HANDSHAKE_TIMEOUT).await {
+        until_links(node, to, || of(node, to) != current).await;
+        match connect(node, to, purpose).await {
             Ok(dialled) if dialled.established.peer == to => return dialled,
             _ => sleep(RETRY).await,
         }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::path::Path;
+use super::path::{self, Path};
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeIndex;
@@ -23,10 +23,12 @@ struct Sign {
     reachable: bool,
     /// The peer's actor, which changes when the peer restarts.
     life: Option<Actor>,
-    path: Path,
+    /// The path, and the version of its addresses.
+    path: (Path, u64),
 }
 
 fn sign(node: &Node, id: NodeId) -> Sign {
+    let path = path::with_addresses(node, id);
     let routing = node.routing();
     let index = routing.index_of(id);
     Sign {
@@ -34,7 +36,7 @@ fn sign(node: &Node, id: NodeId) -> Sign {
         life: index
             .and_then(|index| node.heartbeats().incarnation(index))
             .map(|(life, _)| life),
-        path: index.and_then(|index| routing.condition(index).via),
+        path,
     }
 }
 
@@ -86,7 +88,7 @@ pub(crate) async fn answering(node: &Node, peer: NodeIndex) {
     }
 }
 
-/// Waits for `wait_ms`, or until the peer restarts, becomes reachable or gets another path.
+/// Waits for `wait_ms`, or until the peer restarts, becomes reachable or gets another path or address.
 pub(crate) async fn rest(node: &Node, id: NodeId, wait_ms: u64) {
     let until: Instant = node.clock.now() + Duration::from_millis(wait_ms);
     let mut before = sign(node, id);

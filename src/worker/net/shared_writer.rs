@@ -37,6 +37,9 @@ pub(crate) struct Wire {
     stuck: Notify,
     /// Output is held back, for fault injection.
     muted: Cell<bool>,
+    /// Wakes the tasks that wait in `until_written`, if `is_awaited` says that there are any.
+    written: Notify,
+    is_awaited: Cell<bool>,
 }
 
 /// What the socket has not taken yet.
@@ -145,6 +148,8 @@ impl Wire {
             left_bytes: Rc::default(),
             stuck: Notify::new(),
             muted: Cell::new(false),
+            written: Notify::new(),
+            is_awaited: Cell::new(false),
         }
     }
 
@@ -173,6 +178,9 @@ impl Wire {
     pub(crate) fn send(&self, bytes: &mut Vec<u8>) {
         if !self.is_prefix_due.take() && bytes.is_empty() {
             return;
+        }
+        if self.is_awaited.take() {
+            self.written.notify_waiters();
         }
         let mut prefix = self.prefix.take();
         if !prefix.is_empty() {
@@ -222,6 +230,12 @@ impl Wire {
             self.stuck.notify_one();
         }
         bytes.clear();
+    }
+
+    /// Waits for the next output.
+    pub(crate) async fn until_written(&self) {
+        self.is_awaited.set(true);
+        self.written.notified().await;
     }
 
     /// Whether so much is queued that no more output should be produced.

@@ -48,6 +48,9 @@ impl Balancer {
                 self.with(node, |it| it.crashes += 1);
             }
             Fault::Kill(node) | Fault::Wipe(node) => self.with(node, |it| it.crashes += 1),
+            Fault::Network(fault) if fault.restarts_node() => {
+                self.with(fault.node, |it| it.crashes += 1)
+            }
             _ => {}
         }
     }

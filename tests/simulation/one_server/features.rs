@@ -56,6 +56,8 @@ pub(super) struct Features {
     pub(super) has_faults: bool,
     /// One node fails at a time. Ordinary keys are compared through no other faults.
     pub(super) has_single_failures: bool,
+    /// Most outages are dead connections, firewalls, lost large packets or failing names.
+    pub(super) has_network_faults: bool,
     /// All faults strike one replica of the only partition, and the clients stay at the seat.
     pub(super) spares_seat: bool,
     pub(super) has_membership_changes: bool,
@@ -117,6 +119,7 @@ impl Features {
             has_tracking: false,
             has_faults,
             has_single_failures: false,
+            has_network_faults: false,
             spares_seat: false,
             has_membership_changes: has_faults && dice.one_in(3),
             has_restless_seats: has_faults && dice.one_in(5),

@@ -4,6 +4,7 @@
 
 use dynamo::config::Durability;
 use dynamo::sim::BALANCER_WAIT_MS;
+use dynamo::sim::network_faults::NetworkFault;
 use dynamo::sim::plan::{self, Fault};
 
 use super::features::{Dice, Features};
@@ -90,6 +91,13 @@ fn faults(features: &Features, kind: u64, dice: &mut Dice, losses: &mut u32) -> 
             2 => Fault::Stop(REPLICA),
             _ => Fault::Split(vec![REPLICA]),
         }];
+    }
+    if features.has_network_faults && !dice.one_in(4) {
+        return vec![Fault::Network(NetworkFault::draw(
+            &mut dice.0,
+            node,
+            features.nodes,
+        ))];
     }
     match kind % 14 {
         0 => nodes.map(Fault::Kill).collect(),

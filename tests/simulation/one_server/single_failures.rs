@@ -4,11 +4,12 @@ use std::rc::Rc;
 
 use dynamo::env::clock::simulated_ms;
 use dynamo::sim::BALANCER_WAIT_MS;
+use dynamo::sim::network_faults::NetworkFault;
 use dynamo::sim::plan::Fault;
 use tokio::task::spawn_local;
 
 use super::client::Client;
-use super::features::Dice;
+use super::features::{Dice, Features};
 use super::history::Ending;
 use super::request::Call;
 use super::schedule::Outage;
@@ -39,13 +40,19 @@ struct Round {
 }
 
 impl Round {
-    fn draw(nodes: u8, owners: &[u8], dice: &mut Dice) -> Self {
+    fn draw(features: &Features, owners: &[u8], dice: &mut Dice) -> Self {
+        let nodes = features.nodes;
         let node = match dice.below(4) {
             0 => dice.below(nodes.into()) as u8,
             1 => dice.pick(owners),
             _ => owners[0],
         };
         let fault = match dice.below(10) {
+            // The fault of a single link is a broken link, which promises less.
+            _ if features.has_network_faults => Fault::Network(NetworkFault {
+                peer: None,
+                ..NetworkFault::draw(&mut dice.0, node, nodes)
+            }),
             0 => Fault::Kill(node),
             1 => Fault::PowerLoss(node, dice.0.bits()),
             2 => Fault::Wipe(node),
@@ -95,7 +102,7 @@ impl Round {
 pub(super) async fn run(run: &Rc<Run>) {
     for _ in 0..FAILURES {
         let owners = run.cluster.owners(&run.features.key(0));
-        let round = Round::draw(run.features.nodes, &owners, &mut run.dice());
+        let round = Round::draw(&run.features, &owners, &mut run.dice());
         let (first, bursts_ms) = (run.history.borrow().len(), round.bursts_ms.clone());
         let began_ms = simulated_ms();
         run.balancer.favour(Some(round.node));

@@ -581,3 +581,17 @@ fn lowering_maxmemory_evicts_at_once() {
         std::thread::sleep(Duration::from_millis(10));
     }
 }
+
+/// Regression: under `ulimit`, the node executed the loader again without its own path, and exited.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_that_the_dynamic_loader_runs_starts_under_a_memory_limit() {
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    let loader = maps.split_whitespace().find(|it| it.contains("/ld-"));
+    let data = directory();
+    let mut launch = Launch::memory(data.path());
+    // A static build has no loader.
+    let script = format!("ulimit -d 524288; exec {} \"$@\"", loader.unwrap_or(""));
+    launch.wrapper = vec!["sh".into(), "-c".into(), script.into(), "sh".into()];
+    assert_eq!(launch.start().terminate().0.code(), Some(0));
+}

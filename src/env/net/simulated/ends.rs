@@ -5,8 +5,9 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::{End, Host, Listening, NETWORK, Packet, Port, with};
+use super::{End, EndId, Host, Listening, NETWORK, Packet, Port, faults, with};
 use crate::env::clock::sleep;
+use crate::env::net::delivery::{Backlog, Delivery};
 
 /// The retransmission interval of a lost SYN.
 const RETRANSMIT: Duration = Duration::from_secs(1);
@@ -32,7 +33,12 @@ pub fn listen(address: &str) -> Port {
 
 /// Connects from the current machine.
 pub async fn connect(address: &str) -> io::Result<End> {
+    connect_with(address, false).await
+}
+
+pub(crate) async fn connect_with(dialled: &str, has_small_segments: bool) -> io::Result<End> {
     let from = with(|network| network.current);
+    let (address, _) = faults::split(dialled);
     loop {
         let to = with(|network| network.listening.get(address).map(|port| port.host));
         // Without a listener, the machine named in the address refuses the connection, unless the link is cut.
@@ -40,11 +46,12 @@ pub async fn connect(address: &str) -> io::Result<End> {
         let (there, back) = with(|network| (network.delay(from, host), network.delay(host, from)));
         sleep(Duration::from_millis(there)).await;
         let passes = with(|network| network.passes(from, host) && network.passes(host, from));
-        if !passes {
+        if !passes || !with(|network| network.answers_dial(from, host, dialled)) {
             sleep(RETRANSMIT).await;
             continue;
         }
-        let met = with(|network| network.establish(from, address));
+        let segment_bytes = faults::segment_bytes(has_small_segments);
+        let met = with(|network| network.establish(from, address, segment_bytes));
         // The listener gets the connection even if the dialer is cancelled during the sleep below.
         let end = met.map(|(end, waker)| {
             waker.into_iter().for_each(Waker::wake);
@@ -56,12 +63,60 @@ pub async fn connect(address: &str) -> io::Result<End> {
 }
 
 /// The machine that an address `host-N:port` belongs to.
-fn host_of(address: &str) -> Option<Host> {
+pub(super) fn host_of(address: &str) -> Option<Host> {
     let name = address.strip_prefix("host-")?;
     name.split(':').next()?.parse().ok()
 }
 
+impl EndId {
+    /// Whatever is in transit counts as overdue, so a slow link looks its worst.
+    pub(crate) fn delivery(self) -> Delivery {
+        with(|network| {
+            let direction = &network.connections.get(&self.connection)?.directions[self.side];
+            let is_empty = direction.flight.is_empty();
+            Some(Delivery {
+                acknowledged: direction.delivered,
+                backlog: if is_empty {
+                    Backlog::Empty
+                } else {
+                    Backlog::Overdue
+                },
+            })
+        })
+        .unwrap_or_default()
+    }
+
+    /// Discards the data that a fault holds back. Behind a cut, the data arrives before any of a new connection.
+    pub(crate) fn forget_unsent(self) {
+        with(|network| {
+            if let Some(connection) = network.connections.get_mut(&self.connection)
+                && network.faults.holds_back(connection, self.side)
+            {
+                let direction = &mut connection.directions[self.side];
+                (direction.flight, direction.late) = (VecDeque::new(), 0);
+                // This fails after a reset, when there is no peer to notify.
+                let _ = network.send(self.connection, self.side, Packet::Reset);
+            }
+        });
+    }
+}
+
 impl End {
+    pub(crate) fn id(&self) -> EndId {
+        EndId {
+            connection: self.connection,
+            side: self.side,
+        }
+    }
+
+    /// The other machine's address, with the port of `name`.
+    pub(crate) fn caller_with_port_of(&self, name: &str) -> Option<String> {
+        with(|network| {
+            let hosts = network.connections.get(&self.connection)?.hosts;
+            network.address_of(hosts[1 - self.side], name)
+        })
+    }
+
     /// Reads up to `most` bytes, or fails with `WouldBlock`. An empty result means that the other side has closed.
     pub fn try_read(&self, most: usize) -> io::Result<Vec<u8>> {
         NETWORK.with_borrow_mut(|network| match network {

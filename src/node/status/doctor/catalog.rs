@@ -102,6 +102,14 @@ catalog! {
         paused. The node takes its seats back by itself.";
     RELAYED: Warning "link-relayed", "Check routes and firewalls between this node and the peer port of {}. The \
         direct link is used again once it works.";
+    ONE_WAY: Warning "link-one-way", "Open the peer port of {} in the firewalls on the way, and check its \
+        peer.advertise. The node itself is running.";
+    LARGE_PACKETS: Warning "link-loses-large-packets", "Correct the MTU on the way to {}, or let ICMP through. The \
+        link returns to normal by itself.";
+    CONNECTIONS_DIE: Warning "link-drops-connections", "Check the firewalls and NAT gateways on the way to {}, such \
+        as for a full connection table.";
+    NAME_FAILS: Warning "name-lookup", "Check the name servers in /etc/resolv.conf of the reporting node, and the \
+        record of {}. Nodes use the addresses that they know meanwhile.";
     SKEW: Warning "clock-skew", "Run NTP (chrony, timesyncd) on the machine of {}. The cluster keeps the right time \
         while most of its clocks are right.";
     FAR_AHEAD: Warning "timestamps-ahead", "Correct the clock of {}. If the other nodes serve without it, stop it, \
@@ -118,7 +126,7 @@ catalog! {
         lost. At the limit, this node stops acting as a fallback.";
     HINTS_LATE: Warning "hints-late", "Check the server log of {}. It is reachable but does not accept the \
         writes it missed; its disk may be full or have failed, or it may lack memory for a large value.";
-    DELETES_REMEMBERED: Warning "deletes-remembered", "Restart {}, or declare it lost with `dynamo admin lost {}`. \
+    DELETES_REMEMBERED: Warning "deletes-remembered", "Bring {} back, or declare it lost with `dynamo admin lost {}`. \
         `dynamo admin explain KEY` shows why a tombstone is kept.";
     GC_PAUSED: Warning "gc-paused", "Reconnect the members that {} cannot reach, or declare them lost. Until then, \
         watch its memory and disk space.";

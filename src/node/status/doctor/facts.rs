@@ -53,6 +53,7 @@ pub struct Facts {
     pub(crate) impaired: Vec<(String, Impairment)>,
     /// Nodes that this one reaches through a relay, each with the relay's name.
     pub(crate) relayed: Vec<(String, String)>,
+    pub(crate) troubled_links: Vec<super::links::TroubledLink>,
     /// Other clusters that this node has met recently, one sentence each.
     pub second_clusters: Vec<String>,
     /// The number of prepared transactions that have lost their coordinator, and the longest wait in milliseconds.
@@ -243,6 +244,7 @@ impl Facts {
             impaired: reachable()
                 .filter_map(|it| Some((name(it), it.condition.impairment?)))
                 .collect(),
+            troubled_links: super::links::gather(node, &routing),
             relayed: reachable()
                 .filter_map(|it| Some((name(it), name_of_id(&routing, &it.condition.via?))))
                 .collect(),
@@ -290,7 +292,7 @@ impl Facts {
 }
 
 /// A node's name, or its ID until gossip has brought the name.
-fn name(known: &NodeInfo) -> String {
+pub(super) fn name(known: &NodeInfo) -> String {
     match known.name.as_str() {
         "" => known.id.to_string(),
         name => name.to_owned(),

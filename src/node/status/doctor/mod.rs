@@ -9,6 +9,7 @@
 mod catalog;
 mod cluster;
 mod facts;
+mod links;
 mod machine;
 mod search;
 mod sites;
@@ -121,6 +122,7 @@ const OWN_CHECKS: &[Check] = &[
 const CLUSTER_CHECKS: &[Check] = &[
     cluster::coverage,
     cluster::peers,
+    links::troubles,
     cluster::timestamps,
     cluster::degraded,
     cluster::hints,

@@ -174,6 +174,36 @@ fn a_refusing_node_is_not_reported_as_unreachable() {
     assert_eq!(refuses, about("node-refuses", "c"));
 }
 
+/// Regression: the doctor advised restarting the healthy nodes, which then stopped all writes.
+#[test]
+fn a_node_behind_a_troubled_link_is_not_reported_as_silent() {
+    use crate::membership::addresses::NameFault;
+    use crate::membership::link::{LinkFault, Packets};
+    use crate::node::control::links::Trouble::{Link, Name};
+    for (trouble, finding) in [
+        (Name(NameFault::Slow), "name-lookup"),
+        (
+            Link(LinkFault::OneWay("refused".to_owned())),
+            "link-one-way",
+        ),
+        (
+            Link(LinkFault::LargePackets(Packets::Tiny)),
+            "link-loses-large-packets",
+        ),
+        (Link(LinkFault::DeadConnections), "link-drops-connections"),
+    ] {
+        let found = after(|facts| {
+            facts.others[1].reachable = false;
+            facts.troubled_links.push(links::TroubledLink {
+                peer: "c".to_owned(),
+                address: "c.test:16379".to_owned(),
+                trouble: trouble.clone(),
+            });
+        });
+        assert_eq!(found, about(finding, "c"));
+    }
+}
+
 #[test]
 fn clocks_may_differ_by_a_second() {
     for (ahead, found) in [(1_000, 0), (1_001, 1), (-999, 0), (-86_400_000, 1)] {
