@@ -7,6 +7,7 @@ mod compare;
 mod markers;
 mod pages;
 mod records;
+pub(crate) mod superseded;
 #[cfg(test)]
 mod tests;
 

@@ -224,6 +224,7 @@ wrong! {
     SeatLeavesBeforeSync "a stopping seat exits before its successor has synced with it"
     ProbesHideBrokenLink "a peer that answers probes is up, although requests cannot reach it"
     DeadConnectionIsKept "a connection whose bytes stay unacknowledged is never replaced"
+    ClaimSkipsNewerVersions "a claimant tells an owner that it has replaced all versions that differ"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -8,6 +8,7 @@ use dynamo::types::planted::plant;
 use super::one_node_fails::{Outage, SETTLE_MS};
 use super::scenarios::key_of;
 use super::sites::field;
+use super::transactions::info;
 
 const OUTAGE_MS: u64 = 3_000;
 const MISSED_KEYS: usize = 1_000;
@@ -167,4 +168,44 @@ fn a_stopping_seat_stays_until_its_successor_is_seated() {
     });
     let is_quick = waits_ms.map(|it| it <= HANDOVER_MAX_MS);
     assert_eq!(is_quick, [true, false], "{waits_ms:?}");
+}
+
+/// The seat fails while node 0 is far behind, but alone has the last write of one key. Returns the length of that key
+/// at the seated successor, and how many records node 0 has sent.
+async fn fail_over_beside_old_copies(cluster: Cluster) -> (String, u64) {
+    let owners = cluster.owners(&key_of(&cluster, |owners| owners[0] == 0));
+    let (seat, successor) = (owners[1], owners[2]);
+    let tag = miss_writes(&cluster, Outage::Cut).await;
+    cluster.slow(seat, 0, 50);
+    while cluster
+        .ask_all(seat, &["QUORUM W 3", &format!("SET {tag} old")])
+        .await[1]
+        != "OK"
+    {}
+    cluster.deafen(seat, successor);
+    assert_eq!(cluster.ask(seat, &format!("SET {tag} newer")).await, "OK");
+    cluster.kill(seat);
+    let sent = info(&cluster, 0, "exchanged_records:").await;
+    // A strong write waits until the successor is seated.
+    let write = format!("INCR s:{{{tag}}}");
+    while cluster.ask(successor, &write).await.parse::<u64>().is_err() {}
+    let sent = info(&cluster, 0, "exchanged_records:").await - sent;
+    (
+        cluster.ask(successor, &format!("APPEND {tag} .")).await,
+        sent,
+    )
+}
+
+#[test]
+#[ignore = "CI: slow"]
+fn a_claimant_gets_only_the_records_that_it_lacks() {
+    let slow_delivery: Lowered = "MissedBatchKeys=1".parse().unwrap();
+    let [right, wrong] = [None, Some(Wrong::ClaimSkipsNewerVersions)].map(|bug| {
+        plant(bug);
+        let (outcome, _) = slow_delivery.apply(|| deployment(3, 1, fail_over_beside_old_copies));
+        plant(None);
+        outcome
+    });
+    assert_eq!((right.0.as_str(), wrong.0.as_str()), ("6", "4"));
+    assert!(right.1 < 10, "{} records", right.1);
 }

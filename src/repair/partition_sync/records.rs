@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::superseded;
 use crate::env::clock::sleep;
 use crate::node::repair::throttle::Work;
 use crate::node::{self, Absorbed, ColdRecords, HeldPage, Incoming, Locked, Wanted};
@@ -340,7 +341,11 @@ impl Repair {
             let dead = self.drop_dead(offer.partition, keys, &cold, known).await;
             difference.send.retain(|place| !dead.contains(place));
         }
-        let keys = keys_at(&page, &difference.send);
+        let mut keys = keys_at(&page, &difference.send);
+        if is_urgent {
+            absent.retain(|place| difference.send.binary_search(place).is_ok());
+            superseded::remove(&self.worker, peer, offer.partition, &mut keys, &absent).await;
+        }
         if sends_records && !keys.is_empty() {
             // Two offers may have been compared at the same time.
             let _guard =

@@ -21,7 +21,7 @@ use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, pubsub, receipts, search, snapshot};
 use crate::resp::Reply;
-use crate::types::{Actor, Database, NodeId, PartitionId};
+use crate::types::{Actor, Database, Hlc, NodeId, PartitionId};
 
 /// Where the receiver runs an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +151,8 @@ rpcs! {
     /// Syncs one page of a partition. The reply is that of `protocol::partition_sync`, or empty to ask for the
     /// unabridged floor.
     SyncPage "exchange": PageOffer => Raw, Task;
+    /// Says for each key of a partition whether the receiver has replaced the version with that dot.
+    Superseded "superseded": (PartitionId, Vec<(Key, (Actor, Hlc))>) => Vec<bool>, Task;
     /// Syncs part of a large collection (`protocol::collection_sync`).
     SyncCells "cells": Raw => Raw, Batch;
     /// Returns the actors of each key's versions, or `None` for a key that could not be loaded.

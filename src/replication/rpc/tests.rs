@@ -55,6 +55,11 @@ fn requests_have_the_bytes_of_earlier_releases() {
     check(&Activate::call(&None), &[b"activate", &[1, 0]]);
     check(&Audience::call(&vec![]), &[b"audience", &[1, 0]]);
     check(&Writers::call(&keys), &[b"writers", b"\x01\x01\x02\x01k"]);
+    let versions = vec![(keys[0].clone(), (Actor(3), Hlc(9)))];
+    check(
+        &Superseded::call(&(PartitionId(4), versions)),
+        &[b"superseded", b"k	"],
+    );
     check(&Evict::call(&keys), &[b"evict", b"\x01\x01\x02\x01k"]);
     check(
         &Shrink::call(&(vec![PartitionId(4)], 9)),

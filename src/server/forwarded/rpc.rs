@@ -17,6 +17,7 @@ use crate::node::clients::message_bus::Bus;
 use crate::node::{WriteBatch, search};
 use crate::protocol::codec::decode;
 use crate::repair::gc::replication_barrier::Barrier;
+use crate::repair::partition_sync::superseded;
 use crate::repair::{RepairError, writers};
 use crate::replication::ForwardedRequest;
 use crate::replication::rpc::{self, Lane, Raw, Request, RpcError};
@@ -191,6 +192,10 @@ impl Forwarded {
             }
             Request::Writers(keys) => {
                 rpc::Writers::reply(&writers::serve(worker, &keys).await?, out);
+            }
+            Request::Superseded((partition, versions)) => {
+                let verdicts = superseded::serve(worker, partition, &versions).await?;
+                rpc::Superseded::reply(&verdicts, out);
             }
             Request::Evict(keys) => {
                 rpc::Evict::reply(&eviction::serve(worker, self.peer, &keys).await?, out);

@@ -327,7 +327,7 @@ impl Entry {
 
     /// Prefetches the start of the entry, which is all of a small one.
     #[inline]
-    pub(super) fn fetch(&self) {
+    pub(crate) fn fetch(&self) {
         const SMALL: usize = 256;
         match &self.0 {
             Form::Inline(bytes) => fetch_all(bytes.get(..SMALL).unwrap_or(bytes)),

@@ -171,8 +171,10 @@ fn read_digests(
         };
         let (slots, end) = space.table.page_sorted(start.token);
         read.end = end;
-        let loaded = slots.iter().filter(|slot| !slot.entry.is(entry::LOADING));
-        for slot in loaded.filter(|slot| is_wanted(slot.token)) {
+        let wanted = || slots.iter().filter(|slot| is_wanted(slot.token));
+        // The cache misses of all entries overlap.
+        wanted().for_each(|slot| slot.entry.fetch());
+        for slot in wanted().filter(|slot| !slot.entry.is(entry::LOADING)) {
             let key = slot.entry.key().to_vec();
             if slot.entry.is(entry::ABSENT) {
                 gone.insert(key);
@@ -182,7 +184,7 @@ fn read_digests(
             }
         }
         // A `complete` partition has no cold keys, but a key that is being loaded is still only on disk.
-        !partition.complete || slots.iter().any(|slot| slot.entry.is(entry::LOADING))
+        !partition.complete || wanted().any(|slot| slot.entry.is(entry::LOADING))
     });
     let Some(durable) = durable.filter(|_| needs_disk) else {
         return Some(read);

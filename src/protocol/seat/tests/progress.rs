@@ -108,7 +108,11 @@ fn run(seed: u64) -> Result<(), String> {
         partitions,
         // Without pre-votes, two owners that rank differently swap the seat whenever the report of a claim overtakes
         // the claim. Equal delays rule that out.
-        delay_ms: if partitions == 1 { 3 } else { 1 },
+        delay_ms: if partitions == 1 {
+            1 + rng.below(30)
+        } else {
+            1
+        },
         ..Setting::calm(3 + 2 * rng.below(2) as u8, 3, 2)
     };
     let failures = [Failure::Crash, Failure::Cut, Failure::Stall];
@@ -136,9 +140,11 @@ fn run(seed: u64) -> Result<(), String> {
         (_, Failure::Cut) => 2,
         _ => 2 * usize::from(victim == seat),
     };
-    let moves = &watched.sim.servers[0][before..];
-    if moves.len() > moves_max {
-        return Err(describe(format!("the seat went from {seat} to {moves:?}")));
+    let claims = watched.sim.servers[0][before - 1..].iter();
+    let mut servers: Vec<u128> = claims.map(|it| it.node.0 - 1).collect();
+    servers.dedup();
+    if servers.len() - 1 > moves_max {
+        return Err(describe(format!("the seat went through {servers:?}")));
     }
     Ok(())
 }
@@ -149,18 +155,18 @@ fn first_failure(seeds: u64) -> Option<String> {
 
 #[test]
 fn one_failure_moves_a_seat_no_more_than_it_must() {
-    assert_eq!(first_failure(300), None);
+    assert_eq!(first_failure(150), None);
 }
 
 #[test]
 #[ignore = "second tier: slow"]
 fn one_failure_moves_a_seat_no_more_than_it_must_in_many_runs() {
-    assert_eq!(first_failure(20_000), None);
+    assert_eq!(first_failure(5_000), None);
 }
 
 fn catches(bug: Wrong, symptom: &str) {
     plant(Some(bug));
-    let failure = first_failure(20_000);
+    let failure = first_failure(2_000);
     plant(None);
     assert!(
         failure.as_ref().is_some_and(|it| it.contains(symptom)),

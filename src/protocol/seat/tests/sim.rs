@@ -207,8 +207,8 @@ pub(super) struct Sim {
     pub(super) messages: BTreeMap<(usize, usize), usize>,
     /// What the nodes are to learn. The syncs of a lagging claimant wait until it has caught up.
     reports: Reports,
-    /// For each partition, the nodes that have served it in turn.
-    pub(super) servers: Vec<Vec<usize>>,
+    /// For each partition, the claims under which nodes have served it, in turn.
+    pub(super) servers: Vec<Vec<Epoch>>,
     /// When the last frame of a link arrives.
     arrives: BTreeMap<(usize, usize), u64>,
     drawn: u64,
@@ -250,7 +250,7 @@ impl Sim {
                 hlc: 1 + at as u64,
                 sets: vec![Set::new(); usize::from(setting.partitions)],
                 down: BTreeSet::new(),
-                incarnations: BTreeMap::new(),
+                incarnations: (0..usize::from(setting.nodes)).map(|it| (it, 0)).collect(),
                 exchanges: BTreeMap::new(),
                 yielded: BTreeMap::new(),
                 tick_at: None,
@@ -498,6 +498,11 @@ impl Sim {
                     && self.machines[from].incarnation == incarnations.0
                 {
                     self.machines[to].hlc = self.machines[to].hlc.max(hlc);
+                    // The handshake of a new connection shows a restart.
+                    let known = self.machines[to].incarnations.get(&from);
+                    if known.is_some_and(|known| *known != incarnations.0) {
+                        self.detect(to, from);
+                    }
                     self.deliver(from, to, packet);
                 }
             }
@@ -959,14 +964,18 @@ impl Sim {
         let machine = &self.machines[at];
         let map = machine.seating.map();
         for partition in 0..self.setting.partitions {
-            let Standing::Seated { epoch } = map.standing(PartitionId(partition)) else {
+            let standing = map.standing(PartitionId(partition));
+            let promised = map.promised(PartitionId(partition));
+            let servers = &mut self.servers[usize::from(partition)];
+            if promised.node == id(at)
+                && !matches!(standing, Standing::Elsewhere { .. })
+                && !servers.contains(&promised)
+            {
+                servers.push(promised);
+            }
+            let Standing::Seated { epoch } = standing else {
                 continue;
             };
-            let servers = &mut self.servers[usize::from(partition)];
-            let is_new = !self.seated.contains_key(&(partition, epoch));
-            if is_new && servers.last() != Some(&at) {
-                servers.push(at);
-            }
             let yielded = machine.yielded.get(&partition);
             if yielded.is_some_and(|yielded| *yielded >= epoch) || epoch.node != id(at) {
                 self.violation = Some(format!(

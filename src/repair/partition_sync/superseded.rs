@@ -1,0 +1,118 @@
+//! Spares a claimant the old versions of an owner that is far behind.
+//!
+//! Two digests that differ do not say which record is newer. So before that owner sends many records, it sends their
+//! dots, and the claimant says which of those it has replaced. A claim then waits only for records that it lacks.
+
+use crate::node::Locked;
+use crate::protocol::partition_sync::{PAGE_ITEMS, Place};
+use crate::protocol::transaction::Key;
+use crate::record::{sole_dot, supersedes};
+use crate::replication::rpc;
+use crate::types::planted::{Wrong, is_planted};
+use crate::types::threshold::Threshold;
+use crate::types::{Actor, Database, Hlc, NodeId, PartitionId};
+use crate::version::Dot;
+use crate::worker::Worker;
+
+/// Fewer records than this part of a page cost less than the round trip for the question.
+const PAGE_PARTS: usize = 16;
+
+/// Longer keys are left out of the question, which so stays below 1 MiB or so.
+const KEY_BYTES_MAX: usize = 1_024;
+
+/// A key, and the dot of its only version.
+type Version = (Key, (Actor, Hlc));
+
+/// Removes the keys whose only version the claimant has replaced. The claimant has no record at the `absent` places.
+pub(super) async fn remove(
+    worker: &Worker,
+    claimant: NodeId,
+    partition: PartitionId,
+    keys: &mut Vec<(Place, Vec<u8>)>,
+    absent: &[Place],
+) {
+    let least = Threshold::SyncPageKeys.limit(0, PAGE_ITEMS) / PAGE_PARTS;
+    if keys.len() <= absent.len() + least {
+        return;
+    }
+    let (mut numbers, mut versions) = (Vec::new(), Vec::new());
+    let actors = worker.node.keyspace.actors.lock().entries().to_vec();
+    with_partition(worker, partition, |locked| {
+        for (number, (place, key)) in keys.iter().enumerate() {
+            let is_asked = key.len() <= KEY_BYTES_MAX && absent.binary_search(place).is_err();
+            let record = record_of(locked, partition, place.database, key).filter(|_| is_asked);
+            if let Some(dot) = record.and_then(sole_dot)
+                && let Some(actor) = actors.get(dot.actor.0 as usize)
+            {
+                numbers.push(number);
+                versions.push((Key::new(place.database, key), (*actor, dot.hlc)));
+            }
+        }
+    })
+    .await;
+    // Without an answer, as from an older release, all records are sent.
+    let call = rpc::Superseded::call(&(partition, versions));
+    let Ok(verdicts) = worker.call(claimant, &call).await else {
+        return;
+    };
+    let replaced = numbers.into_iter().zip(verdicts).filter(|it| it.1);
+    let (mut replaced, mut all) = (replaced.map(|it| it.0).peekable(), 0..);
+    keys.retain(|_| all.next().and_then(|it| replaced.next_if_eq(&it)).is_none());
+}
+
+/// Answers [`rpc::Superseded`]. A cold key counts as not replaced.
+pub(crate) async fn serve(
+    worker: &Worker,
+    partition: PartitionId,
+    versions: &[Version],
+) -> Result<Vec<bool>, rpc::RpcError> {
+    let node = &worker.node;
+    let last = Database::last(node.config.load().client.databases);
+    if partition.0 >= node.keyspace.partition_count()
+        || versions.iter().any(|(key, _)| key.database > last)
+    {
+        return Err(rpc::RpcError::Malformed);
+    }
+    if is_planted(Wrong::ClaimSkipsNewerVersions) {
+        return Ok(vec![true; versions.len()]);
+    }
+    let dots: Vec<Option<Dot>> = {
+        let actors = node.keyspace.actors.read();
+        let all = versions.iter().map(|(_, dot)| dot);
+        all.map(|(actor, hlc)| Some(Dot::new(actors.index(*actor)?, *hlc)))
+            .collect()
+    };
+    let judge = |locked: &mut Locked<'_>| {
+        let verdicts = versions.iter().zip(dots).map(|((key, _), dot)| {
+            let record = record_of(locked, partition, key.database, &key.name);
+            record.zip(dot).is_some_and(|(it, dot)| supersedes(it, dot))
+        });
+        verdicts.collect()
+    };
+    Ok(with_partition(worker, partition, judge).await)
+}
+
+async fn with_partition<T>(
+    worker: &Worker,
+    partition: PartitionId,
+    read: impl FnOnce(&mut Locked<'_>) -> T,
+) -> T {
+    let node = &worker.node;
+    node.keyspace.wait_while_stuck(partition).await;
+    let write_batch = &mut *worker.write_batch.borrow_mut();
+    let mut locked = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
+    locked.lock_at(partition);
+    read(&mut locked)
+}
+
+/// The record of a key of the locked partition, if it is in memory.
+fn record_of<'l>(
+    locked: &'l mut Locked<'_>,
+    partition: PartitionId,
+    database: Database,
+    key: &[u8],
+) -> Option<&'l [u8]> {
+    locked.database = database;
+    let place = Some(locked.keyspace().place(key)).filter(|it| it.partition == partition)?;
+    locked.record_bytes_at(place, key)
+}
