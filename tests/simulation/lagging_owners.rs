@@ -170,13 +170,14 @@ fn a_stopping_seat_stays_until_its_successor_is_seated() {
     assert_eq!(is_quick, [true, false], "{waits_ms:?}");
 }
 
-/// The seat fails while node 0 is far behind, but alone has the last write of one key. Returns the length of that key
-/// at the seated successor, and how many records node 0 has sent.
+/// The seat fails while node 0 is far behind, but alone has the last write of one key. Returns the seated successor's
+/// copy of that key, and how many records node 0 has sent.
 async fn fail_over_beside_old_copies(cluster: Cluster) -> (String, u64) {
     let owners = cluster.owners(&key_of(&cluster, |owners| owners[0] == 0));
     let (seat, successor) = (owners[1], owners[2]);
     let tag = miss_writes(&cluster, Outage::Cut).await;
     cluster.slow(seat, 0, 50);
+    cluster.wait_ms(1_000).await;
     while cluster
         .ask_all(seat, &["QUORUM W 3", &format!("SET {tag} old")])
         .await[1]
@@ -190,22 +191,19 @@ async fn fail_over_beside_old_copies(cluster: Cluster) -> (String, u64) {
     let write = format!("INCR s:{{{tag}}}");
     while cluster.ask(successor, &write).await.parse::<u64>().is_err() {}
     let sent = info(&cluster, 0, "exchanged_records:").await - sent;
-    (
-        cluster.ask(successor, &format!("APPEND {tag} .")).await,
-        sent,
-    )
+    let (values, _) = cluster.versions(successor, &tag, true).await;
+    (values.concat(), sent)
 }
 
 #[test]
 #[ignore = "CI: slow"]
 fn a_claimant_gets_only_the_records_that_it_lacks() {
-    let slow_delivery: Lowered = "MissedBatchKeys=1".parse().unwrap();
     let [right, wrong] = [None, Some(Wrong::ClaimSkipsNewerVersions)].map(|bug| {
         plant(bug);
-        let (outcome, _) = slow_delivery.apply(|| deployment(3, 1, fail_over_beside_old_copies));
+        let (outcome, _) = short_pages().apply(|| deployment(3, 1, fail_over_beside_old_copies));
         plant(None);
         outcome
     });
-    assert_eq!((right.0.as_str(), wrong.0.as_str()), ("6", "4"));
+    assert_eq!((right.0.as_str(), wrong.0.as_str()), ("newer", "old"));
     assert!(right.1 < 10, "{} records", right.1);
 }

@@ -156,15 +156,15 @@ fn a_write_that_the_next_seat_has_not_seen_is_not_acknowledged() {
 
 /// Without a relay, two owners that cannot reach each other take the seat in turn.
 #[test]
-#[ignore = "CI: a few seconds"]
+#[ignore = "second tier: slow"]
 fn two_owners_without_a_link_never_serve_at_once() {
-    let run = || {
-        script(5, |cluster| async move {
+    let repeats = |round_trip_ms| {
+        script(5, move |cluster| async move {
             let incr = format!("INCR n{{{}}}", old_key(&cluster).await);
-            cluster.set_round_trip(OWNERS[0], OWNERS[1], 30);
+            cluster.set_round_trip(OWNERS[0], OWNERS[1], round_trip_ms);
             cluster.cut(SEAT, OWNERS[0]);
             cluster.wait_ms(HANDOVER_MS).await;
-            let until_ms = simulated_ms() + NOTICED_MS;
+            let until_ms = simulated_ms() + 6_000;
             let count = async |node: u8| {
                 let mut numbers = Vec::new();
                 while simulated_ms() < until_ms {
@@ -179,6 +179,8 @@ fn two_owners_without_a_link_never_serve_at_once() {
             all.len() - all.iter().collect::<BTreeSet<_>>().len()
         })
     };
+    // Only some swaps of the seat meet a write in flight.
+    let run = || repeats(10) + repeats(60);
     let [repeated, wrong] = both(Wrong::NodeTrustsItsDetector, run);
     assert!(repeated == 0 && wrong > 0, "{repeated} and {wrong}");
 }
