@@ -20,10 +20,10 @@ KEYS = 2000
 class Node:
     """A server on a host. Its clients connect from the same host, so faults affect only the links between nodes."""
 
-    def __init__(self, binary: str, network: Network, number: int, settings: Sequence[str]) -> None:
+    def __init__(self, binary: str, network: Network, number: int, settings: Sequence[str], seed: str = "") -> None:
         self.binary, self.host = os.path.abspath(binary), network.hosts[number]
         command = [self.binary, "server", "--port", "{port}", "--data-dir", "{dir}/data"]
-        command += ["--seed", f"{network.hosts[0].address}:{PEER_PORT}"] if number else ["--found"]
+        command += ["--seed", seed or f"{network.hosts[0].address}:{PEER_PORT}"] if number else ["--found"]
         common = [f"peer.bind={self.host.address}", f"peer.port={PEER_PORT}", "peer.secret=" + "5f" * 16]
         for setting in (*common, f"node.name=n{number + 1}", *settings):
             command += ["--set", setting]
@@ -50,10 +50,10 @@ class Node:
 
 
 class Deployment:
-    def __init__(self, binary: str, settings: Sequence[Sequence[str]]) -> None:
-        """Prepares one node for each list of settings."""
+    def __init__(self, binary: str, settings: Sequence[Sequence[str]], seed: str = "") -> None:
+        """Prepares one node for each list of settings. `seed` is another address of the first."""
         self.network = Network(len(settings))
-        self.nodes = [Node(binary, self.network, number, own) for number, own in enumerate(settings)]
+        self.nodes = [Node(binary, self.network, number, own, seed) for number, own in enumerate(settings)]
 
     def start(self) -> None:
         for node in self.nodes:

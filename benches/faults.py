@@ -4,8 +4,8 @@
     sudo benches/faults.py --binary target/dist/dynamo
 
 All nodes have their default settings (N3 R2 W2) unless a row says otherwise. The exit code is 1 if a row misses its
-target. Needs root, `ip` and a C compiler. The rows two-down, two-apart, rq, sidekiq and sentinel also need
-compat/setup.py.
+target. Needs root, iproute2, `unshare` and a C compiler. The rows two-down, two-apart, rq, sidekiq and sentinel also
+need compat/setup.py.
 """
 
 import argparse
@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import carts
 import hot_queue
+import network_faults
 import outages
 import sentinel
 import sites
@@ -46,6 +47,7 @@ class Bench:
         self.faults: list[str] = options.faults
         self.settings: list[str] = options.set
         self.rounds: int = options.rounds
+        self.is_ipv6: bool = options.ipv6
         self.row, self.has_missed = "", False
 
     def report(self, text: str, target: str = "", is_met: bool = True) -> None:
@@ -130,6 +132,17 @@ class Bench:
             text = f"{fault} x {self.rounds}: {tally.errors.total()} errors in {tally.requests}, "
             text += f"{tally.lost} lost, {tally.doubled} doubled" + (f", {dict(tally.errors)}" if tally.errors else "")
             self.report(text, "none", not (tally.errors or tally.lost or tally.doubled))
+
+    def network_fault(self, fault: network_faults.Fault) -> None:
+        network_faults.run(fault, self.binary, self.seconds, self.is_ipv6, self.report)
+
+    def idle(self) -> None:
+        rate = network_faults.idle_packets(self.binary, self.seconds)
+        if self.baseline:
+            old = network_faults.idle_packets(self.baseline, self.seconds)
+            self.report(f"{rate:.1f} packets/s, and {old:.1f} with the baseline", "no more", rate <= 1.05 * old)
+        else:
+            self.report(f"{rate:.1f} packets/s")
 
     def against_sentinel(self) -> None:
         def describe(result: sentinel.Result) -> str:
@@ -285,6 +298,9 @@ ROWS: dict[str, Callable[[Bench], None]] = {
     "loss": Bench.packet_loss,
     "pause": lambda bench: bench.failover(lambda cluster: send_signal(cluster, 0, signal.SIGSTOP)),
     "cut": lambda bench: bench.failover(lambda cluster: cluster.network.set_loss(cluster.links_of(0), 1)),
+    **{name: functools.partial(Bench.network_fault, fault=fault) for name, fault in network_faults.FAULTS.items()},
+    "slow-link": lambda bench: network_faults.large_value(bench.binary, bench.report),
+    "idle": Bench.idle,
     "full-disk": Bench.full_disk,
     "zones": Bench.zones,
     "site-speed": lambda bench: sites.latency(bench.binary, bench.seconds, bench.report),
@@ -302,7 +318,8 @@ ROWS: dict[str, Callable[[Bench], None]] = {
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/dist/dynamo")
-    parser.add_argument("--baseline", help="an earlier build, with which hot-queue compares its rates")
+    parser.add_argument("--baseline", help="an earlier build, with which hot-queue and idle compare their rates")
+    parser.add_argument("--ipv6", action="store_true", help=f"for {', '.join(network_faults.FAULTS)}")
     parser.add_argument("--rows", default=",".join(ROWS), help="some of %(default)s")
     parser.add_argument("--seconds", type=float, default=10.0, help="how long a fault lasts; 6 times that in site-cut")
     outage_rows = ", ".join(outages.WORKLOADS)
@@ -319,7 +336,7 @@ def main() -> int:
     for bench.row in rows:
         try:
             ROWS[bench.row](bench)
-        except RuntimeError as error:
+        except (RuntimeError, OSError) as error:
             bench.report(str(error), "runs", False)
     return 1 if bench.has_missed else 0
 

@@ -149,6 +149,7 @@ impl Default for ClientConfig {
             password_file: String::new(),
             protected_mode: true,
             timeout_seconds: 0,
+            // Some cloud balancers drop a connection that is idle for 240 s.
             tcp_keepalive_seconds: 120,
             max_bulk_bytes: 512 * 1024 * 1024,
             enable_debug: false,

@@ -505,8 +505,7 @@ pub(super) const ROWS: &[Setting] = &[
         default: "120",
         allowed: "a whole number from 0 to 2147483647",
         unit: "seconds",
-        doc: "Probe a client connection that is silent for this long, so that balancers keep it. 0 sends no probes. \
-              A change applies to new connections.",
+        doc: "Send TCP probes on new client connections that are silent for this long. 0 sends none.",
         mutable: true,
         get: |c| c.client.tcp_keepalive_seconds.to_string(),
         put: |c, text| number(text, 0..=0x7fff_ffff).map(|n| c.client.tcp_keepalive_seconds = n),
