@@ -21,6 +21,8 @@ from deployment import PEER_PORT, Clients, Deployment, Node, Recorder
 from servers import Client
 
 RECOVERY_SECONDS = 5.0
+# A new cluster is busy for a while after it has formed.
+WARM_UP_SECONDS = 10.0
 RECIPE = ["cluster.partitions=1", "client.when_cut_off=close", "client.unknown_outcome=close"]
 NAME_SERVER = "127.0.0.53"
 
@@ -47,6 +49,7 @@ class NamedCluster:
         if is_recipe:
             with contextlib.closing(self.nodes[0].connect()) as client:
                 client.call("POLICY", "SET", "", "STRONG")
+        time.sleep(WARM_UP_SECONDS)
 
     def publish_names(self) -> None:
         addresses = [host.ipv6_address if self.is_ipv6 else host.address for host in self.network.hosts]
