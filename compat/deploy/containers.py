@@ -134,6 +134,24 @@ def render(directory: Path, tools: Path, values: list[str]) -> dict[tuple[str, s
     return {(it["kind"], it["metadata"]["name"]): it for it in objects if it}
 
 
+def check_pod_settings(directory: Path, tools: Path) -> None:
+    """Every pod gets the labels, annotations and priority class of its kind, and keeps the labels of its selector."""
+    values = ["backup.enabled=true", "haproxy.enabled=true", "policies.a=STRONG"]
+    sections = {"StatefulSet": "", "DaemonSet": "haproxy.", "Job": "jobs.", "CronJob": "jobs."}
+    for section in set(sections.values()):
+        values += [f"{section}{it}=of-{section}x" for it in ("podLabels.a", "podAnnotations.b", "priorityClassName")]
+    values += [f"{section}podLabels.app\\.kubernetes\\.io/name=other" for section in ("", "haproxy.")]
+    objects = render(directory, tools, ["--set", ",".join(values)])
+    workloads = [(kind, it["spec"]) for (kind, _), it in objects.items() if kind in sections]
+    assert len(workloads) == 6
+    for kind, spec in workloads:
+        pod = (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec)["template"]
+        labels, annotations = pod["metadata"]["labels"], pod["metadata"]["annotations"]
+        assert {labels["a"], annotations["b"], pod["spec"]["priorityClassName"]} == {f"of-{sections[kind]}x"}, kind
+        assert spec.get("selector", {}).get("matchLabels", {}).items() <= labels.items(), kind
+        assert ("prometheus.io/scrape" in annotations) == (kind == "StatefulSet"), kind
+
+
 def check_s3_jobs(directory: Path, tools: Path) -> None:
     """With S3, both jobs get its URL and credentials, and nothing waits for a volume."""
     values = "backup.enabled=true,backup.s3.url=s3://bucket/shop,backup.s3.existingSecret=aws,backup.s3.caSecret=ca"

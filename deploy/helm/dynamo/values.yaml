@@ -38,7 +38,7 @@ settings:
 policies: {}
 
 # HAProxy behind the clients' Service. It leaves a failed node in about 3 s, where a Service keeps a dead machine for 50 s.
-# With one partition, it sends all clients to the seat.
+# With one partition, it sends all clients to the seat. In a split it prefers the larger side, and a Service uses both.
 haproxy:
   enabled: false
   image: haproxy:lts
@@ -49,6 +49,17 @@ haproxy:
   # A client uses the HAProxy of its own machine. So these must cover every machine with a client or a job of the chart.
   nodeSelector: {}
   tolerations: [{operator: Exists}]
+  # On a full machine, a pod without a priority stays pending, and that machine's clients reach no node.
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+
+# The pods of all jobs: those that wait for the cluster, set its policies, back it up and restore it. A job never ends
+# while a sidecar runs, so turn that off here, and add the labels that a network policy needs.
+jobs:
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
 
 persistence:
   size: 10Gi
@@ -107,6 +118,9 @@ peerWaitSeconds: 600
 
 clusterDomain: cluster.local
 
+# The pods of the nodes.
+priorityClassName: ""
+podLabels: {}
 podAnnotations:
   prometheus.io/scrape: "true"
   prometheus.io/port: "8379"

@@ -2,8 +2,15 @@
 {{ include "dynamo.name" . | trunc 45 | trimSuffix "-" }}-backup
 {{- end }}
 
+{{- define "dynamo.jobMetadata" -}}
+{{ include "dynamo.podMetadata" (dict "values" .Values.jobs) }}
+{{- end }}
+
 {{- define "dynamo.jobSettings" -}}
 restartPolicy: Never
+{{- with (.Values.jobs).priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 automountServiceAccountToken: false
 enableServiceLinks: false
 imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 2 }}

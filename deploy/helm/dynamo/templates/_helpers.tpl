@@ -28,3 +28,13 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
+
+{{/*
+The labels and annotations of a pod. `values` has the user's `podLabels` and `podAnnotations`. The chart's own `labels`
+and `annotations` win, because selectors and rollouts depend on them.
+*/}}
+{{- define "dynamo.podMetadata" -}}
+{{- $values := .values | default dict -}}
+labels: {{- merge (.labels | default "" | fromYaml) ($values.podLabels | default dict) | toYaml | nindent 2 }}
+annotations: {{- merge (.annotations | default dict) ($values.podAnnotations | default dict) | toYaml | nindent 2 }}
+{{- end }}

@@ -45,6 +45,7 @@ spec:
         rules:
           - {action: FailJob, onExitCodes: {operator: In, values: [2]}}
       template:
+        metadata: {{- include "dynamo.jobMetadata" . | nindent 10 }}
         {{- $script := .Files.Get "files/dynamo-backup" }}
         {{- /* With --shared, an empty cluster does not continue the series of another. */}}
         {{- $args := list $location .Values.backup.keep (.Values.backup.incremental | empty | ternary "" "--incremental") "--shared" | compact }}
@@ -74,6 +75,7 @@ spec:
     spec:
       backoffLimit: 0
       template:
+        metadata: {{- include "dynamo.jobMetadata" . | nindent 10 }}
         {{- $script = .Files.Get "files/dynamo-restore" }}
         {{- $args = concat (list $location (.Values.backup.restoreFrom | default "newest")) $options }}
         spec: {{- include "dynamo.jobPod" (merge (dict "script" $script "args" $args "recovers" .Values.recovering) $job) | nindent 10 }}
@@ -85,11 +87,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod cannot be changed, so another pod needs another name.
-  name: {{ $name }}-{{ sha256sum $pod | trunc 8 }}
+  name: {{ $name }}-{{ print (include "dynamo.jobMetadata" .) $pod | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "dynamo.labels" . | nindent 4 }}
 spec:
   template:
+    metadata: {{- include "dynamo.jobMetadata" . | nindent 6 }}
     spec: {{- $pod | nindent 6 }}
 {{- end }}
 {{- end }}

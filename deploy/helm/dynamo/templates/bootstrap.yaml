@@ -31,6 +31,7 @@ metadata:
 spec:
   activeDeadlineSeconds: 3600
   template:
+    metadata: {{- include "dynamo.jobMetadata" . | nindent 6 }}
     spec:
       {{- include "dynamo.jobSettings" . | nindent 6 }}
       containers:

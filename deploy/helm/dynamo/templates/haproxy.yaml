@@ -37,11 +37,13 @@ spec:
   updateStrategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
-    metadata:
-      labels: {{- include "dynamo.haproxySelector" . | nindent 8 }}
-      annotations:
-        checksum/file: {{ sha256sum $file | quote }}
+    {{- $pod := dict "values" .Values.haproxy "labels" (include "dynamo.haproxySelector" .) }}
+    {{- $pod = set $pod "annotations" (dict "checksum/file" (sha256sum $file)) }}
+    metadata: {{- include "dynamo.podMetadata" $pod | nindent 6 }}
     spec:
+      {{- with .Values.haproxy.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}

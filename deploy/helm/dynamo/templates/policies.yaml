@@ -23,6 +23,7 @@ spec:
   backoffLimit: 10
   activeDeadlineSeconds: 3600
   template:
+    metadata: {{- include "dynamo.jobMetadata" . | nindent 6 }}
     {{- $pod := dict "chart" . "name" "policies" "script" (include "dynamo.policyScript" .) "withoutVolume" true }}
     spec: {{- include "dynamo.jobPod" $pod | nindent 6 }}
 {{- end }}

@@ -14,10 +14,12 @@ spec:
   selector:
     matchLabels: {{- include "dynamo.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "dynamo.labels" . | nindent 8 }}
-      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    {{- $pod := dict "values" .Values "labels" (include "dynamo.labels" .) }}
+    metadata: {{- include "dynamo.podMetadata" $pod | nindent 6 }}
     spec:
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add 60 .Values.preStopSeconds .Values.peerWaitSeconds }}
@@ -106,7 +108,12 @@ spec:
             # A hung node ignores SIGTERM, and the pod's own grace period includes `peerWaitSeconds`.
             terminationGracePeriodSeconds: 10
           readinessProbe:
+            {{- if (.Values.haproxy).enabled }}
             httpGet: {path: /readyz, port: http}
+            {{- else }}
+            # A Service cannot rank its pods, so it must keep those that may be the only ones that a client reaches.
+            httpGet: {path: "/readyz?last-resort", port: http}
+            {{- end }}
             periodSeconds: 1
             failureThreshold: 2
             timeoutSeconds: 2
