@@ -30,7 +30,12 @@ groups:
         expr: dynamo_ring_partitions_below_quorum > 0
         for: 1m
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.instance }} reaches too few owners of {{ $value }} partitions to read them"}
+        annotations: {summary: "{{ $labels.instance }} reaches too few nodes: requests fail in {{ $value }} partitions"}
+      - alert: DynamoKeysAtRisk
+        expr: dynamo_ring_partitions_at_risk > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.instance }} serves {{ $value }} partitions with fewer owners than R or W"}
       # `dynamo` is the job name in scrape_configs.
       - alert: DynamoNodeDown
         expr: up{job="dynamo"} == 0

@@ -3,7 +3,6 @@
 use super::spec::Run;
 use super::{Acl, Arg, CommandError, CommandSpec, Context, Flag, Flow, Group, Outcome, Trait};
 use crate::node::Node;
-use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::sentinel::Sentinels;
 use crate::node::clients::slot_map::redis_id;
 use crate::node::replication::routing_table::{NodeInfo, RoutingTable};
@@ -226,7 +225,7 @@ fn others(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .collect();
     context.reply.array(others.len());
     // Redisson drops sentinels that are down, and would keep only the one that is cut off.
-    let is_cut_off = is_cut_off(&routing);
+    let is_cut_off = routing.client_priority.is_cut_off();
     for (known, (host, port)) in others {
         let flags = if known.reachable || is_cut_off {
             "sentinel"

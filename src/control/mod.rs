@@ -359,6 +359,7 @@ impl Control {
         }
         self.serve_admin_queue();
         self.retry_failed_save();
+        self.check_referral();
         self.check_read_only();
         self.announce_least_w();
         self.check_warming();

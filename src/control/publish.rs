@@ -13,9 +13,9 @@ use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
 use crate::membership::lag::lagging;
 use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips};
-use crate::node::clients::isolation::serves_zone;
 use crate::node::clients::sentinel::announce_switches;
 use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
+use crate::node::replication::service::Service;
 use crate::peer::FrameKind;
 use crate::ring::LayoutId;
 use crate::types::{MonoMs, NodeId};
@@ -83,6 +83,14 @@ impl Control {
         {
             let summary = Message::Summary(state.summary()).encode();
             link.send(framed(&self.node, FrameKind::GOSSIP, &summary));
+        }
+    }
+
+    /// Ends the referral of clients when its time is up. No event does that.
+    pub(super) fn check_referral(&mut self) {
+        let now = MonoMs(self.node.mono_ms());
+        if self.node.routing().client_priority.is_due(now) {
+            self.publish();
         }
     }
 
@@ -162,12 +170,15 @@ impl Control {
             known.drained = why.is_some_and(|why| *why > Drained::Warms);
             known.warms = why == Some(&Drained::Warms);
         }
-        next.serves_zone = serves_zone(&next, &self.node.keyspace.policies.load());
         next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);
         self.node.drained.store(is_drained, Relaxed);
         let now = MonoMs(self.node.mono_ms());
+        let service = Service::of(&next, &self.node.keyspace.policies.load());
+        next.serves_zone = service.serves_zone;
+        next.client_priority = before.client_priority.next(&service, now);
         self.node.others.looked(&next, now);
+        self.node.others.objection.observe(&service, now);
         if next == *before {
             return;
         }

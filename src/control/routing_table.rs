@@ -11,6 +11,7 @@ use crate::membership::{Capabilities, MemberEntry, Members};
 use crate::node::replication::routing_table::{
     Condition, NodeIndex, NodeInfo, Route, RoutingTable, Share, Target,
 };
+use crate::node::replication::service::ClientPriority;
 use crate::protocol::seat::{SeatMap, Standing};
 use crate::ring::{Layout, Targets, reachable};
 use crate::types::{NodeId, PartitionId};
@@ -175,6 +176,7 @@ pub(crate) fn view_with_disputes(
         zone: None,
         serves_zone: false,
         preferences: Arc::default(),
+        client_priority: ClientPriority::Preferred,
         capabilities,
     }
 }

@@ -101,6 +101,7 @@ async fn ready(State(opening): State<Opening>, uri: Uri) -> axum::response::Resp
         Some("fresh" | "candidate") => freshness::check(node),
         Some("seat") => one_address::check_seat(node),
         Some("caught-up") => crate::node::status::caught_up::check(node),
+        Some("last-resort") => node.check_last_resort(),
         _ => node.readiness(),
     };
     match verdict {

@@ -7,6 +7,7 @@ use crate::commands::Registry;
 use crate::metrics as catalog;
 use crate::metrics::{Metric, Page};
 use crate::node::Node;
+use crate::node::replication::service::{Service, State};
 use crate::node::replication::zone_lag::{Lag, LagMeter};
 use crate::node::status::cluster_stats::Report;
 use crate::node::status::jobs::JobReport;
@@ -200,6 +201,7 @@ fn cluster(node: &Node, page: &mut Page) {
         ..
     } = Report::of(node);
     let (counts, repairs) = (&node.stats.peers, &node.repairs);
+    let service = Service::of(&node.routing(), &node.keyspace.policies.load());
     all(
         page,
         &[
@@ -211,6 +213,7 @@ fn cluster(node: &Node, page: &mut Page) {
             (catalog::SEATED, seated),
             (catalog::WITHOUT_SEAT, without_seat),
             (catalog::BELOW_QUORUM, below_quorum),
+            (catalog::AT_RISK, service.count(State::AtRisk) as u64),
             (catalog::PEERS_LOST, counts.believed_down.load(Relaxed)),
             (catalog::PEERS_BACK, counts.believed_up.load(Relaxed)),
             (catalog::LINKS, counts.links.load(Relaxed).max(0) as u64),

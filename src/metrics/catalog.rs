@@ -97,7 +97,8 @@ catalog! {
     OWNED: Gauge "ring_partitions_owned" [], "partitions", "Partitions that this node owns.";
     SEATED: Gauge "ring_partitions_seated" [], "partitions", "Partitions whose writes this node coordinates.";
     WITHOUT_SEAT: Gauge "ring_partitions_without_seat" [], "partitions", "Partitions with no reachable coordinator. Their writes are rejected.";
-    BELOW_QUORUM: Gauge "ring_partitions_below_quorum" [], "partitions", "Partitions with fewer reachable owners than R or W. Their reads can fail.";
+    BELOW_QUORUM: Gauge "ring_partitions_below_quorum" [], "partitions", "Partitions in which some reads or writes fail, because too few nodes are reachable.";
+    AT_RISK: Gauge "ring_partitions_at_risk" [], "partitions", "Partitions that are served with fewer owners than R or W. Their reads can be stale.";
 
     PEER_UP: Gauge "peer_reachable" ["peer"], "0 or 1", "1 when this node considers the member reachable.";
     PEER_REQUEST_DURATION: Histogram "peer_request_duration_seconds" ["peer", "kind"], "seconds", "Time until the member answers a batch of replica reads, or acknowledges a batch of writes.";

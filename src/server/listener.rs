@@ -27,6 +27,7 @@ use crate::env::clock::sleep;
 use crate::env::net::{self, Stream};
 use crate::env::task;
 use crate::node::Node;
+use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::node::clients::lease::ClientLease;
 use crate::repair::Repair;
 use crate::repair::gc::replication_barrier::follow;
@@ -210,7 +211,16 @@ async fn admit(node: &Arc<Node>, spread: &Arc<WorkerPool>, stream: Stream, peer:
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    hand_to_worker(node, spread, stream, peer, local, "", Quota::Ordinary).await;
+    hand_to_worker(
+        node,
+        spread,
+        stream,
+        peer,
+        local,
+        Source::Port,
+        Quota::Ordinary,
+    )
+    .await;
 }
 
 /// Which limit admits a connection.
@@ -220,19 +230,29 @@ enum Quota {
     Reserved,
 }
 
+/// Where a connection comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Port,
+    Console,
+}
+
 async fn hand_to_worker(
     node: &Node,
     spread: &WorkerPool,
     stream: Stream,
     peer: SocketAddr,
     local: SocketAddr,
-    name: &str,
+    source: Source,
     quota: Quota,
 ) {
     let now = node.clock.wall().0;
     let id = node.clients.next_id();
     let mut handle = ClientHandle::new(id, peer, local, stream.descriptor(), now);
-    handle.names.get_mut().name = name.into();
+    if source == Source::Console {
+        handle.is_console = true;
+        handle.names.get_mut().name = OPERATOR_NAME.into();
+    }
     handle.is_reserved = quota == Quota::Reserved;
     if let Stream::Unix(_) = stream {
         handle.unix_socket = Some(node.config.load().client.unix_socket.as_str().into());

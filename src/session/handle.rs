@@ -51,6 +51,8 @@ pub struct ClientHandle {
     pub(crate) is_cluster_client: bool,
     /// It has connected to `client.sentinel_port`.
     pub(crate) is_on_sentinel_port: bool,
+    /// It is the console's connection.
+    pub(crate) is_console: bool,
     /// It is an operator's connection beyond `client.max_clients`.
     pub(crate) is_reserved: bool,
     /// The path of the Unix socket to which it has connected.
@@ -126,6 +128,7 @@ impl ClientHandle {
             fd,
             created_ms,
             is_cluster_client: false,
+            is_console: false,
             is_on_sentinel_port: false,
             is_reserved: false,
             unix_socket: None,

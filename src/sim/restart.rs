@@ -47,6 +47,21 @@ impl Cluster {
         node.is_some_and(|node| crate::node::status::freshness::check(&node).is_ok())
     }
 
+    /// Whether a node passes `/readyz?last-resort`.
+    pub fn is_last_resort(&self, node: Host) -> bool {
+        let node = self.at(node, |machine| machine.node()).flatten();
+        node.is_some_and(|node| node.check_last_resort().is_ok())
+    }
+
+    /// Whether a running node expects a read, a blind write and an update of this key to succeed.
+    pub fn expects_success(&self, node: Host, key: &str) -> Option<[bool; 3]> {
+        let node = self.at(node, |machine| machine.node())??;
+        let (routing, key) = (node.routing(), key.as_bytes());
+        let partition = node.keyspace.partition_of(key);
+        let policy = node.keyspace.policies.load().of(key);
+        Some(routing.shortages(partition, policy).map(|it| it.is_none()))
+    }
+
     /// The address of a node's client port.
     pub fn client_address(&self, node: Host) -> String {
         let node = self.at(node, |machine| machine.node()).flatten();

@@ -71,6 +71,7 @@ mod scenarios;
 mod search;
 mod sentinel;
 mod serializability;
+mod service;
 mod sessions;
 mod sites;
 mod sloppy_reads;

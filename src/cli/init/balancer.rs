@@ -57,10 +57,23 @@ pub(super) fn configuration(listen: &Address, nodes: &[Address]) -> anyhow::Resu
     Ok(text)
 }
 
-/// Corrects the file of release 0.6.0. A reload ignored its edited addresses, and a name without an address stopped it.
+/// Brings the file of an earlier release up to date. That of 0.6.0 ignored its edited addresses in a reload, and
+/// stopped at a name without an address. That of 0.8.0 never used the smaller side of a split, and let idle connections
+/// expire.
 pub(super) fn modernised(text: &str) -> anyhow::Result<String> {
+    let sets_idle = |it: &Line<'_>| matches!(it.word(0), "clitcpka-idle" | "srvtcpka-idle");
+    let (has_idle, mut section) = (parse(text)?.iter().any(sets_idle), String::new());
     map_lines(text, |line| {
+        if line.word(0) == "defaults" || SECTIONS.contains(&line.word(0)) {
+            section = format!("{} {}", line.word(0), line.word(1));
+        }
         Some(match variable(line) {
+            _ if section == "backend ready" && line.has(&["httpchk", "GET", "/readyz"]) => {
+                line.code.replacen("/readyz", "/readyz?last-resort", 1) + line.rest
+            }
+            _ if section.starts_with("defaults") && line.has(&["option", "tcpka"]) && !has_idle => {
+                line.unchanged() + "\n    clitcpka-idle 60s\n    srvtcpka-idle 60s"
+            }
             Some(name) if name == "LISTEN" || node_of_variable(name).is_some() => {
                 line.code.replacen("presetenv", "setenv", 1) + line.rest
             }
@@ -459,6 +472,24 @@ mod tests {
     fn three_nodes_get_the_rules_of_the_shipped_file() {
         let rules = |text: &str| text.split_once("presetenv").unwrap().1.replace("USE_", "");
         assert_eq!(rules(&derived(":1", "a b c")), rules(SHIPPED));
+    }
+
+    #[test]
+    fn the_file_of_release_8_gets_the_present_rules() {
+        let rules = |text: &str| -> Vec<String> {
+            let lines = parse(text).unwrap();
+            let rules = lines.iter().filter(|it| !it.words.is_empty());
+            rules.map(|it| it.code.to_owned()).collect()
+        };
+        let foreign = "backend web\n    option tcpka\n    option httpchk GET /readyz\n";
+        let present = derived(":1", "a b c") + foreign;
+        let kept = present.lines().filter(|it| !it.contains("tcpka-idle"));
+        let old: String = kept
+            .map(|it| it.replace("?last-resort", "") + "\n")
+            .collect();
+        assert_ne!(rules(&old), rules(&present));
+        assert_eq!(rules(&modernised(&old).unwrap()), rules(&present));
+        assert_eq!(modernised(&present).unwrap(), present);
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! Sends a client to another node: a cluster client with MOVED, and any other by closing its connection.
 
-use crate::commands::{Command, CommandError, Flag, Trait, is_to_write};
+use crate::commands::{Command, CommandError, Dependence, Flag, Trait, is_to_write};
 use crate::node::Node;
-use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port};
-use crate::node::replication::key_quorums::KeyQuorums;
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
+use crate::node::replication::service::Access;
 use crate::resp::Argv;
 use crate::session::{Session, Writes};
 use crate::types::{Slot, slot_of};
@@ -32,7 +31,7 @@ pub(in crate::commands) fn redirect(
         return None;
     }
     let routing = node.routing();
-    if !is_cut_off(&routing) {
+    if !routing.client_priority.is_cut_off() {
         let moved = redirect_to_primary(node, &routing, session, command, argv);
         return moved.err().map(Diversion::Refuse);
     }
@@ -47,8 +46,12 @@ pub(in crate::commands) fn redirect(
         let is_pubsub = command.publishes || command.is(Trait::Subscribes);
         return (needs_others || is_pubsub).then(|| disconnect(session));
     }
-    let slot = slot?;
     if session.handle.is_cluster_client {
+        // After the referral, no reply would lead this client to the larger side.
+        let is_referring =
+            routing.client_priority.is_referring() && !command.is(Trait::ReadsVersions);
+        let first = || command.keys(argv).next().filter(|_| is_referring);
+        let slot = slot.or_else(|| first().map(slot_of))?;
         // Several libraries reload their map after MOVED, but not after CLUSTERDOWN.
         let partition = slot.partition(node.keyspace.partition_count());
         let owner = SlotMap(&routing).unreachable_owner(partition);
@@ -56,7 +59,8 @@ pub(in crate::commands) fn redirect(
         return Some(Diversion::Refuse(error));
     }
     // A client would lose its own quorums with the connection.
-    if session.quorum.r.or(session.quorum.w).is_some()
+    if slot.is_none()
+        || session.quorum.r.or(session.quorum.w).is_some()
         || session.quorum.reads.is_some()
         || session.quorum.writes.is_some()
     {
@@ -113,23 +117,15 @@ fn slot_without_quorum(
     }
     let quorum = session.quorum_once.unwrap_or(session.quorum);
     let policies = node.keyspace.policies.load();
-    let writes = is_to_write(node, command, argv);
+    let access = match (command.spec.dependence)(argv) {
+        _ if !is_to_write(node, command, argv) => Access::Read,
+        Dependence::Blind => Access::BlindWrite,
+        Dependence::Reads | Dependence::Conditional => Access::Update,
+    };
     let key = command.keys(argv).find(|key| {
-        let route = routing.route(node.keyspace.partition_of(key));
-        let KeyQuorums { read, w, .. } = routing.quorums(quorum, policies.of(key));
-        if routing.is_local(&node.keyspace, key, quorum.writes) {
-            let route = routing.route_of_key(&node.keyspace, key, quorum.writes);
-            let asked = if writes { w } else { read.r };
-            // Without a zone table, the router creates one first.
-            let needed = usize::from(asked).min(route.owners.len()).max(1);
-            return routing.zone.is_some() && routing.owners_up(route) < needed;
-        }
-        if writes {
-            return route.short_of(w).is_some();
-        }
-        !read.is_available()
-            && routing.owners_up(route) < usize::from(read.r)
-            && !routing.reads_fewer_owners(route, read)
+        let partition = node.keyspace.partition_of(key);
+        let shortage = routing.shortage(partition, quorum, policies.of(key), access);
+        shortage.is_some()
     });
     key.map(slot_of)
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::commands::testing::Bench;
-use crate::node::clients::isolation::tests::cut_off;
 use crate::node::clients::slot_map::tests::three_nodes;
+use crate::node::replication::service::ClientPriority;
+use crate::node::replication::service::tests::split;
 
 /// The first of three nodes. `b` is in one of its slots, and `a` too; `c` and `d` are not.
 fn on_cluster_port() -> Bench {
@@ -50,7 +51,7 @@ fn every_owner_serves_reads_and_readonly_does_not_weaken_them() {
 fn a_node_that_is_cut_off_gives_no_map_and_redirects_what_would_fail() {
     let mut bench = on_cluster_port();
     assert!(bench.run("CLUSTER INFO").contains("cluster_state:ok"));
-    bench.node.view.store(Arc::new(cut_off()));
+    bench.node.view.store(Arc::new(split(3, 1)));
     assert!(bench.run("CLUSTER INFO").contains("cluster_state:fail"));
     for query in ["CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER NODES"] {
         assert!(bench.run(query).starts_with("-CLUSTERDOWN"), "{query}");
@@ -65,6 +66,23 @@ fn a_node_that_is_cut_off_gives_no_map_and_redirects_what_would_fail() {
         ("QUORUM READS AVAILABLE", "+OK"),
         ("GET b", "1"),
     ]);
+}
+
+/// Regression: the smaller side of a split gave cluster clients no map, so they could write nothing.
+#[test]
+fn a_smaller_side_redirects_every_key_and_then_serves_all_slots() {
+    let (mut bench, mut routing) = (on_cluster_port(), split(5, 2));
+    bench.node.view.store(Arc::new(routing.clone()));
+    assert!(bench.run("CLUSTER SLOTS").starts_with("-CLUSTERDOWN"));
+    bench.check(&[("SET b 1", "-MOVED 3300 10.0.0.3:7000")]);
+    routing.client_priority = ClientPriority::LastResort;
+    bench.node.view.store(Arc::new(routing));
+    let map = bench.run("CLUSTER SLOTS");
+    assert!(
+        map.contains("10.0.0.1") && !map.contains("10.0.0.3"),
+        "{map}"
+    );
+    bench.check(&[("SET b 1", "+OK")]);
 }
 
 #[test]

@@ -6,7 +6,6 @@ use std::fmt::Write as _;
 
 use super::require_cluster_port;
 use crate::commands::{CommandError, Context, Flow, Outcome};
-use crate::node::clients::isolation::is_cut_off;
 use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
@@ -15,7 +14,7 @@ use crate::types::SLOTS;
 /// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
 fn require_map(routing: &RoutingTable) -> Result<(), CommandError> {
     let down = CommandError::text("CLUSTERDOWN this node is starting or cut off; ask another node");
-    (routing.has_layout() && !is_cut_off(routing))
+    (routing.has_layout() && !routing.client_priority.is_cut_off())
         .then_some(())
         .ok_or(down)
 }

@@ -8,8 +8,8 @@ use crate::commands::{Context, Flow, Outcome};
 use crate::node::control::rebalance::{Held, Report, Step};
 use crate::node::repair::hints::Kept;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::replication::service::{Service, State};
 use crate::node::replication::zone_lag::LagMeter;
-use crate::node::status::cluster_stats::is_below_quorum;
 use crate::resp::Argv;
 use crate::types::{NodeId, SLOTS, ShellWord};
 
@@ -69,6 +69,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         member(index, known, lacking > 0, has_tls, owned, seated, kept)
     });
     let ready = crate::node::status::caught_up::check(node);
+    let service = Service::of(&routing, &node.keyspace.policies.load());
     let max_clients = node.config.load().client.max_clients;
     let (backups, now) = (node.facts.last_backup.times(), node.clock.wall());
     let status = Status {
@@ -104,6 +105,7 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         last_backup: IfAny(Some(backups.describe(now))),
         last_backup_age_ms: backups.age_ms(now),
         backup_job: IfAny(Some(backups.describe_job().to_owned())),
+        serves: IfAny(Some(service.describe())),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)
@@ -196,10 +198,10 @@ fn state(index: usize, known: &NodeInfo, repairing: bool) -> &'static str {
     }
 }
 
-fn health(routing: &RoutingTable, route: &Route) -> Health {
+fn health(routing: &RoutingTable, route: &Route, state: Option<&State>) -> Health {
     match routing.owners_up(route) {
         0 => Health::Unavailable,
-        _ if is_below_quorum(routing, route) => Health::BelowQuorum,
+        _ if matches!(state, Some(State::Failing(_))) => Health::BelowQuorum,
         up if up < route.owners.len() => Health::Degraded,
         _ => Health::Healthy,
     }
@@ -207,6 +209,7 @@ fn health(routing: &RoutingTable, route: &Route) -> Health {
 
 pub(super) fn map(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let routing = context.node.shared_routing();
+    let service = Service::of(&routing, &context.node.keyspace.policies.load());
     let width = usize::from(SLOTS) / routing.routes.len().max(1);
     let rows = routing.routes.iter().enumerate().map(|(partition, route)| {
         let first = partition * width;
@@ -216,7 +219,7 @@ pub(super) fn map(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
             slots: format!("{first}-{}", first + width - 1),
             owners: owners.collect(),
             seat: route.seat.map(|seat| name_at(&routing, seat)),
-            health: health(&routing, route),
+            health: health(&routing, route, service.states.get(partition)),
         }
     });
     rows.collect::<Vec<_>>().write(&mut context.reply);

@@ -100,7 +100,7 @@ fn the_health_of_a_partition_follows_its_reachable_owners() {
         ..routing.nodes[0].clone()
     });
     routing.nodes.extend(others);
-    (routing.r, routing.w) = (2, 2);
+    (routing.n, routing.r, routing.alone) = (3, 2, false);
     let owners: [&[u16]; 4] = [&[0, 1], &[0, 1, 2], &[0, 2, 3], &[2, 3]];
     for (route, owners) in Arc::make_mut(&mut routing.routes).iter_mut().zip(owners) {
         route.owners = owners.iter().copied().map(NodeIndex).collect();

@@ -49,6 +49,8 @@ use self::params::Params;
 use self::traffic::History;
 use super::listener::Peer;
 use crate::commands::acl::may_run;
+use crate::node::Node;
+use crate::node::replication::service::Service;
 use crate::server::listener::in_process::Connector;
 
 /// Opens in-process client connections. It is set once the node serves clients.
@@ -131,6 +133,25 @@ struct Frame {
     hidden: Vec<Screen>,
     /// The cluster uses search.
     has_indexes: bool,
+    /// Set if some requests fail, because this node reaches too few members.
+    shortfall: Option<Shortfall>,
+}
+
+/// How many members a node reaches, itself included, and how many there are.
+#[derive(Clone, Copy, Debug)]
+struct Shortfall {
+    reachable: usize,
+    members: usize,
+}
+
+impl Shortfall {
+    fn of(node: &Node) -> Option<Self> {
+        let service = Service::of(&node.routing(), &node.keyspace.policies.load());
+        (service.failing() > 0 && service.members_down > 0).then_some(Self {
+            reachable: service.members_up,
+            members: service.members_up + service.members_down,
+        })
+    }
 }
 
 /// What a route serves.
@@ -233,6 +254,7 @@ impl Console {
         let has_logged_in = credentials.is_some();
         let client = &mut Client::connect(connector, peer, self.local, credentials).await?;
         frame.node.clone_from(&client.name);
+        frame.shortfall = Shortfall::of(node);
         frame.has_indexes = node.has_documents() && !node.search.definitions.catalog().is_empty();
         if let Some(user) = account.map(|it| it.user()) {
             let is_hidden =
@@ -270,6 +292,10 @@ impl Console {
         output: &Output,
     ) -> Result<Response, Failure> {
         let history = &self.history;
+        let lists_keys = matches!(output.screen, Screen::Keys | Screen::Conflicts);
+        if lists_keys && output.frame.shortfall.is_some() && client.may_run("QUORUM") {
+            client.call("QUORUM READS AVAILABLE", &[]).await?;
+        }
         Ok(match output.screen {
             Screen::Overview => {
                 let report = overview::report(client, history).await?;
@@ -328,10 +354,20 @@ struct Output {
     is_json: bool,
 }
 
+/// A report as JSON, with `"partial": true` if it shows only what the reachable members have.
+#[derive(Serialize)]
+struct Marked<'a, T> {
+    #[serde(flatten)]
+    report: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partial: Option<bool>,
+}
+
 impl Output {
     fn of(&self, report: &impl Serialize, render: impl FnOnce() -> Page) -> Response {
         if self.is_json {
-            return Json(report).into_response();
+            let partial = self.frame.shortfall.map(|_| true);
+            return Json(Marked { report, partial }).into_response();
         }
         Html(html::document(self.screen, &self.frame, &render())).into_response()
     }

@@ -21,6 +21,8 @@ pub(super) struct Overview {
     pub(super) verdict: Verdict,
     pub(super) doctor: Diagnosis,
     pub(super) status: Status,
+    /// Why each node is not ready, by name. It is filled only while a member is unreachable.
+    pub(super) not_ready: BTreeMap<String, String>,
     pub(super) traffic: Part<Traffic>,
     pub(super) unanswered: Vec<Unanswered>,
     /// What this node has seen, the newest first.
@@ -54,7 +56,14 @@ pub(super) async fn report(
     client: &mut Client,
     history: &Mutex<History>,
 ) -> Result<Overview, Failure> {
-    let status = client.ask("RING STATUS", &[]).await?;
+    let status: Status = client.ask("RING STATUS", &[]).await?;
+    let mut not_ready = BTreeMap::new();
+    // Each reply lists all nodes, so a healthy cluster is spared them. The doctor's call reports who does not answer.
+    if status.reachable < status.members {
+        for (node, status) in client.ask_all::<Status>("RING STATUS", &[]).await?.answered {
+            not_ready.extend((status.ready != "yes").then_some((node, status.ready)));
+        }
+    }
     let found = client.ask_all::<Vec<Finding>>("RING DOCTOR", &[]).await?;
     let mut doctor = Diagnosis::default();
     for (node, findings) in found.noting(&mut doctor.not_asked) {
@@ -92,6 +101,7 @@ pub(super) async fn report(
         verdict,
         doctor,
         status,
+        not_ready,
         traffic,
         unanswered,
         events,

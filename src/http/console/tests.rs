@@ -160,6 +160,7 @@ fn the_overview_of_a_large_cluster_puts_the_worst_finding_first() {
         ..Traffic::default()
     };
     let overview = Overview {
+        not_ready: std::collections::BTreeMap::new(),
         verdict: Verdict::Critical,
         doctor,
         status: status(),

@@ -1,10 +1,10 @@
-//! Decides when a node is cut off, so that its clients should use the other nodes.
+//! Sends the clients of a node that is cut off to the other nodes.
 //!
-//! A node cannot tell a network partition from the failure of all others. So it sends a client away only with a command
-//! that would fail here anyway. By default it does so to cluster and Sentinel clients, which know other nodes. With
+//! A node cannot tell a network partition from the failure of all others. So a lone node sends a client away only with
+//! a command that would fail anyway. By default it does so to cluster and Sentinel clients, which know others. With
 //! `client.when_cut_off = "close"` it expects a load balancer, and sends away all clients but the operator's tools.
 //!
-//! A node is *cut off* if it reaches too few members (`is_cut_off`). It has *stalled* if its process did not run for a
+//! The routing table's `ClientPriority` says whether a node is *cut off*. It has *stalled* if its process did not run for a
 //! while. `watch_isolation` *observes* both periodically, and requests read the result. A cut has these phases:
 //!
 //! | Phase | Effect |
@@ -13,8 +13,8 @@
 //! | *Lasting* | Such requests close their connections. Subscribers and blocked clients are closed once |
 //! | Aftermath | The cut is over. With `close`, a failed request still closes its connection for `AFTERMATH_MS` |
 //!
-//! An *outage* is a lasting cut, or a stall that ends the client lease (`lease.rs`). A *site* is a zone with local
-//! writes. It is not cut off while it can serve those alone.
+//! An *outage* is a lasting cut, or a stall that ends the client lease (`lease.rs`). On a split's smaller side, the
+//! cut ends when the node becomes a last resort. It has only those seconds, so it sends away all clients that can move.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,11 +25,9 @@ use parking_lot::Mutex;
 
 use super::lease::ClientLease;
 use super::message_bus::Bus;
-use crate::node::replication::routing_table::{Route, RoutingTable};
-use crate::node::{Node, Policies};
+use crate::node::Node;
 use crate::protocol::client_lease::LAPSE_US;
 use crate::session::{ClientHandle, ClientKind};
-use crate::types::Writes;
 
 /// A node closes connections only after this long. By then the other nodes no longer refer clients to it.
 const GRACE_MS: u64 = 2_000;
@@ -56,41 +54,6 @@ fn canonical(host: IpAddr) -> IpAddr {
         IpAddr::V6(host) if host.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         host => host,
     }
-}
-
-/// Whether the reachable nodes of this zone meet the quorums of some local policy, in every partition.
-pub(crate) fn serves_zone(routing: &RoutingTable, policies: &Policies) -> bool {
-    let local = policies
-        .iter()
-        .filter(|(_, it)| it.writes == Some(Writes::Local));
-    let mut quorums = local.map(|(_, it)| (it.r.unwrap_or(routing.r), it.w.unwrap_or(routing.w)));
-    // A quorum shrinks to the number of owners in the zone, but a partition without any cannot be served.
-    let is_met = |quorum: u8, route: &Route| {
-        let needed = usize::from(quorum).min(route.owners.len()).max(1);
-        routing.owners_up(route) >= needed
-    };
-    routing.has_sites()
-        && quorums.any(|(r, w)| routing.zone_routes().all(|it| is_met(r.max(w), it)))
-}
-
-/// Whether this node lacks a default quorum, and the members that it cannot reach would serve clients better. With
-/// exactly half of the members, that holds only if every partition lacks a quorum. A site that serves alone is not
-/// cut off.
-pub(crate) fn is_cut_off(routing: &RoutingTable) -> bool {
-    if routing.serves_zone {
-        return false;
-    }
-    let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
-    let up = members.clone().filter(|it| it.reachable).count();
-    let down = members.count() - up;
-    let lacks_quorum = |route: &Route| {
-        let cannot_read = routing.owners_up(route) < usize::from(routing.r);
-        cannot_read || route.short_of(routing.w).is_some()
-    };
-    if down > up {
-        return routing.routes.iter().any(lacks_quorum);
-    }
-    down == up && down > 0 && routing.routes.iter().all(lacks_quorum)
 }
 
 /// Whether a connection is of `dynamo admin`, also under the name that an import gives it.
@@ -121,7 +84,7 @@ pub(crate) fn closing_fault(node: &Node, client: &ClientHandle) -> Option<Fault>
     let rerouted_ms = node.transactions.rerouted_ms.load(Relaxed);
     let fault = match isolation.fault(rerouted_ms, node.mono_ms())? {
         // A cut that has not been observed yet looks like a failover, but the routing table shows it already.
-        Fault::Failover if is_cut_off(&node.routing()) => Fault::Own,
+        Fault::Failover if node.routing().client_priority.is_cut_off() => Fault::Own,
         fault => fault,
     };
     isolation.closes_silently(client).then_some(fault)
@@ -287,8 +250,8 @@ pub(crate) fn watch_isolation(node: &Node) {
     let isolation = &node.steering.isolation;
     let closes = node.config.load().client.closes_when_cut_off;
     isolation.closes.store(closes, Relaxed);
-    let is_cut_off = is_cut_off(&node.routing());
-    let begins_to_last = isolation.observe(is_cut_off, node.mono_ms());
+    let priority = node.routing().client_priority;
+    let begins_to_last = isolation.observe(priority.is_cut_off(), node.mono_ms());
     ClientLease(node).watch(closes);
     if !begins_to_last {
         return;
@@ -299,37 +262,15 @@ pub(crate) fn watch_isolation(node: &Node) {
     for client in node.clients.all() {
         let can_move = client.is_cluster_client || isolation.disconnects(&client);
         let waits = client.kind() == ClientKind::Pubsub || client.is_blocked_on_key();
-        if can_move && (waits || Bus(node).is_publisher(client.id)) {
+        if can_move && (waits || priority.is_referring() || Bus(node).is_publisher(client.id)) {
             client.dismiss();
         }
     }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::node::clients::slot_map::tests::three_nodes;
-
-    /// The first of three nodes, which reaches no other.
-    pub(crate) fn cut_off() -> RoutingTable {
-        let mut routing = three_nodes();
-        (routing.n, routing.widest, routing.r, routing.w) = (3, 3, 2, 2);
-        routing.nodes[1].reachable = false;
-        routing.nodes[2].reachable = false;
-        routing
-    }
-
-    #[test]
-    fn only_a_minority_without_a_quorum_is_cut_off() {
-        let mut routing = cut_off();
-        assert!(is_cut_off(&routing));
-        (routing.r, routing.w) = (1, 1);
-        assert!(!is_cut_off(&routing));
-        routing.r = 3;
-        assert!(is_cut_off(&routing));
-        routing.nodes[1].reachable = true;
-        assert!(!is_cut_off(&routing));
-    }
 
     #[test]
     fn only_a_lasting_cut_disconnects_and_only_hosts_that_have_asked() {

@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
-use super::isolation::is_cut_off;
 use crate::node::Node;
 use crate::protocol::client_lease::{Health, Lease};
 use crate::session::ClientHandle;
@@ -118,7 +117,7 @@ impl ClientLease<'_> {
 
     /// How a load balancer sees this node. In a brief cut, it still passes the balancer's health checks.
     fn health(self, now_us: u64) -> Health {
-        let is_cut_off = is_cut_off(&self.0.routing());
+        let is_cut_off = self.0.routing().client_priority.is_cut_off();
         let is_lasting_cut = is_cut_off && self.0.steering.isolation.is_lasting();
         if is_lasting_cut || self.0.stats.waits_for_disk(now_us) {
             Health::Failing

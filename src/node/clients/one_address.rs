@@ -8,11 +8,11 @@
 
 use parking_lot::Mutex;
 
-use super::isolation::is_cut_off;
 use super::lease::ClientLease;
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::replication::routing_table::RoutingTable;
+use crate::node::replication::service::ClientPriority;
 use crate::protocol::seat::Standing;
 use crate::types::{NodeId, PartitionId};
 
@@ -54,7 +54,7 @@ enum Seat {
 fn find_seat(node: &Node, routing: &RoutingTable) -> Seat {
     // In a cut or after a stall, the routing table may name a seat that the others have replaced.
     if succession(routing).is_none()
-        || is_cut_off(routing)
+        || routing.client_priority != ClientPriority::Preferred
         || node.heartbeats().has_stalled(node.mono_us())
     {
         return Seat::Unknown;

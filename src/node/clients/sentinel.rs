@@ -9,7 +9,6 @@
 
 use siphasher::sip::SipHasher13;
 
-use super::isolation::is_cut_off;
 use super::one_address::succession;
 use super::slot_map::host_and_port;
 use crate::node::Node;
@@ -66,7 +65,7 @@ impl<'a> Sentinels<'a> {
     ///
     /// A node that is cut off names the members that it cannot reach, because some clients ask only one sentinel.
     fn ranked(self, name: &str) -> Vec<&'a NodeInfo> {
-        let is_cut_off = is_cut_off(self.routing);
+        let is_cut_off = self.routing.client_priority.is_cut_off();
         let is_usable = |reachable: bool| if is_cut_off { !reachable } else { reachable };
         let mut ranked: Vec<_> = self.all().filter(|it| is_usable(it.reachable)).collect();
         // With one partition, these are the seat and its successors. Otherwise there are none, and the hash decides.
@@ -95,10 +94,10 @@ impl<'a> Sentinels<'a> {
         self.routing.serves_zone && known.condition.is_in_other_zone
     }
 
-    /// The master, followed by its replicas. This node is among them only if it is ready.
+    /// The master, followed by its replicas. This node is among them only if it is ready or a last resort.
     pub(crate) fn serving(self, node: &Node, name: &str) -> Vec<&'a NodeInfo> {
         let mut ranked = self.ranked(name);
-        ranked.retain(|known| known.id != node.id || node.readiness().is_ok());
+        ranked.retain(|known| known.id != node.id || node.check_last_resort().is_ok());
         ranked
     }
 

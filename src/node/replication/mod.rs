@@ -5,6 +5,7 @@
 //! - `receipts`: the replies to writes that other nodes have run.
 //! - `restamp`: a new timestamp for a hidden write.
 //! - `routing_table`: the routing snapshot.
+//! - `service`: what the node can serve with that snapshot.
 //! - `shared_entries`: operations that hold their large records by reference.
 //! - `write_quorums`, `zone_lag`: the earlier values of W, and how far other zones are behind.
 //! - `zone_table`: the routes for keys with `WRITES LOCAL`.
@@ -14,6 +15,7 @@ pub mod outbox;
 pub(crate) mod receipts;
 mod restamp;
 pub mod routing_table;
+pub(crate) mod service;
 pub(crate) mod shared_entries;
 pub(crate) mod write_quorums;
 pub(crate) mod zone_lag;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::service::ClientPriority;
 use super::zone_table::ZoneTable;
 use crate::membership::{Capabilities, Capability, Impairment, LinkTiming, Namespace};
 use crate::protocol::seat::{Preferences, SeatMap, Standing};
@@ -232,6 +233,8 @@ pub struct RoutingTable {
     pub(crate) serves_zone: bool,
     /// What the owners are ranked by for seats.
     pub(crate) preferences: Arc<Preferences>,
+    /// Whether clients should use this node, or the members that it cannot reach.
+    pub(crate) client_priority: ClientPriority,
     /// The capabilities that every node has announced, reachable or not. Removed nodes do not count.
     pub(crate) capabilities: Capabilities,
 }
@@ -285,6 +288,7 @@ impl RoutingTable {
             zone: None,
             serves_zone: false,
             preferences: Arc::default(),
+            client_priority: ClientPriority::Preferred,
             capabilities: Capabilities::all(),
         }
     }

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::routing_table::{Route, RoutingTable};
+use super::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::membership::Capability;
 use crate::node::keyspace::Keyspace;
 use crate::protocol::seat::{SeatMap, Standing};
@@ -65,6 +65,15 @@ impl RoutingTable {
     pub(crate) fn is_seated_in_zone(&self, partition: PartitionId) -> bool {
         let standing = self.zone.as_ref().map(|it| it.seats.standing(partition));
         matches!(standing, Some(Standing::Seated { .. }))
+    }
+
+    /// Caps R at the zone's owners, for a read at `seat`. Another owner that is rebuilding does not count, because it
+    /// may need another zone to finish.
+    pub(crate) fn zone_read_quorum(&self, partition: PartitionId, seat: NodeIndex, r: u8) -> u8 {
+        let owners = self.route_for(Writes::Local, partition).owners.iter();
+        let others = owners.filter(|owner| **owner != seat);
+        let warm = others.filter(|owner| self.node(**owner).is_some_and(|it| !it.warms));
+        r.min(1 + warm.count() as u8)
     }
 
     /// The routes of the zone, by partition. There are none until the zone has a table.

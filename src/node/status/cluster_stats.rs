@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, Route, RoutingTable};
+use crate::node::replication::service::Service;
 use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
 use crate::resp::ErrorCode;
@@ -76,7 +77,7 @@ pub struct Report {
     pub seated: u64,
     /// Partitions without a reachable coordinator.
     pub without_seat: u64,
-    /// Partitions with fewer reachable owners than R or W.
+    /// Partitions in which some requests fail for want of reachable nodes.
     pub below_quorum: u64,
     /// Partitions in which this node has lost data.
     pub lacking: u64,
@@ -95,10 +96,7 @@ impl Report {
         let members = || routing.nodes.iter().filter(|known| known.member);
         let routes =
             |of: fn(&Route) -> bool| routing.routes.iter().filter(|route| of(route)).count() as u64;
-        let below = routing
-            .routes
-            .iter()
-            .filter(|it| is_below_quorum(&routing, it));
+        let service = Service::of(&routing, &node.keyspace.policies.load());
         let (hints, missed) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         Self {
             layout: routing.layout,
@@ -108,19 +106,13 @@ impl Report {
             owned: routes(|route| route.mine),
             seated: routes(|route| route.seat == Some(NodeIndex::ME)),
             without_seat: routes(|route| route.seat.is_none()),
-            below_quorum: below.count() as u64,
+            below_quorum: service.failing() as u64,
             lacking: node.rebuild_state().lacking(&routing).len() as u64,
             hints,
             missed,
             peers: peers(&routing),
         }
     }
-}
-
-/// Whether fewer owners of a partition are reachable than R or W.
-pub(crate) fn is_below_quorum(routing: &RoutingTable, route: &Route) -> bool {
-    let quorum = usize::from(routing.r.max(routing.w));
-    routing.owners_up(route) < quorum.min(route.owners.len())
 }
 
 /// The name of each other member, or its ID until the name is known, and whether it is reachable.

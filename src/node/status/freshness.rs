@@ -8,15 +8,19 @@
 
 use crate::node::Node;
 use crate::node::replication::routing_table::NodeInfo;
+use crate::node::replication::service::ClientPriority;
 use crate::types::MonoMs;
 
 /// Peers that became unreachable within this time were lost to one fault. Idle peers are probed every second.
 const ONE_FAULT_MS: u64 = 2_000;
 
-/// Checks that the node is ready, and has no reason to think that its site has written without it.
+/// Checks that the node is ready, is no last resort, and has no reason to think that its site has written without it.
 pub(crate) fn check(node: &Node) -> Result<(), String> {
     node.readiness()?;
     let (routing, now) = (node.routing(), MonoMs(node.mono_ms()));
+    if routing.client_priority == ClientPriority::LastResort {
+        return Err(super::readiness::LAST_RESORT.to_owned());
+    }
     let status = |known: &NodeInfo| node.others.of(known.id);
     // The first node is this one.
     let others = || routing.nodes.iter().skip(1);

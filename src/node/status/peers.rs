@@ -94,6 +94,8 @@ pub struct Others {
     written: Mutex<(u64, MonoMs)>,
     /// Nodes of other clusters.
     pub(crate) clusters: super::second_cluster::SecondClusters,
+    /// Whether too few of them are reachable for `/readyz`.
+    pub(crate) objection: super::readiness::SteadyObjection,
 }
 
 impl Others {

@@ -5,13 +5,18 @@
 //! 1. The node is being taken out of service, its storage does not work, or it knows no layout.
 //! 2. It lacks data: it is *rebuilding* lost partitions from other owners, replacing a member, or *warming* (loading
 //!    its cache and indexes).
-//! 3. It is *cut off* from too many peers. Only lasting changes of reachability count, so that load balancers do not
-//!    flap.
+//! 3. It is *cut off* from too many peers, as `node/replication/service.rs` judges. Only a lasting verdict counts, so
+//!    that load balancers do not flap.
+//!
+//! `/readyz?last-resort` also passes on a node that fails only the third test, if it takes writes together with a peer.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use parking_lot::Mutex;
+
 use crate::node::Node;
-use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
+use crate::node::replication::service::{ClientPriority, Service};
 use crate::node::status::obstacles::{Effect, present_obstacles};
 use crate::node::status::peers::STEADY_MS;
 use crate::node::storage::DiskEngine;
@@ -48,6 +53,30 @@ impl Node {
 
     /// Checks that the node is ready for clients. The error gives the reason why it is not.
     pub fn readiness(&self) -> Result<(), String> {
+        self.check_own_state()?;
+        check_not_cut_off(self, &self.routing())
+    }
+
+    /// Checks that the node is ready, or can at least serve the clients that reach no ready node.
+    pub(crate) fn check_last_resort(&self) -> Result<(), String> {
+        self.check_own_state()?;
+        let (routing, now) = (self.routing(), MonoMs(self.mono_ms()));
+        check_not_cut_off(self, &routing).or_else(|reason| {
+            let mut peers = routing.nodes.iter().skip(1);
+            let has_peer = peers.any(|it| self.others.of(it.id).is_steadily_up(now));
+            // As for `/readyz`, a cut counts only after its grace period.
+            let is_cut_off = routing.client_priority.is_cut_off();
+            let serves = if is_cut_off {
+                !self.steering.isolation.is_lasting()
+            } else {
+                Service::of(&routing, &self.keyspace.policies.load()).takes_writes
+            };
+            (has_peer && serves).then_some(()).ok_or(reason)
+        })
+    }
+
+    /// Checks what does not depend on how many peers the node reaches.
+    fn check_own_state(&self) -> Result<(), String> {
         if self.draining.load(Relaxed) {
             return Err("draining".to_owned());
         }
@@ -84,7 +113,7 @@ impl Node {
                 "warming up: other nodes coordinate while this node loads its data".to_owned(),
             );
         }
-        check_not_cut_off(self, &routing)
+        Ok(())
     }
 }
 
@@ -116,39 +145,54 @@ fn check_not_cut_off(node: &Node, routing: &RoutingTable) -> Result<(), String> 
     if node.steering.isolation.is_closing_clients() {
         return Err("cut off: too few members are reachable, so clients are sent away".to_owned());
     }
-    let now = MonoMs(node.mono_ms());
-    let answers = |known: &NodeInfo| node.others.of(known.id).is_steadily_up(now);
-    let cut_off = unwritable(routing, node.config.load().cluster.sloppy, answers);
-    let all = routing.routes.len();
-    // The node stays in service while it can write to at least half of the partitions.
-    if cut_off * 2 > all {
-        return Err(format!(
-            "cut off: write quorum is unreachable for {cut_off} of {all} partitions"
-        ));
+    if node.steering.isolation.closes() && routing.client_priority == ClientPriority::LastResort {
+        return Err(LAST_RESORT.to_owned());
     }
-    match ownerless_in_minority(routing, answers) {
-        0 => Ok(()),
-        ownerless => Err(format!(
-            "cut off: no owner is reachable for {ownerless} of {all} partitions"
-        )),
+    let objection = node.others.objection.at(MonoMs(node.mono_ms()));
+    objection.map_or(Ok(()), |reason| Err(format!("cut off: {reason}")))
+}
+
+/// Why a node on the smaller side of a split fails a check.
+pub(super) const LAST_RESORT: &str =
+    "cut off: too few members are reachable, so this node is only a last resort";
+
+/// [`Service::objection`], ignoring changes that have not lasted for [`STEADY_MS`].
+#[derive(Debug, Default)]
+pub(crate) struct SteadyObjection(Mutex<Objections>);
+
+#[derive(Debug, Default)]
+struct Objections {
+    latest: Option<String>,
+    /// When an objection last appeared or ended.
+    since: MonoMs,
+    /// What counts until that change is steady.
+    earlier: Option<String>,
+}
+
+impl Objections {
+    fn at(&self, now: MonoMs) -> Option<String> {
+        let is_steady = now.0 >= self.since.0 + STEADY_MS;
+        if is_steady || self.latest.is_some() == self.earlier.is_some() {
+            self.latest.clone()
+        } else {
+            self.earlier.clone()
+        }
     }
 }
 
-/// Partitions without a reachable owner, if this node reaches fewer than half of the members. Otherwise no other node
-/// would serve clients better, and a few failures must not take a whole cluster out of service.
-fn ownerless_in_minority(routing: &RoutingTable, answers: impl Fn(&NodeInfo) -> bool) -> usize {
-    let is_up =
-        |node: &NodeIndex| *node == NodeIndex::ME || routing.node(*node).is_some_and(&answers);
-    let members = (0..)
-        .map(NodeIndex)
-        .zip(&routing.nodes)
-        .filter(|(_, known)| known.member && !known.gone);
-    let members_up = members.clone().filter(|(node, _)| is_up(node)).count();
-    if 2 * members_up >= members.count() {
-        return 0;
+impl SteadyObjection {
+    /// Records the verdict on a new routing table.
+    pub(crate) fn observe(&self, service: &Service, now: MonoMs) {
+        let (latest, mut state) = (service.objection(), self.0.lock());
+        if state.latest.is_some() != latest.is_some() {
+            (state.earlier, state.since) = (state.at(now), now);
+        }
+        state.latest = latest;
     }
-    let is_ownerless = |route: &&Route| !route.owners.iter().any(is_up);
-    routing.routes.iter().filter(is_ownerless).count()
+
+    fn at(&self, now: MonoMs) -> Option<String> {
+        self.0.lock().at(now)
+    }
 }
 
 /// Whether this node has a former member's name, and is not in the layout that reads use yet. It could serve by
@@ -178,28 +222,6 @@ fn others_are_warm(routing: &RoutingTable) -> bool {
     warms && mine.all(|route| route.owners.iter().any(is_warm))
 }
 
-/// The number of partitions that cannot reach W. Without `sloppy` only owners count, and with it all members do.
-/// `answers` says whether a peer is up. This node, at index 0, always is.
-fn unwritable(routing: &RoutingTable, sloppy: bool, answers: impl Fn(&NodeInfo) -> bool) -> usize {
-    let nodes = routing.nodes.iter().enumerate();
-    let up: Vec<bool> = nodes
-        .map(|(place, known)| known.member && (place == 0 || answers(known)))
-        .collect();
-    // While a cluster grows, W may be that of the next layout already. So it is capped at the nodes that can count.
-    let members = routing.nodes.iter().filter(|known| known.member).count();
-    let w = usize::from(routing.w).min(members);
-    if sloppy {
-        let has_w = up.iter().filter(|up| **up).count() >= w;
-        return if has_w { 0 } else { routing.routes.len() };
-    }
-    let is_up = |owner: &&NodeIndex| up.get(usize::from(owner.0)) == Some(&true);
-    let is_short = |route: &&Route| {
-        let owners = route.owners.iter().filter(is_up).count();
-        owners < w.min(route.owners.len())
-    };
-    routing.routes.iter().filter(is_short).count()
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -209,6 +231,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
+    use crate::node::replication::service::tests::{service, split};
     use crate::node::status::stats::WorkerStats;
     use crate::types::NodeId;
 
@@ -277,11 +300,14 @@ mod tests {
         let began = node.began.checked_sub(Duration::from_millis(STEADY_MS));
         let alone = Arc::get_mut(&mut node).expect("nobody else has it");
         alone.began = began.expect("the machine runs for longer");
-        let routing = three(&[0, 1, 2]);
-        node.others.looked(&routing, MonoMs(0));
-        node.view.store(Arc::new(routing));
+        node.others
+            .objection
+            .observe(&service(&split(3, 1)), MonoMs(0));
         time.fetch_sub(3_600_000, Relaxed);
-        assert_eq!(node.readiness(), Ok(()));
+        assert!(
+            node.readiness()
+                .is_err_and(|why| why.starts_with("cut off"))
+        );
     }
 
     #[test]
@@ -296,32 +322,23 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_without_an_owner_counts_only_in_a_minority() {
-        let routing = three(&[2]);
-        assert_eq!(ownerless_in_minority(&routing, |_| false), 1);
-        assert_eq!(ownerless_in_minority(&routing, |it| it.id == NodeId(2)), 0);
-    }
-
-    #[test]
-    fn partitions_without_a_write_quorum_are_counted() {
-        let routing = three(&[0, 1, 2]);
-        for sloppy in [true, false] {
-            assert_eq!(unwritable(&routing, sloppy, |_| true), 0);
-            assert_eq!(
-                unwritable(&routing, sloppy, |known| known.id == NodeId(2)),
-                0
-            );
+    fn an_objection_begins_and_ends_only_after_it_has_lasted() {
+        let objection = SteadyObjection::default();
+        for (up, now_ms, objects) in [
+            (3, 0, false),
+            (2, 10_000, false),
+            (5, 11_000, false),
+            (2, 12_000, false),
+            (1, 12_000 + STEADY_MS - 1, false),
+            (2, 12_000 + STEADY_MS, true),
+            (5, 20_000, true),
+            (1, 21_000, true),
+            (5, 22_000, true),
+            (5, 22_000 + STEADY_MS, false),
+        ] {
+            let (routing, now) = (split(5, up), MonoMs(now_ms));
+            objection.observe(&service(&routing), now);
+            assert_eq!(objection.at(now).is_some(), objects, "{now_ms}");
         }
-        assert_eq!(unwritable(&routing, true, |_| false), 4);
-        // This node is the only owner of the other partitions.
-        assert_eq!(unwritable(&routing, false, |_| false), 1);
-        let mut alone = RoutingTable::alone(NodeId(1), 4);
-        assert_eq!(unwritable(&alone, true, |_| false), 0);
-        alone.w = 2;
-        assert_eq!(
-            unwritable(&alone, true, |_| false),
-            0,
-            "two are on their way in"
-        );
     }
 }

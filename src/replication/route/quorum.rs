@@ -247,7 +247,8 @@ impl Router<'_> {
         // The seat of a zone has all that the zone knows, so its copy always counts.
         let is_local = self.command.places.is_in_zone();
         if is_local {
-            quorum.r = self.zone_read_quorum(place.partition, quorum.r);
+            let routing = &self.plane.view;
+            quorum.r = routing.zone_read_quorum(place.partition, NodeIndex::ME, quorum.r);
             self.plane.node.note_unconfirmed_read();
         }
         let (node, route) = (&self.plane.node, self.plane.view.route(place.partition));

@@ -289,14 +289,4 @@ impl Router<'_> {
             }
         }
     }
-
-    /// Caps R at the zone's owners. An owner that is rebuilding does not count, because it may need another zone to
-    /// finish.
-    pub(super) fn zone_read_quorum(&self, partition: PartitionId, r: u8) -> u8 {
-        let routing = &self.plane.view;
-        let owners = routing.route_for(Writes::Local, partition).owners.iter();
-        let others = owners.filter(|owner| **owner != NodeIndex::ME);
-        let warm = others.filter(|owner| routing.node(**owner).is_some_and(|it| !it.warms));
-        r.min(1 + warm.count() as u8)
-    }
 }

@@ -435,6 +435,7 @@ impl World {
             zone: None,
             serves_zone: false,
             preferences: Arc::default(),
+            client_priority: crate::node::replication::service::ClientPriority::Preferred,
             capabilities: crate::membership::Capabilities::all(),
         };
         peer.node.view.store(Arc::new(routing));

@@ -9,10 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{Quota, Server, denial, hand_to_worker, reserve};
+use super::{Quota, Server, Source, denial, hand_to_worker, reserve};
 use crate::env::net::Stream;
 use crate::node::Node;
-use crate::node::clients::isolation::OPERATOR_NAME;
 use crate::worker::pool::WorkerPool;
 
 /// Opens client connections without a port.
@@ -59,7 +58,7 @@ impl Connector {
             served,
             peer,
             local,
-            OPERATOR_NAME,
+            Source::Console,
             quota,
         )
         .await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::Semaphore;
 
-use super::{Quota, denial, hand_to_worker, refuse};
+use super::{Quota, Source, denial, hand_to_worker, refuse};
 use crate::env::net::Stream;
 use crate::env::task;
 use crate::node::Node;
@@ -59,7 +59,16 @@ pub(super) fn offer(
             && has_room(&node)
             && stream.try_write(b"$12\r\ndynamo-admin\r\n").is_ok()
         {
-            hand_to_worker(&node, &spread, stream, peer, local, "", Quota::Reserved).await;
+            hand_to_worker(
+                &node,
+                &spread,
+                stream,
+                peer,
+                local,
+                Source::Port,
+                Quota::Reserved,
+            )
+            .await;
         } else {
             refuse(&node, &stream, FULL);
         }

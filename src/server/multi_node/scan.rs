@@ -31,7 +31,7 @@ use crate::replication::rpc;
 use crate::resp::{Argv, Value, gathered_bytes_max};
 use crate::server::retry::RETRY;
 use crate::server::suspend::{CLIENT_GONE, is_client_gone, is_stopped_scan};
-use crate::types::{PartitionId, Token, Writes};
+use crate::types::{PartitionId, Reads, Token, Writes};
 
 /// The most steps in one SCAN. An owner's range can be short, and a single step would often return nothing.
 const STEPS_MAX: usize = 64;
@@ -107,6 +107,12 @@ fn partition_count(sub: &Subrequests<'_>) -> u16 {
 fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
     !sub.session.handle.is_cluster_client
         || SlotMap(&sub.worker.node.routing()).primary(partition) == NodeIndex::ME
+}
+
+/// Whether a scan makes do with the reachable owners, whatever the policies say, and skips partitions without one. Only
+/// the console can ask for that, because its page says that the list is partial.
+fn is_partial(sub: &Subrequests<'_>) -> bool {
+    sub.session.handle.is_console && sub.session.quorum.reads == Some(Reads::Available)
 }
 
 /// SCAN, KEYS, RANDOMKEY or DBSIZE.
@@ -204,7 +210,9 @@ async fn try_step(
     options: &[&[u8]],
 ) -> Step {
     let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
-    let partition = later.find(|it| listing == Listing::Conflicts || shows(sub, *it));
+    let is_skipped = |it| is_partial(sub) && owners_up(sub, it).is_empty();
+    let partition =
+        later.find(|it| (listing == Listing::Conflicts || shows(sub, *it)) && !is_skipped(*it));
     let partition = partition.unwrap_or(PartitionId(partition_count(sub)));
     let cursor = if partition == partition_of(cursor) {
         cursor
@@ -231,7 +239,8 @@ async fn try_step(
         };
         let mut nodes = sources(sub, listing, partition);
         let able = nodes.len().saturating_sub(without_data);
-        let is_sloppy = able < r && reads_fewer_owners(sub, partition, r, options);
+        let is_sloppy =
+            able < r && (is_partial(sub) || reads_fewer_owners(sub, partition, r, options));
         let left = if is_sloppy { able.max(1) } else { r }.saturating_sub(pages.len());
         nodes.retain(|owner| !asked.contains(owner));
         if left > 0 {

@@ -1,4 +1,4 @@
-//! A stalled node undoes no later write of the clients of `deploy/haproxy.cfg`.
+//! What the clients of `deploy/haproxy.cfg` get when a node stalls, and in a split.
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use super::nodes::{Cluster, SOON};
 use crate::common::needs::require;
-use crate::common::server::free_port;
+use crate::common::server::{free_port, page};
 use crate::common::wire::{Reply, Wire};
+use crate::common::writers::until;
 
 /// The time that the manual tells a load balancer to wait for a silent node.
 const BALANCER_WAIT: Duration = Duration::from_secs(2);
@@ -45,17 +46,25 @@ impl Balancer {
 
     /// A connection that the balancer has given to the node with this client port.
     fn connect_to(&self, port: u16) -> Wire {
-        let (deadline, wanted) = (Instant::now() + SOON, format!("tcp_port:{port}\r"));
+        let deadline = Instant::now() + SOON;
         loop {
             assert!(Instant::now() < deadline, "no connection reaches {port}");
-            if let Ok(mut wire) = Wire::connect(self.port)
-                && let Ok(Reply::Bulk(Some(info))) = wire.ask("INFO server")
-                && String::from_utf8_lossy(&info).contains(&wanted)
-            {
+            if let Some((_, wire)) = self.connect().filter(|it| it.0 == port) {
                 return wire;
             }
             sleep(Duration::from_millis(20));
         }
+    }
+
+    /// The client port of the node that gets a new connection, and that connection.
+    fn connect(&self) -> Option<(u16, Wire)> {
+        let mut wire = Wire::connect(self.port).ok()?;
+        let Reply::Bulk(Some(info)) = wire.ask("INFO server").ok()? else {
+            return None;
+        };
+        let info = String::from_utf8_lossy(&info);
+        let port = info.lines().find_map(|it| it.strip_prefix("tcp_port:"))?;
+        Some((port.parse().ok()?, wire))
     }
 
     /// Sends a command until it gets a reply, as a library that reconnects does.
@@ -140,5 +149,32 @@ fn a_request_that_haproxy_has_given_up_undoes_no_later_one() {
             let found = wire.ask(&format!("EXISTS {key}")).unwrap();
             assert_eq!(found, Reply::Integer(0), "{key}");
         }
+    }
+}
+
+/// Regression: the smaller side took no writes through the balancer. The file names only the first three nodes.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn haproxy_uses_the_smaller_side_of_a_split_only_if_it_reaches_no_other() {
+    require!(Part("haproxy"));
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ["client.when_cut_off=close", "http.enabled=true"];
+    let cluster = &mut Cluster::start_with(directory.path(), 5, &settings);
+    let balancer = Balancer::start(cluster);
+    let ports = [0, 1, 2].map(|n| cluster.address(n).1);
+    balancer.connect_to(ports[0]);
+    cluster.separate(&[0, 1], &[2, 3, 4]);
+    for port in &ports[..2] {
+        let is_last_resort = || page(port + 2_000, "/readyz").1.contains("last resort");
+        until("the node is a last resort", is_last_resort);
+    }
+    for _ in 0..20 {
+        assert_eq!(balancer.connect().map(|it| it.0), Some(ports[2]));
+        sleep(Duration::from_millis(100));
+    }
+    (2..5).for_each(|n| cluster.kill(n));
+    for number in 0..50 {
+        let reply = balancer.ask(&format!("HSET cart:{number} milk 1"));
+        assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
     }
 }

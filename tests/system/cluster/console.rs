@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::certificates::Authority;
-use super::nodes::versions;
+use super::nodes::{Cluster, versions};
 use crate::common::server::{Launch, Server, page};
 use crate::common::wire::{Reply, Wire};
 use crate::common::writers::until;
@@ -56,8 +56,13 @@ fn exchange(mut stream: impl Read + Write, request: &str) -> String {
 
 impl Visitor {
     fn of(server: &Server) -> Self {
+        Self::beside(server.port)
+    }
+
+    /// A visitor of the node with this client port.
+    fn beside(port: u16) -> Self {
         Self {
-            port: server.port + 2_000,
+            port: port + 2_000,
             tls: None,
             host: "localhost",
             origin: Some("http://localhost"),
@@ -768,4 +773,58 @@ fn a_visitor_sees_the_indexes_whose_keys_it_may_read() {
     run(&mut wire, "CONFIG SET cluster.documents no");
     assert!(!has_tab(&visitor));
     assert_eq!(visitor.get("/indexes").status, 404);
+}
+
+/// Regression: the larger side said that requests fail. On the smaller one, the list of keys was a bare error.
+#[test]
+#[ignore = "CI: five nodes"]
+fn each_side_of_a_split_shows_what_it_has() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = &mut Cluster::start_with(directory.path(), 5, &["http.enabled=true"]);
+    let keys: Vec<String> = (0..100).map(|it| format!("k{it}")).collect();
+    let mut wire = cluster.wire(0);
+    assert_eq!(wire.ask("QUORUM W 3").unwrap(), Reply::ok());
+    for key in &keys {
+        assert_eq!(wire.ask(&format!("SET {key} v")).unwrap(), Reply::ok());
+    }
+    let mut held = cluster.owners(&keys);
+    held.retain(|_, owners| owners.iter().any(|it| *it < 2));
+    assert!(held.len() < keys.len());
+    let [small, large] = [0, 2].map(|n| Visitor::beside(cluster.address(n).1));
+    cluster.separate(&[0, 1], &[2, 3, 4]);
+
+    let has_settled = |overview: &Value, reachable: u64, serves: &str| {
+        let status = &overview["status"];
+        status["reachable"] == reachable && status["serves"].as_str().unwrap().starts_with(serves)
+    };
+    until("the larger side is only at risk", || {
+        let overview = large.data("overview");
+        has_settled(&overview, 3, "all keys, but") && overview["verdict"] == "degraded"
+    });
+    assert!(large.get("/").body.contains("keys-at-risk"));
+    assert!(large.data("keys").get("partial").is_none());
+    until("the smaller side is not ready", || {
+        let overview = small.data("overview");
+        has_settled(&overview, 2, "some keys")
+            && overview["not_ready"].as_object().unwrap().len() == 2
+    });
+    assert_eq!(small.get("/").body.matches(">not ready<").count(), 2);
+    for path in ["/", "/ring", "/keys", "/keys?prefix=", "/conflicts"] {
+        let page = small.get(path);
+        assert_eq!(page.status, 200, "{path}");
+        assert!(page.body.contains("reaches 2 of 5 members"), "{path}");
+    }
+    let (mut listed, mut cursor) = (Vec::new(), Some("0".to_owned()));
+    while let Some(at) = cursor {
+        let page = small.data(&format!("keys?cursor={at}"));
+        assert_eq!(page["partial"], true);
+        let keys = page["keys"].as_array().unwrap().iter();
+        listed.extend(keys.map(|it| it["text"].as_str().unwrap().to_owned()));
+        cursor = page["cursor"].as_str().map(str::to_owned);
+    }
+    listed.sort();
+    assert_eq!(listed, held.into_keys().collect::<Vec<_>>());
+    // Any other client still gets an error instead of a partial list.
+    assert_eq!(wire.ask("QUORUM READS AVAILABLE").unwrap(), Reply::ok());
+    assert!(matches!(wire.ask("KEYS *").unwrap(), Reply::Error(_)));
 }

@@ -49,6 +49,7 @@ reports! {
         last_backup: IfAny,
         last_backup_age_ms: Option<u64>,
         backup_job: IfAny,
+        serves: IfAny,
     }
 
     /// A node in RING STATUS.
@@ -320,9 +321,9 @@ pub(crate) enum Health {
     /// All.
     #[default]
     Healthy,
-    /// Enough for R and W.
+    /// Enough for every request.
     Degraded,
-    /// Fewer than R or W.
+    /// So few that some requests fail.
     BelowQuorum,
     /// None.
     Unavailable,

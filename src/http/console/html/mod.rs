@@ -41,6 +41,7 @@ pub(super) fn document(screen: Screen, frame: &Frame, page: &Page) -> String {
         node,
         hidden,
         has_indexes,
+        shortfall,
     } = frame;
     let current = if screen == Screen::Key {
         Screen::Keys
@@ -77,7 +78,17 @@ pub(super) fn document(screen: Screen, frame: &Frame, page: &Page) -> String {
                         button #live type="button" hidden title="Pause or resume updates" { "Live" }
                     }
                 }
-                main #content { (page.content) }
+                main #content {
+                    div #shortfall data-live role="status" {
+                        @if let Some(it) = shortfall {
+                            p.notice.warn {
+                                "This node reaches " (it.reachable) " of " (it.members) " members. These pages show "
+                                "only what those have, so keys can be missing or stale."
+                            }
+                        }
+                    }
+                    (page.content)
+                }
             }
         }
     };

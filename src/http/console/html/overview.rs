@@ -82,6 +82,9 @@ fn verdict(report: &Overview) -> Markup {
                         (format!("N={} R={} W={}", status.n, status.r, status.w)) " · layout " (status.layout)
                         @if let Some(age) = &status.last_backup.0 { " · last backup: " (age) }
                     }
+                    @if let Some(serves) = status.serves.0.as_ref().filter(|it| *it != "all keys") {
+                        p { "This node serves " (serves) "." }
+                    }
                     @if status.change != "none" { p { a href="/repair" { "Change" } " " (prose(&status.change)) } }
                     @if let Some(pending) = &status.pending.0 { p { "Pending: " (prose(pending)) } }
                 }
@@ -124,6 +127,9 @@ fn state(report: &Overview, node: &Member) -> Markup {
     match () {
         () if node.is_unreachable() => pill("bad", &unusual),
         () if report.unanswered.iter().any(|it| it.name == node.name) => pill("warn", "no answer"),
+        () if unusual.is_empty() && report.not_ready.contains_key(&node.name) => {
+            pill("warn", "not ready")
+        }
         () if unusual.is_empty() => pill("good", "up"),
         () => pill("plain", &unusual),
     }

@@ -55,7 +55,7 @@ fn meaning(health: Health) -> &'static str {
     match health {
         Health::Healthy => "Every owner is reachable",
         Health::Degraded => "An owner is unreachable",
-        Health::BelowQuorum => "Fewer owners than R or W",
+        Health::BelowQuorum => "So few owners that some requests fail",
         Health::Unavailable => "No owner is reachable",
     }
 }

@@ -78,6 +78,7 @@ catalog! {
         prefix.";
     NOT_IMPORTED: Warning "not-imported", "If the cluster already has that data, or does not need it, move the file \
         out of the data directory of {} instead. An import replaces keys of the same name.";
+    AT_RISK: Warning "keys-at-risk", "Start the unreachable nodes, and stop no other node until they are back.";
     SILENT: Warning "node-silent", "Restart {}, or repair its links. If it will never return, start a new node and run \
         `dynamo admin stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
     EMPTY: Warning "node-empty", "Start the members that still have their data. If several have lost it, {} cannot \

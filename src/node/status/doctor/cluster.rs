@@ -21,7 +21,10 @@ const LATE_MS: u64 = 60_000;
 /// Fewer tombstones, about ten megabytes, are not worth reporting.
 const MANY_DEAD: u64 = 100_000;
 
-/// Partitions with no reachable owner, or with fewer than a quorum.
+/// A finding names this many prefixes, so that it stays readable.
+const PREFIXES_MAX: usize = 5;
+
+/// Partitions in which requests fail for want of nodes, or that are at risk.
 pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
     let silent = facts.others.iter().filter(|other| !other.reachable);
     let silent: Vec<String> = silent.map(|other| other.name.clone()).collect();
@@ -34,17 +37,38 @@ pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
         );
         found.add(catalog::NO_OWNER, "cluster", what);
     }
-    if ring.below_quorum > 0 {
+    // A zone without an owner has its own finding.
+    if ring.below_quorum > 0 && facts.others.iter().any(|other| !other.reachable) {
         let local = if facts.sites.serves_local {
             " This zone still serves local keys."
         } else {
             ""
         };
+        let prefixes = facts.failing_prefixes.iter().take(PREFIXES_MAX);
+        let mut prefixes: Vec<_> = prefixes
+            .map(|it| format!("{:#}", ShellWord::new(it)))
+            .collect();
+        if facts.failing_prefixes.len() > PREFIXES_MAX {
+            prefixes.push("others".to_owned());
+        }
+        let only = match prefixes.as_slice() {
+            [] => String::new(),
+            some => format!(" That affects only the keys under {}.", all(some)),
+        };
         let what = format!(
-            "{} of {} partitions have fewer reachable owners than R or W requires. Unreachable: {silent}.{local}",
+            "Some requests fail in {} of {} partitions, which have too few reachable owners.{only} Unreachable: \
+             {silent}.{local}",
             ring.below_quorum, ring.partitions
         );
         found.add(catalog::BELOW_QUORUM, "cluster", what);
+    }
+    if facts.at_risk > 0 {
+        let what = format!(
+            "{} of {} partitions are served with fewer owners than R or W. Their reads can be stale, and a key is \
+             unreadable once its last owner fails. Unreachable: {silent}.",
+            facts.at_risk, ring.partitions
+        );
+        found.add(catalog::AT_RISK, "cluster", what);
     }
 }
 

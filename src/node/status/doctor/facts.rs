@@ -13,14 +13,14 @@ use rustix::process::{Resource, getrlimit};
 use super::sites::Sites;
 use super::words::span;
 use crate::membership::Impairment;
-use crate::node::Node;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
-use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
+use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
+use crate::node::replication::service::{Service, State};
 use crate::node::search::SearchHealth;
-use crate::node::status::cluster_stats::is_below_quorum;
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{Effect, StorageUse, present_obstacles};
 use crate::node::status::policy_advice::PolicyAdvisor;
+use crate::node::{Node, Policies};
 use crate::protocol::hints::HintLimits;
 use crate::protocol::rebalance::Step;
 use crate::tls::Expiry;
@@ -45,6 +45,10 @@ pub struct Facts {
     pub(crate) sites: Sites,
     /// Partition counts.
     pub ring: Ring,
+    /// The partitions that are served with fewer owners than R or W.
+    pub(crate) at_risk: u64,
+    /// The prefixes of the keys whose requests fail. It is empty if that affects the keys without a longer prefix too.
+    pub(crate) failing_prefixes: Vec<Box<[u8]>>,
     /// Every other member.
     pub others: Vec<Other>,
     /// Nodes that run an older release, each with the names of the capabilities that it lacks.
@@ -131,9 +135,9 @@ pub struct Ring {
     pub owned: u64,
     /// Of these, those that lack data.
     pub lacking: u64,
-    /// Those of which no owner can be reached.
+    /// Those in which requests fail, because no owner can be reached.
     pub unowned: u64,
-    /// Those with some reachable owners, but fewer than R or W.
+    /// Those in which requests fail, although some owners can be reached.
     pub below_quorum: u64,
 }
 
@@ -226,6 +230,8 @@ impl Facts {
         let zones: BTreeSet<&str> = members().map(|known| known.zone.as_str()).collect();
         let (hints, _) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         let me = routing.node(NodeIndex::ME);
+        let policies = node.keyspace.policies.load();
+        let service = Service::of(&routing, &policies);
         Self {
             node: me.map_or_else(String::new, name),
             is_placed: me.is_some_and(|me| me.member),
@@ -238,7 +244,9 @@ impl Facts {
             },
             quorums: [routing.n, routing.r, routing.w],
             sites: Sites::of(node, &routing),
-            ring: ring(node, &routing),
+            ring: ring(node, &routing, &service),
+            at_risk: service.count(State::AtRisk) as u64,
+            failing_prefixes: failing_prefixes(&service, &policies),
             others: others(node, &routing, now),
             outdated: outdated(&routing),
             impaired: reachable()
@@ -339,19 +347,29 @@ fn outdated(routing: &RoutingTable) -> Vec<(String, Vec<String>)> {
     with_missing.collect()
 }
 
-fn ring(node: &Node, routing: &RoutingTable) -> Ring {
-    let up = |route: &Route| routing.owners_up(route);
-    // A node without a layout knows no owners, and must not report them as unreachable.
-    let assigned = || routing.routes.iter().filter(|it| !it.owners.is_empty());
-    let count =
-        |those: &dyn Fn(&Route) -> bool| assigned().filter(|route| those(route)).count() as u64;
+fn ring(node: &Node, routing: &RoutingTable, service: &Service) -> Ring {
+    let routes = routing.routes.iter().zip(&service.states);
+    let failing = routes.filter(|(_, state)| matches!(state, State::Failing(_)));
+    let unowned = failing
+        .filter(|(route, _)| routing.owners_up(route) == 0)
+        .count();
     Ring {
         partitions: routing.routes.len() as u64,
-        owned: count(&|route| route.mine),
+        owned: routing.routes.iter().filter(|route| route.mine).count() as u64,
         lacking: node.rebuild_state().lacking(routing).len() as u64,
-        unowned: count(&|route| up(route) == 0),
-        below_quorum: count(&|route| up(route) > 0 && is_below_quorum(routing, route)),
+        unowned: unowned as u64,
+        below_quorum: (service.failing() - unowned) as u64,
     }
+}
+
+fn failing_prefixes(service: &Service, policies: &Policies) -> Vec<Box<[u8]>> {
+    if service.fails(policies.of(b"")) {
+        return Vec::new();
+    }
+    let failing = policies
+        .iter()
+        .filter(|(_, policy)| service.fails(**policy));
+    failing.map(|(prefix, _)| prefix.into()).collect()
 }
 
 fn others(node: &Node, routing: &RoutingTable, now: WallMs) -> Vec<Other> {

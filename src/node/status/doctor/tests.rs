@@ -161,6 +161,8 @@ fn unreachable_owners_are_critical_below_the_quorum() {
     });
     let names: Vec<_> = both.iter().map(|(name, _)| *name).collect();
     assert_eq!(names, ["below-quorum", "node-silent", "node-silent"]);
+    let served = after(|facts| facts.at_risk = 77);
+    assert_eq!(served, about("keys-at-risk", "cluster"));
     let none = after(|facts| facts.ring.unowned = 3);
     assert_eq!(none, about("no-owner", "cluster"));
 }
