@@ -67,6 +67,8 @@ pub(crate) struct ReplicaAnswer {
     pub(super) digest: Option<u64>,
     /// Whether the answer counts towards R. "Not found" from a replica that has lost data does not.
     pub(super) counts: bool,
+    /// The replica has sent a value for which this node has no room, so its answer is not an empty one.
+    pub(super) is_unmerged: bool,
 }
 
 /// The outcome of operations that no client waits for.

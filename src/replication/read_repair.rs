@@ -137,6 +137,7 @@ impl DataPlane {
                 promised,
                 digest: witness::take_digest(&mut digests, number)?,
                 counts: !uncounted.contains(&number),
+                is_unmerged: false,
             };
             match reply {
                 // A transaction or a long script holds the key. The read runs again, at the seat.
@@ -148,6 +149,7 @@ impl DataPlane {
                         // This node's disk has no room for the value, so the answer must not confirm its own copy.
                         // `Epoch::NONE` withdraws the replica's promise too.
                         (answer.counts, answer.promised) = (false, Some(Epoch::NONE));
+                        answer.is_unmerged = true;
                         self.link(from).store_read_answer(number, answer);
                         continue;
                     }

@@ -563,8 +563,7 @@ impl Read {
                             let now_us = plane.node.mono_us();
                             plane.link(to).note_data_loss(now_us);
                         }
-                        // A withdrawn promise means that the replica has a value for which this node has no room.
-                        if answer.promised.is_none() {
+                        if !answer.is_unmerged {
                             key.count_sloppily(plane, to, false);
                         }
                     }

@@ -791,6 +791,7 @@ fn a_fallback_excuses_only_its_own_difference() {
                 promised: None,
                 digest: None,
                 counts: true,
+                is_unmerged: false,
             };
             peer.plane.link(live).store_read_answer(number, answer);
         }

@@ -1,9 +1,10 @@
-//! Compares the fast path of the read quorum with the general one.
+//! Tests of how the read quorum counts answers.
 
 use super::*;
 use crate::config::{Config, Engine};
 use crate::env::Clock;
 use crate::node::Node;
+use crate::protocol::seat::Epoch;
 use crate::replication::link::ReplicaAnswer;
 
 /// A key that has asked some peers, and needs some answers. Only the first peer may have answered.
@@ -52,6 +53,7 @@ impl Case {
                 promised: None,
                 digest: None,
                 counts: self.counts,
+                is_unmerged: false,
             };
             let (to, number) = key.open[0];
             plane.link(to).reads.answer(number, answer);
@@ -60,12 +62,51 @@ impl Case {
     }
 }
 
-#[test]
-fn the_fast_path_agrees_with_counting_the_answers() {
+fn plane() -> DataPlane {
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
-    let node = Node::open(config, Clock::System).expect("opens");
-    let plane = &mut DataPlane::new(node, 1 << 20);
+    DataPlane::new(Node::open(config, Clock::System).expect("opens"), 1 << 20)
+}
+
+/// Regression: a sloppy read failed if its request shared a frame with a read before a write. Every answer to such a
+/// frame has a promise, which the read took for a value that it had no room for.
+#[test]
+fn an_empty_answer_of_a_fallback_counts_with_or_without_a_promise() {
+    let plane = &mut plane();
+    let unanswered = Case {
+        asked: 1,
+        needed: 1,
+        compared: None,
+        counts: false,
+    };
+    let none = Some(Epoch::NONE);
+    for (promised, is_unmerged) in [(None, false), (none, false), (none, true)] {
+        let mut key = unanswered.ask(plane);
+        key.shortage = Shortage::CountsFallbacks { has_owner: true };
+        key.has_fallback = true;
+        let answer = ReplicaAnswer {
+            compared: Compared::Equal,
+            ahead: None,
+            promised,
+            digest: None,
+            counts: false,
+            is_unmerged,
+        };
+        let (to, number) = key.open[0];
+        plane.link(to).reads.answer(number, answer);
+        let mut read = Read {
+            keys: [key].into(),
+            r: 2,
+            ..Read::default()
+        };
+        let is_final = read.count_answers(plane, false, false) == Some(Settled::Final);
+        assert_eq!(is_final, !is_unmerged, "{promised:?}");
+    }
+}
+
+#[test]
+fn the_fast_path_agrees_with_counting_the_answers() {
+    let plane = &mut plane();
     let (cases, mut confirmed) = (Case::all(), 0);
     for pair in cases
         .iter()
