@@ -53,6 +53,7 @@ pub struct Outcome {
 
 /// Runs a seed, with an injected bug if one is given.
 pub fn simulate(seed: u64, wrong: Option<Wrong>) -> Outcome {
+    crate::node::sim_hooks::repeats::clear();
     plant(wrong);
     let plan = Plan::of(seed);
     let (shape, usual) = (plan.shape, plan.usual);

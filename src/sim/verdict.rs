@@ -237,6 +237,9 @@ impl Director {
                 event.what = What::Passing { value, seen };
             }
         }
+        for value in crate::node::sim_hooks::repeats::all() {
+            super::history::allow_second_run(&mut events, &value);
+        }
         let told = Told {
             events,
             broken_from_ms,

@@ -170,29 +170,35 @@ fn a_stopping_seat_stays_until_its_successor_is_seated() {
     assert_eq!(is_quick, [true, false], "{waits_ms:?}");
 }
 
-/// The seat fails while node 0 is far behind, but alone has the last write of one key. Returns the seated successor's
-/// copy of that key, and how many records node 0 has sent.
-async fn fail_over_beside_old_copies(cluster: Cluster) -> (String, u64) {
+/// The seat fails while node 0 is far behind, but alone has the last writes of 20 keys. Returns how many of those the
+/// successor has once it is seated, and how many records node 0 has sent.
+async fn fail_over_beside_old_copies(cluster: Cluster) -> (usize, u64) {
+    // A flush would make keys cold, and those are sent anyway.
+    cluster.set_steps_per_flush(u64::MAX);
     let owners = cluster.owners(&key_of(&cluster, |owners| owners[0] == 0));
     let (seat, successor) = (owners[1], owners[2]);
     let tag = miss_writes(&cluster, Outage::Cut).await;
     cluster.slow(seat, 0, 50);
     cluster.wait_ms(1_000).await;
-    while cluster
-        .ask_all(seat, &["QUORUM W 3", &format!("SET {tag} old")])
-        .await[1]
-        != "OK"
-    {}
+    let keys: Vec<String> = (0..20).map(|it| format!("last{{{tag}}}{it}")).collect();
+    let mset = |value: &str| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
+    let replies = cluster.ask_all(seat, &["QUORUM W 3", &mset("old")]).await;
+    assert_eq!(replies, ["OK"; 2]);
     cluster.deafen(seat, successor);
-    assert_eq!(cluster.ask(seat, &format!("SET {tag} newer")).await, "OK");
+    assert_eq!(cluster.ask(seat, &mset("new")).await, "OK");
     cluster.kill(seat);
     let sent = info(&cluster, 0, "exchanged_records:").await;
     // A strong write waits until the successor is seated.
     let write = format!("INCR s:{{{tag}}}");
     while cluster.ask(successor, &write).await.parse::<u64>().is_err() {}
     let sent = info(&cluster, 0, "exchanged_records:").await - sent;
-    let (values, _) = cluster.versions(successor, &tag, true).await;
-    (values.concat(), sent)
+    // Later repair must not bring the keys.
+    cluster.part(&[0]);
+    let mut fetched = 0;
+    for key in &keys {
+        fetched += usize::from(cluster.versions(successor, key, true).await.0 == ["new"]);
+    }
+    (fetched, sent)
 }
 
 #[test]
@@ -200,10 +206,11 @@ async fn fail_over_beside_old_copies(cluster: Cluster) -> (String, u64) {
 fn a_claimant_gets_only_the_records_that_it_lacks() {
     let [right, wrong] = [None, Some(Wrong::ClaimSkipsNewerVersions)].map(|bug| {
         plant(bug);
-        let (outcome, _) = short_pages().apply(|| deployment(3, 1, fail_over_beside_old_copies));
+        let run = || deployment(3, 1, fail_over_beside_old_copies);
+        let (outcome, _) = short_pages().apply(run);
         plant(None);
         outcome
     });
-    assert_eq!((right.0.as_str(), wrong.0.as_str()), ("newer", "old"));
-    assert!(right.1 < 10, "{} records", right.1);
+    assert!(right.0 == 20 && wrong.0 < 20, "{right:?}, {wrong:?}");
+    assert!(right.1 < 50, "{right:?}");
 }

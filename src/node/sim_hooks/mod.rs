@@ -6,6 +6,7 @@
 //! - `indexer`: the time that indexing takes.
 //! - `injected_bugs`: deliberate bugs that test the checkers.
 //! - `observer`: reports changes of keys.
+//! - `repeats`: values of PUTCTX that were sent twice.
 //! - `slow_disk`: fsync latency.
 //! - `threads`: threads that wait for a CPU.
 
@@ -18,6 +19,8 @@ pub(crate) mod gathering;
 pub(crate) mod indexer;
 pub(super) mod injected_bugs;
 pub mod observer;
+#[cfg(feature = "simulation")]
+pub(crate) mod repeats;
 #[cfg(feature = "simulation")]
 pub(crate) mod slow_disk;
 #[cfg(feature = "simulation")]

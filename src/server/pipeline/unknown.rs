@@ -19,7 +19,11 @@ impl Pipeline {
             .input
             .get(span.asked_from..span.asked_to)
             .and_then(first_request);
-        if request.is_some_and(|(it, _)| adds_sibling(it.argv())) {
+        if let Some((request, _)) = request
+            && adds_sibling(request.argv())
+        {
+            #[cfg(feature = "simulation")]
+            crate::node::sim_hooks::repeats::note(request.argv());
             return Some(Repeat::AS_SIBLING);
         }
         let Finding::Untraced {

@@ -151,7 +151,7 @@ proptest! {
         partitions in 1..3u16,
         (nodes, n, w) in prop_oneof![Just((3, 3, 2)), Just((5, 3, 2)), Just((5, 5, 3))],
     ) {
-        let setting = Setting { loss, duplicates, delay_ms, partitions, ..lossy(nodes, n, w) };
+        let setting = Setting { partitions, loss, duplicates, delay_ms, ..lossy(nodes, n, w) };
         let outcome = run(setting, seed);
         prop_assert!(outcome.is_ok(), "{:?}", outcome);
     }

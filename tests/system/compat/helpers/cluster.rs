@@ -11,17 +11,17 @@ const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Server>,
     pub(super) launches: Vec<Launch>,
-    pub(super) cluster_ports: [u16; 4],
+    pub(super) slot_ports: [u16; 4],
 }
 
 impl Cluster {
     pub(super) fn start(directory: &Path) -> Self {
-        let cluster_ports = NAMES.map(|_| free_port());
-        let launches = launches(directory, cluster_ports);
+        let slot_ports = NAMES.map(|_| free_port());
+        let launches = launches(directory, slot_ports);
         let cluster = Self {
             nodes: launches.iter().map(Launch::start).collect(),
             launches,
-            cluster_ports,
+            slot_ports,
         };
         cluster.await_status("reachable", "4");
         cluster.await_status("change", "none");
@@ -56,9 +56,9 @@ impl Cluster {
     }
 }
 
-fn launches(directory: &Path, cluster_ports: [u16; 4]) -> Vec<Launch> {
+fn launches(directory: &Path, slot_ports: [u16; 4]) -> Vec<Launch> {
     let mut launches: Vec<Launch> = Vec::new();
-    for (name, cluster_port) in NAMES.into_iter().zip(cluster_ports) {
+    for (name, cluster_port) in NAMES.into_iter().zip(slot_ports) {
         let launch = Launch::fjall(&directory.join(name), "everysec")
             .flag("--allow-faults")
             .set(&format!("node.name={name}"))

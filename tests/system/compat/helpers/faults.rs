@@ -126,7 +126,7 @@ fn concurrent_writers_lose_no_item_through_a_kill_and_a_split() {
     }
 
     cluster.heal();
-    let port = cluster.cluster_ports[1];
+    let port = cluster.slot_ports[1];
     drivers.extend(CLUSTER_LIBRARIES.map(|it| Driver::start(it, "cluster", port)));
     drivers.push(Driver::start("ioredis", "pipelined", port));
     for request in ["get", "add last"] {
