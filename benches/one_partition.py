@@ -3,7 +3,8 @@
 
     benches/one_partition.py --binary target/release/dynamo
 
-The row `failover` kills a seat under writes, and times how long the other nodes need to hold all seats.
+The row `failover` kills a seat under writes, and times how long the other nodes need to hold all seats. The row
+`lagging` ends the seat just after another node has returned, which has missed a write of each of a million keys.
 
 Within 10 % of a target counts as met. The exit code is 1 if a row misses its target.
 """
@@ -22,13 +23,15 @@ from functools import partial
 
 import compare
 from cluster import fields
-from peers import DEFAULT_ENGINE, RANDOM, Lab, Sample, System, key, sets, wait_until, wait_until_seated
+from peers import DEFAULT_ENGINE, RANDOM, Lab, Sample, System, is_seat, key, sets, wait_until, wait_until_seated
 from programs import Programs
 from servers import Client, Server, field
 
 WRITERS, WRITER_DEPTH = 4, 64
 # The failover with one partition may take this multiple of that with 256.
 FAILOVER_FACTOR = 2
+LAGGING_KEYS, LAGGING_TARGET_S = 1_000_000, 3
+FILL = "for i = ARGV[1], ARGV[1] + 999 do redis.call('SET', KEYS[1] .. i, ARGV[2]) end"
 
 
 @dataclass
@@ -167,10 +170,53 @@ def print_failover(options: argparse.Namespace) -> bool:
     return are_met
 
 
+def overwrite_all(seat: Server) -> None:
+    with contextlib.closing(seat.client()) as client:
+        for first in range(0, LAGGING_KEYS, 1000):
+            client.call("EVAL", FILL, 1, f"{{{first}}}", first, compare.VALUE)
+
+
+def longest_wait(node: Server, is_over: Callable[[], bool]) -> float:
+    """The longest time without a successful strong write, up to the first one that began after `is_over`."""
+    longest, last, is_last = 0.0, time.monotonic(), False
+    with contextlib.closing(node.client()) as client:
+        while not is_last:
+            was_over = is_over()
+            with contextlib.suppress(RuntimeError):
+                client.call("INCR", "probe")
+                longest, last, is_last = max(longest, time.monotonic() - last), time.monotonic(), was_over
+            time.sleep(0.01)
+    return longest
+
+
+def lagging_seconds(options: argparse.Namespace, end: Callable[[Server], None]) -> float:
+    with Lab(options) as lab:
+        cluster = lab.cluster(DEFAULT_ENGINE, "cluster.partitions=1")
+        cluster.call("POLICY", "SET", "", "STRONG")
+        late, entry, seat = sorted(cluster.servers, key=is_seat)
+        overwrite_all(seat)
+        late.kill()
+        overwrite_all(seat)
+        late.start()
+        serves = (b"yes", b"catching up")
+        wait_until(lambda: fields(System([late]).call("RING", "STATUS"))["ready"].startswith(serves), "it serves")
+        ending = threading.Thread(target=end, args=(seat,))
+        ending.start()
+        return longest_wait(entry, lambda: not ending.is_alive())
+
+
+def print_lagging(options: argparse.Namespace) -> bool:
+    killed, stopped = (lagging_seconds(options, end) for end in (Server.kill, Server.stop))
+    is_met = max(killed, stopped) <= 1.1 * LAGGING_TARGET_S
+    print("\n| Beside a lagging owner | SIGKILL | SIGTERM | Target |\n" + "|---" * 4 + "|")
+    print(f"| Longest wait | {killed:.2f} s | {stopped:.2f} s | {LAGGING_TARGET_S} s{'' if is_met else ': MISSED'} |")
+    return is_met
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/release/dynamo")
-    parser.add_argument("--rows", default=",".join([*ROWS, "failover"]), help="some of %(default)s")
+    parser.add_argument("--rows", default=",".join([*ROWS, "failover", "lagging"]), help="some of %(default)s")
     parser.add_argument("--keys", type=int, default=200_000)
     parser.add_argument("--failover-keys", type=int, default=2_000_000)
     parser.add_argument("--jobs", type=int, default=2000, help="in one run of BullMQ")
@@ -181,13 +227,15 @@ def main() -> int:
     parser.set_defaults(nodes=3, producers=10, baseline=None)
     options = parser.parse_args()
     names = options.rows.split(",")
-    if unknown := [name for name in names if name not in (*ROWS, "failover")]:
+    if unknown := [name for name in names if name not in (*ROWS, "failover", "lagging")]:
         parser.error(f"unknown rows: {', '.join(unknown)}")
     programs.require(options)
     rows = [ROWS[name] for name in names if name in ROWS]
     are_met = not rows or print_rates(options, rows)
     if "failover" in names:
         are_met &= print_failover(options)
+    if "lagging" in names:
+        are_met &= print_lagging(options)
     return 0 if are_met else 1
 
 
