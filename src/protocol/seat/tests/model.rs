@@ -184,35 +184,33 @@ fn the_model_catches_serving_after_a_yield() {
     assert!(catches(Fault::ServeAfterYield, Bug::None, 20));
 }
 
-/// The seat is replaced without hearing of it. It then writes to an owner that has just restarted.
-fn write_through_restarted_owner(fault: Fault, seed: u64) -> Result<(), String> {
+/// The seat is replaced, and writes to an owner that has just restarted, all before it notices a cut.
+fn write_through_restarted_owner(fault: Fault) -> Result<(), String> {
     let setting = Setting {
         fault,
+        delay_ms: 1,
         ..Setting::calm(3, 3, 2)
     };
-    let mut sim = Sim::new(setting, seed);
+    let mut sim = Sim::new(setting, 1);
     sim.run_until(1_000);
     sim.cut(0, 1);
-    for _ in 0..200 {
-        // So that owner does not tell the seat of its promise.
-        sim.suspect(2, 0);
-        sim.run_until(sim.now + 1);
-    }
+    // So neither owner tells the seat of the new claim.
+    sim.suspect(2, 0);
+    sim.suspect(1, 0);
+    sim.run_until(1_005);
     sim.increment(1, 0);
-    sim.run_until(sim.now + 15);
+    sim.run_until(1_010);
     sim.crash(2);
     sim.restart(2);
     sim.increment(0, 0);
-    sim.run_until(sim.now + 15);
+    sim.run_until(1_015);
     sim.check_invariants()
 }
 
 #[test]
 fn the_model_catches_promises_broken_by_a_restart() {
-    let first_failure =
-        |fault| (0..40).find_map(|it| write_through_restarted_owner(fault, it).err());
-    assert_eq!(first_failure(Fault::None), None);
-    assert!(first_failure(Fault::TrustAfterRestart).is_some());
+    assert_eq!(write_through_restarted_owner(Fault::None), Ok(()));
+    assert!(write_through_restarted_owner(Fault::TrustAfterRestart).is_err());
 }
 
 #[test]
