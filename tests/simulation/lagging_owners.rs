@@ -2,7 +2,7 @@
 //! millions of keys.
 
 use dynamo::env::clock::simulated_ms;
-use dynamo::sim::{Cluster, Lowered, Wrong, deployment};
+use dynamo::sim::{Cluster, Lowered, Wrong, deployment, override_settings};
 use dynamo::types::planted::plant;
 
 use super::one_node_fails::{Outage, SETTLE_MS};
@@ -204,6 +204,8 @@ async fn fail_over_beside_old_copies(cluster: Cluster) -> (usize, u64) {
 #[test]
 #[ignore = "CI: slow"]
 fn a_claimant_gets_only_the_records_that_it_lacks() {
+    // A Merkle comparison would send the old records too.
+    override_settings(Some(|config| config.repair.enabled = false));
     let [right, wrong] = [None, Some(Wrong::ClaimSkipsNewerVersions)].map(|bug| {
         plant(bug);
         let run = || deployment(3, 1, fail_over_beside_old_copies);
@@ -211,6 +213,7 @@ fn a_claimant_gets_only_the_records_that_it_lacks() {
         plant(None);
         outcome
     });
+    override_settings(None);
     assert!(right.0 == 20 && wrong.0 < 20, "{right:?}, {wrong:?}");
-    assert!(right.1 < 50, "{right:?}");
+    assert!(right.1 < 50, "{right:?}, {wrong:?}");
 }
