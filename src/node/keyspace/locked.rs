@@ -442,7 +442,7 @@ impl<'a> Locked<'a> {
     }
 
     /// The stored bytes of a resident key whose place is known.
-    pub(crate) fn record_bytes_at(&self, place: Place, key: &[u8]) -> Option<&[u8]> {
+    pub(in crate::node) fn record_bytes_at(&self, place: Place, key: &[u8]) -> Option<&[u8]> {
         let found = self.entry_at(place, key)?;
         (!found.is(entry::ABSENT | entry::LOADING)).then(|| found.record())
     }

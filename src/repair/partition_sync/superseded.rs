@@ -3,10 +3,9 @@
 //! Two digests that differ do not say which record is newer. So before that owner sends many records, it sends their
 //! dots, and the claimant says which of those it has replaced. A claim then waits only for records that it lacks.
 
-use crate::node::Locked;
+use crate::node::{self, Locked};
 use crate::protocol::partition_sync::{PAGE_ITEMS, Place};
 use crate::protocol::transaction::Key;
-use crate::record::{sole_dot, supersedes};
 use crate::replication::rpc;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::threshold::Threshold;
@@ -40,8 +39,8 @@ pub(super) async fn remove(
     with_partition(worker, partition, |locked| {
         for (number, (place, key)) in keys.iter().enumerate() {
             let is_asked = key.len() <= KEY_BYTES_MAX && absent.binary_search(place).is_err();
-            let record = record_of(locked, partition, place.database, key).filter(|_| is_asked);
-            if let Some(dot) = record.and_then(sole_dot)
+            let at = select(locked, partition, place.database, key).filter(|_| is_asked);
+            if let Some(dot) = at.and_then(|at| locked.sole_dot_at(at, key))
                 && let Some(actor) = actors.get(dot.actor.0 as usize)
             {
                 numbers.push(number);
@@ -84,8 +83,10 @@ pub(crate) async fn serve(
     };
     let judge = |locked: &mut Locked<'_>| {
         let verdicts = versions.iter().zip(dots).map(|((key, _), dot)| {
-            let record = record_of(locked, partition, key.database, &key.name);
-            record.zip(dot).is_some_and(|(it, dot)| supersedes(it, dot))
+            let place = select(locked, partition, key.database, &key.name);
+            place
+                .zip(dot)
+                .is_some_and(|(at, dot)| locked.supersedes_at(at, &key.name, dot))
         });
         verdicts.collect()
     };
@@ -105,14 +106,13 @@ async fn with_partition<T>(
     read(&mut locked)
 }
 
-/// The record of a key of the locked partition, if it is in memory.
-fn record_of<'l>(
-    locked: &'l mut Locked<'_>,
+/// Selects a key's database, and returns its place if it is in the locked partition.
+fn select(
+    locked: &mut Locked<'_>,
     partition: PartitionId,
     database: Database,
     key: &[u8],
-) -> Option<&'l [u8]> {
+) -> Option<node::Place> {
     locked.database = database;
-    let place = Some(locked.keyspace().place(key)).filter(|it| it.partition == partition)?;
-    locked.record_bytes_at(place, key)
+    Some(locked.keyspace().place(key)).filter(|it| it.partition == partition)
 }

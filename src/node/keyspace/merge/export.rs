@@ -93,6 +93,17 @@ impl Locked<'_> {
         indexes.into_iter().map(|it| actors.actor(it)).collect()
     }
 
+    /// The dot of a string or tombstone that has one version, if it is in memory.
+    pub(crate) fn sole_dot_at(&self, place: Place, key: &[u8]) -> Option<Dot> {
+        record::sole_dot(self.record_bytes_at(place, key)?)
+    }
+
+    /// Whether a key is in memory, and has certainly replaced the version with this dot.
+    pub(crate) fn supersedes_at(&self, place: Place, key: &[u8], dot: Dot) -> bool {
+        let found = self.record_bytes_at(place, key);
+        found.is_some_and(|it| record::supersedes(it, dot))
+    }
+
     /// Like [`Self::spelled_at`], with a part of the floor.
     pub(crate) fn materialized_under(
         &self,
