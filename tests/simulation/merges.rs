@@ -214,6 +214,9 @@ fn a_collected_delete_does_not_reach_the_function() {
         assert!(cluster.collectors("m:{k}1").contains(&seat));
         cluster.start(lagging);
         cluster.wait_ms(300).await;
+        while !cluster.is_connected() {
+            cluster.wait_ms(10).await;
+        }
         cluster
             .ask_all(
                 seat,
