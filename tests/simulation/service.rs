@@ -332,7 +332,10 @@ fn a_smaller_side_sends_its_clients_away_and_then_serves_those_that_return() {
             // A library that sends a request again after a close would never get past one that fails.
             cluster.wait_ms(6_000).await;
             let is_far = |key: &String| cluster.owners(key).iter().all(|it| *it >= 2);
-            let far = (0..).map(|it| format!("far:{it}")).find(is_far).unwrap();
+            let far = (0..1_000)
+                .map(|it| format!("far:{it}"))
+                .find(is_far)
+                .unwrap();
             let replies = stranded.ask_all(&[&format!("GET {far}"), "PING"]).await;
             assert!(
                 replies[0].starts_with("-NOQUORUM") && replies[1] == "PONG",

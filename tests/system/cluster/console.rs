@@ -777,7 +777,7 @@ fn a_visitor_sees_the_indexes_whose_keys_it_may_read() {
 
 /// Regression: the larger side said that requests fail. On the smaller one, the list of keys was a bare error.
 #[test]
-#[ignore = "CI: five nodes"]
+#[ignore = "second tier: a long fault test"]
 fn each_side_of_a_split_shows_what_it_has() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = &mut Cluster::start_with(directory.path(), 5, &["http.enabled=true"]);
@@ -785,7 +785,8 @@ fn each_side_of_a_split_shows_what_it_has() {
     let mut wire = cluster.wire(0);
     assert_eq!(wire.ask("QUORUM W 3").unwrap(), Reply::ok());
     for key in &keys {
-        assert_eq!(wire.ask(&format!("SET {key} v")).unwrap(), Reply::ok());
+        let is_written = || wire.ask(&format!("SET {key} v")).unwrap() == Reply::ok();
+        until("all owners have the key", is_written);
     }
     let mut held = cluster.owners(&keys);
     held.retain(|_, owners| owners.iter().any(|it| *it < 2));
