@@ -49,7 +49,7 @@ impl Balancer {
             }
             Fault::Kill(node) | Fault::Wipe(node) => self.with(node, |it| it.crashes += 1),
             Fault::Network(fault) if fault.restarts_node() => {
-                self.with(fault.node, |it| it.crashes += 1)
+                self.with(fault.node, |it| it.crashes += 1);
             }
             _ => {}
         }
