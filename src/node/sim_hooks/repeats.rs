@@ -1,4 +1,4 @@
-//! Tells the simulator which values of PUTCTX an entry node has sent a second time. No reply shows that.
+//! Tells the simulator which values of PUTCTX an entry node may send a second time. No reply shows that.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ pub(crate) fn all() -> BTreeSet<String> {
     VALUES.with_borrow(Clone::clone)
 }
 
-/// Forgets those of an earlier run.
+/// Clears the values, because simulated runs share a thread.
 pub(crate) fn clear() {
     VALUES.take();
 }

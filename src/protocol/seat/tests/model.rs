@@ -32,7 +32,7 @@ fn chaos(sim: &mut Sim) {
             10 => sim.isolate(a),
             11..=13 => sim.wake(a),
             14 => sim.stall(a),
-            15 => sim.mend(a, b),
+            15 => sim.heal_link(a, b),
             16 => {
                 let reason = Reason::draw(&mut sim.rng);
                 sim.report(|reports| reason.add(reports, id(a)));

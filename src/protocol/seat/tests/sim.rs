@@ -351,7 +351,7 @@ impl Sim {
     }
 
     /// Brings back one link.
-    pub(super) fn mend(&mut self, a: usize, b: usize) {
+    pub(super) fn heal_link(&mut self, a: usize, b: usize) {
         self.cut.remove(&(a, b));
         self.cut.remove(&(b, a));
         self.detect_all();
