@@ -1,28 +1,33 @@
 //! The file descriptor limit: one per client, plus a reserve for the node, whose storage opens files while it runs.
+//!
+//! Each peer takes about two sockets for each worker at either end, and peers can join at any time. So the node takes
+//! all descriptors that the system grants. An unused limit costs nothing.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The descriptors reserved for LSM tables, peer links, the HTTP port, the commit log and thread runtimes.
+/// The least reserve for LSM tables, peer links, the HTTP port, the commit log and thread runtimes.
 const RESERVED: u64 = 1_000;
 
-/// Raises the process's limit to allow this many clients, as Redis does. If the system refuses, the error holds the
-/// number of clients that fit.
+/// Raises the process's soft limit to its hard limit. If this many clients do not fit, the error holds the number of
+/// those that do.
 pub fn make_room(clients: u32) -> Result<(), u32> {
     let wanted = u64::from(clients) + RESERVED;
-    let limit = getrlimit(Resource::Nofile);
-    let Some(current) = limit.current.filter(|&current| current < wanted) else {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let Some(current) = current else {
         return Ok(());
     };
-    let raised = limit.maximum.map_or(wanted, |most| most.min(wanted));
-    let requested = Rlimit {
-        current: Some(raised),
-        maximum: limit.maximum,
+    let grants = |limit: &u64| {
+        let current = Some(*limit);
+        setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok()
     };
-    let granted = match setrlimit(Resource::Nofile, requested) {
-        Ok(()) => raised,
-        Err(_) => current,
-    };
-    let room = clients_within(granted);
+    // Some systems refuse a soft limit that is far below their hard limit. Each further try asks for half as much.
+    let most = maximum.unwrap_or(u32::MAX.into());
+    let halves = std::iter::successors(Some(most), |it| Some(it / 2));
+    let tries = halves
+        .take_while(|it| *it > wanted)
+        .chain([most.min(wanted)]);
+    let granted = tries.filter(|it| *it > current).find(grants);
+    let room = clients_within(granted.unwrap_or(current));
     if room < clients { Err(room) } else { Ok(()) }
 }
 

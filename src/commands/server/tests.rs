@@ -255,6 +255,8 @@ fn more_clients_get_more_descriptors_or_are_refused() {
     );
     let now = getrlimit(Resource::Nofile).current;
     assert!(now.is_none_or(|now| now >= needed), "{now:?}");
+    // Regression: the links to many peers took the descriptors of the clients.
+    assert!(maximum.is_none() || now == maximum, "{now:?}");
     if most < 1_001_000 {
         let refused = format!(
             "-ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is not able \

@@ -140,7 +140,7 @@ catalog! {
         have more. The job retries by itself.";
     BACKUPS_STOPPED: Warning "backups-stopped", "Check the log of the backup job: `journalctl -u dynamo-backup`, or \
         the CronJob's pods. If you have ended the backups on purpose, run `dynamo admin ring lastbackup unscheduled`.";
-    DESCRIPTORS: Warning "open-files", "Raise `ulimit -n` (LimitNOFILE) for {} and restart it. At the limit it \
+    DESCRIPTORS: Warning "open-files", "Raise `ulimit -Hn` (LimitNOFILE) for {} and restart it. At the limit it \
         cannot open connections or data files.";
     CLIENTS: Warning "clients-near-limit", "Run `dynamo admin --all config set client.max_clients VALUE`, or use \
         CLIENT LIST to find the source of the connections.";
