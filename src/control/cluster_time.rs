@@ -48,7 +48,9 @@ impl Control {
             },
         };
         self.time.read_peer(peer, reading);
-        self.check_time();
+        if !self.time.is_calm(now) {
+            self.check_time();
+        }
     }
 
     /// Asks a peer that has just connected for the time, if this node still needs it.
@@ -58,13 +60,26 @@ impl Control {
         }
     }
 
+    /// Reads the machine's clock, and decides the time if that cannot wait for the next scan.
+    pub(super) fn watch_time(&mut self) {
+        let now = self.now();
+        self.read_machine(now);
+        if !self.time.is_calm(now) {
+            self.check_time();
+        }
+    }
+
+    fn read_machine(&mut self, now: MonoMs) {
+        let clock = &self.node.clock;
+        self.time
+            .read_machine(now, clock.machine_offset_us(), || clock.boot_offset_us());
+    }
+
     /// Decides the time, and applies it.
     pub(super) fn check_time(&mut self) {
         let (now, routing) = (self.now(), self.node.shared_routing());
         let (offset_before, trust_before) = (self.time.offset(), self.time.trust());
-        let clock = &self.node.clock;
-        self.time
-            .read_machine(now, clock.machine_offset_us(), || clock.boot_offset_us());
+        self.read_machine(now);
         // A member without timed probes gives no readings.
         let is_on_its_own = self.links.is_empty() && routing.alone
             || routing.has_older(Capability::LinkHealth)

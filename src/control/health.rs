@@ -16,14 +16,10 @@ use crate::types::{MonoMs, NodeId};
 /// however busy the workers are.
 const LATE: Duration = Duration::from_millis(25);
 
-/// The links are checked at most this often.
-const LINK_CHECK_MS: u64 = 50;
-
 /// The trouble of each link at the last check.
 #[derive(Debug, Default)]
 pub(super) struct LinkFaults {
     troubles: BTreeMap<NodeId, Trouble>,
-    next_check: MonoMs,
 }
 
 impl LinkFaults {
@@ -45,23 +41,17 @@ impl LinkFaults {
 
 impl Control {
     /// Logs each change in the trouble of a link, tells the peer, and counts the faults towards this node's health.
+    /// Also reads the probes that have waited for this scan.
     fn check_links(&mut self) {
         let (now, mono) = (self.now(), MonoMs(self.node.mono_ms()));
-        if now < self.link_faults.next_check {
-            return;
-        }
-        self.link_faults.next_check = MonoMs(now.0 + LINK_CHECK_MS);
         let mut before = std::mem::take(&mut self.link_faults.troubles);
-        let (mut changed, mut stalled) = (Vec::new(), Vec::new());
+        let (mut changed, mut stalled, mut probes) = (Vec::new(), Vec::new(), Vec::new());
         for (peer, link) in &self.links {
-            let (old, new) = (
-                before.remove(peer),
-                self.node.links.with(*peer, |it| it.trouble(mono)),
-            );
-            let wants_probe = self
-                .node
-                .links
-                .with(*peer, |it| std::mem::take(&mut it.state.wants_probe));
+            let old = before.remove(peer);
+            let (new, wants_probe) = self.node.links.with(*peer, |it| {
+                probes.extend(it.unread_probe.take().map(|probe| (*peer, probe)));
+                (it.trouble(mono), std::mem::take(&mut it.state.wants_probe))
+            });
             if wants_probe && self.up.contains(peer) {
                 stalled.push(*peer);
             }
@@ -86,6 +76,10 @@ impl Control {
                 self.health.link_failed(now, *peer);
             }
             self.link_faults.troubles.insert(*peer, trouble);
+        }
+        for (peer, probe) in probes {
+            self.return_paths.insert(peer, probe.back);
+            self.probed(peer, &probe.body);
         }
         for peer in changed {
             if !self.carries_requests(peer) {

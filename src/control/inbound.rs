@@ -2,14 +2,11 @@
 
 use tokio::sync::mpsc;
 
-use super::{Control, IDLE_HEARTBEAT_POLL};
+use super::{Control, pulse};
 use crate::membership::{DetectorInput, Input as GossipInput, Message};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameKind;
 use crate::types::{MonoMs, NodeId, Writes};
-
-/// How long to poll heartbeats faster after traffic, because more is likely to follow.
-const BUSY_MS: u64 = 200;
 
 impl Control {
     /// Handles one frame. `back` replies on the connection that delivered it. Gossip messages are only appended to
@@ -61,14 +58,14 @@ impl Control {
     /// Passes the workers' latest request and response times to the failure detector.
     pub(super) fn poll_heartbeats(&mut self) {
         let routing = self.node.shared_routing();
+        self.told.resize(routing.nodes.len(), (0, 0));
         for (place, known) in routing.nodes.iter().enumerate().skip(1) {
             let contact = self.node.heartbeats().last_contact(NodeIndex(place as u16));
-            let told = self.told.get(&known.id).copied().unwrap_or_default();
-            if contact == told {
+            let Some(told) = self.told.get_mut(place).filter(|it| **it != contact) else {
                 continue;
-            }
-            self.told.insert(known.id, contact);
-            self.busy_until = MonoMs(self.now().0 + BUSY_MS);
+            };
+            let told = std::mem::replace(told, contact);
+            self.pulse.note_traffic(self.now());
             let (asked, heard) = contact;
             if heard != told.1 && self.carries_requests(known.id) {
                 self.detect(DetectorInput::Heard(known.id));
@@ -76,7 +73,7 @@ impl Control {
             if asked != told.0 && asked > heard {
                 // The wait for a reply began with the request, up to one polling interval ago.
                 let age_ms = self.node.mono_us().saturating_sub(asked) / 1_000;
-                let age_ms = age_ms.min(IDLE_HEARTBEAT_POLL.as_millis() as u64);
+                let age_ms = age_ms.min(pulse::IDLE_MS);
                 let at = MonoMs(self.now().0.saturating_sub(age_ms));
                 self.detect_at(at, DetectorInput::Asked(known.id));
             }

@@ -2,7 +2,7 @@
 
 use super::Control;
 use crate::membership::Capability;
-use crate::membership::lag::{Held, judge, lagging, lagging_fact};
+use crate::membership::lag::{Held, judge, lagging_fact};
 
 impl Control {
     /// Gossips which owners lack many of this node's writes.
@@ -11,8 +11,7 @@ impl Control {
             return;
         }
         let (node, me) = (&self.node, self.node.id);
-        let members = self.gossip.state().members().present();
-        let reaches_majority = 2 * (self.up.len() + 1) > members.count();
+        let reaches_majority = 2 * (self.up.len() + 1) > self.links.len() + 1;
         let backlogs = node.keyspace.handoff.backlogs().into_iter();
         let held = backlogs.map(|(owner, backlog)| Held {
             owner,
@@ -24,7 +23,7 @@ impl Control {
                 node.mono_ms().saturating_sub(node.others.of(owner).since.0)
             },
         });
-        let before = lagging(self.gossip.state().facts(), |holder| holder == me);
+        let before = self.lag_reports.owners(|holder| holder == me);
         let owners = judge(&before, held, reaches_majority);
         if owners == before {
             return;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::frame_clocks::{self, FrameClocks};
 use super::{Event, link_test, names, probes, relay};
@@ -20,7 +20,7 @@ use crate::membership::link::LinkState;
 use crate::membership::opinions::Opinion;
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
-use crate::node::control::links::PeerLink;
+use crate::node::control::links::{PeerLink, UnreadProbe};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::status::peers::TOO_FAR_AHEAD;
 use crate::peer::{
@@ -128,6 +128,7 @@ impl Outgoing {
             advertised: address.clone(),
             state: LinkState::new(MonoMs(node.mono_ms())),
             addresses: names::first_addresses(address),
+            unread_probe: None,
         };
         node.links.insert(to, link);
         let paths = relay::choose_paths(Arc::clone(node), to, events.clone());
@@ -165,6 +166,7 @@ async fn maintain_connection(
     let address = node.links.with(to, |it| it.advertised.clone());
     let mut backoff = Backoff::default();
     let mut successor = None;
+    let writes = Notify::new();
     loop {
         until_sent(&node, to).await;
         let dial_began = now();
@@ -189,7 +191,8 @@ async fn maintain_connection(
                 if dialled.stream.write_all(&probe).await.is_ok() {
                     let (_open, mut nothing) = mpsc::channel(1);
                     let peer = dialled.established.peer;
-                    let answer = exchange(&node, peer, dialled.stream, &mut nothing, &events);
+                    let answer =
+                        exchange(&node, peer, dialled.stream, &mut nothing, &events, &writes);
                     let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, answer).await;
                 }
             }
@@ -207,14 +210,14 @@ async fn maintain_connection(
                 let watch = watch.map(|gauge| Watch::new(&node, to, Opener::ThisNode, gauge));
                 tokio::select! {
                     biased;
-                    () = exchange(&node, to, stream, &mut frames, &events) => {}
+                    () = exchange(&node, to, stream, &mut frames, &events, &writes) => {}
                     () = until_send_cut(&node, to) => {}
                     next = path::successor(&node, to, path, (Class::Control, 0)) => {
                         successor = Some(next);
                         continue;
                     }
                     // Without a descriptor for the gauge, only the socket's own timeout applies.
-                    Some(next) = async { Some(replace_when_dead(&node, to, watch.ok()?).await) } => {
+                    Some(next) = async { Some(replace_when_dead(&node, to, watch.ok()?, &writes).await) } => {
                         successor = Some(next);
                         continue;
                     }
@@ -280,9 +283,14 @@ async fn until_heard(node: &Node, from: NodeId, since: MonoMs) {
 
 /// Waits until the control connection is dead, and returns its successor. No probe can overtake this connection, so a
 /// new handshake shows that the link works.
-async fn replace_when_dead(node: &Node, to: NodeId, mut watch: Watch<'_, OwnedFd>) -> Dialled {
+async fn replace_when_dead(
+    node: &Node,
+    to: NodeId,
+    mut watch: Watch<'_, OwnedFd>,
+    writes: &Notify,
+) -> Dialled {
     loop {
-        watch.until_stalled().await;
+        watch.until_stalled(writes).await;
         node.links.update(to, |it| it.addresses.doubt());
         match path::connect(node, to, (Class::Control, 0)).await {
             Ok(next) if next.established.peer == to && watch.poll_stalled() => {
@@ -295,18 +303,19 @@ async fn replace_when_dead(node: &Node, to: NodeId, mut watch: Watch<'_, OwnedFd
 }
 
 /// Writes frames and reads replies. A peer that does not know this node as a member yet can reply only on this
-/// connection.
+/// connection. `writes` is notified of each write.
 pub(super) async fn exchange(
     node: &Node,
     peer: NodeId,
     mut stream: Stream,
     frames: &mut mpsc::Receiver<Vec<u8>>,
     events: &mpsc::Sender<Event>,
+    writes: &Notify,
 ) {
     let (back, mut backwards) = mpsc::channel::<Vec<u8>>(QUEUE);
     let mut bytes = Vec::new();
     loop {
-        tokio::select! {
+        let frame = tokio::select! {
             biased;
             read = stream.read_buf(&mut bytes) => match read {
                 Ok(0) | Err(_) => return,
@@ -314,20 +323,16 @@ pub(super) async fn exchange(
                     if !heard(node, peer, true, &mut bytes, &back, events).await {
                         return;
                     }
+                    continue;
                 }
             },
-            frame = frames.recv() => {
-                let Some(frame) = frame else { return };
-                if stream.write_all(&frame).await.is_err() {
-                    return;
-                }
-            }
-            frame = backwards.recv() => {
-                let Some(frame) = frame else { return };
-                if stream.write_all(&frame).await.is_err() {
-                    return;
-                }
-            }
+            frame = frames.recv() => frame,
+            frame = backwards.recv() => frame,
+        };
+        let Some(frame) = frame else { return };
+        writes.notify_one();
+        if stream.write_all(&frame).await.is_err() {
+            return;
         }
     }
 }
@@ -411,10 +416,10 @@ async fn heard(
                 return false;
             }
             node.time().observe_epoch(clocks.epoch.unwrap_or_default());
-            if !note_opinion(node, peer, &frame) {
+            let Some(has_news) = note_opinion(node, peer, &frame) else {
                 tracing::warn!(%peer, "malformed probe; control connection closed");
                 return false;
-            }
+            };
             if kind == FrameKind::PROBE && is_responsive(node) {
                 // The answer needs no state machine, so send it at once. If the queue is full, the peer is not reading.
                 // A probe without a time, as from an older release, gets an empty answer.
@@ -425,14 +430,18 @@ async fn heard(
                     framed_with_padding(node, peer, FrameKind::PROBE_ANSWER, echo, padding_bytes);
                 let _ = back.try_send(answer);
             }
-            let event = Event::Frame {
-                from: peer,
-                kind,
-                body: frame.body.to_vec(),
-                back: back.clone(),
-            };
-            if events.send(event).await.is_err() {
-                return false;
+            let can_wait =
+                kind == FrameKind::PROBE && leave_probe(node, peer, frame.body, back, has_news);
+            if !can_wait {
+                let event = Event::Frame {
+                    from: peer,
+                    kind,
+                    body: frame.body.to_vec(),
+                    back: back.clone(),
+                };
+                if events.send(event).await.is_err() {
+                    return false;
+                }
             }
         }
         from += frame.consumed;
@@ -441,18 +450,36 @@ async fn heard(
     true
 }
 
-/// Records the opinion in a probe or its answer. Returns false if it is malformed.
-fn note_opinion(node: &Node, from: NodeId, frame: &Parsed<'_>) -> bool {
+/// Leaves a probe for the control task's next scan, unless it should wake that task. Returns whether it was left.
+fn leave_probe(
+    node: &Node,
+    from: NodeId,
+    body: &[u8],
+    back: &mpsc::Sender<Vec<u8>>,
+    has_news: bool,
+) -> bool {
+    node.links.with(from, |link| {
+        let can_wait = !has_news && !link.state.is_unreached && probes::reports_no_trouble(body);
+        // An earlier probe must not be read after this one.
+        link.unread_probe = can_wait.then(|| UnreadProbe {
+            body: body.to_vec(),
+            back: back.clone(),
+        });
+        can_wait
+    })
+}
+
+/// Records the opinion in a probe or its answer. Returns whether it brings news, or `None` if it is malformed.
+fn note_opinion(node: &Node, from: NodeId, frame: &Parsed<'_>) -> Option<bool> {
     if ![FrameKind::PROBE, FrameKind::PROBE_ANSWER].contains(&frame.header.kind) {
-        return true;
+        return Some(false);
     }
-    let told = match frame.extensions.get(OPINION).map(Opinion::decode) {
-        Some(None) => return false,
-        told => told.flatten(),
+    let told = match frame.extensions.get(OPINION) {
+        Some(bytes) => Some(Opinion::decode(bytes)?),
+        None => None,
     };
     let now = MonoMs(node.mono_ms());
-    node.opinions.lock().heard(now, node.id, from, told);
-    true
+    Some(node.opinions.lock().heard(now, node.id, from, told))
 }
 
 /// Records the clocks in a frame. Returns the event for the control task, if they can change this node's time.
@@ -488,7 +515,10 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
+    use crate::membership::Belief;
+    use crate::membership::opinions::Opinions;
     use crate::node::status::stats::WorkerStats;
+    use crate::types::Hlc;
 
     /// A node whose control task ran recently.
     fn node() -> Arc<Node> {
@@ -510,6 +540,42 @@ mod tests {
         let answer = answers.try_recv().ok()?;
         let answer = parse(&answer, FRAME_BYTES_MAX).expect("a frame");
         Some(answer.header.kind)
+    }
+
+    #[test]
+    fn only_a_probe_with_news_wakes_the_control_task() {
+        let (node, peer) = (node(), NodeId(2));
+        let link = PeerLink {
+            advertised: String::new(),
+            state: LinkState::new(MonoMs(0)),
+            addresses: names::first_addresses("127.0.0.1:1"),
+            unread_probe: None,
+        };
+        node.links.insert(peer, link);
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        let runtime = runtime.expect("a runtime");
+        let wakes = |opinions: &Opinions, outages: u8| {
+            let ((back, _answers), (events, mut queue)) = (mpsc::channel(1), mpsc::channel(1));
+            let body = [&[0; probes::TIME_BYTES][..], &[outages, 0]].concat();
+            let opinion = opinions.for_peer(MonoMs(0), node.id).encode();
+            let mut bytes = framed_with(&node, FrameKind::PROBE, &body, &[(OPINION, opinion)]);
+            assert!(runtime.block_on(heard(&node, peer, true, &mut bytes, &back, &events)));
+            let is_left = node.links.with(peer, |it| it.unread_probe.is_some());
+            assert_eq!(queue.try_recv().is_ok(), !is_left, "it goes one way");
+            !is_left
+        };
+        let suspect = |opinions: &mut Opinions, id| {
+            opinions.judge(MonoMs(0), &[(id, Belief::Down)].into(), Hlc::default);
+        };
+        let mut theirs = Opinions::default();
+        assert!(wakes(&theirs, 0), "the first opinion");
+        assert!(!wakes(&theirs, 0));
+        assert!(wakes(&theirs, 1), "an outage");
+        suspect(&mut theirs, NodeId(3));
+        assert!(wakes(&theirs, 0), "a new suspect");
+        assert!(!wakes(&theirs, 0));
+        suspect(&mut node.opinions.lock(), peer);
+        assert!(wakes(&theirs, 0), "a sign of life");
     }
 
     /// Regression: a node that was saving its state to a slow disk was marked down.

@@ -9,6 +9,7 @@
 //!
 //! - `bootstrap`, `join`, `seeds`, `state_file`, `catch_up`, `data_loss`: joining and restarting.
 //! - `links`, `inbound`, `effects`: messages to and from the state machines.
+//! - `pulse`: the periodic timer.
 //! - `cluster_time`, `frame_clocks`, `silent_clocks`: the members' clocks.
 //! - `probes`, `opinions`, `relay`, `link_test`, `names`: slow and broken links.
 //! - `seat`, `warming`, `read_only`, `health`, `lag`, `gathering`: seats.
@@ -34,6 +35,7 @@ mod opinions;
 mod policy_checks;
 mod probes;
 mod publish;
+mod pulse;
 mod read_only;
 mod rebalance;
 pub(crate) mod relay;
@@ -61,18 +63,20 @@ pub(crate) use links::{accepted, local_of};
 pub(crate) use state_file::Memory;
 
 use self::links::{BLOCKED_MAX_US, Outgoing};
+use self::pulse::{Due, Pulse};
 use crate::control::routing_table::Indexes;
 use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::catch_up::CatchUp;
 use crate::membership::gathering::Gathering;
+use crate::membership::lag::LagReports;
 use crate::membership::{
     Belief, Detector, DetectorInput, Gossip, Health, Input as GossipInput, Lifecycle,
     LifecycleInput, Message, RoundTrips, Start,
 };
-use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::node::{Node, Policies};
 use crate::peer::FrameKind;
 use crate::protocol::cluster_time::ClusterTime;
 use crate::protocol::pubsub::Incarnation;
@@ -86,12 +90,6 @@ use rebalance::Layouts;
 
 /// The capacity of the event queue. When it is full, senders wait or drop the event.
 const EVENTS: usize = 1024;
-
-/// How often heartbeats are polled during traffic.
-const HEARTBEAT_POLL: Duration = Duration::from_millis(20);
-
-/// How often they are polled while idle. The first request can go unnoticed for this long.
-const IDLE_HEARTBEAT_POLL: Duration = Duration::from_millis(100);
 
 /// A longer sleep counts as a stall, because peers mark a node down after about this time.
 const STALL_US: u64 = 400_000;
@@ -123,6 +121,10 @@ pub(crate) struct Control {
     indexes: Indexes,
     /// The inputs of the current routes.
     routed: Option<publish::Routed>,
+    /// The policies with which the service of the current routing table was judged.
+    judged_policies: Option<Arc<Policies>>,
+    /// The gossiped reports of lagging owners.
+    lag_reports: LagReports,
     /// The peers that the failure detector considers up.
     up: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Outgoing>,
@@ -151,10 +153,9 @@ pub(crate) struct Control {
     /// The last incarnation seen of each member.
     incarnations: BTreeMap<NodeId, Actor>,
     workers: Vec<mpsc::Sender<WorkerMessage>>,
-    /// Each peer's request and response times as last reported to the failure detector, in microseconds.
-    told: BTreeMap<NodeId, (u64, u64)>,
-    /// Poll at the [`HEARTBEAT_POLL`] rate until this time.
-    busy_until: MonoMs,
+    /// The request and response times of each node index as last reported to the failure detector, in microseconds.
+    told: Vec<(u64, u64)>,
+    pulse: Pulse,
     /// The earliest time at which `skip_unseen_timestamps` may skip again.
     skips_from: MonoMs,
     /// What a hybrid time that is far ahead would have shown at this node's start, at its reduced pace.
@@ -228,6 +229,8 @@ impl Control {
             leaves_at: None,
             indexes: Indexes::new(node.id),
             routed: None,
+            judged_policies: None,
+            lag_reports: LagReports::default(),
             up: BTreeSet::new(),
             links: BTreeMap::new(),
             unlinked: BTreeSet::new(),
@@ -235,8 +238,8 @@ impl Control {
             memory,
             save_retry_at: MonoMs(0),
             events: sender,
-            told: BTreeMap::new(),
-            busy_until: MonoMs(0),
+            told: Vec::new(),
+            pulse: Pulse::default(),
             skips_from: MonoMs(0),
             paced_from: Hlc(0),
             seating: Seating::new(node.id),
@@ -291,16 +294,14 @@ impl Control {
                 self.seating.deadline(),
                 self.zone.as_ref().and_then(|zone| zone.seating.deadline()),
             ];
-            let next = due.into_iter().flatten().min();
-            let is_busy = now < self.busy_until || self.layouts.is_changing();
-            let pulse = if is_busy {
-                HEARTBEAT_POLL
-            } else {
-                IDLE_HEARTBEAT_POLL
-            };
-            let wait = next.map_or(pulse, |at| {
-                Duration::from_millis(at.0.saturating_sub(now.0)).min(pulse)
-            });
+            if self.layouts.is_changing() {
+                self.pulse.note_traffic(now);
+            }
+            let next = due
+                .into_iter()
+                .flatten()
+                .fold(self.pulse.deadline(), Ord::min);
+            let wait = Duration::from_millis(next.0.saturating_sub(now.0));
             let due = node.clock.now() + wait;
             tokio::select! {
                 biased;
@@ -323,11 +324,15 @@ impl Control {
         }
     }
 
-    /// Handles expired timers and polls the state that workers and commands share. Runs after every wake-up.
+    /// Handles expired timers and polls the state that workers and commands share. It runs after every wake-up, so
+    /// work that visits each peer or each fact belongs in [`Self::scan`].
     fn tick(&mut self) {
         let now = self.now();
         let past = |deadline: Option<MonoMs>| deadline.is_some_and(|at| at <= now);
-        self.poll_heartbeats();
+        let due = self.pulse.take_due(now);
+        if due >= Due::Poll || past(self.detector.deadline()) {
+            self.poll_heartbeats();
+        }
         for peer in self.unlinked.clone() {
             // A late answer must not make a disconnected peer look healthy for another second.
             if self.detector.belief(peer) == Belief::Up {
@@ -347,9 +352,7 @@ impl Control {
             self.live(LifecycleInput::Ticked);
         }
         self.check_opinions();
-        self.check_time();
-        self.measure_links();
-        self.follow_silent_clocks();
+        self.watch_time();
         self.pace_hybrid_time();
         self.facts_ticked();
         self.poll_catch_up();
@@ -358,6 +361,17 @@ impl Control {
             self.step_rebalance(input);
         }
         self.serve_admin_queue();
+        if due == Due::Scan {
+            self.scan();
+        }
+        self.refresh_layouts();
+    }
+
+    /// Runs the checks that no event announces.
+    fn scan(&mut self) {
+        self.check_time();
+        self.measure_links();
+        self.follow_silent_clocks();
         self.retry_failed_save();
         self.check_referral();
         self.check_read_only();
@@ -366,6 +380,7 @@ impl Control {
         self.check_health();
         self.check_lagging();
         self.check_gathering();
+        // Leaving depends on the newest layout.
         self.refresh_layouts();
         self.leave_when_done();
     }

@@ -5,6 +5,7 @@
 
 use super::{Control, links};
 use crate::membership::gathering::Load;
+use crate::membership::link::LinkState;
 use crate::membership::{Capability, DetectorInput, Report, RoundTrips};
 use crate::node::clients::lease::ClientLease;
 use crate::peer::FrameKind;
@@ -13,6 +14,11 @@ use crate::types::{MonoMs, NodeId};
 
 /// The length of the time in a probe.
 pub(super) const TIME_BYTES: usize = 8;
+
+/// Whether a probe's report names no outage and no fault of the link.
+pub(super) fn reports_no_trouble(body: &[u8]) -> bool {
+    body.get(TIME_BYTES) == Some(&0)
+}
 
 /// The time in the body of a probe, or of its answer.
 pub(super) fn time_in(body: &[u8]) -> Option<MonoMs> {
@@ -94,7 +100,6 @@ impl Control {
         let sent = time_in(body);
         let age_ms = sent.map_or(0, |sent| now.0.saturating_sub(sent.0));
         let left = MonoMs(self.node.mono_ms().saturating_sub(age_ms));
-        self.node.links.with(from, |it| it.state.confirm(left));
         if let Some(sent) = sent {
             // Both times are rounded down.
             ClientLease(&self.node).calibrate(from, (age_ms + 1) * 1_000);
@@ -109,22 +114,24 @@ impl Control {
             self.seating.set_round_trip(slowest_ms);
         }
         let timing = self.round_trips.get(&from).map(RoundTrips::timing);
-        self.node
-            .links
-            .with(from, |it| it.state.timing = timing.unwrap_or_default());
-        if self.carries_requests(from) {
+        let carries_requests = self.node.links.with(from, |it| {
+            it.state.confirm(left);
+            it.state.timing = timing.unwrap_or_default();
+            self.link_carries_requests(from, &it.state)
+        });
+        if carries_requests {
             self.detect(DetectorInput::ProbeAnswered(from));
         }
     }
 
     /// Whether requests can reach a peer. Otherwise its answers do not show the failure detector that it is up.
     pub(super) fn carries_requests(&self, peer: NodeId) -> bool {
+        let links = &self.node.links;
+        links.with(peer, |it| self.link_carries_requests(peer, &it.state))
+    }
+
+    fn link_carries_requests(&self, peer: NodeId, link: &LinkState) -> bool {
         let (now, is_relayed) = (MonoMs(self.node.mono_ms()), self.relays.contains_key(&peer));
-        if is_planted(Wrong::ProbesHideBrokenLink) {
-            return true;
-        }
-        self.node
-            .links
-            .with(peer, |it| it.state.carries_requests(now, is_relayed))
+        is_planted(Wrong::ProbesHideBrokenLink) || link.carries_requests(now, is_relayed)
     }
 }

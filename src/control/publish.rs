@@ -11,7 +11,6 @@ use super::links::{Outgoing, framed};
 use super::rebalance::placeholder_layout;
 use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
-use crate::membership::lag::lagging;
 use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips};
 use crate::node::clients::sentinel::announce_switches;
 use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
@@ -153,7 +152,7 @@ impl Control {
         next.preferences = Arc::clone(self.seating.preferences());
         let reports = self.seating.preferences().reports();
         let holds = |holder| holder == self.node.id || up.contains(&holder);
-        let catching_up = lagging(self.gossip.state().facts(), holds);
+        let catching_up = self.lag_reports.owners(holds);
         let zone = next.nodes.first().map(|me| me.zone.clone());
         for known in &mut next.nodes {
             let trips = self.round_trips.get(&known.id);
@@ -173,16 +172,33 @@ impl Control {
         next.request_timeout_ms += ROUND_TRIPS * next.round_trip_ms();
         let is_drained = next.nodes.first().is_some_and(|me| me.drained);
         self.node.drained.store(is_drained, Relaxed);
+        self.judge_and_install(&before, next);
+    }
+
+    /// Adds what the node can serve to a routing table, and installs it if it differs from the current one.
+    fn judge_and_install(&mut self, before: &RoutingTable, mut next: RoutingTable) {
         let now = MonoMs(self.node.mono_ms());
-        let service = Service::of(&next, &self.node.keyspace.policies.load());
-        next.serves_zone = service.serves_zone;
-        next.client_priority = before.client_priority.next(&service, now);
-        self.node.others.looked(&next, now);
-        self.node.others.objection.observe(&service, now);
-        if next == *before {
+        let policies = self.node.keyspace.policies.load_full();
+        let judged = self.judged_policies.replace(Arc::clone(&policies));
+        (next.serves_zone, next.client_priority) = (before.serves_zone, before.client_priority);
+        let has_same_routes = next == *before;
+        if has_same_routes
+            && judged.is_some_and(|it| Arc::ptr_eq(&it, &policies))
+            && !before.client_priority.is_due(now)
+        {
             return;
         }
-        self.install_routing(&before, next, now);
+        let service = Service::of(&next, &policies);
+        let verdict = (
+            service.serves_zone,
+            before.client_priority.next(&service, now),
+        );
+        (next.serves_zone, next.client_priority) = verdict;
+        self.node.others.looked(&next, now);
+        self.node.others.objection.observe(&service, now);
+        if !has_same_routes || verdict != (before.serves_zone, before.client_priority) {
+            self.install_routing(before, next, now);
+        }
     }
 
     /// Replaces the routing table, and informs the parts of the node that depend on it.

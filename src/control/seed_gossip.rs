@@ -35,9 +35,10 @@ pub(super) fn gossip_with_seed(
             // Gossip may be lost.
             if stream.write_all(&frame).await.is_ok() {
                 let (_none, mut frames) = mpsc::channel(1);
+                let unwatched = tokio::sync::Notify::new();
                 tokio::select! {
                     biased;
-                    () = exchange(&node, peer, stream, &mut frames, &events) => {}
+                    () = exchange(&node, peer, stream, &mut frames, &events, &unwatched) => {}
                     () = sleep(SEED_ROUND_TIMEOUT) => {}
                 }
             }

@@ -18,7 +18,7 @@ use crate::version::LEASE_MS;
 /// A clock that is ahead by less needs no correction: this much time passes between a write and its error reply.
 const LEAD_MS: u64 = 20;
 
-/// How far the clock skips: 16 million timestamps, and more than the time between two ticks of the control task.
+/// How far the clock skips: 16 million timestamps, and more than the time between two scans of the control task.
 const SKIP_MS: u64 = 250;
 
 /// Peers that fail within this time of each other share one skip.
@@ -63,8 +63,11 @@ impl Control {
         self.follow_silent_clocks();
     }
 
-    /// Keeps the hybrid clock ahead of the estimated wall clocks of recently failed peers. Call it on every tick.
+    /// Keeps the hybrid clock ahead of the estimated wall clocks of recently failed peers. Call it on every scan.
     pub(super) fn follow_silent_clocks(&self) {
+        if self.up.len() == self.links.len() {
+            return;
+        }
         let now_ms = self.node.mono_ms();
         let silent = self.links.keys().filter(|peer| !self.up.contains(peer));
         let heard_ms = |peer: NodeId| self.node.others.of(peer).heard.0;

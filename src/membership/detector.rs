@@ -39,6 +39,9 @@ const SUSPECT_PROBE_MS: u64 = 100;
 /// The probe interval for an idle peer.
 const IDLE_PROBE_MS: u64 = 1000;
 
+/// The time of such a probe is rounded down to a multiple of this, so that one wake-up probes several peers.
+pub(crate) const PROBE_GRID_MS: u64 = 20;
+
 /// The initial probe interval for a peer that is down. It doubles with each probe.
 const DOWN_PROBE_MS: u64 = 250;
 
@@ -153,6 +156,8 @@ pub struct Detector {
     peers: BTreeMap<NodeId, Peer>,
     /// The earliest `due`, or earlier.
     next: Option<MonoMs>,
+    /// Whether some peer may be suspect or down.
+    has_doubts: bool,
 }
 
 impl Detector {
@@ -167,6 +172,9 @@ impl Detector {
 
     /// The peers that are down, and the suspects that have not answered their first probe in time.
     pub(crate) fn suspects(&self, now: MonoMs) -> Suspects {
+        if !self.has_doubts {
+            return Suspects::new();
+        }
         let verdict = |peer: &Peer| match peer.phase {
             Phase::Up => None,
             Phase::Suspect { since } => {
@@ -218,6 +226,7 @@ impl Detector {
         if let Some(peer) = self.peers.get_mut(&node) {
             change(peer);
             self.next = Some(self.next.map_or(peer.due, |next| next.min(peer.due)));
+            self.has_doubts |= !matches!(peer.phase, Phase::Up);
         }
     }
 
@@ -250,7 +259,13 @@ impl Detector {
             }
         }
         self.next = self.peers.values().map(|peer| peer.due).min();
+        self.has_doubts = self.peers.values().any(|it| !matches!(it.phase, Phase::Up));
     }
+}
+
+/// When to probe a peer that has last replied at `heard`.
+fn idle_probe_after(heard: MonoMs) -> MonoMs {
+    MonoMs((heard.0 + IDLE_PROBE_MS) / PROBE_GRID_MS * PROBE_GRID_MS)
 }
 
 impl Peer {
@@ -260,6 +275,7 @@ impl Peer {
             Phase::Up | Phase::Suspect { .. } => {
                 self.phase = Phase::Up;
                 self.asked = None;
+                self.due = idle_probe_after(now);
             }
             // A late reply only brings the next probe forward. Recovery counts probe replies alone.
             Phase::Down { .. } => self.contacted(now),
@@ -337,7 +353,7 @@ impl Peer {
                 self.due = MonoMs(now.0 + SUSPECT_AFTER_MS - silent);
             }
             Phase::Up => {
-                let quiet_until = self.heard.map(|heard| MonoMs(heard.0 + IDLE_PROBE_MS));
+                let quiet_until = self.heard.map(idle_probe_after);
                 if let Some(until) = quiet_until.filter(|until| now < *until) {
                     self.due = until;
                 } else {

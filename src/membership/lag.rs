@@ -3,7 +3,7 @@
 //! A claimant must fetch all that it has missed before it is seated, and its transactions wait meanwhile. Only the
 //! nodes that hold those writes know their size. Each such *holder* gossips `lagging/<holder>`, a list of owners.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -54,12 +54,30 @@ pub(crate) fn lagging_fact(holder: NodeId, owners: &BTreeSet<NodeId>) -> (Bytes,
     (format!("{PREFIX}{holder}").into(), owners.join(",").into())
 }
 
-/// The owners that the chosen holders report. Entries in a later release's form are skipped.
-pub(crate) fn lagging(facts: &Facts, is_chosen: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
-    let reports = about(facts, PREFIX.as_bytes()).filter(|(holder, _)| is_chosen(*holder));
-    let entries = reports.flat_map(|(_, value)| value.split(|it| *it == b','));
-    let owners = entries.filter_map(|it| parse_node(std::str::from_utf8(it).ok()?));
-    owners.cold_collect()
+/// The owners that each holder reports.
+#[derive(Debug, Default)]
+pub(crate) struct LagReports(BTreeMap<NodeId, Vec<NodeId>>);
+
+impl LagReports {
+    /// Reads the reports of the chosen holders. Entries in a later release's form are skipped.
+    pub(crate) fn read(facts: &Facts, is_chosen: impl Fn(NodeId) -> bool) -> Self {
+        let mut all = BTreeMap::new();
+        for (holder, value) in about(facts, PREFIX.as_bytes()).filter(|it| is_chosen(it.0)) {
+            let entries = value.split(|it| *it == b',');
+            let owners = entries.filter_map(|it| parse_node(std::str::from_utf8(it).ok()?));
+            all.insert(holder, owners.collect());
+        }
+        Self(all)
+    }
+
+    /// The owners that the chosen holders report.
+    pub(crate) fn owners(&self, is_chosen: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+        let chosen = self.0.iter().filter(|(holder, _)| is_chosen(**holder));
+        chosen
+            .flat_map(|(_, owners)| owners)
+            .copied()
+            .cold_collect()
+    }
 }
 
 #[cfg(test)]
@@ -104,7 +122,15 @@ mod tests {
             facts.merge_fact(name, Fact { stamp, value });
         }
         let expected = BTreeSet::from([OWNER, NodeId(13), NodeId(14)]);
-        assert_eq!(lagging(&facts, |holder| holder != NodeId(5)), expected);
+        let is_chosen = |holder| holder != NodeId(5);
+        assert_eq!(
+            LagReports::read(&facts, |_| true).owners(is_chosen),
+            expected
+        );
+        assert_eq!(
+            LagReports::read(&facts, is_chosen).owners(|_| true),
+            expected
+        );
     }
 
     #[test]

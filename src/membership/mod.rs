@@ -43,6 +43,7 @@ mod state;
 
 pub(crate) use capability::{Capabilities, Capability};
 pub use codec::CodecError;
+pub(crate) use detector::PROBE_GRID_MS;
 pub use detector::{
     Belief, DOWN_AFTER_MS, Detector, Effect as DetectorEffect, Input as DetectorInput,
 };

@@ -128,18 +128,28 @@ impl Opinions {
         }
     }
 
-    /// Takes the opinion in a peer's probe or answer, or notes that the frame had none.
-    pub(crate) fn heard(&mut self, now: MonoMs, me: NodeId, from: NodeId, told: Option<Opinion>) {
+    /// Takes the opinion in a peer's probe or answer, or notes that the frame had none. Returns whether the frame
+    /// may change a verdict, a dispute or the seat lease.
+    pub(crate) fn heard(
+        &mut self,
+        now: MonoMs,
+        me: NodeId,
+        from: NodeId,
+        told: Option<Opinion>,
+    ) -> bool {
         let Some(told) = told else {
             self.witnesses.insert(from, Witness::Mute);
-            return;
+            return true;
         };
+        let marked_down = self.marked_down(me);
         if let Some(at) = told.marked_down_ms.and_then(|ms| now.0.checked_sub(ms)) {
             let latest = self.marked_down.entry(me).or_default();
             *latest = MonoMs(at.max(latest.0));
         }
         let before = match self.witnesses.get(&from) {
-            Some(Witness::Says(known)) if known.version >= told.version => return,
+            Some(Witness::Says(known)) if known.version >= told.version => {
+                return self.suspects.contains_key(&from) || self.marked_down(me) != marked_down;
+            }
             Some(Witness::Says(known)) => known.suspects.clone(),
             Some(Witness::Mute) | None => Suspects::new(),
         };
@@ -149,6 +159,7 @@ impl Opinions {
         self.note_accusations(now, &before, &others);
         let is_new = |node: &NodeId| !before.contains_key(node);
         self.challenged.extend(others.into_keys().filter(is_new));
+        true
     }
 
     /// Forgets the opinion of a peer that has restarted, because its version numbers start again.

@@ -151,6 +151,13 @@ impl ClusterTime {
         Some(time.low - self.offset)
     }
 
+    /// Whether the time is confirmed and no clock has jumped lately. Then [`Self::decide`] can wait for a timer.
+    pub(crate) fn is_calm(&self, now: MonoMs) -> bool {
+        self.trust == Trust::Confirmed
+            && !self.wants_readings
+            && now.0 >= self.jumped.0 + READING_MS
+    }
+
     /// Whether the driver should probe all peers now.
     pub(crate) fn take_wants_readings(&mut self) -> bool {
         std::mem::take(&mut self.wants_readings)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::control::Control;
 use crate::membership::gathering::gathered_on;
-use crate::membership::lag::lagging;
+use crate::membership::lag::LagReports;
 use crate::membership::{Capabilities, drained, impaired, refuses};
 use crate::protocol::seat::seating::{Event, Placement};
 use crate::protocol::seat::{Input, Preferences, Reports};
@@ -78,9 +78,13 @@ impl Control {
     pub(in crate::control) fn reports_changed(&mut self) {
         let (me, state) = (self.node.id, self.gossip.state());
         let facts = state.facts();
-        let mut behind = lagging(facts, |holder| holder != me && !self.is_removed(holder));
+        self.lag_reports = LagReports::read(facts, |_| true);
+        let mut behind = self
+            .lag_reports
+            .owners(|holder| holder != me && !self.is_removed(holder));
         // The peers hear only of a report that this node has saved.
-        behind.extend(lagging(self.memory.state().facts(), |holder| holder == me));
+        let saved = LagReports::read(self.memory.state().facts(), |holder| holder == me);
+        behind.extend(saved.owners(|_| true));
         let reports = Reports {
             read_only: refuses(facts),
             drained: drained(facts),

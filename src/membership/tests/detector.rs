@@ -108,7 +108,7 @@ impl World {
 fn an_idle_node_is_probed_once_a_second() {
     let mut world = World::new();
     world.run(3500, |_| true);
-    let expected = [(0, PROBE), (1005, PROBE), (2010, PROBE), (3015, PROBE)];
+    let expected = [(0, PROBE), (1000, PROBE), (2000, PROBE), (3000, PROBE)];
     assert_eq!(world.take(), expected);
     assert_eq!(world.belief(), Belief::Up);
 }

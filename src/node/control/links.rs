@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
 use crate::membership::addresses::{Addresses, NameFault};
 pub(crate) use crate::membership::link::Stall;
@@ -20,6 +20,15 @@ pub(crate) struct PeerLink {
     pub(crate) advertised: String,
     pub(crate) state: LinkState,
     pub(crate) addresses: Addresses,
+    pub(crate) unread_probe: Option<UnreadProbe>,
+}
+
+/// A peer's latest probe, if it has brought no news. It is answered, and waits for the control task's next scan.
+#[derive(Debug)]
+pub(crate) struct UnreadProbe {
+    pub(crate) body: Vec<u8>,
+    /// Replies on the connection that delivered it.
+    pub(crate) back: mpsc::Sender<Vec<u8>>,
 }
 
 /// The links to all peers. A former member keeps its entry, because its layout may still be in use.

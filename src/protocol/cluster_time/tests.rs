@@ -115,3 +115,19 @@ fn a_suspension_counts_as_far_as_both_clocks_show_it() {
         assert_eq!(time.offset(), expected * SECOND, "{wall} and {boot}");
     }
 }
+
+#[test]
+fn any_jump_makes_the_next_decisions_urgent() {
+    for (own, peer) in [(HOUR, 0), (0, HOUR)] {
+        let mut bench = Bench::running(3);
+        let is_calm_after = |bench: &mut Bench, own, peer| {
+            bench.round(own, &[peer, 0], Some(0));
+            bench.time.take_wants_readings();
+            bench.time.is_calm(bench.now)
+        };
+        assert!((0..5).any(|_| is_calm_after(&mut bench, 0, 0)));
+        assert!((0..5).all(|_| !is_calm_after(&mut bench, own, peer)));
+        assert!(is_calm_after(&mut bench, own, peer));
+    }
+    assert!(!Bench::starting(3, 0).time.is_calm(MonoMs(60_000)));
+}

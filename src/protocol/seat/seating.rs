@@ -102,6 +102,8 @@ pub(crate) struct Outcome {
 #[derive(Debug)]
 pub struct Seating {
     pub(super) seats: Seats,
+    /// The machine's deadline after its last step. Finding it visits every partition.
+    due: Option<MonoMs>,
     placement: Option<Placement>,
     /// Effects that wait for the current handover.
     waiting: VecDeque<Effect>,
@@ -121,6 +123,7 @@ impl Seating {
         seats.preferences = Arc::new(preferences);
         Self {
             seats,
+            due: None,
             placement: None,
             waiting: VecDeque::new(),
             handing: None,
@@ -156,7 +159,7 @@ impl Seating {
     /// When [`Self::ticked`] is due.
     pub fn deadline(&self) -> Option<MonoMs> {
         let handing = self.handing.map(|(_, until)| until);
-        self.seats.deadline().into_iter().chain(handing).min()
+        self.due.into_iter().chain(handing).min()
     }
 
     /// Handles an event, and ranks the owners again if it has changed their order.
@@ -183,7 +186,7 @@ impl Seating {
             Event::Due => {
                 self.handing.take_if(|(_, until)| *until <= clocks.now);
                 self.drain_effects(clocks.now, acts);
-                if self.seats.deadline().is_some_and(|due| due <= clocks.now) {
+                if self.due.is_some_and(|due| due <= clocks.now) {
                     self.step_machine(clocks, Input::Ticked, acts);
                 }
             }
@@ -249,6 +252,7 @@ impl Seating {
         let mut effects = Vec::new();
         self.seats
             .step(clocks.now, (clocks.next_hlc)(), input, &mut effects);
+        self.due = self.seats.deadline();
         for effect in effects {
             // A publish skips the queue, so that workers stop coordinating at once.
             if effect == Effect::Publish {

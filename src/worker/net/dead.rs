@@ -5,6 +5,8 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::path::look_up;
 use super::shared_writer::Wire;
 use crate::env::clock::sleep;
@@ -71,14 +73,27 @@ impl<'a, Socket: AsFd> Watch<'a, Socket> {
 
     /// Polls the connection, and returns whether its bytes have been overdue for long. The link may be cut.
     pub(crate) fn poll_stalled(&mut self) -> bool {
-        let (is_overdue, now) = (self.poll() == Backlog::Overdue, self.now());
-        let links = &self.node.links;
-        is_overdue && links.with(self.peer, |it| self.stall.has_lasted(now, &it.state))
+        self.poll() == Backlog::Overdue && self.has_lasted()
     }
 
-    pub(crate) async fn until_stalled(&mut self) {
-        while !self.poll_stalled() {
-            sleep(POLL).await;
+    fn has_lasted(&self) -> bool {
+        let (links, now) = (&self.node.links, self.now());
+        links.with(self.peer, |it| self.stall.has_lasted(now, &it.state))
+    }
+
+    /// Waits until [`Self::poll_stalled`] holds. The connection's writer must notify `writes` of each write.
+    pub(crate) async fn until_stalled(&mut self, writes: &Notify) {
+        loop {
+            match self.poll() {
+                Backlog::Overdue if self.has_lasted() => return,
+                Backlog::Overdue => sleep(POLL).await,
+                // The first retransmission may be just ahead.
+                Backlog::Waiting => sleep(POLL / 4).await,
+                Backlog::Empty => {
+                    writes.notified().await;
+                    sleep(POLL).await;
+                }
+            }
         }
     }
 
