@@ -722,6 +722,8 @@ fn a_listing_knows_a_ttl_that_only_the_seat_has() {
         cluster.wait_ms(HANDOVER_MS).await;
         for (seat, reader) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
             let key = key_of(&cluster, |it| it[0] == seat);
+            // The seat then keeps its lease, so the PEXPIRE below runs at once.
+            cluster.ask(seat, &format!("PERSIST {key}")).await;
             for (ttl_ms, new_ttl_ms, is_listed) in [(9_000, 5, false), (40, 9_000, true)] {
                 let delay = |ms: u64| {
                     cluster.slow(seat, (seat + 1) % 3, ms);
