@@ -8,13 +8,14 @@ use bytes::Bytes;
 
 use super::Control;
 use super::rebalance::ring_member;
+use crate::membership::staged::{is_placement_staged, placement_fact};
 use crate::membership::{
-    Change, Drained, Input as GossipInput, Staged, Status, drained_fact, staged,
+    Capability, Change, Drained, Input as GossipInput, Staged, Status, drained_fact, staged,
 };
 use crate::node::control::admin_queue::{
     Answer, Moved, NEEDS_REVIEW, Plan, Planned, Request, Wanted,
 };
-use crate::ring::{Capacity, Layout, Member, claim, moves};
+use crate::ring::{Capacity, Claimed, Layout, Member, Placement, claim_with, moves};
 use crate::types::{ColdCollect as _, NodeId, ShellWord, hex};
 
 /// The minimum length of the hash prefix that COMMIT accepts.
@@ -53,9 +54,12 @@ impl Control {
         match request {
             Request::Stage { node, wanted, now } => {
                 let change = Staged::from(wanted);
-                let next = self.next(&[(node, change.clone())])?;
+                let changes = [(node, change.clone())];
+                let given_up = self.given_up(&changes);
+                let placement = self.next_placement(&*self.newest()?, &given_up);
+                let next = self.next(&changes, placement)?.layout;
                 if now {
-                    if let Some(gone) = self.given_up(&[(node, change)]).first() {
+                    if let Some(gone) = given_up.first() {
                         let name = self.name(*gone);
                         return Err(format!(
                             "ERR {name} is unreachable; replacing it may lose data. {NEEDS_REVIEW}; nothing was changed"
@@ -110,6 +114,9 @@ impl Control {
                 self.set_fact((name, Bytes::new()));
             }
         }
+        if only.is_none() && is_placement_staged(self.gossip.state().facts()) {
+            self.set_fact(placement_fact(false));
+        }
     }
 
     pub(super) fn name(&self, node: NodeId) -> String {
@@ -127,7 +134,7 @@ impl Control {
     }
 
     /// The layout that these changes lead to.
-    fn next(&self, changes: &[(NodeId, Staged)]) -> Result<Layout, String> {
+    fn next(&self, changes: &[(NodeId, Staged)], placement: Placement) -> Result<Claimed, String> {
         let newest = self.newest()?;
         // The next layout always drops members that were declared lost.
         let placed = newest.members().iter().filter(|m| !self.is_removed(m.id));
@@ -182,11 +189,20 @@ impl Control {
         }
         let members: Vec<Member> = members.into_values().collect();
         let n = self.node.config.load().cluster.n;
-        if members == newest.members() && n == newest.n() {
+        let only_regroups = members == newest.members() && n == newest.n();
+        if only_regroups && placement != Placement::Regrouped {
             return Err("ERR no staged change affects the layout".to_owned());
         }
-        let next = claim(&newest, &members, n).map_err(|error| format!("ERR {error}"))?;
-        self.node.policy_rules().check_layout(&next)?;
+        let next = claim_with(&newest, &members, n, placement);
+        let next = next.map_err(|error| format!("ERR {error}"))?;
+        if only_regroups && next.layout.strays() >= newest.strays() {
+            return Err(
+                "ERR no staged change affects the layout: the replicas are already grouped; RING CLEAR discards the \
+                 staged placement"
+                    .to_owned(),
+            );
+        }
+        self.node.policy_rules().check_layout(&next.layout)?;
         Ok(next)
     }
 
@@ -209,7 +225,22 @@ impl Control {
     /// Computes the layout that the staged changes lead to, and its description for `RING PLAN`.
     fn plan(&self) -> Result<(Plan, Layout), String> {
         let changes = self.staged();
-        let (newest, next) = (self.newest()?, self.next(&changes)?);
+        let (newest, given_up) = (self.newest()?, self.given_up(&changes));
+        let placement = if is_placement_staged(self.gossip.state().facts()) {
+            self.node.routing().require(Capability::GroupedPlacement)?;
+            Placement::Regrouped
+        } else {
+            self.next_placement(&newest, &given_up)
+        };
+        let claimed = self.next(&changes, placement)?;
+        let next = &claimed.layout;
+        let regroups = (placement == Placement::Regrouped).then(|| {
+            format!(
+                "a seat will have at most {} replica peers instead of {}",
+                next.most_peers(),
+                newest.most_peers()
+            )
+        });
         let copies = (next.n() != newest.n()).then(|| {
             format!(
                 "every key will have {} replicas instead of {}",
@@ -220,7 +251,23 @@ impl Control {
         let descriptions = changes
             .iter()
             .map(|(node, change)| self.describe_change(*node, change))
-            .chain(copies);
+            .chain(copies)
+            .chain(regroups);
+        let mut warnings = self.warnings(&newest, next, &given_up);
+        warnings.extend(placement_warning(&newest, &claimed, placement));
+        let plan = Plan {
+            hash: hex(&hash(next, &given_up)),
+            layouts: (newest.number(), next.number()),
+            staged: descriptions.collect(),
+            members: self.planned(&newest, next),
+            transfers: self.transfers(&newest, next),
+            warnings,
+        };
+        Ok((plan, claimed.layout))
+    }
+
+    /// What the operator should know about the layout `next`, and about the members that the change needs.
+    fn warnings(&self, newest: &Layout, next: &Layout, given_up: &[NodeId]) -> Vec<String> {
         let warnings = next
             .warnings()
             .into_iter()
@@ -245,8 +292,7 @@ impl Control {
                 r + w
             ));
         }
-        let given_up = self.given_up(&changes);
-        for gone in &given_up {
+        for gone in given_up {
             warnings.push(format!(
                 "{} is unreachable: COMMIT declares it permanently lost, with any data that only it holds",
                 self.name(*gone)
@@ -277,15 +323,7 @@ impl Control {
                 ));
             }
         }
-        let plan = Plan {
-            hash: hex(&hash(&next, &given_up)),
-            layouts: (newest.number(), next.number()),
-            staged: descriptions.collect(),
-            members: self.planned(&newest, &next),
-            transfers: self.transfers(&newest, &next),
-            warnings,
-        };
-        Ok((plan, next))
+        warnings
     }
 
     /// Describes a staged change for the operator.
@@ -401,12 +439,33 @@ impl Control {
         };
         let is_calm = !self.layouts.is_changing() && placed.iter().all(answers);
         let next = (placed.contains(&node) && is_calm)
-            .then(|| self.next(&[(node, Staged::Leave)]))
+            .then(|| {
+                let placement = self.next_placement(&*self.newest()?, &[node]);
+                self.next(&[(node, Staged::Leave)], placement)
+            })
             .transpose()?;
         let status = Status::Lost;
         self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
-        next.map_or(Ok(()), |next| self.commit_next(&next))
+        next.map_or(Ok(()), |next| self.commit_next(&next.layout))
     }
+}
+
+/// Says what the plan spends on few replica peers, or that it leaves the seats with many.
+fn placement_warning(newest: &Layout, next: &Claimed, placement: Placement) -> Option<String> {
+    let (moved, least) = (moves(newest, &next.layout).len(), next.least_moves);
+    if moved > least {
+        return Some(format!(
+            "{moved} replicas move instead of {least}, so that each seat has few replica peers; a node needs room \
+             for its new replicas before it drops any"
+        ));
+    }
+    let stays_scattered = newest.is_scattered() && next.layout.strays() > 0;
+    (placement == Placement::Grouped && stays_scattered).then(|| {
+        format!(
+            "a seat has up to {} replica peers, which slows writes; RING STAGE PLACEMENT groups them",
+            next.layout.most_peers()
+        )
+    })
 }
 
 /// Identifies a plan by its resulting layout and the members that it declares lost.

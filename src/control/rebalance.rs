@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Control, Event};
 use crate::env::task;
 use crate::membership::{
-    Change, Input as GossipInput, Layout as GossipLayout, MemberEntry, State, Status,
+    Capability, Change, Input as GossipInput, Layout as GossipLayout, MemberEntry, State, Status,
 };
 use crate::node::Node;
 use crate::protocol::partition_sync::Purpose;
@@ -18,7 +18,7 @@ use crate::protocol::rebalance::{
     Effect, Input, PROGRESS_PREFIX, Progress, Transition, World, fact_name, node_of,
 };
 use crate::repair::gc::replication_barrier::end_writes;
-use crate::ring::{Capacity, Layout, LayoutId, Member, claim, decode, encode};
+use crate::ring::{Capacity, Layout, LayoutId, Member, Placement, claim_with, decode, encode};
 use crate::types::{ColdCollect as _, MonoMs, NodeId};
 use crate::worker::inbox::WorkerMessage;
 
@@ -253,6 +253,18 @@ impl Control {
         ))
     }
 
+    /// How a change of `newest` places replicas, if it also declares the members in `given_up` lost.
+    pub(super) fn next_placement(&self, newest: &Layout, given_up: &[NodeId]) -> Placement {
+        // An older member would compute another plan, with another hash.
+        if !self.node.routing().supports(Capability::GroupedPlacement) {
+            Placement::Ungrouped
+        } else if given_up.is_empty() && !newest.members().iter().any(|it| self.is_removed(it.id)) {
+            Placement::Grouped
+        } else {
+            Placement::Urgent
+        }
+    }
+
     /// Computes and commits a layout for these members.
     pub(super) fn claim(&mut self, members: &[NodeId]) {
         let known = self.gossip.state().members();
@@ -267,8 +279,9 @@ impl Control {
             return;
         }
         let n = self.node.config.load().cluster.n;
-        let next = match claim(newest, &chosen, n) {
-            Ok(next) => next,
+        let placement = self.next_placement(newest, &[]);
+        let next = match claim_with(newest, &chosen, n, placement) {
+            Ok(next) => next.layout,
             Err(error) => {
                 tracing::error!(%error, "failed to compute a layout for these members");
                 return;

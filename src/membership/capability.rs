@@ -118,6 +118,8 @@ pub(crate) enum Capability {
     LaggingOwners = 43,
     /// On a cluster with fallbacks, a majority of the owners keeps a seat, however high W is.
     MajoritySeats = 39,
+    /// Plans that give each seat few replica peers.
+    GroupedPlacement = 23,
 }
 
 impl Capability {
@@ -172,6 +174,7 @@ impl Capability {
         Self::CheckedSnapshots,
         Self::LaggingOwners,
         Self::MajoritySeats,
+        Self::GroupedPlacement,
     ];
 
     /// The name that operators see.
@@ -226,6 +229,7 @@ impl Capability {
             Self::CheckedSnapshots => "checked-snapshots",
             Self::LaggingOwners => "lagging-owners",
             Self::MajoritySeats => "majority-seats",
+            Self::GroupedPlacement => "grouped-placement",
         }
     }
 

@@ -5,6 +5,7 @@
 //!   staged/<node>/place     join | leave | replace <node>
 //!   staged/<node>/weight    thousandths
 //!   staged/<node>/zone      =name
+//!   staged/placement        1
 //!   drained/<node>          warms | 1 | stop
 //!   refuses/<node>          1
 //!   least-w/<node>          number
@@ -18,6 +19,7 @@ use super::facts::Facts;
 use crate::types::{ColdCollect as _, NodeId};
 
 const STAGED: &[u8] = b"staged/";
+const PLACEMENT: &[u8] = b"staged/placement";
 /// The name prefix of the facts that mark drained members.
 pub const DRAINED_PREFIX: &[u8] = b"drained/";
 /// The name prefix of the facts that mark read-only members.
@@ -81,6 +83,17 @@ pub fn staged(facts: &Facts) -> Vec<(Bytes, NodeId, Staged)> {
         Some((name.clone(), of, staged))
     });
     all.collect()
+}
+
+/// The fact that stages a regrouping of all replicas, or discards it. Releases up to 0.8.0 ignore it.
+pub(crate) fn placement_fact(is_staged: bool) -> (Bytes, Bytes) {
+    let value: &[u8] = if is_staged { b"1" } else { b"" };
+    (Bytes::from_static(PLACEMENT), Bytes::from_static(value))
+}
+
+/// Whether a regrouping of all replicas is staged.
+pub(crate) fn is_placement_staged(facts: &Facts) -> bool {
+    facts.get(PLACEMENT).is_some()
 }
 
 /// Whether and why a member is drained, so that it coordinates only if no other owner can. If all

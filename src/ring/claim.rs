@@ -14,6 +14,8 @@
 //!    replicas.
 //! 3. Order: remaining owners keep their positions, and new owners fill the vacated ones. First
 //!    positions are then balanced (`order.rs`).
+//! 4. Grouping: as far as the [`Placement`] allows, swap owners until each seat has few replica
+//!    peers (`grouping.rs`).
 //!
 //! Any change must move at least `sum over nodes of max(0, quota - held)` replicas. If zones
 //! changed, it must also move every replica whose placement is no longer valid.
@@ -24,7 +26,7 @@ use super::flow::Network;
 use super::quota::quotas;
 use super::spread::{draw, of_partition};
 use super::zones::Zones;
-use super::{Layout, MEMBERS_MAX, Member, Violation, ZONE_BYTES_MAX, order};
+use super::{Layout, MEMBERS_MAX, Member, Violation, ZONE_BYTES_MAX, grouping, order};
 use crate::types::{ColdSort as _, NodeId, PartitionId};
 
 /// An error in computing a layout.
@@ -65,9 +67,55 @@ pub enum ClaimError {
     Broken(Vec<Violation>),
 }
 
-/// Computes the layout that follows `previous`, for `n` wanted replicas. `members` may be in any
-/// order.
+/// How many moves a change may spend on giving each seat few replica peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Placement {
+    /// Ignores the peers, as releases up to 0.8.0 do.
+    Ungrouped,
+    /// Groups only as far as the fewest moves allow. This restores lost copies soonest.
+    Urgent,
+    /// Keeps a layout grouped, with up to twice the fewest moves. A scattered layout gets the
+    /// fewest, and so does a change that only replaces members.
+    Grouped,
+    /// Groups any layout, with as many moves as that takes.
+    Regrouped,
+}
+
+impl Placement {
+    /// The most moves of a change that needs `least`, or `None` if it does not group.
+    fn moves_max(self, previous: &Layout, members: &[Member], least: usize) -> Option<usize> {
+        let only_replaces = members.len() == previous.members.len()
+            && members.iter().any(|it| previous.place(it.id).is_none());
+        match self {
+            Self::Ungrouped => None,
+            Self::Regrouped => Some(usize::MAX),
+            _ if previous.is_scattered() => None,
+            Self::Grouped if !only_replaces => Some(2 * least),
+            Self::Grouped | Self::Urgent => Some(least),
+        }
+    }
+}
+
+/// A computed layout.
+pub(crate) struct Claimed {
+    pub(crate) layout: Layout,
+    /// The fewest moves that any layout with these loads needs.
+    pub(crate) least_moves: usize,
+}
+
+/// Computes the layout that follows `previous` with the fewest moves, for `n` wanted replicas.
+/// `members` may be in any order.
 pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, ClaimError> {
+    claim_with(previous, members, n, Placement::Ungrouped).map(|claimed| claimed.layout)
+}
+
+/// Like [`claim`], and groups the replicas of each seat as `placement` allows.
+pub(crate) fn claim_with(
+    previous: &Layout,
+    members: &[Member],
+    n: u8,
+    placement: Placement,
+) -> Result<Claimed, ClaimError> {
     let members = checked(members, n)?;
     let replicas = members.len().min(n.into()) as u16;
     let kept = previous_owners(previous, &members);
@@ -97,9 +145,17 @@ pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, Cla
         .zip(placed)
         .map(|(kept, placed)| in_order(kept, placed))
         .collect();
+    let moved = |(list, kept): (&Vec<u16>, &Vec<Option<u16>>)| {
+        list.iter().filter(|it| !kept.contains(&Some(**it))).count()
+    };
+    let least_moves = lists.iter().zip(&kept).map(moved).sum();
     // A list of another length is caught by the validation below.
     if lists.iter().all(|list| list.len() == usize::from(replicas)) {
         order::balance(&mut lists, members.len());
+        if let Some(moves_max) = placement.moves_max(previous, &members, least_moves) {
+            grouping::group(&mut lists, &kept, &zones, moves_max);
+            order::balance(&mut lists, members.len());
+        }
     }
     let layout = Layout {
         number: previous.number + 1,
@@ -113,7 +169,10 @@ pub fn claim(previous: &Layout, members: &[Member], n: u8) -> Result<Layout, Cla
     };
     let layout = layout.hashed();
     layout.validate().map_err(ClaimError::Broken)?;
-    Ok(layout)
+    Ok(Claimed {
+        layout,
+        least_moves,
+    })
 }
 
 /// Validates the arguments, and returns the members sorted by ID.

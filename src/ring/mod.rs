@@ -12,16 +12,19 @@
 //! results.
 //!
 //! Invariant: every layout that [`claim`] returns has passed [`Layout::validate`], and no valid
-//! layout with the same loads would move fewer replicas.
+//! layout with the same loads would move fewer replicas. `claim_with` can spend more moves, to give
+//! each seat few replica peers.
 
 mod check;
 pub(crate) mod claim;
 mod codec;
 mod flow;
+mod grouping;
 mod layout;
 mod member;
 pub(crate) mod moves;
 mod order;
+mod peers;
 mod preference;
 mod quota;
 mod spread;
@@ -32,6 +35,7 @@ mod tests;
 
 pub use check::{Violation, Warning};
 pub use claim::{ClaimError, claim};
+pub(crate) use claim::{Claimed, Placement, claim_with};
 pub use codec::{BadLayout, decode, encode};
 pub use layout::{Layout, LayoutId};
 pub(crate) use member::CLASSIC_PARTITIONS_MIN;

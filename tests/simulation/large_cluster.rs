@@ -22,7 +22,7 @@ async fn until_all(cluster: &Cluster, nodes: &[u8], command: &str, texts: &[&str
     println!("{texts:?} on all nodes after {} ms", simulated_ms() - began);
 }
 
-async fn until_stable(cluster: &Cluster, nodes: &[u8], members: u8) {
+pub(super) async fn until_stable(cluster: &Cluster, nodes: &[u8], members: u8) {
     let members = format!(" members, {members},");
     let reachable = format!(" reachable, {},", nodes.len());
     until_all(
@@ -35,7 +35,7 @@ async fn until_stable(cluster: &Cluster, nodes: &[u8], members: u8) {
 }
 
 /// Runs a command on every key, and checks the replies.
-async fn on_all_keys(cluster: &Cluster, node: u8, name: &str, reply: &str) {
+pub(super) async fn on_all_keys(cluster: &Cluster, node: u8, name: &str, reply: &str) {
     let commands: Vec<String> = (0..KEYS).map(|key| format!("{name} k{key}")).collect();
     let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
     assert_eq!(cluster.ask_all(node, &commands).await, [reply; KEYS]);

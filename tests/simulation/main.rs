@@ -54,6 +54,7 @@ mod oracle;
 mod partial_failures;
 mod pipeline_order;
 mod pipelined_scripts;
+mod placement;
 mod progress;
 mod pubsub;
 mod quorums;

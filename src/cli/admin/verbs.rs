@@ -65,17 +65,18 @@ pub(super) enum Verb {
         #[arg(allow_hyphen_values = true)]
         key: String,
     },
-    /// Stage a change to one member, for `plan` and `commit`.
+    /// Stage a change to one member or to the placement, for `plan` and `commit`.
     #[command(after_help = examples!(
         "stage join n4",
         "stage leave n3 now",
         "stage replace n2 n5",
         "stage weight n1 0.5",
-        "stage zone n1 rack-b"
+        "stage zone n1 rack-b",
+        "stage placement"
     ))]
     Stage {
         /// `join NODE`, `leave NODE`, `replace OLD NEW`, `weight NODE WEIGHT` or `zone NODE ZONE`. A final `now`
-        /// commits the change at once.
+        /// commits the change at once. `placement` gives each seat few replica peers.
         #[arg(required = true, allow_hyphen_values = true)]
         change: Vec<String>,
     },

@@ -4,7 +4,9 @@
 use super::report::{self, Field as _, Move, Planned, Transfer};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
-use crate::node::control::admin_queue::{Plan, Request, Wanted};
+use crate::membership::Capability;
+use crate::membership::staged::placement_fact;
+use crate::node::control::admin_queue::{NEEDS_REVIEW, Plan, Request, Wanted};
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
 use crate::types::{NodeId, Printable, ShellWord};
@@ -40,6 +42,21 @@ fn weight(text: &[u8]) -> Result<u32, CommandError> {
 pub(super) fn stage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let routing = context.node.shared_routing();
     let mut args = Args::new(argv, 2);
+    if args.take("PLACEMENT") {
+        if args.take("NOW") {
+            return Err(format!(
+                "ERR a new placement can move half of all data. {NEEDS_REVIEW}; nothing was changed"
+            )
+            .into());
+        }
+        args.finish()?;
+        routing.require(Capability::GroupedPlacement)?;
+        let ticket = context.node.facts.enqueue(vec![placement_fact(true)]);
+        return Ok(context.once_kept(ticket, None));
+    }
+    if argv.len() < 4 {
+        return Err(CommandError::Arity("ring|stage".into()));
+    }
     let (node, wanted) = if args.take("JOIN") {
         (named(&routing, args.bytes()?)?, Wanted::Join)
     } else if args.take("LEAVE") {

@@ -134,9 +134,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         },
         CommandSpec {
             name: "stage",
-            arity: -4,
+            arity: -3,
             flags: CHANGES,
-            summary: "Stages a change to one member.",
+            summary: "Stages a change to one member, or to the placement of replicas.",
             complexity: "O(P), P partitions, with NOW O(P * N)",
             args: &[
                 Arg::one_of(
@@ -156,6 +156,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                             "zone",
                             &[Arg::string("node").with("ZONE"), Arg::string("zone")],
                         ),
+                        Arg::new("placement", ArgKind::PureToken).with("PLACEMENT"),
                     ],
                 ),
                 Arg::new("now", ArgKind::PureToken).with("NOW").maybe(),

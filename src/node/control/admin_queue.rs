@@ -7,7 +7,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::types::NodeId;
 
-/// Part of the refusal to replace an unreachable member without a plan. `dynamo admin` looks for it.
+/// Part of the refusal of a change that needs a plan, such as replacing an unreachable member. `dynamo admin` looks for it.
 pub(crate) const NEEDS_REVIEW: &str = "Stage without NOW and review RING PLAN";
 
 /// A change to one member.

@@ -75,7 +75,7 @@ pub struct Facts {
     is_compared: AtomicBool,
     /// A hash of the applied registers. It is equal on nodes that agree.
     summary: AtomicU64,
-    /// The number of staged changes of members.
+    /// The number of staged changes.
     staged: AtomicU64,
     /// The facts of prefixes that have a policy, or had one.
     policies: Mutex<BTreeSet<Bytes>>,
@@ -186,7 +186,7 @@ impl Facts {
         self.summary.store(summary, Ordering::Release);
     }
 
-    /// The number of staged changes of members.
+    /// The number of staged changes.
     pub(crate) fn staged(&self) -> u64 {
         self.staged.load(Ordering::Relaxed)
     }
@@ -312,7 +312,8 @@ impl Node {
 
     /// Applies the cluster's settings and policies, and publishes `summary`, which is the hash of `facts`.
     pub fn learn(&self, facts: &membership::Facts, summary: u64) {
-        let staged = membership::staged(facts).len() as u64;
+        let staged = membership::staged(facts).len() as u64
+            + u64::from(membership::staged::is_placement_staged(facts));
         self.facts.staged.store(staged, Ordering::Relaxed);
         self.facts.last_backup.learn(facts);
         // Tombstone GC needs the lowest W that the clients of each member have chosen.

@@ -2,7 +2,7 @@
 //! results must not change. A change here needs a new format version.
 
 use super::{equals, grown, member};
-use crate::ring::{Layout, claim};
+use crate::ring::{Layout, Placement, claim, claim_with};
 use crate::types::PartitionId;
 
 fn hex(layout: &Layout) -> String {
@@ -37,6 +37,22 @@ fn the_chain_of_claims_is_frozen() {
             "4e57624dd457cf6a1a9bbc3b10bc7290"
         ]
     );
+}
+
+#[test]
+fn the_chain_of_grouped_claims_is_frozen() {
+    let mut layout = grown(&equals(10), 64, 3);
+    for (size, placement) in [
+        (10, Placement::Regrouped),
+        (11, Placement::Grouped),
+        (10, Placement::Urgent),
+        (9, Placement::Grouped),
+    ] {
+        let claimed = claim_with(&layout, &equals(size), 3, placement);
+        layout = claimed.unwrap().layout;
+    }
+    // The hash covers the ancestors.
+    assert_eq!(hex(&layout), "4f9c017bf5fac71258e01bbb19f74abf");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::{equals, firsts, grown, least, loads, member};
-use crate::ring::{Capacity, ClaimError, Layout, Member, claim, moves};
+use crate::ring::{Capacity, ClaimError, Layout, Member, Placement, claim, claim_with, moves};
 use crate::types::{NodeId, PartitionId};
 
 #[derive(Clone, Debug)]
@@ -114,7 +114,7 @@ impl History {
 }
 
 /// Checks the layout with the validator, and again with independent code.
-fn assert_legal(layout: &Layout, members: &[Member]) {
+pub(super) fn assert_legal(layout: &Layout, members: &[Member]) {
     assert_eq!(layout.validate(), Ok(()));
     let wanted = members.len().min(layout.n().into());
     let zones: BTreeSet<&str> = members.iter().map(|m| &*m.zone).collect();
@@ -136,7 +136,7 @@ fn assert_legal(layout: &Layout, members: &[Member]) {
 
 /// Checks that replicas and first positions are as even as integers allow. Needs equal nodes and
 /// unconstrained zones.
-fn assert_even(layout: &Layout) {
+pub(super) fn assert_even(layout: &Layout) {
     let members = layout.members().len();
     let partitions = usize::from(layout.partitions());
     let replicas = partitions * layout.replicas();
@@ -211,6 +211,29 @@ proptest! {
             // The result is deterministic, whatever the order of the members.
             members.reverse();
             prop_assert_eq!(&claim(&layout, &members, n).unwrap(), &next);
+            layout = next;
+        }
+    }
+
+    #[test]
+    #[ignore = "second tier: slow"]
+    fn grouped_claims_are_legal_even_and_move_at_most_twice_the_least(history in history()) {
+        let mut n = history.n;
+        let mut members: Vec<_> = history.ids.iter().map(|id| history.member(*id)).collect();
+        let mut layout = Layout::first(&members, history.partitions, n).unwrap();
+        assert_legal(&layout, &members);
+        for change in &history.changes {
+            history.apply(change, &mut members, &mut n);
+            let next = claim_with(&layout, &members, n, Placement::Grouped).unwrap().layout;
+            assert_legal(&next, &members);
+            if !history.skewed && history.is_free() {
+                assert_even(&next);
+            }
+            let least = moves(&layout, &claim(&layout, &members, n).unwrap()).len();
+            prop_assert!(moves(&layout, &next).len() <= 2 * least, "{:?}", change);
+            members.reverse();
+            let again = claim_with(&layout, &members, n, Placement::Grouped).unwrap().layout;
+            prop_assert_eq!(&again, &next);
             layout = next;
         }
     }

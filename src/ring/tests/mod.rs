@@ -4,6 +4,7 @@
 mod check;
 mod codec;
 mod golden;
+mod grouping;
 mod laws;
 mod moves;
 mod preference;

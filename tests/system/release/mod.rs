@@ -15,6 +15,7 @@ mod init;
 mod interface;
 mod one_partition;
 mod partitions;
+mod placement;
 mod pubsub;
 mod restarts;
 mod scores_and_aliases;
