@@ -118,7 +118,7 @@ pub fn set(config: &mut Config, name: &str, text: &str) -> Result<(), String> {
 }
 
 /// The error message for an unknown name.
-pub(super) fn unknown(name: &str) -> String {
+pub(crate) fn unknown(name: &str) -> String {
     match nearest(name) {
         Some(near) => format!("unknown setting {name}; did you mean {near}?"),
         None => format!("unknown setting {name}; see docs/configuration.md"),
@@ -128,6 +128,17 @@ pub(super) fn unknown(name: &str) -> String {
 /// Suggests the most similar setting, if one is close enough. Compares full names, and keys regardless of section.
 pub fn nearest(name: &str) -> Option<&'static str> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
+    // These resemble cluster.r, which is the read quorum.
+    let copies = [
+        "replicas",
+        "replication",
+        "replication_factor",
+        "copies",
+        "n_val",
+    ];
+    if copies.iter().any(|it| it.eq_ignore_ascii_case(key)) {
+        return Some("cluster.n");
+    }
     let likeness = |setting: &Setting| {
         let whole = strsim::jaro_winkler(setting.name, name);
         let known = std::iter::once(setting.key()).chain(setting.aliases.iter().copied());
@@ -193,5 +204,13 @@ mod tests {
         assert_eq!(nearest("client.cache_bytes"), Some("storage.cache_bytes"));
         assert_eq!(nearest("requirepas"), Some("client.password"));
         assert_eq!(nearest("zzz"), None);
+    }
+
+    /// With `cluster.r = 3`, reads fail while any one of three nodes is down.
+    #[test]
+    fn a_guess_at_the_number_of_copies_does_not_suggest_the_read_quorum() {
+        for name in ["cluster.replicas", "cluster.replication_factor"] {
+            assert_eq!(nearest(name), Some("cluster.n"));
+        }
     }
 }
