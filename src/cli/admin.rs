@@ -52,6 +52,7 @@ use crate::tls::{Failure, PLAIN_TEXT_ERROR};
 pub(super) use archive::verify;
 pub(super) use doctor::Diagnosis;
 pub(super) use old_server::OldServer;
+pub(super) use status::reword as reword_status;
 
 /// The timeout for connecting and logging in. It is short, so that a dead machine or a hung process is found quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -136,6 +136,7 @@ fn a_node_is_added_while_another_dies_and_a_third_loses_its_disk() {
 fn three_nodes_have_no_fallback_and_keep_missed_lists() {
     let said = demo(3, &story("dynamo demo"));
     let status = after(&said, "\\status");
+    assert!(!said.contains("capabilities"), "{said}");
     assert_eq!(kept(status, "hints"), 0, "{said}");
     assert!(kept(status, "missed_keys") > 0, "{said}");
     let local = after(&said, "\\on 2 GETVERSIONS cart LOCAL");

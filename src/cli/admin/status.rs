@@ -41,7 +41,7 @@ fn infos(client: &mut Client, name: &str) -> anyhow::Result<Vec<(String, String)
 }
 
 /// Rewords the status for people, and omits removed nodes that own nothing. The JSON keeps the words of the reply.
-pub(super) fn reword(status: &mut Value) {
+pub(in crate::cli) fn reword(status: &mut Value) {
     // The doctor names the capabilities that a member lacks.
     if let Value::Map(fields) = status {
         fields.retain(|(name, _)| name.plain() != "capabilities");

@@ -365,7 +365,8 @@ impl Demo {
             .into_iter()
             .find(|number| self.nodes.state(*number) == "runs");
         if let Some(number) = first {
-            let status = self.nodes.call(number, &["RING", "STATUS"])?;
+            let mut status = self.nodes.call(number, &["RING", "STATUS"])?;
+            super::admin::reword_status(&mut status);
             print_line(&show::table(&status))?;
         }
         for (from, to) in self.nodes.cuts().clone() {
