@@ -195,6 +195,34 @@ def all_shards_of_a_cluster(bench: Bench) -> None:
     assert bench.client("DBSIZE") == b"2"
 
 
+def all_shards_of_a_stopped_cluster(bench: Bench) -> None:
+    """A slot moves from the second shard to the first, so the second AOF ends by deleting the first's keys."""
+    buses = [str(free_port()) for _ in range(2)]
+    (giver, second), (taker, first) = (
+        bench.redis("redis-server-8", *APPEND_ONLY, "--cluster-enabled", "yes", "--cluster-port", bus) for bus in buses
+    )
+    second.run("cluster addslotsrange 0 8191")
+    first.run(f"cluster addslotsrange 8192 16383; cluster meet 127.0.0.1 {giver.port} {buses[0]}")
+    wait_until(lambda: all(b"cluster_state:ok" in shard("CLUSTER", "INFO") for shard in (first, second)))
+    first.run("rpush a 1 2")
+    rewrite(first)
+    second.run("set c gone; flushall; incr b; rpush {b}list x; expire b 9000; set f stays")
+    slot, (to, of) = second("CLUSTER", "KEYSLOT", "b"), (it("CLUSTER", "MYID") for it in (first, second))
+    first("CLUSTER", "SETSLOT", slot, "IMPORTING", of)
+    second("CLUSTER", "SETSLOT", slot, "MIGRATING", to)
+    second("MIGRATE", "127.0.0.1", taker.port, "", 0, 9_000, "KEYS", "b", "{b}list")
+    for shard in first, second:
+        shard("CLUSTER", "SETSLOT", slot, "NODE", to)
+    first.run("incr b; rpush {b}list y; save")
+    second.run("save")
+    aofs, snapshots = ([Path(it.directory) / name for it in (taker, giver)] for name in ("appendonlydir", "dump.rdb"))
+    for files in aofs, aofs[::-1], snapshots, [snapshots[0], aofs[1]]:
+        report, said = bench.admin("import", "--flush", *files)
+        assert report["keys"] == 4 and sorted(bench.client("KEYS", "*")) == [b"a", b"b", b"f", b"{b}list"], said
+        assert bench.client.all([("GET", "b"), ("LRANGE", "{b}list", 0, -1)]) == [b"2", [b"x", b"y"]]
+        assert 8_000 < int(bench.client("TTL", "b")) <= 9_000
+
+
 def a_crashed_seat_brings_nothing_back(bench: Bench) -> None:
     for is_aof in True, False:
         crash_during_import(bench, is_aof)
@@ -251,6 +279,7 @@ def main() -> None:
             each_refusal_of_sync,
             a_scan_evicts_nothing,
             all_shards_of_a_cluster,
+            all_shards_of_a_stopped_cluster,
             aof_of_each_server,
             idempotent_producers_arrive,
             local_and_strong_keys,

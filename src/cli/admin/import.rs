@@ -5,6 +5,7 @@
 //! - `load`: sends a snapshot. Each batch can be sent twice.
 //! - `apply`: applies the changes after a snapshot, each exactly once (`journal`), with postponed `deadlines`.
 //! - `follow`, `aof`: read those changes from a server or from files.
+//! - `files`: checks and orders the files of one command.
 //! - `indexes`: copies the definitions of search indexes.
 //! - `source`, `replica`, `scan`, `shards`: the Redis side. `cluster`, `batch`: the other.
 
@@ -13,6 +14,7 @@ mod apply;
 pub(super) mod batch;
 mod cluster;
 mod deadlines;
+mod files;
 mod follow;
 mod indexes;
 pub(super) mod journal;
@@ -23,14 +25,11 @@ mod shards;
 mod source;
 mod translate;
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::bail;
 
-use self::aof::Aof;
-use self::cluster::{Cluster, Link};
+use self::cluster::Cluster;
 use self::deadlines::Postponed;
 pub(super) use self::deadlines::page;
 use self::load::Loader;
@@ -39,11 +38,8 @@ pub(super) use self::source::info_number;
 use self::translate::{SourceJson, Translator};
 use super::Access;
 use super::documents::warn_of_dapr;
-use super::location::{Input, Location, ReadAhead, after_scheme};
-use super::progress::{Observed, Progress, note, size, summary};
-use crate::node::status::redis_files::record_import;
-use crate::rdb::check_file;
-use crate::rdb::file::END_MARK_BYTES;
+use super::location::after_scheme;
+use super::progress::{Progress, note, summary};
 use crate::resp::Value;
 
 /// Load an RDB file or an AOF, or copy a running Redis, Valkey or Redis Cluster, into the cluster.
@@ -55,14 +51,16 @@ use crate::resp::Value;
 #[command(after_help = "Examples:
   dynamo admin import dump.rdb
   dynamo admin import /var/lib/redis/appendonlydir
+  dynamo admin import shard1/appendonlydir shard2/appendonlydir shard3/dump.rdb
   dynamo admin import s3://my-bucket/dump.rdb
   dynamo admin import redis://:PASSWORD@old-host:6379
   dynamo admin import --follow --source-cacert ca.crt rediss://old-host:6380")]
 pub(in crate::cli) struct ImportArgs {
-    /// An RDB file, an AOF or its directory, as a path or as `s3://BUCKET/PATH`. Or a server, as
-    /// `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in `SOURCE_REDISCLI_AUTH`.
+    /// An RDB file, an AOF or its directory, as a path or as `s3://BUCKET/PATH`; of a stopped Redis Cluster, one for
+    /// each shard. Or a server, as `redis[s]://[[USER:]PASSWORD@]HOST[:PORT]`. The password can also be in
+    /// `SOURCE_REDISCLI_AUTH`.
     #[arg(value_name = "FILE|URL", required_unless_present = "finish")]
-    source: Option<String>,
+    sources: Vec<String>,
     /// Keep applying the server's changes. Stop its writers and press Ctrl-C to finish. Needs an empty cluster.
     #[arg(long)]
     follow: bool,
@@ -76,7 +74,7 @@ pub(in crate::cli) struct ImportArgs {
     #[arg(long, conflicts_with = "finish")]
     one_shard: bool,
     /// Finish a `--follow` that was killed, without its server: restore the TTLs and remove its bookkeeping keys.
-    #[arg(long, conflicts_with_all = ["source", "follow", "flush"])]
+    #[arg(long, conflicts_with_all = ["sources", "follow", "flush"])]
     finish: bool,
     /// The CA certificates to trust for a `rediss://` source. By default, those of the system.
     #[arg(long, value_name = "FILE")]
@@ -188,9 +186,10 @@ fn import_source(
     cluster: &Cluster<'_>,
     translator: &mut Translator,
 ) -> anyhow::Result<()> {
-    match args.source.as_deref() {
-        None => follow::finish_killed(cluster, &mut translator.report)?,
-        Some(url) if url.contains("://") && after_scheme(url).is_none() => {
+    let is_url = |it: &String| it.contains("://") && after_scheme(it).is_none();
+    match args.sources.as_slice() {
+        [] => follow::finish_killed(cluster, &mut translator.report)?,
+        [url] if is_url(url) => {
             let source = Source::new(url, args, cluster)?;
             if source.has_json {
                 translator.json = SourceJson::Offered;
@@ -204,93 +203,16 @@ fn import_source(
                 source.copy_indexes(cluster, translator)?;
             }
         }
-        Some(_) if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
-        Some(_) if args.scan || args.one_shard => {
+        all if all.iter().any(is_url) => {
+            bail!(
+                "name one server, or several files; one node of a running Redis Cluster leads to all its shards"
+            )
+        }
+        _ if args.follow => bail!("--follow needs a running server: redis://HOST:PORT"),
+        _ if args.scan || args.one_shard => {
             bail!("--scan and --one-shard need a running server: redis://HOST:PORT")
         }
-        Some(path) => {
-            let location = Location::parse(Path::new(path))?;
-            let aof = Aof::open(&location);
-            if let Some(aof) = aof.with_context(|| format!("nothing was imported from {path}"))? {
-                cluster.ensure_transactions()?;
-                if args.flush {
-                    Link::new(cluster, 0).flush()?;
-                } else {
-                    Link::new(cluster, 0).ensure_empty("an AOF")?;
-                }
-                *translator = Translator::new(cluster.abilities.clone(), true);
-                aof.replay(cluster, translator)?;
-                // The cluster was empty, and only it knows which keys the commands have left.
-                match Link::new(cluster, 0).count_keys() {
-                    Ok(count) => translator.report.keys = count,
-                    Err(error) => note(&format!("`keys` counts only the snapshot: {error:#}")),
-                }
-            } else {
-                import_rdb(&location, cluster, translator, args.flush)?;
-            }
-            if let (Some(id), Some(file)) = (&cluster.id, location.local())
-                && let Err(error) = record_import(file, &id.plain())
-            {
-                note(&format!(
-                    "cannot record the import ({error}); remove {path} to end the doctor's warning"
-                ));
-            }
-        }
+        paths => files::import_files(paths, args.flush, cluster, translator)?,
     }
-    Ok(())
-}
-
-fn import_rdb(
-    location: &Location,
-    cluster: &Cluster<'_>,
-    translator: &mut Translator,
-    must_flush: bool,
-) -> anyhow::Result<()> {
-    let hint = || format!("cannot open {location} (for a server, write redis://HOST:PORT)");
-    let input = location.open().with_context(hint)?;
-    let mut file: Box<dyn BufRead> = match (&input, location.local()) {
-        (Some(input), _) => {
-            check(input).with_context(|| format!("nothing was imported from {location}"))?;
-            Box::new(input.reader(ReadAhead::Far))
-        }
-        // A pipe can be read only once, and has no length.
-        (None, Some(path)) => Box::new(BufReader::new(File::open(path).with_context(hint)?)),
-        (None, None) => bail!("{location} does not exist"),
-    };
-    let length = input.as_ref().map(Input::length);
-    ensure!(
-        !must_flush || length.is_some(),
-        "--flush needs a regular file, because a pipe cannot be checked before the cluster is emptied"
-    );
-    if let Some(bytes) = length {
-        cluster.warn_unless_it_holds(bytes);
-    }
-    let mut loader = Loader::new(cluster, translator, must_flush);
-    loader.snapshot(&mut file, length)?;
-    loader.finish()?;
-    let extra = io::copy(&mut file, &mut io::sink())?;
-    check_end(translator.report.bytes, extra).context("only the snapshot was imported")
-}
-
-/// Checks all of an RDB file before anything is imported.
-fn check(input: &Input) -> anyhow::Result<()> {
-    let (mut progress, mut done, length) = (Progress::start(), 0, input.length());
-    let observed = Observed(input.reader(ReadAhead::Far), |part: &[u8]| {
-        done += part.len() as u64;
-        progress.show(|| format!("checking: {} of {}", size(done), size(length)));
-        Ok(())
-    });
-    let end = check_file(BufReader::new(observed)).map_err(anyhow::Error::from_boxed)?;
-    check_end(end, length.saturating_sub(end))
-}
-
-/// Fails if data follows a snapshot that ends at the offset `end`.
-fn check_end(end: u64, extra: u64) -> anyhow::Result<()> {
-    // `redis-cli --rdb -` leaves the replication stream's end marker after the file.
-    ensure!(
-        extra == 0 || extra == END_MARK_BYTES as u64,
-        "{extra} bytes follow the snapshot, at offset {end}; if it is an append-only file, give the path of the \
-         unchanged file or of its directory"
-    );
     Ok(())
 }

@@ -53,6 +53,7 @@ mod seaweed;
 mod second_cluster;
 mod secrets;
 mod series;
+mod shards;
 mod shown;
 mod small_disk;
 mod sweep;

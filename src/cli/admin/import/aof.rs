@@ -8,6 +8,7 @@
 
 mod commands;
 mod manifest;
+mod neighbours;
 mod swaps;
 
 use std::io::{BufRead as _, Read as _};
@@ -15,6 +16,7 @@ use std::io::{BufRead as _, Read as _};
 use anyhow::{Context as _, ensure};
 
 use self::commands::Commands;
+pub(super) use self::neighbours::{Slots, bring_back};
 use self::swaps::Swaps;
 use super::apply::{Applier, Tail};
 use super::cluster::{Cluster, Link};
@@ -145,9 +147,32 @@ impl Aof {
         }))
     }
 
-    /// Loads the AOF into an empty cluster. `translator` must postpone expiry times.
+    /// Reads the files once more, for the slots of their keys.
+    pub(super) fn slots(&self) -> anyhow::Result<Slots> {
+        let mut slots = Slots::default();
+        for part in &self.parts {
+            let mut input = part.file.reader(ReadAhead::Far).take(part.end);
+            if part.start > 0 {
+                read_file(&mut input, |item| -> anyhow::Result<()> {
+                    if let Item::Piece(piece) = item {
+                        slots.add_key(piece.key);
+                    }
+                    Ok(())
+                })?;
+            }
+            let mut commands = Commands::new(input, part.start);
+            while let Some(words) = commands.read()? {
+                slots.add_command(&words);
+            }
+        }
+        Ok(slots)
+    }
+
+    /// Loads the AOF into a cluster that has no key in its `slots`, or without them no key at all. `translator` must
+    /// postpone expiry times, and the caller restores them.
     pub(super) fn replay<'a>(
         mut self,
+        slots: Option<&Slots>,
         cluster: &'a Cluster<'a>,
         translator: &'a mut Translator,
     ) -> anyhow::Result<()> {
@@ -184,11 +209,7 @@ impl Aof {
             while let Some(mut words) = commands.read()? {
                 if self.swaps.redirect(&mut words, &mut selected) {
                     tail.position.database = self.swaps.get(selected);
-                    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    // For an AOF, the position counts commands instead of bytes.
-                    let is_taken = applier.take(&words, 1, &mut tail)?;
-                    // The applier declines only SWAPDB, and `redirect` has consumed every valid one.
-                    ensure!(is_taken, "a SWAPDB is malformed");
+                    apply(&mut applier, &words, slots, &mut tail)?;
                 }
                 progress
                     .show(|| format!("replaying: {} of {}", size(commands.offset), size(part.end)));
@@ -200,8 +221,32 @@ impl Aof {
         for (what, why) in &self.gaps {
             applier.translator.report.skip(what, why);
         }
-        applier.finish()
+        Ok(())
     }
+}
+
+fn apply(
+    applier: &mut Applier<'_>,
+    words: &[Vec<u8>],
+    slots: Option<&Slots>,
+    tail: &mut Tail,
+) -> anyhow::Result<()> {
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let is = |name: &[u8]| {
+        words
+            .first()
+            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    };
+    if let Some(slots) = slots.filter(|_| is(b"FLUSHALL") || is(b"FLUSHDB")) {
+        applier.commit(&mut tail.changes, &tail.position)?;
+        let only = is(b"FLUSHDB").then_some(tail.position.database);
+        return slots.flush(&mut applier.journal.link, only);
+    }
+    // For an AOF, the position counts commands instead of bytes.
+    let is_taken = applier.take(&words, 1, tail)?;
+    // The applier declines only SWAPDB, and `redirect` has consumed every valid one.
+    ensure!(is_taken, "a SWAPDB is malformed");
+    Ok(())
 }
 
 /// Whether a file starts with a command, or with the snapshot that precedes the commands before Redis 7.0.

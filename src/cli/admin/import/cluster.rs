@@ -83,7 +83,8 @@ fn may_run_transactions(mut client: Client) -> anyhow::Result<bool> {
 fn outage_note(error: &anyhow::Error, partitions: usize, nodes: usize) -> String {
     let warning = if partitions == 1 && nodes > 1 {
         "\nwarning: this cluster has one partition, so a batch can take effect twice if a node has failed or is cut \
-         off; unless all keys are strong, run the import again with --flush once all nodes are up"
+         off; unless all keys are strong, start over with --flush once all nodes are up, and import every \
+         source again"
     } else {
         ""
     };
@@ -382,15 +383,14 @@ impl<'a> Link<'a> {
         Ok(())
     }
 
-    /// Fails if the cluster has keys. `what` names the kind of import that cannot have them.
-    pub(super) fn ensure_empty(&mut self, what: &str) -> anyhow::Result<()> {
+    /// The first database that has keys.
+    pub(super) fn used_database(&mut self) -> anyhow::Result<Option<u64>> {
         for database in 0..self.cluster.abilities.databases {
-            ensure!(
-                self.ask(database, &[b"DBSIZE"])? == Value::Integer(0),
-                "{what} needs an empty cluster, but database {database} has keys; add --flush to delete them all"
-            );
+            if self.ask(database, &[b"DBSIZE"])? != Value::Integer(0) {
+                return Ok(Some(database));
+            }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Counts the keys of all databases. DBSIZE would include those that have just expired.

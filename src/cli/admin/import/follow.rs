@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::Report;
 use super::apply::{Applier, Tail, finish};
@@ -78,8 +78,12 @@ pub(super) fn follow<'a>(
         Contents::Inherited
     } else if may_flush {
         Contents::Disposable
+    } else if let Some(database) = journal.link.used_database()? {
+        bail!(
+            "--follow needs an empty cluster, but database {database} has keys. To add to them, as with a further \
+             shard, import without --follow. --flush would delete them all, also those of earlier imports"
+        );
     } else {
-        journal.link.ensure_empty("--follow")?;
         Contents::Empty
     };
     // The earlier import may have left the documents for its end.

@@ -30,7 +30,7 @@ const COUNTER: &[u8] = b"dynamo:import:count";
 #[error(
     "the keys dynamo:import:* have changed unexpectedly: another import has taken over, a client has written or \
      flushed them, or a batch took effect twice in a network partition; unless another import is running, start \
-     over with --flush"
+     over with --flush, and import every source again"
 )]
 struct Disturbed;
 

@@ -87,6 +87,11 @@ impl Translator {
         }
     }
 
+    /// No more changes follow, and the postponed expiry times are restored.
+    pub(super) fn end_changes(&mut self) {
+        (self.is_following, self.postponed) = (false, Postponed::default());
+    }
+
     /// Formats an expiry time as an argument, and postpones it if changes follow.
     fn deadline(&mut self, owner: Owner, at: WallMs) -> Vec<u8> {
         if !self.is_following {
