@@ -1,16 +1,15 @@
-"""Times how long after the last write `dynamo admin mirror` ends, from the recipe's cluster into a sharded one.
+"""Times the pause of `dynamo admin mirror --switch`, from the recipe's cluster into a sharded one.
 
     python3 benches/mirror.py --binary target/dist/dynamo
 
-Each cluster has three nodes. A client overwrites random strong keys of 100 bytes throughout the copy, and for
-`--seconds` after it. The benchmark then interrupts the mirror, and reads every key back from the target.
+Each cluster has three nodes. A client overwrites random strong keys of 100 bytes throughout. Once the source closes its
+connection, it repeats its last batch on the target. The benchmark then reads every key back from the target.
 """
 
 import argparse
 import contextlib
 import importlib
 import random
-import signal
 import subprocess
 import tempfile
 import time
@@ -57,8 +56,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, default="target/dist/dynamo")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--rate", type=int, default=2_000, help="writes per second")
-    parser.add_argument("--seconds", type=int, default=30)
-    parser.add_argument("--timeout", type=int, default=3_600, help="seconds for the first copy")
+    parser.add_argument("--timeout", type=int, default=3_600, help="seconds until the switch")
     options = parser.parse_args()
     binary, values = str(options.binary.resolve()), [b""] * options.keys
     batches = [list(range(first, min(first + BATCH, options.keys))) for first in range(0, options.keys, BATCH)]
@@ -68,28 +66,32 @@ def main() -> None:
         client, log = source.client(), root / "log"
         for batch in batches:
             write(client, values, batch)
-        command = [*admin(binary, source), "mirror", str(root / "sharded")]
+        command = [*admin(binary, source), "mirror", "--switch", str(root / "sharded")]
         mirror = subprocess.Popen(command, stderr=stack.enter_context(log.open("w")))
         stack.callback(mirror.kill)
-        began = copied = stopped = time.monotonic()
-        writes = 0
-        while stopped < copied + options.seconds and mirror.poll() is None:
+        began = copied = answered = time.monotonic()
+        writes, longest, has_moved = 0, 0.0, False
+        while not has_moved:
             time.sleep(0.01)
             due = min(BATCH, int((time.monotonic() - began) * options.rate) - writes)
-            write(client, values, random.choices(range(options.keys), k=due))
-            writes, stopped = writes + due, time.monotonic()
+            numbers = random.choices(range(options.keys), k=max(due, 1))
+            try:
+                write(client, values, numbers)
+            except OSError:
+                client, has_moved = target.client(), True
+                write(client, values, numbers)
+            now = time.monotonic()
+            writes, longest, answered = writes + len(numbers), max(longest, now - answered), now
             if "following" not in log.read_text():
-                copied = stopped
-                if copied > began + options.timeout:
-                    raise RuntimeError(f"the mirror does not catch up:\n{log.read_text()}")
-        mirror.send_signal(signal.SIGINT)
+                copied, longest = now, 0.0
+            if now > began + options.timeout or mirror.poll():
+                raise RuntimeError(f"the mirror does not switch:\n{log.read_text()}")
         if mirror.wait() != 0:
             raise RuntimeError(log.read_text())
-        agreed, reader = time.monotonic(), target.client()
-        if [value for batch in batches for value in reader.call("MGET", *batch)] != values:
+        if [value for batch in batches for value in client.call("MGET", *batch)] != values:
             raise RuntimeError("the target differs")
-        print(f"copied {options.keys:,} keys in {copied - began:.1f} s, at {writes / (stopped - began):,.0f} writes/s")
-        print(f"both sides agreed {agreed - stopped:.1f} s after the last write")
+        print(f"copied {options.keys:,} keys in {copied - began:.1f} s, at {writes / (now - began):,.0f} writes/s")
+        print(f"{log.read_text().count('paused')} pauses; the longest time without a reply was {longest:.1f} s")
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@
 //! - `cluster_time`: the time on which the members' clocks agree.
 //! - `codec`: the encoding of their messages.
 //! - `collection_sync`: element-level repair of a large collection.
+//! - `fence`: what a node admits while its clients move to another cluster.
 //! - `gc`: the watermark of tombstone garbage collection.
 //! - `hints`: hinted handoff.
 //! - `missed_keys`: keys that a replica missed when no fallback existed.
@@ -25,6 +26,7 @@ pub(crate) mod codec;
 pub mod collection_sync;
 pub(crate) mod copies;
 pub(crate) mod disk_limit;
+pub(crate) mod fence;
 pub mod gc;
 pub mod hints;
 pub mod missed_keys;

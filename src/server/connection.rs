@@ -46,6 +46,7 @@ impl Connection {
             awaits_element: false,
             departure: None,
             closes_after: None,
+            read_under: 0,
         };
         Self {
             worker,

@@ -30,6 +30,7 @@ use crate::config::memory_at_start;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
+use crate::node::clients::fence::Fence;
 use crate::node::clients::isolation::watch_isolation;
 use crate::node::clients::message_bus::Bus;
 use crate::node::clients::one_address::follow_seat;
@@ -78,6 +79,7 @@ pub(super) async fn housekeeping(worker: Rc<Worker>) {
         record_traffic(&node);
         node.clients.follow_lines();
         watch_isolation(&node);
+        Fence(&node).watch();
         follow_seat(&node);
         PolicyAdvisor::of(&node).watch();
         node.stats.audit.report_omitted(node.mono_ms());

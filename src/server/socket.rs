@@ -18,6 +18,7 @@ use crate::commands::acl;
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, end_with_next};
 use crate::node::clients::departures::Departure;
+use crate::node::clients::fence::{Fence, Verdict};
 use crate::resp::MAX_REQUEST_BYTES;
 use crate::session::{Confirmation, Session, Turn};
 use crate::worker::Worker;
@@ -53,6 +54,8 @@ pub(super) struct Socket {
     pub(super) departure: Option<Departure>,
     /// No further request runs. The connection ends this long after its last reply.
     pub(super) closes_after: Option<Duration>,
+    /// The fence's seal from when the unanswered requests were read.
+    pub(super) read_under: u64,
 }
 
 /// What the rules for replies need to know about those that leave together.
@@ -107,6 +110,7 @@ impl Socket {
             }
             if let Some(read) = self.read(&mut pipeline.input).await {
                 session.confirmation = Confirmation::Missing;
+                self.read_under = Fence(&self.worker.node).seal_id();
                 return read.map(|bytes| bytes > 0);
             }
         }
@@ -212,6 +216,9 @@ impl Socket {
         output: &mut Vec<u8>,
         replies: Replies,
     ) -> io::Result<bool> {
+        if Fence(&self.worker.node).seal_id() != 0 && !output.is_empty() {
+            Box::pin(self.await_fence(session, output)).await;
+        }
         self.withhold(session, output, replies.has_waited);
         if session.is_tracking && (!output.is_empty() || replies.unexecuted.is_some()) {
             append_invalidations(&self.worker.node, session, output).await;
@@ -224,6 +231,21 @@ impl Socket {
             && end_with_next(&self.stream).is_ok();
         self.write(session, output).await?;
         Ok(!is_last && self.closes_after.is_none())
+    }
+
+    /// Holds the replies to requests from before the node's seal. If the cluster is fenced meanwhile, they are dropped
+    /// and the connection ends, because its successor may lack those writes.
+    #[cold]
+    async fn await_fence(&mut self, session: &Session, output: &mut Vec<u8>) {
+        loop {
+            match Fence(&self.worker.node).judge_reply(&session.handle, self.read_under) {
+                Verdict::Pass => return,
+                Verdict::Wait => self.worker.node.hold().await,
+                Verdict::Refuse => break,
+            }
+        }
+        output.clear();
+        self.closes_after = Some(Duration::ZERO);
     }
 
     /// Sends a piece of the file that SYNC asks for, which is no reply.

@@ -8,19 +8,23 @@
 //! - `keys`: makes a key of the target equal to that of the source. `content` compares them.
 //! - `definitions`: the same for libraries, policies, indexes and users.
 //! - `agreement`: decides when a pass is due, and when both sides agree.
+//! - `cutover`: decides the steps of `--switch`. `switch` sends them.
 
 mod agreement;
 mod content;
+mod cutover;
 mod definitions;
 mod endpoint;
 mod feed;
 mod keys;
 mod pass;
+mod switch;
 mod undone;
 mod watch;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
@@ -28,11 +32,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use self::agreement::Agreement;
+use self::cutover::Round;
 use self::definitions::{Definitions, TargetKind};
 use self::endpoint::{Endpoint, Refused, used_databases};
 use self::feed::{Changes, Feed};
 use self::keys::{Copier, Side, Tally};
 use self::pass::Pass;
+use self::switch::{Start, Switch, SwitchArgs, hand_over};
 use self::watch::Watch;
 use super::Access;
 use super::capacity::{Capacity, Loss};
@@ -45,6 +51,7 @@ use super::switch::watch_signals;
 use super::url::Url;
 use crate::cli::client::{Client, TlsArgs};
 use crate::cli::init::folder::{AUTHORITY, Folder, PENDING};
+use crate::node::clients::fence::Role;
 use crate::resp::{ErrorCode, Value};
 
 /// The pause while there is nothing to do, and that before a new connection.
@@ -56,11 +63,13 @@ const SURVEY_MS: u64 = 5_000;
 
 /// Copy this cluster into another cluster or into Redis, and follow its changes.
 ///
-/// To switch over, stop the writers and press Ctrl-C. The command ends once both sides agree. Whatever it cannot carry
-/// is named on standard error, and makes the exit code 2. Nothing else may write to the target while it runs.
+/// To switch over, pass --switch, or else stop the writers and press Ctrl-C. The command ends once both sides agree.
+/// Whatever it cannot carry is named on standard error, and makes the exit code 2. Nothing else may write to the target
+/// while it runs.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:
   dynamo admin mirror bigger
+  dynamo admin mirror --switch --then ./move-balancers bigger
   dynamo admin mirror redis://:PASSWORD@new-host:6379
   dynamo admin mirror --overwrite --target-cacert ca.crt rediss://new-host:6379")]
 pub(in crate::cli) struct MirrorArgs {
@@ -77,6 +86,8 @@ pub(in crate::cli) struct MirrorArgs {
     /// A file with the client certificate for the target, and its private key.
     #[arg(long, value_name = "FILE")]
     target_cert: Option<PathBuf>,
+    #[command(flatten)]
+    switching: SwitchArgs,
 }
 
 impl MirrorArgs {
@@ -131,7 +142,7 @@ pub(super) fn mirror(
     args: &MirrorArgs,
 ) -> anyhow::Result<(Value, bool)> {
     let (target_access, addresses) = args.target()?;
-    let source = Endpoint::discover("source", access, vec![address.to_owned()])?;
+    let mut source = Endpoint::discover("source", access, vec![address.to_owned()])?;
     let mut target = Endpoint::discover("target", &target_access, addresses)?;
     ensure!(
         source.is_dynamo(),
@@ -141,6 +152,16 @@ pub(super) fn mirror(
         source.cluster != target.cluster,
         "the target is the cluster itself"
     );
+    let start = args
+        .switching
+        .switch
+        .then(|| Start::find(&mut source, &mut target));
+    let start = start.transpose()?;
+    if start == Some(Start::Opened) {
+        hand_over(&args.switching, &mut source, &mut target)?;
+        return Ok((summary(&[("copied", 0)]), false));
+    }
+    target.final_role = target.is_dynamo().then(|| Role::Succeeded(source.id()));
     super::cluster_time::adopt(&mut access.connect_first(address)?)?;
     let folder = Path::new(&args.target);
     // `dynamo init --from` gives a successor the source's login, and its update waits for the mirror.
@@ -158,10 +179,12 @@ pub(super) fn mirror(
     let used = used_databases(client, 0..target.databases).context("the target")?;
     databases.extend(used.iter().copied());
     ensure!(
-        args.overwrite || used.is_empty(),
+        args.overwrite || used.is_empty() || start.is_some_and(|it| it != Start::Fresh),
         "the target has keys; add --overwrite to replace them, and to delete those that this cluster lacks"
     );
     let receipt = Receipt::begin(folder, target.cluster.as_ref())?;
+    let switch = start.map(|it| Switch::begin(&args.switching, it, &source, &mut target));
+    let switch = switch.transpose()?;
     let mut mirror = Mirror {
         definitions: Definitions::new(kind, &target_access),
         capacity: Capacity::read(client, &target_access)?,
@@ -178,38 +201,30 @@ pub(super) fn mirror(
         last_error: String::new(),
     };
     mirror.prepare()?;
-    let is_finishing =
-        watch_signals("aborted: the target may differ; to continue, add --overwrite")?;
-    let followed = mirror.run(&is_finishing);
+    let mut finish = match switch {
+        Some(switch) => Finish::Switch(switch),
+        None => Finish::Signal(watch_signals(
+            "aborted: the target may differ; to continue, add --overwrite",
+        )?),
+    };
+    let followed = mirror.run(&mut finish);
     let ending = followed
         .inspect_err(|error| mirror.capacity.explain_refusal(error, mirror.tally.copied))?;
-    let mut loss = mirror
-        .capacity
-        .loss(&target_access, mirror.target.address());
-    if loss.explanation.is_none() {
-        loss = mirror.eviction.take().unwrap_or(loss);
+    let mut paused_ms = None;
+    if let Finish::Switch(switch) = finish {
+        hand_over(&args.switching, &mut mirror.source, &mut mirror.target)?;
+        paused_ms = switch.paused_ms.map(|it| mirror.progress.elapsed_ms() - it);
     }
-    let skipped = mirror.skipped();
-    note(match &loss.explanation {
-        Some(explanation) => explanation,
-        None if ending == Ending::Unconfirmed => {
-            "finished, but the target may differ: one of its members does not answer, which can hide other clients' \
-             writes; start or replace that member, and run the mirror again with --overwrite"
-        }
-        None if skipped > 0 => "finished, but the target lacks what was skipped",
-        None => "finished: the target has every write of the source",
-    });
-    let figures = summary(&[
-        ("copied", mirror.tally.copied),
-        ("deleted", mirror.tally.deleted),
-        ("skipped", skipped),
-        ("evicted", loss.evicted),
-        ("passes", mirror.agreement.passes),
-        ("elapsed_ms", mirror.progress.elapsed_ms()),
-    ]);
-    let is_incomplete = skipped > 0 || loss.explanation.is_some() || ending == Ending::Unconfirmed;
+    let (figures, is_incomplete) = mirror.report(ending, paused_ms);
     receipt.issue_unless(is_incomplete)?;
     Ok((figures, is_incomplete))
+}
+
+/// What stops the writers of the source.
+enum Finish<'a> {
+    /// The operator, who then sends a signal.
+    Signal(Arc<AtomicBool>),
+    Switch(Switch<'a>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -262,10 +277,41 @@ impl Mirror<'_> {
         (self.tally.skipped() + self.definitions.skipped()) as u64
     }
 
+    /// Says how the mirror has ended. Returns the figures, and whether the target lacks anything.
+    fn report(mut self, ending: Ending, paused_ms: Option<u64>) -> (Value, bool) {
+        let mut loss = self
+            .capacity
+            .loss(self.target.access, self.target.address());
+        if loss.explanation.is_none() {
+            loss = self.eviction.take().unwrap_or(loss);
+        }
+        let skipped = self.skipped();
+        note(match &loss.explanation {
+            Some(explanation) => explanation,
+            None if ending == Ending::Unconfirmed => {
+                "finished, but the target may differ: one of its members does not answer, which can hide other \
+                 clients' writes; start or replace that member, and run the mirror again with --overwrite"
+            }
+            None if skipped > 0 => "finished, but the target lacks what was skipped",
+            None => "finished: the target has every write of the source",
+        });
+        let mut figures = vec![
+            ("copied", self.tally.copied),
+            ("deleted", self.tally.deleted),
+            ("skipped", skipped),
+            ("evicted", loss.evicted),
+            ("passes", self.agreement.passes),
+            ("elapsed_ms", self.progress.elapsed_ms()),
+        ];
+        figures.extend(paused_ms.map(|it| ("paused_ms", it)));
+        let lacks = skipped > 0 || loss.explanation.is_some();
+        (summary(&figures), lacks || ending == Ending::Unconfirmed)
+    }
+
     /// Follows the source through failures of either side.
-    fn run(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<Ending> {
+    fn run(&mut self, finish: &mut Finish<'_>) -> anyhow::Result<Ending> {
         loop {
-            match self.follow(is_finishing) {
+            match self.follow(finish) {
                 Err(error) if !error.is::<Refused>() => {
                     let text = format!("reconnecting: {error:#}");
                     if text != self.last_error {
@@ -283,8 +329,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Runs until a connection fails, or until the operator has asked to finish and no key differs.
-    fn follow(&mut self, is_finishing: &AtomicBool) -> anyhow::Result<Ending> {
+    /// Runs until a connection fails, or until the writers have stopped and no key differs.
+    fn follow(&mut self, finish: &mut Finish<'_>) -> anyhow::Result<Ending> {
         // The feed opens first, so that it reports every change that a read has missed.
         let mut feed = Feed::open(self.source.connect()?)?;
         let mut watch = Watch::open(&mut self.target)?;
@@ -298,10 +344,14 @@ impl Mirror<'_> {
         let mut surveyed_ms = self.progress.elapsed_ms();
         loop {
             let now_ms = self.progress.elapsed_ms();
-            let is_last = is_finishing.load(Ordering::Relaxed);
-            if is_last {
-                self.agreement.note_stop(now_ms);
+            match finish {
+                Finish::Signal(flag) if flag.load(Ordering::Relaxed) => {
+                    self.agreement.note_stop(now_ms)
+                }
+                Finish::Signal(_) => {}
+                Finish::Switch(switch) => self.agreement.set_stop(switch.cutover.stop_ms()),
             }
+            let is_last = self.agreement.has_stopped();
             let may_finish = is_last && self.agreement.is_reached(now_ms);
             if may_finish || now_ms >= surveyed_ms + SURVEY_MS {
                 self.survey(&mut copier.source, &mut copier.target)?;
@@ -325,15 +375,26 @@ impl Mirror<'_> {
                 }
             }
             self.copy(copier, &changes.keys)?;
-            if may_finish && self.agreement.is_reached(now_ms) {
-                if lacks_member {
-                    return Ok(Ending::Unconfirmed);
-                }
-                if watch.is_blind() || self.agreement.is_target_watched(now_ms) {
-                    return Ok(Ending::Agreed);
+            let is_reached = may_finish && self.agreement.is_reached(now_ms);
+            let is_watched = watch.is_blind() || self.agreement.is_target_watched(now_ms);
+            let has_agreed = is_reached && is_watched && !lacks_member;
+            match finish {
+                Finish::Signal(_) if has_agreed => return Ok(Ending::Agreed),
+                Finish::Signal(_) if is_reached && lacks_member => return Ok(Ending::Unconfirmed),
+                Finish::Signal(_) => self.announce(now_ms, is_last, &watch),
+                Finish::Switch(switch) => {
+                    let is_short = switch.cutover.is_short(self.progress.elapsed_ms() - now_ms);
+                    let round = Round {
+                        began_ms: now_ms,
+                        is_close: self.agreement.is_following() && is_watched && is_short,
+                        has_agreed,
+                    };
+                    if self.advance(switch, round)? {
+                        return Ok(Ending::Agreed);
+                    }
                 }
             }
-            self.show(now_ms, is_last, &watch);
+            self.show(now_ms);
             if self.pass.is_none() && changes.keys.is_empty() {
                 sleep(POLL);
             }
@@ -440,8 +501,28 @@ impl Mirror<'_> {
         self.definitions.copy(source, target)
     }
 
-    /// Shows the state after a round that has copied all changes up to `began_ms`.
-    fn show(&mut self, began_ms: u64, is_finishing: bool, watch: &Watch) {
+    fn advance(&mut self, switch: &mut Switch<'_>, round: Round) -> anyhow::Result<bool> {
+        let message = match (self.agreement.is_following(), self.agreement.passes) {
+            (true, _) => "following: the switch begins once the lag is small enough for --pause-ms",
+            (false, 0) => "copying all keys",
+            (false, _) => {
+                "comparing all keys again, after a gap in the feed; the switch needs all members of both sides"
+            }
+        };
+        if std::mem::replace(&mut self.announced, message) != message
+            && switch.cutover.is_following()
+        {
+            note(message);
+        }
+        let (lacks, target_id) = (
+            self.skipped() > 0 || self.eviction.is_some(),
+            self.target.id(),
+        );
+        switch.advance(&mut self.source, &target_id, round, lacks, &self.progress)
+    }
+
+    /// Names the state after a round that has copied all changes up to `began_ms`, if that state is new.
+    fn announce(&mut self, began_ms: u64, is_finishing: bool, watch: &Watch) {
         let agrees = self.agreement.is_reached(began_ms)
             && self.agreement.is_target_watched(began_ms)
             && !watch.is_blind();
@@ -462,6 +543,9 @@ impl Mirror<'_> {
         if std::mem::replace(&mut self.announced, message) != message && !is_finishing {
             note(message);
         }
+    }
+
+    fn show(&mut self, began_ms: u64) {
         let lag_ms = self.progress.elapsed_ms() - began_ms;
         let Tally {
             copied, deleted, ..

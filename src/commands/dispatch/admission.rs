@@ -3,11 +3,13 @@
 
 use super::{Dispatch, Ended, lookup, unknown};
 use crate::commands::elsewhere::Elsewhere;
+use crate::commands::ring::{Fenced, check_fence};
 use crate::commands::{
     Command, CommandError, Trait, audit, cluster, is_script, scripting, transaction,
 };
 use crate::membership::Capability;
 use crate::node::Node;
+use crate::node::clients::fence::Fence;
 use crate::resp::{Argv, Reply};
 use crate::session::{ScriptSearch, Session};
 
@@ -31,6 +33,15 @@ impl<E: Elsewhere> Dispatch<'_, E> {
                 error = transaction::abort(session, &error);
             }
             return Err(self.refuse_at_entry(session, command, argv, &error, out));
+        }
+        if Fence(self.node).seal_id() != 0
+            && let Err(fenced) = check_fence(self.node, session, command)
+        {
+            return Err(match fenced {
+                Fenced::Wait => Ended::Hold,
+                Fenced::Close => Ended::Close,
+                Fenced::Refuse(why) => self.refuse_at_entry(session, command, argv, &why, out),
+            });
         }
         if (session.handle.is_cluster_client
             || self.node.steering.isolation.disconnects(&session.handle))

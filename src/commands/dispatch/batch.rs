@@ -17,6 +17,7 @@ use crate::commands::{
 };
 use crate::membership::Capability;
 use crate::node::Node;
+use crate::node::clients::fence::Fence;
 use crate::resp::{Argv, OwnedArgv};
 use crate::session::{Quorum, ReplyMode, Session, TrackingMode};
 
@@ -206,6 +207,7 @@ fn may_batch(node: &Node, session: &Session) -> bool {
         && !session.handle.is_cluster_client
         && (session.queue.is_none() || session.watched.is_empty())
         && !node.steering.isolation.disconnects(&session.handle)
+        && Fence(node).lets_write(&session.handle)
         && node.routing().has_transactions()
 }
 

@@ -6,6 +6,7 @@ mod backup;
 mod cut;
 mod doctor;
 mod explain;
+mod fence;
 mod others;
 mod plan;
 mod repair;
@@ -15,6 +16,7 @@ mod table;
 
 pub use backup::write_page;
 pub(in crate::commands) use backup::{opens_bulk, versioned_key};
+pub(in crate::commands) use fence::{Fenced, check_fence};
 pub(crate) use others::check_report;
 pub use plan::write_plan;
 pub(super) use table::COMMANDS;

@@ -5,6 +5,7 @@ use super::report::{
 };
 use super::{age_ms, name, name_at, name_of};
 use crate::commands::{Context, Flow, Outcome};
+use crate::node::clients::fence::Fence;
 use crate::node::control::rebalance::{Held, Report, Step};
 use crate::node::repair::hints::Kept;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
@@ -106,6 +107,8 @@ pub(super) fn status(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
         last_backup_age_ms: backups.age_ms(now),
         backup_job: IfAny(Some(backups.describe_job().to_owned())),
         serves: IfAny(Some(service.describe())),
+        fence: IfAny(Some(Fence(node).role().to_string()).filter(|it| !it.is_empty())),
+        seal: IfAny(Fence(node).shown_seal().map(|it| format!("{it:016x}"))),
     };
     status.write(&mut context.reply);
     Ok(Flow::Done)

@@ -1,6 +1,6 @@
 //! Command table for RING.
 
-use super::{activity, backup, cut, doctor, explain, others, plan, repair, status};
+use super::{activity, backup, cut, doctor, explain, fence, others, plan, repair, status};
 use crate::commands::{
     Arg, ArgKind, Broadcast, Cells, CommandSpec, Flag, Group, KeySpec, Plan, Semantics, Trait, help,
 };
@@ -12,8 +12,8 @@ const RING: CommandSpec = CommandSpec {
 
 const CHANGES: &[Flag] = &[Flag::Admin, Flag::Noscript];
 
-/// RING BACKUP waits for its page, so it cannot run in a transaction.
-const BACKUP_FLAGS: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
+/// These commands wait before they reply, so they cannot run in a transaction.
+const WAITS: &[Flag] = &[Flag::Admin, Flag::Noscript, Flag::NoMulti];
 
 const ONE_WRITE: KeySpec = KeySpec::one(2, &["RW", "update"]);
 
@@ -280,7 +280,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
         CommandSpec {
             name: "backup",
             arity: 3,
-            flags: BACKUP_FLAGS,
+            flags: WAITS,
             summary: "Internal: takes a snapshot or returns a page of records, for `dynamo admin backup`.",
             complexity: "O(N), N records of the page; the first page of a partition also O(K), K keys in memory",
             args: &[Arg::one_of(
@@ -317,6 +317,26 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             )],
             traits: &[Trait::Audited],
             run: backup::last_backup,
+            ..RING
+        },
+        CommandSpec {
+            name: "fence",
+            arity: -3,
+            flags: WAITS,
+            summary: "Pauses this node's writes, or closes or opens the cluster, for a switch to another cluster.",
+            args: &[Arg::one_of(
+                "step",
+                &[
+                    Arg::integer("milliseconds").with("PAUSE"),
+                    Arg::word("resume", "RESUME"),
+                    Arg::string("source-id").with("AWAIT"),
+                    Arg::string("predecessor-id").with("SUCCEED"),
+                    Arg::string("target-id").with("RETIRE"),
+                    Arg::word("lift", "LIFT"),
+                ],
+            )],
+            traits: &[Trait::Audited],
+            run: fence::fence,
             ..RING
         },
         CommandSpec {

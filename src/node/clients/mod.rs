@@ -9,6 +9,7 @@
 //! - `tracking`: client-side caching.
 //! - `slot_map`, `sentinel`: the ring as cluster clients and Sentinel clients see it.
 //! - `isolation`: when those clients should leave this node.
+//! - `fence`: when all clients must leave this cluster.
 //! - `one_address`: which node a load balancer should choose.
 //! - `lease`: which connections a load balancer may have given up.
 //! - `departures`: clients that left while their writes were held.
@@ -21,6 +22,7 @@ pub(crate) mod blocked_calls;
 pub(crate) mod channel_pins;
 pub(crate) mod denial_log;
 pub(crate) mod departures;
+pub(crate) mod fence;
 pub(crate) mod functions;
 pub(crate) mod guessed_writes;
 pub(crate) mod isolation;
@@ -52,6 +54,7 @@ pub(crate) struct Steering {
     pub(crate) handovers: slot_map::Handovers,
     /// Whether clients should leave this node.
     pub(crate) isolation: isolation::Isolation,
+    fence: fence::FenceState,
     following: one_address::Following,
     /// Which connections may still run requests.
     client_lease: lease::LeaseState,

@@ -33,6 +33,7 @@ use crate::env::progress::Progress;
 use crate::membership::{self, Capability, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
 use crate::node::bootstrap::policies_of;
+use crate::node::clients::fence::{FENCE_FACT, Fence};
 use crate::node::keyspace::policy::{Policies, Policy};
 use crate::types::{ColdCollect as _, Database, Hlc, ShellWord};
 
@@ -228,13 +229,15 @@ pub(crate) fn database_count(facts: &membership::Facts) -> Option<u8> {
     text.parse().ok()
 }
 
-/// The facts that a new member begins with: the strong policies, `cluster.documents`, and a number of databases above
-/// the default.
+/// The facts that a new member begins with: the strong policies, `cluster.documents`, the fence, and a number of
+/// databases above the default.
 pub(crate) fn joining_facts(
     facts: &membership::Facts,
 ) -> impl Iterator<Item = (&Bytes, &membership::Fact)> {
     let has_many = database_count(facts).is_some_and(|count| count > Database::CLASSIC_COUNT);
-    let is_needed = move |name: &Bytes| *name == DOCUMENTS || (has_many && *name == DATABASES);
+    let is_needed = move |name: &Bytes| {
+        *name == DOCUMENTS || *name == FENCE_FACT || (has_many && *name == DATABASES)
+    };
     let settings = facts.iter().filter(move |(name, _)| is_needed(name));
     settings.chain(strong_facts(facts))
 }
@@ -316,6 +319,7 @@ impl Node {
             + u64::from(membership::staged::is_placement_staged(facts));
         self.facts.staged.store(staged, Ordering::Relaxed);
         self.facts.last_backup.learn(facts);
+        Fence(self).learn(facts);
         // Tombstone GC needs the lowest W that the clients of each member have chosen.
         *self.keyspace.floors.announced_ws.lock() = membership::staged::least_ws(facts);
         let one_at_a_time = self.changing.lock();

@@ -2,7 +2,7 @@
 //!
 //! `Node::readiness` gives the first reason against it, in this order:
 //!
-//! 1. The node is being taken out of service, its storage does not work, or it knows no layout.
+//! 1. The node is being taken out of service or is fenced, its storage does not work, or it knows no layout.
 //! 2. It lacks data: it is *rebuilding* lost partitions from other owners, replacing a member, or *warming* (loading
 //!    its cache and indexes).
 //! 3. It is *cut off* from too many peers, as `node/replication/service.rs` judges. Only a lasting verdict counts, so
@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::Mutex;
 
 use crate::node::Node;
+use crate::node::clients::fence::Fence;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::node::replication::service::{ClientPriority, Service};
 use crate::node::status::obstacles::{Effect, present_obstacles};
@@ -79,6 +80,9 @@ impl Node {
     fn check_own_state(&self) -> Result<(), String> {
         if self.draining.load(Relaxed) {
             return Err("draining".to_owned());
+        }
+        if let Some(why) = Fence(self).why_closed() {
+            return Err(format!("fenced: {why}"));
         }
         if self.drained.load(Relaxed) {
             return Err("drained; RING UNDRAIN puts the node back in service".to_owned());

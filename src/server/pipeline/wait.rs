@@ -10,6 +10,7 @@ use crate::commands::{Wait, audit};
 use crate::env::clock::sleep;
 use crate::env::net::has_ended;
 use crate::node::clients::departures::give_way_to_departed;
+use crate::node::clients::fence::Fence;
 use crate::node::keyspace::eviction::quorum::Evidence;
 use crate::replication::Split;
 use crate::resp::Reply;
@@ -104,9 +105,11 @@ impl Pipeline {
     }
 
     /// Pauses a held command. A client that has left meanwhile may have written on a new connection. So CLIENT PAUSE
-    /// drops its old write, as in Redis, and so does a node that is cut off. After a disk stall, that write runs first.
+    /// drops its old write, as in Redis, and so do a fence and a node that is cut off. After a disk stall, that write
+    /// runs first.
     async fn hold(&mut self, session: &mut Session, socket: &mut Socket) {
         let were_writes_held = self.worker.node.holds(true, false);
+        let was_sealed = Fence(&self.worker.node).seal_id() != 0;
         let was_cut_off = self
             .worker
             .node
@@ -119,8 +122,8 @@ impl Pipeline {
         self.pause(session).await;
         let (node, handle) = (&self.worker.node, &session.handle);
         let has_left = has_ended(&socket.stream);
-        socket.is_gone |=
-            handle.killed.load(Ordering::Acquire) || has_left && (node.is_paused() || was_cut_off);
+        let drops_write = node.is_paused() || was_cut_off || was_sealed;
+        socket.is_gone |= handle.killed.load(Ordering::Acquire) || has_left && drops_write;
         if were_writes_held && !socket.is_gone {
             if has_left && socket.departure.is_none() {
                 socket.departure = Some(node.departures.add(handle.id));

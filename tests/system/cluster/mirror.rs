@@ -28,7 +28,7 @@ const LIBRARY: &[u8] =
     b"#!lua name=numbers\nredis.register_function('one', function() return 1 end)";
 
 /// A process with its standard error. It is killed when dropped.
-struct Job {
+pub(super) struct Job {
     child: Child,
     log: NamedTempFile,
 }
@@ -44,27 +44,27 @@ impl Job {
         Self { child, log }
     }
 
-    fn mirror(source: u16, target: u16, flags: &[&str]) -> Self {
+    pub(super) fn mirror(source: u16, target: u16, flags: &[&str]) -> Self {
         let words = format!("admin -p {source} mirror redis://127.0.0.1:{target}");
         Self::spawn(Command::new(binary()).args(words.split(' ')).args(flags))
     }
 
-    fn log(&self) -> String {
+    pub(super) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    fn expect(&mut self, text: &str) {
+    pub(super) fn expect(&mut self, text: &str) {
         until(text, || {
             self.child.try_wait().unwrap().is_some() || self.log().contains(text)
         });
         has(&self.log(), text);
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(super) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    fn ends_with(mut self, code: i32) -> String {
+    pub(super) fn ends_with(mut self, code: i32) -> String {
         until("the mirror ends", || {
             self.child.try_wait().unwrap().is_some()
         });

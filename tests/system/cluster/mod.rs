@@ -57,6 +57,7 @@ mod shards;
 mod shown;
 mod small_disk;
 mod sweep;
+mod switch;
 mod tls_peers;
 mod tls_ports;
 mod users;

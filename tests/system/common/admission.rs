@@ -48,6 +48,7 @@ const WEIGHTS: &[(&str, usize)] = &[
     ("cluster::pairs::", BUSY),
     ("cluster::repair::", BUSY),
     ("cluster::series::s3_", BUSY),
+    ("cluster::switch::", BUSY),
     ("cluster::tls_peers::", BUSY),
     ("cluster::waiting::", BUSY),
     ("cluster::", MEDIUM),

@@ -86,9 +86,11 @@ impl Launch {
             if Wire::connect_to(&self.host, self.port)
                 .and_then(|mut wire| wire.ask("PING"))
                 .is_ok_and(|reply| {
-                    // NOAUTH also shows that the server is up.
+                    // NOAUTH and FENCED also show that the server is up.
+                    let is_up =
+                        |text: &str| text.starts_with("NOAUTH") || text.starts_with("FENCED");
                     reply == Reply::Simple("PONG".to_owned())
-                        || matches!(&reply, Reply::Error(text) if text.starts_with("NOAUTH"))
+                        || matches!(&reply, Reply::Error(text) if is_up(text))
                 })
             {
                 return server;

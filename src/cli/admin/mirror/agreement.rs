@@ -40,6 +40,15 @@ impl Agreement {
         self.stop_ms.get_or_insert(now_ms);
     }
 
+    /// For a switch, whose writers start again if a pause fails.
+    pub(super) fn set_stop(&mut self, stop_ms: Option<u64>) {
+        self.stop_ms = stop_ms;
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.stop_ms.is_some()
+    }
+
     pub(super) fn is_overdue(&self, now_ms: u64) -> bool {
         self.stop_ms.is_some_and(|it| now_ms >= it + OVERDUE_MS)
     }

@@ -8,6 +8,8 @@ use crate::cli::admin::settings::database_count;
 use crate::cli::admin::{Access, present};
 use crate::cli::client::Client;
 use crate::env::rng;
+use crate::node::clients::fence::MIRROR_LIBRARY;
+use crate::node::clients::fence::Role;
 use crate::resp::{ErrorCode, Value};
 
 /// A batch takes longer than a usual request. This is below the timeout of the connection.
@@ -49,6 +51,11 @@ pub(super) fn used_databases(
     Ok(used)
 }
 
+/// The role in a reply to RING STATUS.
+pub(super) fn role_in(status: &Value) -> Role {
+    Role::parse(&status.field("fence").map(Value::plain).unwrap_or_default())
+}
+
 pub(super) struct Endpoint<'a> {
     /// `source` or `target`.
     pub(super) role: &'static str,
@@ -58,6 +65,8 @@ pub(super) struct Endpoint<'a> {
     /// The cluster's ID. `None`: this is a Redis.
     pub(super) cluster: Option<Value>,
     pub(super) databases: u64,
+    /// For a target: the role in which it has taken over from the source. A copy would then undo its writes.
+    pub(super) final_role: Option<Role>,
 }
 
 impl<'a> Endpoint<'a> {
@@ -72,6 +81,7 @@ impl<'a> Endpoint<'a> {
             addresses,
             cluster: None,
             databases: 0,
+            final_role: None,
         };
         let client = &mut endpoint.connect()?;
         // SCAN and the feed would silently omit the keys that the user may not read.
@@ -95,6 +105,11 @@ impl<'a> Endpoint<'a> {
         self.cluster.is_some()
     }
 
+    /// The cluster's ID.
+    pub(super) fn id(&self) -> String {
+        self.cluster.as_ref().map(Value::plain).unwrap_or_default()
+    }
+
     pub(super) fn address(&self) -> &str {
         self.addresses.first().map_or("", String::as_str)
     }
@@ -105,6 +120,23 @@ impl<'a> Endpoint<'a> {
     }
 
     pub(super) fn connect(&mut self) -> anyhow::Result<Client> {
+        let mut client = self.connect_to_any()?;
+        if let Some(role) = &self.final_role {
+            // A node that gets the role later ends the connections with this name.
+            client.call(&["CLIENT", "SETINFO", "LIB-NAME", MIRROR_LIBRARY])?;
+            ensure!(
+                role_in(&client.ask(&["RING", "STATUS"])?) != *role,
+                Refused(
+                    "the target has taken over from the source, so a copy would undo its writes"
+                        .to_owned()
+                )
+            );
+        }
+        Ok(client)
+    }
+
+    /// Connects whatever the cluster's role is.
+    pub(super) fn connect_to_any(&mut self) -> anyhow::Result<Client> {
         let mut failures = Vec::new();
         for _ in 0..self.addresses.len() {
             match self.connect_to_first() {

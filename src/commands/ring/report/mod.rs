@@ -50,6 +50,8 @@ reports! {
         last_backup_age_ms: Option<u64>,
         backup_job: IfAny,
         serves: IfAny,
+        fence: IfAny,
+        seal: IfAny,
     }
 
     /// A node in RING STATUS.

@@ -39,6 +39,8 @@ catalog! {
         policy that covers more keys, or delete keys.";
     WRITES_STALLED: Critical "writes-stalled", "Check the disk of {} (iostat, the kernel log), or write less. CLIENT \
         UNPAUSE ends a pause of writes.";
+    FENCED: Critical "fenced", "If a switch is unfinished, run it again. If another cluster has taken over, send the \
+        clients there, and shut this one down.";
     NO_OWNER: Critical "no-owner", "Start the unreachable nodes. Data that only they hold is unavailable until then.";
     BELOW_QUORUM: Critical "below-quorum", "Start the unreachable nodes. Until then, READONLY or QUORUM R 1 \
         reads from the remaining owners.";

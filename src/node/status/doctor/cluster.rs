@@ -24,6 +24,16 @@ const MANY_DEAD: u64 = 100_000;
 /// A finding names this many prefixes, so that it stays readable.
 const PREFIXES_MAX: usize = 5;
 
+pub(super) fn fence(facts: &Facts, found: &mut Findings) {
+    if let Some(why) = &facts.why_fenced {
+        found.add(
+            catalog::FENCED,
+            "cluster",
+            format!("Clients are refused, because {why}."),
+        );
+    }
+}
+
 /// Partitions in which requests fail for want of nodes, or that are at risk.
 pub(super) fn coverage(facts: &Facts, found: &mut Findings) {
     let silent = facts.others.iter().filter(|other| !other.reachable);

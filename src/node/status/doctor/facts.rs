@@ -13,6 +13,7 @@ use rustix::process::{Resource, getrlimit};
 use super::sites::Sites;
 use super::words::span;
 use crate::membership::Impairment;
+use crate::node::clients::fence::Fence;
 use crate::node::keyspace::eviction::victims::EvictionPolicy;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::node::replication::service::{Service, State};
@@ -77,6 +78,8 @@ pub struct Facts {
     pub(crate) search: SearchHealth,
     /// The user may not know the names of all indexes. RING DOCTOR sets this after it has collected the facts.
     pub(crate) hides_index_names: bool,
+    /// Why the node sends all clients away, if its cluster is fenced.
+    pub(crate) why_fenced: Option<String>,
     /// When the next backup of a series was due, if that has passed.
     pub(crate) backup_overdue: Option<WallMs>,
     /// Strong prefixes that are not active yet.
@@ -271,6 +274,7 @@ impl Facts {
             failing_jobs: failing_jobs(node, &routing, now),
             search: node.indexes().health(),
             hides_index_names: false,
+            why_fenced: Fence(node).why_closed(),
             backup_overdue: node.facts.last_backup.times().overdue_since(now),
             pending_strong: node.facts.activation.pending(),
             ignored_strong: node.facts.ignored_strong_prefixes(&node.config.load()),

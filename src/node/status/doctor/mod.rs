@@ -120,6 +120,7 @@ const OWN_CHECKS: &[Check] = &[
 ];
 
 const CLUSTER_CHECKS: &[Check] = &[
+    cluster::fence,
     cluster::coverage,
     cluster::peers,
     links::troubles,
