@@ -10,6 +10,9 @@ from pathlib import Path
 # Each line is the key of an acknowledged write: the time at which it began.
 ACKNOWLEDGED = Path("/root/acknowledged")
 
+# A line for each connection that it has opened or tried to.
+CONNECTIONS = Path("/root/connections")
+
 
 class Connection:
     def __init__(self, text: str) -> None:
@@ -34,8 +37,10 @@ class Connection:
 
 def write(url: str) -> None:
     connection = None
-    with ACKNOWLEDGED.open("a", buffering=1) as log:
+    with ACKNOWLEDGED.open("a", buffering=1) as log, CONNECTIONS.open("a", buffering=1) as connections:
         while True:
+            if connection is None:
+                connections.write(f"{time.monotonic()}\n")
             try:
                 connection, key = connection or Connection(url), time.monotonic()
                 connection.call(f"SET {key} 1")

@@ -31,9 +31,11 @@ class Task:
     folder: str = "cluster"
     # Where a machine dies in the run that has only one death for each task.
     point: int = 7
+    apply_flags: str = ""
 
 
 SHARDED = "--purpose sharded --set cluster.partitions=8"
+SUCCESSOR = f"{SHARDED} --from cluster --out bigger --backup /mnt/backups/new db4 db5 db6"
 TASKS = {
     "password": Task("--update --new-password"),
     "tls": Task("--update --with-tls"),
@@ -44,9 +46,9 @@ TASKS = {
     "add": Task("--update --add db4", "db4 db1", f"{SHARDED} db1 db2 db3"),
     "remove": Task("--update --remove db4", "db4 db1", f"{SHARDED} db1 db2 db3 db4", point=2),
     "recover": Task("--update --recover", emptied="db1 db2 db3"),
-    "outgrow": Task(
-        f"{SHARDED} --from cluster --out bigger --backup /mnt/backups/new db4 db5 db6", "db4 db5 db6", folder="bigger"
-    ),
+    "outgrow": Task(SUCCESSOR, "db4 db5 db6", folder="bigger"),
+    "switch": Task(SUCCESSOR, "db4 db5 db6", folder="bigger", apply_flags="--switch"),
+    "settings": Task("--update --set node.max_workers=2 --set slowlog.max_len=9 --set cluster.dw=1"),
 }
 
 
@@ -109,7 +111,7 @@ def finish(site: Site, task: Task, victim: str = "") -> None:
                 site.type(replace)
         if not (folder / "update").exists():
             return
-        said.append(last := apply(site, task.folder, flags))
+        said.append(last := apply(site, task.folder, f"{flags} {task.apply_flags}"))
         flags = "--anyway" if "--anyway" in flags + last else ""
         assert sum("is not finished" in it for it in said) < 60, "\n".join(said[:4] + said[-1:])
         if "is not finished" in last and (folder / "update/password").exists():
@@ -235,6 +237,60 @@ def lose_all_during_an_update(site: Site) -> None:
     site.verify("all nodes die during an update")
 
 
+def outgrow_with_a_stop(site: Site) -> None:
+    """The script admits the application only to a complete copy."""
+    task = TASKS["outgrow"]
+    prepare(site, task)
+    assert "Paused" in apply(site, "bigger", patience_s=120)
+    site.start_mirror("cluster/admin mirror bigger")
+    assert "No restore or mirror" in site.refuses("bigger/apply")
+    site.do("Stop the application, and press Ctrl-C")
+    site.type("cluster/admin acl setuser late")
+    assert "user late" in site.refuses("bigger/apply")
+    site.type("cluster/admin acl deluser late; bigger/apply; rm -r cluster; mv bigger cluster")
+    site.start_application()
+    site.verify("a mirror that the operator ends")
+
+
+def interrupt_the_switch(site: Site) -> None:
+    """The script and its mirror die during the pause, and then with the target open and no balancer moved."""
+    prepare(site, TASKS["switch"])
+    script = site.home.path("/root/bigger/apply")
+    plain = script.read_text()
+    site.type("""setsid bigger/apply --switch >switch.log 2>&1 &
+        until grep -qs 'paused the writes' switch.log; do kill -0 $!; sleep 0.05; done; kill -KILL -$!""")
+    site.wait_for_writes()
+    assert "fenced" in site.type("bigger/admin status || true")
+    script.write_text(plain.replace('\nbegin "$@"\n', '\nmove_balancers() { kill -KILL 0; }\nbegin "$@"\n'))
+    assert "switched" in site.type("APPLY_PAUSE_MS=15000 setsid -w bigger/apply 2>&1 || true")
+    script.write_text(plain)
+    assert "fenced for good" in site.refuses("bigger/apply --cancel")
+    site.type("bigger/apply; rm -r cluster; mv bigger cluster")
+    site.verify("a switch that dies twice")
+
+
+def change_settings(site: Site) -> None:
+    """Each kind of setting, an edit of the folder, and a value with which no node starts."""
+    prepare(site, Task("--update", cluster=f"{SHARDED} db1 db2 db3 db4"))
+    site.type("cluster/apply; cluster/admin config set slowlog.max_len 5; cluster/admin config rewrite")
+
+    def values(name: str) -> list[str]:
+        return re.findall(rf'"{name}":"(.*?)"', site.type(f"cluster/admin --all --json config get {name}"))
+
+    site.type("dynamo init --update --set client.unix_socket=/missing/socket")
+    assert "former file again" in apply(site, patience_s=20)
+    site.type("cluster/apply --cancel; sed -i 's/^\\[node]/&\\nmax_workers = 1/' cluster/db2/dynamo.toml")
+    flags = "--set slowlog.max_len=9 --set cluster.n=4 --set cluster.r=3 --zone a=db1,db2 --zone b=db3,db4"
+    site.type(f"dynamo init --update {flags}; cluster/apply")
+    assert values("slowlog.max_len") == ["9"] * 4 and values("node.max_workers") == ["0", "1", "0", "0"]
+    assert values("client.unix_socket") == [""] * 4
+    status = site.type("cluster/admin status --json")
+    assert '"n":4,"r":3' in status and sorted(re.findall(r'"zone":"(.*?)"', status)) == list("aabb"), status
+    site.type("dynamo init --update --set peer.secret=another; cluster/apply")
+    site.type("ssh db1 grep -q '\"^secret = .another\"' /etc/dynamo/dynamo.toml")
+    site.verify("settings, zones and the peer secret")
+
+
 def update_released_folders(site: Site) -> None:
     for archive in sorted(ROOT.glob("tests/fixtures/releases/*/init.tar.xz")):
         reset(site)
@@ -260,6 +316,7 @@ def check(directory: Path, binary: Path, tools: Path, scenario: str) -> None:
             kill_machines(site, name, int(first or 1), int(stride or 1))
         elif not kind:
             kill_machines(site, name, TASKS[name].point, 100)
-    for guard in stop_no_second_node, lose_all_during_an_update, update_released_folders, follow_addresses:
+    guards = [stop_no_second_node, lose_all_during_an_update, outgrow_with_a_stop, interrupt_the_switch]
+    for guard in *guards, change_settings, update_released_folders, follow_addresses:
         if kind in ("", "guards") and chosen in guard.__name__:
             guard(site)

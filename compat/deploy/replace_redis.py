@@ -47,9 +47,9 @@ def add_ssh_target(client: Host, name: str, node: Host) -> None:
     run("mount", "--rbind", node.root, client.path(f"/hosts/{name}"))
 
 
-def commands() -> tuple[str, str]:
+def commands(page: Path) -> tuple[str, str]:
     """The page's commands as a script, and the output that it shows for the last one."""
-    text = PAGE.read_text()
+    text = page.read_text()
     steps = re.findall(r"^\d+\. ", text, re.MULTILINE)
     blocks = [textwrap.dedent(it) for it in re.findall(r"```console\n(.*?) *```", text, re.DOTALL)]
     *lines, shown = "".join(blocks).splitlines()
@@ -126,7 +126,7 @@ def set_up_machines(directory: Path, binary: Path, tools: Path, old: Host) -> tu
 def check(directory: Path, binary: Path, tools: Path) -> None:
     old = start_old_server(directory, tools)
     application, nodes = set_up_machines(directory, binary, tools, old)
-    script, shown = commands()
+    script, shown = commands(PAGE)
     s3 = start_s3(directory, tools)
     output = application.run("timeout", "120", "bash", "-ec", f"set -o pipefail; cd /root\n{script}")
     assert output.splitlines()[-1] == shown and "PASSWORD" not in output, output

@@ -15,6 +15,7 @@ import monitoring
 import package
 import replace_redis
 import sandbox
+import sharded
 import tasks
 
 DEFAULT_DIR = Path(__file__).resolve().parents[2] / "target" / "compat"
@@ -38,6 +39,9 @@ def run_all(directory: Path, binary: Path, tools: Path, scenario: str | None) ->
     try:
         if scenario is not None and scenario.startswith("faults"):
             faults.check(directory, binary, tools, scenario.partition(":")[2])
+            return
+        if scenario == "sharded":
+            sharded.check(directory, binary, tools)
             return
         if scenario is not None:
             tasks.check(directory, binary, tools, scenario)
@@ -65,7 +69,7 @@ def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--binary", type=Path, required=True, help="the dynamo binary")
     arguments.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="where setup.py installed")
-    arguments.add_argument("--tasks", nargs="?", const="", metavar="SCENARIO", help="run tasks.py, or `faults`")
+    arguments.add_argument("--tasks", nargs="?", const="", metavar="SCENARIO", help="tasks.py, `faults` or `sharded`")
     arguments.add_argument("--sandbox", type=Path, help=argparse.SUPPRESS)
     given = arguments.parse_args()
     tools = given.dir.resolve() / "bin"

@@ -150,17 +150,18 @@ class Site:
         command = "".join(re.findall(r"^Run `(.*?)`", step))
         if " mirror " in command:
             self.start_mirror(command)
-            assert "bigger" not in command or "No restore or mirror" in self.refuses("bigger/apply")
+        elif command.endswith("--switch"):
+            before = self.type("cat connections")
+            self.type(f"APPLY_PAUSE_MS=15000 {command}")
+            self.wait_for_writes()
+            opened = self.type("cat connections").removeprefix(before).split()
+            assert len(opened) == 1, f"the application has connected at {opened}"
         elif command:
             if " restore " in command:
                 self.expect_closed()
                 assert "no key yet" in self.refuses("cluster/apply")
                 self.type(f"cluster/admin set half done; {command} --dry-run")
                 assert "No restore or mirror" in self.refuses("cluster/apply")
-            elif "mv bigger" in command:
-                self.type("cluster/admin acl setuser late")
-                assert "user late" in self.refuses("bigger/apply")
-                self.type("cluster/admin acl deluser late")
             self.type(command)
         elif step.startswith("Give the application the URL"):
             self.start_application(self.url)
@@ -203,13 +204,16 @@ def follow_the_page(site: Site) -> None:
             site.type("cluster/admin acl deluser contractor; cluster/admin acl setuser default -keys '>second'")
         for step in steps:
             site.do(step)
-        if task == "Change the password":
+        if task == "Change a setting":
+            assert site.type("cluster/admin --all --json config get node.max_workers").count('"2"') == 3
+        elif task == "Change the password":
             assert "WRONGPASS" in site.refuses(f"dynamo admin -u {first_url} ping")
         elif task == "Turn on TLS":
             assert "TLS" in site.refuses("dynamo admin -h db1 ping")
             assert site.refuses("grep -r optional cluster/db?") == ""
         elif task == "Outgrow one partition":
             assert "url-elsewhere" in site.refuses("retired/admin doctor")
+            assert "FENCED" in site.refuses("retired/admin set key value")
             assert not re.search("former|contractor", site.type("cluster/admin acl users"))
             assert "NOPERM" in site.refuses("dynamo admin -p 6380 -a second keys x")
             site.shut_down(["db1", "db2", "db4"])

@@ -7,6 +7,7 @@
 //! - `balancer`, `jobs`: derive and edit the files of the balancer, of the backup job and of the operator.
 //! - `members`, `tls`: the edits that span several files.
 //! - `update`: turns flags into `tasks`, which edit the folder and record a `procedure` for the machines.
+//! - `zones`: each machine's zone. `reconfigure`: the tasks that change settings.
 //! - `merge`: keeps the edits that were made on a machine.
 
 mod address;
@@ -18,9 +19,11 @@ mod merge;
 mod output;
 mod plan;
 mod procedure;
+mod reconfigure;
 mod tasks;
 mod tls;
 mod update;
+mod zones;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -36,12 +39,14 @@ use self::folder::{
 use self::jobs::BackupJob;
 use self::output::Output;
 use self::plan::Plan;
+use self::reconfigure::Assignment;
 use self::tls::Certificates;
 use self::update::UpdateArgs;
+use self::zones::Zones;
 use super::admin::OldServer;
 use super::client::TlsArgs;
-use crate::config::Inherited;
 use crate::config::document::commented_file;
+use crate::config::{Inherited, with_setting};
 use crate::types::ShellWord;
 
 /// What a cluster is for. This cannot change later, because it decides the number of partitions.
@@ -59,6 +64,9 @@ Examples:
   dynamo init --purpose replace-redis --from /etc/redis/redis.conf db1 db2 db3
   dynamo init --purpose replace-redis --from redis://:PASSWORD@old:6379 --cache cache: db1 db2 db3
   dynamo init --purpose sharded --backup s3://my-bucket/shop db1 db2 db3 db4 db5
+  dynamo init --purpose sharded --zone a=db1,db2 --zone b=db3,db4 --zone c=db5 db1 db2 db3 db4 db5
+  dynamo init --update --add db6 --zone c
+  dynamo init --update --set storage.max_memory=8gb
   dynamo init --update --replace db3=db4
   dynamo init --update --with-tls
   dynamo init --purpose sharded --from cluster --out bigger db5 db6 db7 db8
@@ -92,9 +100,13 @@ pub(super) struct InitArgs {
     /// The address of the balancer, which applications connect to. By default, 127.0.0.1:6380.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Give all nodes a further setting. May be repeated.
+    /// Give all nodes a further setting. With --update, the nodes restart one by one if it needs that. May be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
+    /// The zone of these machines, or of all other new ones. A key's copies go to different zones. If the cluster has
+    /// zones and a machine has none, you are asked. May be repeated.
+    #[arg(long = "zone", value_name = "ZONE[=HOST,...]")]
+    zones: Vec<String>,
     /// The directory for the files. Without --update, it must be new or empty.
     #[arg(long, short, value_name = "DIR", default_value = "cluster")]
     out: PathBuf,
@@ -106,8 +118,8 @@ pub(super) struct InitArgs {
         reason = "this is how clap declares an optional value"
     )]
     with_tls: Option<Option<PathBuf>>,
-    /// For the script of an update: prints standard input with the change between these two files.
-    #[arg(long, hide = true, num_args = 2, exclusive = true)]
+    /// For the script of an update: prints standard input with the change between these two files, and with --set.
+    #[arg(long, hide = true, num_args = 2, conflicts_with_all = ["update", "machines"])]
     merge: Vec<PathBuf>,
     #[command(flatten, next_help_heading = "Changing a cluster")]
     changes: UpdateArgs,
@@ -127,9 +139,7 @@ impl InitArgs {
 
 pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
     if let [before, after] = args.merge.as_slice() {
-        let [before, after] = [before, after].map(std::fs::read_to_string);
-        let merged = merge::merge(&before?, &after?, &io::read_to_string(io::stdin())?)?;
-        return Ok(io::stdout().write_all(merged.as_bytes())?);
+        return print_merged(before, after, &args.set);
     }
     if args.changes.update {
         return update::update(args);
@@ -144,6 +154,7 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
         return update::successor(args, folder, &machines, purpose);
     }
     let old = old.map(|from| read_old_server(from, &args.tls, &machines));
+    let mut zones = Zones::new(&args.zones, &[])?;
     let mut plan = Plan::new(args, purpose, machines.all().len(), old.transpose()?)?;
     plan.notes.extend(machines.notes());
     plan.notes.extend(backup.notes());
@@ -154,13 +165,27 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
     };
     for (index, address) in machines.all().iter().enumerate() {
         let directory = machines.folder(address);
-        let config = plan.node_config(&machines, index)?;
+        let mut config = plan.node_config(&machines, index)?;
+        if let Some(zone) = zones.choose(address)? {
+            config.node.zone = zone;
+        }
         folder.put(&format!("{directory}/{SETTINGS}"), commented_file(&config));
         folder.put(
             &format!("{directory}/{BACKUP}"),
             backup.variables(address, &plan.administrator),
         );
     }
+    zones.check(&folder.nodes()?)?;
+    if purpose == Purpose::Sharded {
+        members::open_cluster_ports(&mut folder)?;
+    }
+    // The plan has chosen these for each node, or has resolved them for this machine.
+    for change in plan::first_settings(&args.set)? {
+        if change.is_relative() || ["bind", "cluster_port"].contains(&change.setting.key()) {
+            change.apply_to(&mut folder)?;
+        }
+    }
+    reconfigure::check_files(&folder)?;
     folder.put(HAPROXY, balancer::configuration(&listen, machines.all())?);
     folder.add_balancer_files()?;
     folder.put(URL, jobs::url(&listen, &plan.config.client.password)?);
@@ -183,8 +208,46 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
         plan.notes
             .push("Only --with-tls gives the cluster TLS.".to_owned());
     }
+    folder.record();
     output.write(&folder.files)?;
     Ok(report(&mut io::stdout().lock(), &folder, &machines, &plan)?)
+}
+
+/// The settings of `forced` are first made equal in all three texts, so they replace any edit of the machine.
+fn print_merged(before: &Path, after: &Path, forced: &[String]) -> anyhow::Result<()> {
+    let read = std::fs::read_to_string::<&Path>;
+    let mut texts = [
+        read(before)?,
+        read(after)?,
+        io::read_to_string(io::stdin())?,
+    ];
+    for flag in forced {
+        let Assignment { setting, value } = Assignment::parse(flag)?;
+        for text in &mut texts {
+            *text = with_setting(text, setting.name, &value).map_err(anyhow::Error::msg)?;
+        }
+    }
+    let [before, after, current] = &texts;
+    Ok(io::stdout().write_all(merge::merge(before, after, current)?.as_bytes())?)
+}
+
+/// Repeats the prompt until `read` accepts the answer. Without a terminal, it fails with `missing`.
+fn ask<T>(
+    question: &str,
+    prompt: &str,
+    missing: &str,
+    read: impl Fn(&str) -> Option<T>,
+) -> anyhow::Result<T> {
+    ensure!(io::stdin().is_terminal(), "{missing}");
+    io::stderr().write_all(question.as_bytes())?;
+    loop {
+        io::stderr().write_all(prompt.as_bytes())?;
+        let mut answer = String::new();
+        ensure!(io::stdin().read_line(&mut answer)? > 0, "{missing}");
+        if let Some(value) = read(answer.trim()) {
+            return Ok(value);
+        }
+    }
 }
 
 fn ask_purpose() -> anyhow::Result<Purpose> {
@@ -193,18 +256,11 @@ fn ask_purpose() -> anyhow::Result<Purpose> {
     const QUESTION: &str = "What is the cluster for? This cannot change later.\n  \
                             1) replace-redis: three nodes act as one Redis server for an unchanged application\n  \
                             2) sharded: the keys are spread over the nodes, and capacity grows with their number\n";
-    ensure!(io::stdin().is_terminal(), MISSING);
-    io::stderr().write_all(QUESTION.as_bytes())?;
-    loop {
-        io::stderr().write_all(b"1 or 2: ")?;
-        let mut answer = String::new();
-        ensure!(io::stdin().read_line(&mut answer)? > 0, MISSING);
-        match answer.trim() {
-            "1" | "replace-redis" => return Ok(Purpose::ReplaceRedis),
-            "2" | "sharded" => return Ok(Purpose::Sharded),
-            _ => {}
-        }
-    }
+    ask(QUESTION, "1 or 2: ", MISSING, |answer| match answer {
+        "1" | "replace-redis" => Some(Purpose::ReplaceRedis),
+        "2" | "sharded" => Some(Purpose::Sharded),
+        _ => None,
+    })
 }
 
 fn read_old_server(from: &str, tls: &TlsArgs, machines: &Machines) -> anyhow::Result<Inherited> {
@@ -280,6 +336,12 @@ fn report(
         if !lines.is_empty() {
             writeln!(out, "\n{title}:\n  {}", lines.join("\n  "))?;
         }
+    }
+    let nodes = folder.nodes().unwrap_or_default();
+    let doors = nodes.iter().map(|it| it.config.cluster_address());
+    let doors: Vec<String> = doors.filter(|it| !it.is_empty()).collect();
+    if !doors.is_empty() {
+        writeln!(out, "\nCluster clients connect to {}.", doors.join(", "))?;
     }
     writeln!(
         out,

@@ -107,8 +107,14 @@ pub(crate) fn with_setting(text: &str, name: &str, value: &str) -> Result<String
     let mut wanted = read(text)?;
     let before = setting.get(&wanted);
     setting.set(&mut wanted, value)?;
-    let value = setting.get(&wanted);
-    if value == before {
+    // A share of memory stays one, because the file may be for another machine.
+    let is_share = value.ends_with('%');
+    let value = if is_share {
+        value.to_owned()
+    } else {
+        setting.get(&wanted)
+    };
+    if value == before && !is_share {
         return Ok(text.to_owned());
     }
     let new = with(text, setting, &literal(setting, &value));

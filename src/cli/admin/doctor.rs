@@ -2,6 +2,7 @@
 
 mod application;
 mod balancers;
+mod tasks;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -35,7 +36,7 @@ impl Diagnosis {
         Ok(diagnosis)
     }
 
-    /// Adds what this machine finds with the folder of `dynamo init`.
+    /// Adds what this machine finds with the folder of `dynamo init`, and advises that folder's tasks.
     pub(super) fn add_folder(
         &mut self,
         folder: &Path,
@@ -47,6 +48,10 @@ impl Diagnosis {
         found.extend(balancers::examine(folder, client, access)?);
         self.add("this machine".to_owned(), found);
         self.asked = nodes;
+        if let Some(adviser) = tasks::Adviser::open(folder) {
+            let all = self.findings.iter_mut();
+            all.for_each(|it| adviser.advise(&mut it.finding));
+        }
         Ok(())
     }
 

@@ -121,6 +121,15 @@ impl Address {
         }
     }
 
+    /// As people type it, without the default port.
+    pub(super) fn short(&self) -> String {
+        if self.port == DEFAULT_PORT {
+            self.host.clone()
+        } else {
+            self.to_string()
+        }
+    }
+
     pub(super) fn with_port(&self, port: u16) -> Self {
         let host = self.host.clone();
         Self { host, port }

@@ -6,7 +6,8 @@ set -eu
 umask 077
 script=${APPLY_NAME:-$0}
 usage="usage: $script [FLAG...]
-  --cancel        Undo an update that has not changed the cluster.
+  --switch        Copy the old cluster's data to its successor, and move the running applications.
+  --cancel        Undo an update that has not changed the cluster, or give up a change of settings.
   --without HOST  Go on without a machine that is dead for good. The cluster declares its node lost.
   --anyway        Stop a node although a dead machine leaves too few others.
   --loaded        Admit the applications although this folder has seen no complete restore or mirror."
@@ -14,8 +15,8 @@ cd "$(dirname "$0")"
 
 # The lines before the steps fill these in. `members` are the machines that remain, and `logins` the admin scripts.
 declare -A address name directory
-task='' machines=() members=() logins=() changed=()
-number=0 anyway='' loaded='' only_merge='' replaced='' unasked=0
+task='' machines=() members=() logins=() changed=() forced=()
+number=0 anyway='' loaded='' switch='' only_merge='' only_stage='' replaced='' unasked=0
 # The exit code of a check while the cluster moves data, which may take any time.
 BUSY=75
 
@@ -68,16 +69,20 @@ patiently() {
 begin() {
     [ -d update ] || fail "There is no update to apply."
     [ "$*" != --cancel ] || cancel
+    # The mirror runs this while the applications wait.
+    [ "$*" != --move-balancers ] || { move_balancers; exit; }
     local host dead=()
     while [ $# != 0 ]; do
         case $1 in
             --anyway) anyway=yes ;;
             --loaded) loaded=yes ;;
+            --switch) [ "$task" = successor ] || fail "--switch is for a folder of init --from DIR."; switch=yes ;;
             --without) [ -n "${2:-}" ] || fail "$usage"; dead+=("$2"); shift ;;
             *) fail "$usage" ;;
         esac
         shift
     done
+    check_folder
     trap report EXIT
     # Until a machine has changed, every run repeats the first checks.
     [ -e update/begun ] || echo 0 >update/finished
@@ -86,6 +91,16 @@ begin() {
     give_up "${dead[@]}"
     start_stopped_node
 }
+
+# The steps install the files as they were planned, so they would leave out a later edit.
+check_folder() (
+    for planned in .written/haproxy.cfg .written/*/*; do
+        file=${planned#.written/}
+        if [[ ! -e $planned || $file == *~ ]] || cmp -s "$planned" "$file"; then continue; fi
+        fail "$PWD/$file has changed since this update was planned, and the machines would not get that. Restore it" \
+            "from $PWD/$planned. Then finish or cancel this update, and make the change in the next."
+    done
+)
 
 # `dynamo init` has queued an update that replaces machines. This one goes on without them if they are dead.
 read_next() {
@@ -111,8 +126,10 @@ give_up() (
 step() {
     number=$((number + 1))
     [ "$number" -gt "$finished" ] || return 0
-    case $1 in on | check_empty | install_node | rejoin_node) ! is_lost "$2" || return 0 ;; esac
-    [ "$1" = pause ] || echo "+ $*"
+    case $1 in on | check_empty | install_node | rejoin_node | set_live | keep_file | restart_for | check_settings)
+        ! is_lost "$2" || return 0
+    esac
+    case $1 in pause | await_load) ;; *) echo "+ $*" ;; esac
     case $1 in check_* | wait_*) ;; *) touch update/begun ;; esac
     "$@"
     record_step
@@ -139,6 +156,8 @@ report() {
     trap '' PIPE
     start_stopped_node
     [ ! -e update/password ] || echo "The old password may still be valid."
+    [ "$task" != settings ] || echo "To give up these settings, run $script --cancel."
+    [ ! -e update/switching ] || ! is_old_fenced || echo "The old cluster is fenced, and serves no application."
     [ "$task" != recovery ] || [ ! -e update/begun ] || echo "HAProxy may still refuse the applications."
     echo "The update is not finished. Run $script again. If a node's machine is dead for good, add --without HOST."
 } >&2
@@ -167,16 +186,25 @@ finish() {
 
 cancel() {
     if [ "$task" = successor ] && [ ! -e update/admitted ]; then
+        if [ -e update/switching ]; then
+            state=$(update/0/admin status --json) || [ $? = 2 ] || fail "The old cluster does not say if it is fenced."
+            [[ $state != *'"fence":"retired '* ]] || fail "The old cluster is fenced for good, so run $script again." \
+                "If the new cluster is lost, see docs/reference/mirror.md."
+        fi
         archive
         echo "Cancelled. The applications keep the old cluster. Stop and empty the new nodes, and delete $PWD."
         exit 0
     fi
-    [ ! -e update/begun ] || fail "This update has changed a machine, so it must be finished. If a node's machine is" \
-        "dead for good, run $script --without HOST."
+    if [ -e update/begun ]; then
+        [ "$task" = settings ] || fail "This update has changed a machine, so it must be finished. If a node's" \
+            "machine is dead for good, run $script --without HOST."
+        start_stopped_node
+        echo "The nodes that have the new settings keep them. To change those back, update with --set or --zone."
+    fi
     for file in "${changed[@]}"; do
         mkdir -p "$(dirname "$file")"
         if [ -e "update/0/$file" ]; then cp -p --backup=simple "update/0/$file" "$file"; else rm -f "$file"; fi
-        rmdir "$(dirname "$file")" 2>/dev/null || true
+        rmdir -p "$(dirname "$file")" 2>/dev/null || true
     done
     archive
     echo Cancelled.
@@ -372,10 +400,11 @@ check_result() (
 install_file() (
     host=$1 owner=$2 before=$3 after=$4 path=$5
     shift 5
-    if [ ! -f "$after" ] || cmp -s "$before" "$after"; then exit 0; fi
+    [[ $path == *.toml ]] || forced=()
+    if [ ! -f "$after" ] || { [ ${#forced[@]} = 0 ] && cmp -s "$before" "$after"; }; then exit 0; fi
     if [ -f "$before" ] && ! grep -q -e '-----BEGIN' "$after"; then
         on "$host" cat "$path" >update/current
-        dynamo init --merge "$before" "$after" <update/current >update/merged ||
+        dynamo init --merge "$before" "$after" "${forced[@]}" <update/current >update/merged ||
             fail "Make $path on $host agree with $PWD/$before in that line."
         after=update/merged
     fi
@@ -384,7 +413,7 @@ install_file() (
     on "$host" tee "$path.new" <"$after" >/dev/null
     [ $# = 0 ] || output=$(on "$host" "$@" "$path.new" 2>&1) ||
         fail "$output"$'\n'"$host refuses $path.new. Correct those lines in $path there."
-    on "$host" mv --backup=simple "$path.new" "$path"
+    [ -n "$only_stage" ] || on "$host" mv --backup=simple "$path.new" "$path"
 )
 
 # install_node HOST BEFORE AFTER: the settings come last, because they name the other files.
@@ -454,15 +483,81 @@ restart_node() {
         "${@:2}"
         return
     fi
-    need_three "the cluster serves nothing while $1 restarts"
     [ $# = 1 ] || only_merge=yes "${@:2}"
-    patiently may_stop "$1"
-    echo "$1" >update/stopped
-    on "$1" systemctl stop dynamo
+    stop_node "$1"
     "${@:2}"
     on "$1" systemctl start dynamo
     rm update/stopped
 }
+
+stop_node() {
+    need_three "the cluster serves nothing while $1 restarts"
+    patiently may_stop "$1"
+    echo "$1" >update/stopped
+    on "$1" systemctl stop dynamo
+}
+
+### Settings
+
+# set_shared NAME VALUE...
+set_shared() {
+    admin config set "$@"
+}
+
+# set_live HOST NAME VALUE...
+set_live() {
+    ask "$1" config set "${@:2}"
+}
+
+# check_settings HOST NAME JSON...
+check_settings() (
+    host=$1
+    while shift && [ $# != 0 ]; do
+        said=$(ask "$host" --json config get "$1") && [[ $said == *":$2}" ]] ||
+            fail "The node on $host does not use $1 = $2, but says $said. A flag or a variable overrides its file."
+        shift
+    done
+)
+
+# keep_file HOST: for a node that does not start with its next settings.
+keep_file() {
+    on "$1" cat /etc/dynamo/dynamo.toml >update/former
+    echo "$number" >update/former-step
+}
+
+# restart_for HOST [NAME JSON]...: restarts the node, unless it has these values already.
+restart_for() {
+    if [ $# != 1 ] && check_settings "$@" 2>/dev/null; then return; fi
+    stop_node "$1"
+    if ! on "$1" systemctl start dynamo || ! (patiently login "$1"); then
+        on "$1" systemctl stop dynamo
+        cp update/former-step update/finished
+        install_file "$1" dynamo update/none update/former /etc/dynamo/dynamo.toml
+        fail "The node on $1 does not start with the new settings, so it has its former file again. See its log."
+    fi
+    rm update/stopped
+}
+
+# change_layout [zone|weight NODE VALUE]...: one layout has them all and cluster.n, so the data moves only once.
+change_layout() (
+    wait_for "${members[@]}"
+    [ -e update/staging ] || [[ $(admin status --json) == *'"staged":0,'* ]] ||
+        fail "Other changes are staged. Commit them, or run $PWD/admin clear."
+    touch update/staging
+    admin clear >/dev/null
+    while [ $# != 0 ]; do
+        said=$(admin stage "$1" "$2" "$3" 2>&1) || [[ $said == *'no staged change'* ]] || fail "$said"
+        shift 3
+    done
+    if plan=$(admin plan --json); then
+        admin commit "$(sed -n 's/.*"hash":"\([^"]*\).*/\1/p' <<<"$plan")"
+    else
+        [[ $plan == *'no staged change'* ]] || fail "$plan"
+    fi
+    rm update/staging
+)
+
+### Members
 
 # is_out OLD [NEW]: takes the next step towards that. A node that runs leaves once all others have joined.
 is_out() {
@@ -530,8 +625,64 @@ form_cluster() (
     wait_for "${members[@]}"
 )
 
+### Admitting the applications
+
+# await_load TEXT
+await_load() {
+    [ -n "$switch" ] || pause "$1"
+}
+
+# has_fence ROLE: of this folder's cluster.
+has_fence() {
+    [[ $(admin status --json) == *'"fence":"'$1\ * ]]
+}
+
+is_old_fenced() {
+    [[ $(update/0/admin status --json) == *'"fence":"retired '* ]]
+}
+
+# Activates the staged file of each balancer that has not moved, all at once. Each reload costs a reconnect.
+move_balancers() {
+    local host job jobs=() code=0
+    for host in $(balancers); do
+        [ -e "update/moved-${host//\//_}" ] && continue
+        { balancer "$host" move && touch "update/moved-${host//\//_}" ||
+            fail_balancer "$host" "HAProxy has not loaded its new file. See its log."; } &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job" || code=1; done
+    return $code
+}
+
+# switch_over BEFORE AFTER: the balancers' files are ready before the pause begins.
+switch_over() {
+    local host flags=(--switch --overwrite --then './apply --move-balancers')
+    touch update/switching
+    check_balancers
+    for host in $(balancers); do
+        [ -e "update/moved-${host//\//_}" ] || only_stage=yes install_file "$host" root \
+            "$1/haproxy.cfg" "$2/haproxy.cfg" /etc/haproxy/haproxy.cfg haproxy -c -f
+    done
+    [ -z "$loaded" ] || flags+=(--accept-loss)
+    [ -z "${APPLY_PAUSE_MS:-}" ] || flags+=(--pause-ms "$APPLY_PAUSE_MS")
+    if ! has_fence succeeded; then
+        patiently drop_lost_nodes
+        update/0/admin mirror "${flags[@]}" . || [ $? = 2 ] ||
+            fail "To accept what a mirror has skipped, run $script --switch --loaded."
+    fi
+    touch update/admitted
+    move_balancers
+}
+
 # admit COMMAND: the command opens the balancers.
 admit() {
+    # A cluster that a switch has closed opens only by a switch.
+    if [ -e update/switching ] && { [ -e update/admitted ] || has_fence awaiting || has_fence succeeded; } ||
+        { [ -n "$switch" ] && [ ! -e update/admitted ]; }; then
+        switch_over "$2" "$3"
+        return
+    fi
+    rm -f update/switching
     if [ ! -e update/admitted ]; then
         if is_all_lost; then
             [ "$task" = successor ] || return 0

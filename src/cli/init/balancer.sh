@@ -5,6 +5,7 @@
 #                       /etc/hosts nor a search domain.
 #   check HOST:PORT...  Exits with 2 unless HAProxy reaches these nodes, or with 3 if it cannot tell.
 #   pid [FORMER]        Prints HAProxy's process ID, and fails while that is FORMER.
+#   move                Activates haproxy.cfg.new, and ends once a new process has taken over. Needs root.
 set -u
 installed=/etc/haproxy/dynamo-balancer.sh
 
@@ -74,6 +75,23 @@ follow() {
     done
 }
 
+pid() {
+    ask status 'show info' | sed -n 's/^Pid: //p' | grep -vx "$1"
+}
+
+# Clients wait meanwhile, so this does all its steps in one call.
+move() {
+    file=/etc/haproxy/haproxy.cfg
+    former=$(pid '' 2>/dev/null)
+    [ ! -e $file.new ] || mv --backup=simple $file.new $file || exit
+    systemctl reload haproxy || exit
+    for _ in $(seq 600); do
+        pid "$former" >/dev/null 2>&1 && exit
+        sleep 0.05
+    done
+    exit 1
+}
+
 install_service() {
     set -e
     cmp -s "$0" "$installed" || install -m 644 "$0" "$installed"
@@ -101,6 +119,7 @@ case ${1:-} in
     install) install_service ;;
     follow) follow ;;
     check) shift; check "$@" ;;
-    pid) ask status 'show info' | sed -n 's/^Pid: //p' | grep -vx "${2:-}" ;;
-    *) echo "usage: $0 install | follow | check HOST:PORT... | pid [FORMER]" >&2; exit 1 ;;
+    pid) pid "${2:-}" ;;
+    move) move ;;
+    *) echo "usage: $0 install | follow | check HOST:PORT... | pid [FORMER] | move" >&2; exit 1 ;;
 esac

@@ -1,5 +1,6 @@
 //! The files of a cluster, in memory. They are the only record of the answers to `dynamo init`, so an edit by hand
-//! counts as an answer, and the folder of an earlier release needs no conversion.
+//! counts as an answer, and the folder of an earlier release needs no conversion. A copy of what `init` last wrote
+//! shows which edits the machines may lack.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,6 +32,9 @@ pub(super) const PASSWORDS: &str = "passwords";
 /// The directory of an update's stages. It exists until the script has finished.
 pub(in crate::cli) const PENDING: &str = "update";
 
+/// The directory with the machines' files as `init` last wrote them. Releases before 0.9.0 wrote none.
+pub(super) const RECORD: &str = ".written";
+
 pub(in crate::cli) const BALANCER_SCRIPT_TEXT: &str = include_str!("balancer.sh");
 
 /// In each node's directory.
@@ -55,6 +59,33 @@ impl Node {
 
     pub(super) fn file(&self, name: &str) -> String {
         format!("{}/{name}", self.directory)
+    }
+
+    /// The ports that it listens on.
+    pub(super) fn ports(&self) -> Vec<u16> {
+        let (config, client) = (&self.config, &self.config.client);
+        let all = [
+            client.port,
+            client.tls_port,
+            client.cluster_port,
+            client.replica_port,
+            client.sentinel_port,
+        ];
+        let all = all
+            .into_iter()
+            .chain(config.peer_port())
+            .chain(config.http_port());
+        all.filter(|it| *it != 0).collect()
+    }
+
+    /// Whether another of the nodes listens on this port of its machine.
+    pub(super) fn is_taken(&self, port: u16, nodes: &[Self]) -> bool {
+        let beside =
+            |it: &&Self| it.address.host == self.address.host && it.address != self.address;
+        nodes
+            .iter()
+            .filter(beside)
+            .any(|it| it.ports().contains(&port))
     }
 }
 
@@ -91,11 +122,18 @@ impl Folder {
             PASSWORDS,
         ];
         let mut paths: Vec<String> = known.map(str::to_owned).into();
-        for directory in names_in(root)? {
-            if root.join(&directory).join(SETTINGS).is_file() {
-                let names = names_in(&root.join(&directory))?.into_iter();
-                let names = names.filter(|it| !it.starts_with('.') && !it.ends_with('~'));
-                paths.extend(names.map(|name| format!("{directory}/{name}")));
+        paths.push(format!("{RECORD}/{HAPROXY}"));
+        for parent in [String::new(), format!("{RECORD}/")] {
+            if !root.join(&parent).is_dir() {
+                continue;
+            }
+            for directory in names_in(&root.join(&parent))? {
+                let directory = format!("{parent}{directory}");
+                if root.join(&directory).join(SETTINGS).is_file() {
+                    let names = names_in(&root.join(&directory))?.into_iter();
+                    let names = names.filter(|it| !it.starts_with('.') && !it.ends_with('~'));
+                    paths.extend(names.map(|name| format!("{directory}/{name}")));
+                }
             }
         }
         let mut files = Files::new();
@@ -111,6 +149,23 @@ impl Folder {
 
     pub(in crate::cli) fn has(&self, path: &str) -> bool {
         self.files.contains_key(path)
+    }
+
+    /// The text that `init` last gave this file.
+    pub(super) fn recorded(&self, path: &str) -> Option<&str> {
+        self.files
+            .get(&format!("{RECORD}/{path}"))
+            .map(String::as_str)
+    }
+
+    /// Takes the machines' files as they are now for what `init` has written.
+    pub(super) fn record(&mut self) {
+        self.files.retain(|path, _| !path.starts_with(RECORD));
+        for (path, text) in self.files.clone() {
+            if path == HAPROXY || path.contains('/') {
+                self.put(&format!("{RECORD}/{path}"), text);
+            }
+        }
     }
 
     fn shown(&self, path: &str) -> String {
@@ -202,6 +257,16 @@ impl Folder {
         found
             .cloned()
             .with_context(|| format!("{word} is not one of the machines {known}"))
+    }
+
+    /// The word for the machine of the node with this name.
+    pub(in crate::cli) fn machine_of(&self, name: &str) -> Option<String> {
+        let node = self
+            .nodes()
+            .ok()?
+            .into_iter()
+            .find(|it| it.name() == name)?;
+        Some(node.address.short())
     }
 
     pub(in crate::cli) fn addresses(&self) -> anyhow::Result<Vec<String>> {

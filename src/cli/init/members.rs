@@ -8,6 +8,30 @@ use super::plan::DATA_DIRECTORY;
 use super::tls::Certificates;
 use super::{balancer, jobs};
 
+/// The port for cluster clients. Nodes that share a machine have theirs at a distance from the client port.
+const CLUSTER_PORT: u16 = 7_000;
+const CLUSTER_OFFSET: u16 = 4_000;
+
+/// Gives a node the port `wanted` for cluster clients, or else another that is free on its machine.
+fn open_cluster_port(folder: &mut Folder, address: &Address, wanted: u16) -> anyhow::Result<()> {
+    let (nodes, mut node) = (folder.nodes()?, folder.find(&address.to_string())?);
+    node.config.client.cluster_port = 0;
+    let is_shared = Machines::parse(&folder.addresses()?)?.is_shared(address);
+    let first = (!is_shared).then_some(wanted);
+    let mut ports = first
+        .into_iter()
+        .chain(address.port() + CLUSTER_OFFSET..u16::MAX);
+    let port = ports.find(|it| !node.ports().contains(it) && !node.is_taken(*it, &nodes));
+    folder.set(&node, "client.cluster_port", &port.unwrap_or(0).to_string())
+}
+
+/// Gives the nodes of a new sharded cluster their port for cluster clients, if they have none.
+pub(super) fn open_cluster_ports(folder: &mut Folder) -> anyhow::Result<()> {
+    let nodes = folder.nodes()?;
+    let mut closed = nodes.iter().filter(|it| it.config.client.cluster_port == 0);
+    closed.try_for_each(|it| open_cluster_port(folder, &it.address, CLUSTER_PORT))
+}
+
 /// Gives a new node a copy of the template's files, with its edits.
 pub(super) fn add(
     folder: &mut Folder,
@@ -69,6 +93,9 @@ pub(super) fn add(
             }
         });
         folder.set(&node, setting, &hosts.collect::<Vec<_>>().join(" "))?;
+    }
+    if config.client.cluster_port != 0 {
+        open_cluster_port(folder, address, config.client.cluster_port)?;
     }
     if config.uses_tls() {
         ensure!(

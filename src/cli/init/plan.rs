@@ -4,6 +4,7 @@ use anyhow::{Context as _, Error, bail, ensure};
 
 use super::address::Machines;
 use super::jobs::Login;
+use super::reconfigure::{Assignment, Way};
 use super::{InitArgs, Purpose};
 use crate::commands::acl::{check_disabled_commands, check_file};
 use crate::config::load::from_text;
@@ -81,7 +82,7 @@ impl Plan {
             errors.is_empty(),
             "the shipped presets are valid: {errors:?}"
         );
-        plan.override_settings(&args.set)?;
+        plan.override_settings(&first_settings(&args.set)?)?;
         if is_without_json && !plan.config.cluster.documents {
             plan.notes.push(
                 "No JSON or search module of the old server is known, so their commands are off: Dapr changes its \
@@ -186,10 +187,9 @@ impl Plan {
         Ok(())
     }
 
-    fn override_settings(&mut self, flags: &[String]) -> anyhow::Result<()> {
-        for flag in flags {
-            let [name, value] = split_setting(flag)?;
-            settings::set(&mut self.config, name, value)
+    fn override_settings(&mut self, changes: &[Assignment]) -> anyhow::Result<()> {
+        for Assignment { setting, value } in changes {
+            settings::set(&mut self.config, setting.name, value)
                 .map_err(|reason| Error::msg(format!("--set {reason}")))?;
         }
         Ok(())
@@ -297,22 +297,19 @@ impl Plan {
     }
 }
 
-/// The name and the value of a `--set`.
-pub(super) fn split_setting(flag: &str) -> anyhow::Result<[&str; 2]> {
-    // What follows a wrong separator may be a secret, so the error does not quote it.
-    let (name, value) = flag
-        .split_once('=')
-        .context("--set: write section.key=value")?;
-    let name = name.trim();
-    if let Some(setting) = settings::find(name) {
-        // The balancer and the jobs depend on these.
-        let is_of_network = setting.name.contains("tls") || setting.name == "http.enabled";
+/// The `--set` flags of a new cluster.
+pub(super) fn first_settings(flags: &[String]) -> anyhow::Result<Vec<Assignment>> {
+    let checked = |flag: &String| {
+        let change = Assignment::parse(flag)?;
         ensure!(
-            (setting.shared || setting.is_uniform()) && !is_of_network,
-            "--set {name}: addresses, paths and secrets are set in each node's file, and TLS with --with-tls"
+            !matches!(Way::of(change.setting), Way::Elsewhere(_)),
+            "--set {}: names, addresses and secrets are set in each node's file, zones with --zone, and TLS with \
+             --with-tls",
+            change.setting.name
         );
-    }
-    Ok([name, value])
+        Ok(change)
+    };
+    flags.iter().map(checked).collect()
 }
 
 pub(super) fn check_size(config: &Config, machines: usize) -> anyhow::Result<()> {

@@ -2,11 +2,12 @@
 //!
 //! A safe order needs files between the two states, so a command names a *stage*: a copy of the folder at that point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::folder::{
     ADMIN, APPLY, AUTHORITY, BALANCER_IDENTITY, BALANCERS, Files, Folder, HAPROXY, Node, PENDING,
+    RECORD, SETTINGS,
 };
 use crate::types::{ColdCollect as _, ShellWord};
 
@@ -16,6 +17,8 @@ const FUNCTIONS: &str = include_str!("apply.sh");
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     Change,
+    /// It changes only settings, so it can be cancelled at any point.
+    Settings,
     Recovery,
     Successor,
 }
@@ -30,6 +33,11 @@ pub(super) struct Procedure {
     stages: Vec<Files>,
     /// The stage of the files that each node has, by its directory. A new machine has none.
     installed: BTreeMap<String, usize>,
+    /// The directories with edits that their machines may lack.
+    edited: BTreeSet<String>,
+    /// The values that replace any edit of a machine's settings, and the directories that have yet to get them.
+    forced: BTreeSet<String>,
+    unforced: BTreeSet<String>,
     balancer_stage: usize,
     lines: Vec<Line>,
     /// The stage with the login from before a change of the password or of TLS.
@@ -51,7 +59,19 @@ fn quoted(words: &[&str]) -> String {
 
 impl Procedure {
     pub(super) fn new(folder: &Folder) -> anyhow::Result<Self> {
+        let is_edited = |node: &Node| {
+            let mut files = folder
+                .files
+                .iter()
+                .filter(|it| it.0.starts_with(&node.file("")));
+            folder.recorded(&node.file(SETTINGS)).is_some()
+                && files.any(|(path, text)| folder.recorded(path) != Some(text))
+        };
+        let edited = folder.nodes()?.into_iter().filter(is_edited);
         Ok(Self {
+            edited: edited.map(|it| it.directory).cold_collect(),
+            forced: BTreeSet::new(),
+            unforced: BTreeSet::new(),
             stages: vec![folder.files.clone()],
             installed: folder
                 .nodes()?
@@ -118,10 +138,40 @@ impl Procedure {
         self.installed.remove(&node.directory);
     }
 
+    /// Makes the node's next installation set this value, whatever the machine's file has.
+    pub(super) fn force(&mut self, node: &Node, name: &str, value: &str) {
+        self.forced.retain(|it| it.split('=').nth(1) != Some(name));
+        self.forced.insert(format!("--set={name}={value}"));
+        self.unforced.insert(node.directory.clone());
+    }
+
+    /// Gives the balancers the edits that were made in the folder's file. It comes before any other change of that.
+    pub(super) fn install_balancer_edits(&mut self) {
+        let text = |path: &str| self.stages.first()?.get(path);
+        if text(&format!("{RECORD}/{HAPROXY}")).is_some_and(|it| Some(it) != text(HAPROXY)) {
+            let [before, after] = [format!("{PENDING}/0/{RECORD}"), format!("{PENDING}/0")];
+            self.run(&["install_balancers", &before, &after, "reload"]);
+        }
+    }
+
     pub(super) fn install_node(&mut self, folder: &Folder, node: &Node) {
         let directory = &node.directory;
+        // The edits go first and alone. If the machine has them too, they then conflict with nothing.
+        if self.edited.remove(directory) && self.installed.contains_key(directory) {
+            let before = format!("{PENDING}/0/{RECORD}/{directory}");
+            self.run(&[
+                "install_node",
+                &node.address.host,
+                &before,
+                &format!("{PENDING}/0/{directory}"),
+            ]);
+        }
+        let is_forced = self.unforced.remove(directory);
         let before = match self.installed.get(directory) {
-            Some(stage) if !self.differs(*stage, folder, |it| it.starts_with(&node.file(""))) => {
+            Some(stage)
+                if !is_forced
+                    && !self.differs(*stage, folder, |it| it.starts_with(&node.file(""))) =>
+            {
                 return;
             }
             Some(stage) => format!("{PENDING}/{stage}/{directory}"),
@@ -178,6 +228,7 @@ impl Procedure {
         let members: Vec<&str> = nodes.iter().map(|it| it.address.host.as_str()).collect();
         let task = match self.task {
             Task::Change => "change",
+            Task::Settings => "settings",
             Task::Recovery => "recovery",
             Task::Successor => "successor",
         };
@@ -186,11 +237,12 @@ impl Procedure {
             .as_ref()
             .map(|it| format!(" {it}/{ADMIN}"));
         Ok(format!(
-            "{}task={task}\nmembers=({})\nlogins=(./{ADMIN}{})\nchanged=({})\n",
+            "{}task={task}\nmembers=({})\nlogins=(./{ADMIN}{})\nchanged=({})\nforced=({})\n",
             machines.collect::<String>(),
             quoted(&members),
             former.unwrap_or_default(),
-            quoted(changed)
+            quoted(changed),
+            quoted(&self.forced.iter().map(String::as_str).collect::<Vec<_>>())
         ))
     }
 

@@ -5,8 +5,10 @@ use anyhow::{Context as _, ensure};
 use super::address::{Address, MACHINES_MIN};
 use super::folder::{ADMIN, AUTHORITY, BACKUP, Folder, HAPROXY, Node, URL};
 use super::procedure::{Procedure, Task};
+use super::reconfigure::{Pending, edits};
 use super::tls::{self, Certificates};
-use super::{balancer, jobs, members};
+use super::zones::{ZONE, Zones};
+use super::{InitArgs, balancer, jobs, members};
 use crate::config::password_hash;
 
 const BOOTSTRAP: &str = "cluster.bootstrap_expect";
@@ -15,14 +17,18 @@ pub(super) struct Tasks {
     pub(super) folder: Folder,
     pub(super) procedure: Procedure,
     pub(super) certificates: Certificates,
+    pub(super) zones: Zones,
+    /// The settings that [`Self::activate`] gives the running nodes.
+    pub(super) pending: Vec<Pending>,
     /// The machines that must have no data yet.
     new_hosts: Vec<String>,
 }
 
 impl Tasks {
     /// Begins with the changes that every update makes.
-    pub(super) fn new(mut folder: Folder, certificates: Certificates) -> anyhow::Result<Self> {
-        let procedure = Procedure::new(&folder)?;
+    pub(super) fn new(mut folder: Folder, args: &InitArgs) -> anyhow::Result<Self> {
+        let (procedure, pending) = (Procedure::new(&folder)?, edits(&folder)?);
+        let zones = Zones::new(&args.zones, &folder.nodes()?)?;
         let addresses: Vec<Address> = folder.nodes()?.into_iter().map(|it| it.address).collect();
         folder.edit(HAPROXY, |text| {
             balancer::check(text, &addresses).and_then(|()| balancer::modernised(text))
@@ -36,12 +42,15 @@ impl Tasks {
         Ok(Self {
             folder,
             procedure,
-            certificates,
+            certificates: args.certificates().unwrap_or(Certificates::Generated),
+            zones,
+            pending,
             new_hosts: Vec::new(),
         })
     }
 
     pub(super) fn finish(&mut self) -> anyhow::Result<()> {
+        self.zones.check(&self.folder.nodes()?)?;
         self.procedure.install_rest(
             &self.folder,
             "Install the other files. No node needs a restart for them.",
@@ -52,11 +61,12 @@ impl Tasks {
         self.procedure.run(&["check_result"]);
         self.procedure
             .check_first(&self.folder.nodes()?, &self.new_hosts);
+        self.folder.record();
         Ok(())
     }
 
     /// Waits until the folder's nodes are ready, and are the members.
-    fn wait_for_all(&mut self) -> anyhow::Result<()> {
+    pub(super) fn wait_for_all(&mut self) -> anyhow::Result<()> {
         let nodes = self.folder.nodes()?;
         let hosts = nodes.iter().map(|it| it.address.host.as_str());
         self.procedure
@@ -64,7 +74,7 @@ impl Tasks {
         Ok(())
     }
 
-    fn restart(&mut self, node: &Node) -> anyhow::Result<()> {
+    pub(super) fn restart(&mut self, node: &Node) -> anyhow::Result<()> {
         self.procedure.install_node(&self.folder, node);
         self.procedure.run(&["restart_node", &node.address.host]);
         self.wait_for_all()
@@ -73,14 +83,19 @@ impl Tasks {
     /// Adds a node to the files alone.
     pub(super) fn add_files(&mut self, template: &Node, address: &Address) -> anyhow::Result<Node> {
         self.new_hosts.push(address.host.clone());
-        members::add(&mut self.folder, template, address, &self.certificates)
+        let node = members::add(&mut self.folder, template, address, &self.certificates)?;
+        if let Some(zone) = self.zones.choose(address)? {
+            self.folder.set(&node, ZONE, &zone)?;
+        }
+        self.folder.find(&address.to_string())
     }
 
     /// The balancer learns of a node before it starts, because it may become the seat.
     /// It reloads even an unchanged file, because an old name may have a new address.
     fn start(&mut self, node: &Node) {
+        let (name, host, zone) = (node.name(), &node.address.host, &node.config.node.zone);
         self.procedure
-            .title(&format!("Start {} on {}.", node.name(), node.address.host));
+            .title(&format!("Start {name} on {host}, in the zone {zone}."));
         self.procedure.treat_as_new(node);
         self.procedure.install_node(&self.folder, node);
         self.procedure
@@ -324,7 +339,7 @@ impl Tasks {
             self.procedure.treat_as_new(node);
             self.procedure.install_node(&self.folder, node);
         }
-        self.procedure.run(&["pause", how_to_load]);
+        self.procedure.run(&["await_load", how_to_load]);
         self.procedure
             .title("Admit the applications, and start the backups.");
         self.procedure

@@ -4,25 +4,27 @@ use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::Args;
 
 use super::address::{Address, Machines};
-use super::folder::{ADMIN, APPLY, BACKUP, Files, Folder, PENDING, SETTINGS};
+use super::folder::{
+    ADMIN, APPLY, BACKUP, BALANCER_SCRIPT, Files, Folder, PENDING, RECORD, SETTINGS,
+};
 use super::jobs::{self, BackupJob};
 use super::output::Output;
 use super::plan::{self, fresh_secret};
 use super::procedure::Task;
+use super::reconfigure::{Assignment, check_files};
 use super::tasks::Tasks;
-use super::tls::Certificates;
 use super::{InitArgs, Purpose, members};
 use crate::cli::client::TlsArgs;
-use crate::config::{Config, parse_file, problems, settings};
+use crate::config::{Config, parse_file, settings};
 use crate::types::ShellWord;
 
 /// The flags that change a running cluster.
 #[derive(Clone, Debug, Args)]
-#[group(requires = "update", conflicts_with_all = ["machines", "purpose", "from", "cache", "backup", "listen", "set"])]
+#[group(requires = "update", conflicts_with_all = ["machines", "purpose", "from", "cache", "backup", "listen"])]
 pub(super) struct UpdateArgs {
     /// Change the files of the running cluster in --out, and write the script that installs them. Alone, it stops the
     /// nodes from forming a new cluster, and corrects the files of an earlier release.
@@ -72,8 +74,8 @@ fn queue_for(args: &InitArgs) -> Option<PathBuf> {
         .then(|| args.out.join(next))
 }
 
-/// Makes the script finish its update without the dead machines, and then repeat this command.
-fn enqueue(args: &InitArgs, file: &Path) -> anyhow::Result<()> {
+/// Makes the script finish its update without the dead machines, and then repeat this command with these zones.
+fn enqueue(args: &InitArgs, zones: &[String], file: &Path) -> anyhow::Result<()> {
     let changes = &args.changes;
     let mut old = changes
         .replace
@@ -86,6 +88,7 @@ fn enqueue(args: &InitArgs, file: &Path) -> anyhow::Result<()> {
     };
     let words = std::env::args_os()
         .skip(1)
+        .chain(zones.iter().map(|it| format!("--zone={it}").into()))
         .map(|it| ShellWord::new(it.as_encoded_bytes()).to_string());
     let text = format!(
         "replaced={}\nplan_next() (cd {} && dynamo {})\n",
@@ -127,14 +130,10 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
         open(&args.out)?
     };
     let before = folder.files.clone();
-    let mut tasks = Tasks::new(
-        folder,
-        args.certificates().unwrap_or(Certificates::Generated),
-    )?;
-    plan_changes(&mut tasks, &args.changes, args.with_tls.is_some())
-        .context("nothing was changed")?;
+    let mut tasks = Tasks::new(folder, args)?;
+    plan_changes(&mut tasks, args).context("nothing was changed")?;
     if let Some(file) = queue {
-        return enqueue(args, &file);
+        return enqueue(args, &tasks.zones.answers, &file);
     }
     let (after, out) = (&tasks.folder.files, &mut io::stdout().lock());
     let paths: BTreeSet<&str> = before
@@ -146,7 +145,8 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
         .into_iter()
         .filter(|it| before.get(*it) != after.get(*it))
         .collect();
-    if changed.is_empty() && !args.changes.recover && args.changes.replace.is_empty() {
+    let has_task = args.changes.recover || !args.changes.replace.is_empty();
+    if changed.is_empty() && !has_task && args.set.is_empty() && args.zones.is_empty() {
         return Ok(writeln!(out, "The files are up to date.")?);
     }
     Output::update(
@@ -155,6 +155,10 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
         &changed,
         after,
     )?;
+    let changed: Vec<&str> = changed
+        .into_iter()
+        .filter(|it| !it.starts_with(RECORD))
+        .collect();
     writeln!(
         out,
         "Changed in {}:{}",
@@ -167,7 +171,8 @@ pub(super) fn update(args: &InitArgs) -> anyhow::Result<()> {
     tasks.procedure.print(out, &tasks.folder)
 }
 
-fn plan_changes(tasks: &mut Tasks, changes: &UpdateArgs, wants_tls: bool) -> anyhow::Result<()> {
+fn plan_changes(tasks: &mut Tasks, args: &InitArgs) -> anyhow::Result<()> {
+    let (changes, wants_tls) = (&args.changes, args.with_tls.is_some());
     let has_tls = tasks.folder.nodes()?.iter().any(|it| it.config.uses_tls());
     // Each of these waits until all other members are up.
     let moves =
@@ -181,6 +186,22 @@ fn plan_changes(tasks: &mut Tasks, changes: &UpdateArgs, wants_tls: bool) -> any
     } else {
         "check_running"
     }]);
+    let has_other_task =
+        moves > 0 || wants_tls || changes.recover || changes.new_password.is_some();
+    ensure!(
+        args.set.is_empty() || !has_other_task,
+        "use --set in an update of its own"
+    );
+    tasks.procedure.install_balancer_edits();
+    tasks.change_zones()?;
+    let has_settings = !args.set.is_empty() || !tasks.pending.is_empty();
+    if has_settings && !has_other_task {
+        tasks.procedure.task = Task::Settings;
+    }
+    if !args.set.is_empty() {
+        let all = args.set.iter().map(|it| Assignment::parse(it));
+        tasks.set(&all.collect::<anyhow::Result<Vec<_>>>()?)?;
+    }
     for words in &changes.replace {
         let (old, new) = words
             .split_once('=')
@@ -219,6 +240,10 @@ fn plan_changes(tasks: &mut Tasks, changes: &UpdateArgs, wants_tls: bool) -> any
         // With a new machine, the flag only says where its certificate is.
         (true, true) if moves == 0 => tasks.renew_certificates()?,
         _ => {}
+    }
+    // After a recovery, all nodes have started from the folder's files.
+    if !changes.recover {
+        tasks.activate()?;
     }
     tasks.finish()
 }
@@ -275,10 +300,10 @@ pub(super) fn successor(
     }
     let backup = BackupJob::new(args.backup.as_deref())?;
     folder.root.clone_from(&args.out);
-    let mut tasks = Tasks::new(
-        folder,
-        args.certificates().unwrap_or(Certificates::Generated),
-    )?;
+    // That of an earlier release cannot move a balancer. The tasks add the present one.
+    folder.files.remove(BALANCER_SCRIPT);
+    let mut tasks = Tasks::new(folder, args)?;
+    tasks.procedure.install_balancer_edits();
     for address in machines.all() {
         let is_free = address.is_loopback() || old.iter().all(|it| it.address.host != address.host);
         ensure!(is_free, "{} has a node of the old cluster", address.host);
@@ -298,24 +323,20 @@ pub(super) fn successor(
     if template.config.peer.secret_file.is_empty() {
         folder.set_on_all("peer.secret", &fresh_secret())?;
     }
-    for flag in &args.set {
-        let [name, value] = plan::split_setting(flag)?;
-        folder
-            .set_on_all(name, value)
-            .with_context(|| format!("--set {name}"))?;
+    if purpose == Purpose::Sharded {
+        members::open_cluster_ports(folder)?;
+    }
+    for change in plan::first_settings(&args.set)? {
+        change.apply_to(folder)?;
     }
     let config = folder.first_node()?.config;
     plan::check_size(&config, machines.all().len())?;
-    if let Some(problem) = problems(&config)
-        .first()
-        .filter(|_| problems(&template.config).is_empty())
-    {
-        bail!("{problem}");
-    }
+    check_files(folder)?;
     let (admin, shown) = (from.join(ADMIN), args.out.display());
     tasks.procedure.task = Task::Successor;
     tasks.create(&format!(
-        "Run `{} mirror {shown}`. Once it follows, stop the applications, and end it with Ctrl-C.",
+        "Run `{} mirror {shown}`. Once it follows, stop the applications, and end it with Ctrl-C. Or, to keep them \
+         running, only add --switch below.",
         admin.display()
     ))?;
     tasks.finish()?;
@@ -328,5 +349,9 @@ pub(super) fn successor(
         "Wrote {shown}, with the settings, policies and passwords of {}.",
         from.display()
     )?;
-    tasks.procedure.print(out, &tasks.folder)
+    tasks.procedure.print(out, &tasks.folder)?;
+    Ok(writeln!(
+        out,
+        "With --switch, it also copies the data and moves the running applications."
+    )?)
 }

@@ -316,6 +316,19 @@ fn applications_lose_no_write_in_the_tasks_of_an_operator() {
     run_suites("deploy/run.py", "--tasks");
 }
 
+/// `docs/recipes/sharded.md` as written, and then the cluster's first changes and a split, under two applications.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn the_sharded_recipe_serves_carts_and_scans_through_changes() {
+    require!(
+        Part("haproxy"),
+        Part("debian"),
+        Part("seaweedfs"),
+        Part("python")
+    );
+    run_suites("deploy/run.py", "--tasks sharded");
+}
+
 /// Each task is interrupted at every step, and loses a machine at one.
 #[test]
 #[ignore = "second tier: outside programs"]

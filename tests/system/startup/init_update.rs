@@ -201,6 +201,11 @@ fn a_new_cluster_has_tls_and_the_old_restrictions_and_the_doctor_checks_its_fold
     }
     let _other = other.start();
     expect("cluster/admin doctor", "url-elsewhere");
+    expect(
+        "cluster/admin config set slowlog-max-len 9; cluster/admin doctor",
+        "run `dynamo init --update --set slowlog.max_len=VALUE && cluster/apply`.",
+    );
+    expect("cluster/admin --all config set slowlog-max-len 9", "OK");
     fs::write(
         root.join("cluster/url"),
         format!("rediss://default:old@{}", addresses[1]),
@@ -283,4 +288,188 @@ fn the_list_of_balancers_can_have_comments_and_any_line_ends() {
     assert!(init(root, "--update").unwrap_err().contains("not a host"));
     edit(root, "balancers", ";", "");
     assert!(update(root, "").contains("HAProxy on web1, ops@web2. "));
+}
+
+#[test]
+fn each_machine_gets_its_zone_or_is_asked_for_it() {
+    let root = directory();
+    let root = root.path();
+    let zone = |host| config_in(root, host).node.zone;
+    for (flags, reason) in [
+        ("--zone x=a,b", "--zone ZONE=c"),
+        ("--zone x=a,b,c,d", "names d"),
+        ("--zone x=a --zone y=a", "twice"),
+        ("--zone x --zone y", "only one"),
+        ("--zone =a,b,c", "one word"),
+        ("--set node.zone=x", "--zone"),
+    ] {
+        let error = init(root, &format!("--purpose sharded {flags} a b c")).unwrap_err();
+        assert!(error.contains(reason), "{flags}: {error}");
+    }
+    init(
+        root,
+        "--purpose sharded --zone x=a --zone y=b --zone z a b c",
+    )
+    .unwrap();
+    assert_eq!(["a", "b", "c"].map(zone), ["x", "y", "z"]);
+    for flags in [
+        "--update --add d",
+        "--update --replace c=d",
+        "--update --recover --replace c=d",
+        "--purpose sharded --from cluster --out new d e f",
+    ] {
+        let error = init(root, flags).unwrap_err();
+        assert!(
+            error.contains("zones x, y, z") && error.contains("ZONE=d"),
+            "{error}"
+        );
+    }
+    assert!(update(root, " --add d --zone y").contains("on d, in the zone y"));
+    update(root, " --replace c=e --zone w=e");
+    update(root, " --replace a");
+    assert!(update(root, " --zone z=b").contains("change_layout zone n2 z"));
+    assert_eq!(["a", "b", "d", "e"].map(zone), ["x", "z", "y", "w"]);
+
+    init(root, "--purpose sharded --out plain a b c").unwrap();
+    let error = init(root, "--update --out plain --add d --zone x").unwrap_err();
+    assert!(error.contains("--zone ZONE=a,b,c"), "{error}");
+}
+
+#[test]
+fn a_sharded_cluster_has_a_free_port_for_cluster_clients() {
+    for (flags, folders, ports) in [
+        (
+            "sharded a b:7000 c",
+            ["a", "b", "c"],
+            [7_000, 11_000, 7_000],
+        ),
+        (
+            "sharded a:6001 a:10001 c",
+            ["a-6001", "a-10001", "c"],
+            [10_002, 14_001, 7_000],
+        ),
+        (
+            "sharded --set client.cluster_port=7100 a b c",
+            ["a", "b", "c"],
+            [7_100; 3],
+        ),
+        (
+            "sharded --set client.cluster_port=0 a b c",
+            ["a", "b", "c"],
+            [0; 3],
+        ),
+        ("replace-redis a b c", ["a", "b", "c"], [0; 3]),
+    ] {
+        let root = directory();
+        init(root.path(), &format!("--purpose {flags}")).unwrap();
+        let port = |folder| {
+            let text = read(root.path(), &format!("{folder}/dynamo.toml"));
+            let mut lines = text
+                .lines()
+                .filter_map(|it| it.strip_prefix("cluster_port = "));
+            lines.next().map_or(0, |it| it.parse::<u16>().unwrap())
+        };
+        assert_eq!(folders.map(port), ports, "{flags}");
+    }
+    let root = directory();
+    let error = init(
+        root.path(),
+        "--purpose sharded --set client.cluster_port=7100 a:1 a:2 c",
+    );
+    assert!(error.unwrap_err().contains("would use port 7100"));
+}
+
+#[test]
+fn each_setting_is_planned_in_its_own_way_or_refused_with_advice() {
+    let root = directory();
+    let root = root.path();
+    init(
+        root,
+        "--purpose sharded --set storage.cache_bytes=10% a b c",
+    )
+    .unwrap();
+    assert!(read(root, "a/dynamo.toml").contains("cache_bytes = \"10%\""));
+    for (flags, reason) in [
+        ("cluster.partitions=8", "--from"),
+        ("client.password=hunter2", "--new-password"),
+        ("client.port=1", "--replace"),
+        ("peer.tls=yes", "--with-tls"),
+        ("cluster.replicas=5", "did you mean cluster.n"),
+        ("cluster.w=4", "at most cluster.n"),
+        ("client.cluster_port=6379", "already used"),
+        ("log.format=xml", "must be"),
+        ("log.level=debug --add d", "its own"),
+        ("peer.secret=hunter2 --set log.level=debug", "its own"),
+    ] {
+        let error = init(root, &format!("--update --set {flags}")).unwrap_err();
+        assert!(error.contains(reason), "{flags}: {error}");
+        assert!(!root.join("cluster/update").exists(), "{flags}");
+    }
+    for (flag, step, restarts) in [
+        ("cluster.r=1", "set_shared cluster.r 1", 0),
+        ("cluster.r=1", "set_shared cluster.r 1", 0),
+        ("maxmemory=50%", "set_live c storage.max_memory '50%'", 0),
+        ("node.workers=2", "check_settings c node.workers", 3),
+        ("cluster.n=4", "change_layout", 0),
+        ("peer.secret=hunter2", "restart_node c", 9),
+    ] {
+        let report = update(root, &format!(" --set {flag}"));
+        assert!(report.contains(step), "{report}");
+        assert_eq!(report.matches("  restart_").count(), restarts, "{report}");
+    }
+    let config = config_in(root, "c");
+    assert_eq!((config.cluster.r, config.node.workers), (1, 2));
+    assert_eq!(
+        [config.peer.secret, config.peer.other_secret],
+        ["hunter2", ""]
+    );
+    assert!(read(root, "c/dynamo.toml").contains("max_memory = \"50%\""));
+}
+
+/// Regression: the script installed the files as they were planned, and said "Finished".
+#[test]
+fn an_edit_of_the_folder_is_installed_or_refused() {
+    let root = directory();
+    let root = root.path();
+    init(root, "--purpose sharded a b c").unwrap();
+    edit(
+        root,
+        "b/dynamo.toml",
+        "[node]\n",
+        "[search]\nmax_memory = \"9%\"\n[node]\nworkers = 2\n",
+    );
+    edit(root, "haproxy.cfg", "retries 3", "retries 4");
+    let report = update(root, "");
+    for step in [
+        "install_balancers update/0/.written update/0",
+        "install_node b update/0/.written/b update/0/b",
+        "set_live b search.max_memory '9%'",
+        "restart_for b",
+    ] {
+        assert!(report.contains(step), "{step}: {report}");
+    }
+    assert_eq!(report.matches("restart_for").count(), 1, "{report}");
+    assert!(init(root, "--update").unwrap().contains("up to date"));
+
+    init(root, "--update --add d").unwrap();
+    edit(
+        root,
+        "d/dynamo.toml",
+        "[node]\n",
+        "[node]\nzone = \"late\"\n",
+    );
+    let done = Command::new(root.join("cluster/apply")).output().unwrap();
+    let said = String::from_utf8(done.stderr).unwrap();
+    assert!(
+        !done.status.success() && said.contains("d/dynamo.toml has changed"),
+        "{said}"
+    );
+    assert!(done.stdout.is_empty());
+    edit(root, "a/dynamo.toml", "[cluster]\n", "[cluster]\nr = 1\n");
+    fs::remove_dir_all(root.join("cluster/update")).unwrap();
+    assert!(
+        init(root, "--update")
+            .unwrap_err()
+            .contains("differ in cluster.r")
+    );
 }
