@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Runs the Java and Go libraries on three nodes, and takes cluster and Sentinel clients through a cut and a kill.
+The suite `cluster_changes` takes cluster clients through planned changes of five nodes.
 
 The output and the exit code are those of run.py.
 """
@@ -19,6 +20,7 @@ MODES = ["single", "sentinel", "cluster"]
 # The part of setup.py that each library needs.
 LIBRARIES = {"lettuce": "java", "redisson": "java", "spring_session": "java", "go_redis": "go", "rueidis": "go"}
 FAILOVER = {"lettuce": "java", "go_redis": "go", "ioredis": "node"}
+CHANGES = {"redis_py": "python", "glide": "glide", "node_redis": "node", "go_redis": "go", "lettuce": "java"}
 
 
 def installed(root: Path, parts: dict[str, str], chosen: list[str] | None, tally: Tally) -> list[str]:
@@ -41,8 +43,9 @@ def installed(root: Path, parts: dict[str, str], chosen: list[str] | None, tally
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     arguments.add_argument("--binary", help="the dynamo binary")
-    arguments.add_argument("--suite", choices=["libraries", "failover"], help="only this suite")
-    arguments.add_argument("--library", action="append", choices=[*(LIBRARIES | FAILOVER)], help="only this library")
+    arguments.add_argument("--suite", choices=["libraries", "failover", "cluster_changes"], help="only this suite")
+    known = [*(LIBRARIES | FAILOVER | CHANGES)]
+    arguments.add_argument("--library", action="append", choices=known, help="only this library")
     arguments.add_argument("--mode", action="append", choices=MODES, help="only this kind of client")
     arguments.add_argument("--dir", type=Path, default=DEFAULT_DIR, help="where setup.py installed")
     given = arguments.parse_args()
@@ -55,14 +58,16 @@ def main() -> None:
         os.environ["COMPAT_LIBRARIES"] = " ".join(libraries)
         return run_suite(root, suite(f"{name}.py", TIMEOUT_S), "127.0.0.1", 0, "dynamo", "", tally, f"dynamo-3/{name}")
 
-    if given.suite != "failover" and (libraries := installed(root, LIBRARIES, given.library, tally)):
+    if given.suite in (None, "libraries") and (libraries := installed(root, LIBRARIES, given.library, tally)):
         with Cluster(binary, 3, has_cluster_ports=True) as cluster:
             os.environ["COMPAT_PORTS"] = " ".join(map(str, cluster.ports))
             os.environ["COMPAT_CLUSTER_PORTS"] = " ".join(str(node.cluster_port) for node in cluster.nodes)
             if not all([run("libraries", [library]) for library in libraries]):
                 print(cluster.logs(), flush=True)
-    if given.suite != "libraries" and (libraries := installed(root, FAILOVER, given.library, tally)):
+    if given.suite in (None, "failover") and (libraries := installed(root, FAILOVER, given.library, tally)):
         run("failover", libraries)
+    if given.suite in (None, "cluster_changes") and (libraries := installed(root, CHANGES, given.library, tally)):
+        run("cluster_changes", libraries)
     print(f"{tally.passed} passed, {tally.failed} failed, {tally.skipped} skipped")
     sys.exit(1 if tally.failed else 0)
 

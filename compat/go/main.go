@@ -1,6 +1,6 @@
 // Runs the cases of one Go library in one mode, and reports them as suites/harness.py does.
 //
-// Arguments: a library or `driver`, a mode (single, sentinel or cluster), and the ports of the nodes.
+// Arguments: a library, `driver` or `changes`; a mode (single, sentinel or cluster), and the ports of the nodes.
 // With the one argument `porcupine`, it checks a history instead.
 package main
 
@@ -36,6 +36,8 @@ func main() {
 	switch h.library {
 	case "driver":
 		drive(h)
+	case "changes":
+		followChanges(h)
 	case "go_redis":
 		checkGoRedis(h)
 	case "rueidis":

@@ -20,13 +20,14 @@ record Harness(String library, Mode mode, List<Integer> ports) {
         void run() throws Exception;
     }
 
-    /** Arguments: a library, `driver` or `locks`; then a mode, and the ports of the nodes. */
+    /** Arguments: a library, `driver`, `changes` or `locks`; then a mode, and the ports of the nodes. */
     public static void main(String[] arguments) {
         var ports = List.of(arguments).stream().skip(2).map(Integer::valueOf).toList();
         var harness = new Harness(arguments[0], Mode.valueOf(arguments[1].toUpperCase()), ports);
         try {
             switch (harness.library) {
                 case "driver" -> LettuceSuite.drive(harness);
+                case "changes" -> ChangesDriver.drive(harness);
                 case "locks" -> LockDriver.drive(RedissonSuite.connect(harness, 0));
                 case "lettuce" -> LettuceSuite.run(harness);
                 case "redisson" -> new RedissonSuite(harness).run();

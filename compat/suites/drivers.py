@@ -19,6 +19,9 @@ DRIVERS = {
     "ioredis": ["node", str(Path(__file__).with_name("ioredis_driver.mjs"))],
     "lettuce": [*JAVA, "driver"],
     "go_redis": [*GO, "driver"],
+    "lettuce_changes": [*JAVA, "changes"],
+    "go_redis_changes": [*GO, "changes"],
+    "node_redis_changes": ["node", str(Path(__file__).with_name("node_redis_driver.mjs"))],
     "redisson": [*JAVA, "locks"],
     "bullmq": ["node", str(Path(__file__).with_name("bullmq_driver.mjs"))],
 }

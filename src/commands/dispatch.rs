@@ -177,7 +177,7 @@ impl<E: Elsewhere> Dispatch<'_, E> {
             }
             // An EXEC would wait for its own commit.
             if self.elsewhere.is_some() && !session.in_exec {
-                let Some(change) = pubsub::begin_change(self.node, session, argv) else {
+                let Some(change) = pubsub::begin_change(self.node, session, command, argv) else {
                     return Ended::Hold;
                 };
                 _change = change;

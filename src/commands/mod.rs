@@ -18,7 +18,7 @@ pub(crate) mod acl;
 pub(crate) mod audit;
 mod bitmap;
 mod causal;
-mod cluster;
+pub(crate) mod cluster;
 mod connection;
 pub mod generic;
 mod geo;
@@ -56,6 +56,7 @@ pub(crate) use dispatch::{
 pub use elsewhere::is_to_write;
 pub use error::CommandError;
 pub(crate) use latency_totals::{read_latency, record_batch, write_latency};
+pub(crate) use pubsub::end_shard_subscriptions;
 pub use registry::{Command, Registry};
 pub use scripting::named_script;
 pub(crate) use scripting::{

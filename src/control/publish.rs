@@ -13,6 +13,7 @@ use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
 use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips};
 use crate::node::clients::sentinel::announce_switches;
+use crate::node::clients::slot_history::Change;
 use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
 use crate::node::replication::service::Service;
 use crate::peer::FrameKind;
@@ -209,7 +210,13 @@ impl Control {
         self.node.replication.zone_lag.adopt(&next);
         let (events, now_ms) = (&self.node.stats.events, self.node.mono_ms());
         events.lock().note(before, &next, now_ms);
-        self.node.steering.handovers.note(before, &next, now.0);
+        let counts = || self.node.keyspace.key_counts();
+        let change = Change {
+            mono_ms: now.0,
+            wall_ms: self.node.clock.wall().0,
+            has_keys: || counts().is_none_or(|it| it.values().any(|keys| *keys > 0)),
+        };
+        self.node.steering.slots.note(before, &next, change);
         let has_other_seats = next.has_other_seats(before);
         if has_other_seats {
             // For client-side caching: the new seats have confirmed none of this node's earlier reads.

@@ -162,6 +162,7 @@ impl Control {
                 .heartbeats()
                 .record_incarnation(index, actor, Hlc(0));
         }
+        self.node.messages.note_incarnation(peer, actor);
         self.ask_for_time(peer);
         self.send_last_incarnation(peer, actor);
         self.detect(DetectorInput::Contacted(peer));

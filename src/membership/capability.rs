@@ -110,7 +110,8 @@ pub(crate) enum Capability {
     EpochClock = 42,
     /// Executors that judge the TTLs of locked keys by their own clock reading, so that seats need not.
     LockedExpiry = 61,
-    /// A slow node without subscribers can tell publishers not to wait for it.
+    /// A slow node of 0.8.0 without subscribers tells publishers not to wait for it. Later releases refuse that
+    /// RPC, which changes nothing for the sender.
     Waivers = 52,
     /// The round of a snapshot in which nodes confirm that they hold no write for a seat.
     CheckedSnapshots = 50,
@@ -120,6 +121,8 @@ pub(crate) enum Capability {
     MajoritySeats = 39,
     /// Plans that give each seat few replica peers.
     GroupedPlacement = 23,
+    /// A message goes only to the nodes whose filters pass it.
+    MessageFilters = 36,
 }
 
 impl Capability {
@@ -175,6 +178,7 @@ impl Capability {
         Self::LaggingOwners,
         Self::MajoritySeats,
         Self::GroupedPlacement,
+        Self::MessageFilters,
     ];
 
     /// The name that operators see.
@@ -230,6 +234,7 @@ impl Capability {
             Self::LaggingOwners => "lagging-owners",
             Self::MajoritySeats => "majority-seats",
             Self::GroupedPlacement => "grouped-placement",
+            Self::MessageFilters => "message-filters",
         }
     }
 

@@ -103,14 +103,14 @@ fn serve(
             let counts = channels.iter().map(|it| node.pubsub.audience(it) as u64);
             Audience::reply(&counts.collect(), out);
         }
-        Request::PushMessage(push) => PushMessage::reply(&(Bus(node).pushed(&push) as i64), out),
+        Request::PushMessage(push) => PushMessage::reply(&Bus(node).pushed(push, None), out),
         Request::FetchMessages(wanted) => FetchMessages::reply(&Bus(node).page(wanted), out),
         Request::PollMessages(poll) => PollMessages::reply(&Bus(node).answer(&poll), out),
         Request::OfferMessages(page) => OfferMessages::reply(&Bus(node).offered(&page), out),
-        Request::Waive((from, waives)) => {
-            Bus(node).waivers(|it, now_us| it.receive(from, waives, now_us));
-            Waive::reply(&(), out);
+        Request::PollSkipped((from, poll)) => {
+            PollSkipped::reply(&Bus(node).answer_for(from, &poll), out);
         }
+        Request::AnnounceFilter(it) => AnnounceFilter::reply(&Bus(node).adopt_filter(it), out),
         Request::Changes(from) => Changes::reply(&from.read_feed(node), out),
         Request::Changed(owner) => {
             owner.wake_reader(node);

@@ -62,6 +62,8 @@ pub struct Server {
     listeners: Vec<std::net::TcpListener>,
     tls_listeners: Vec<std::net::TcpListener>,
     unix: Option<unix::UnixSocket>,
+    /// The tasks of the cluster port, which stays open while a stopping node redirects its clients.
+    referring: Accepting,
     /// Keeps the workers alive, even after the server stops accepting.
     shared: Rc<Shared>,
 }
@@ -100,6 +102,7 @@ impl Server {
             listeners: Vec::new(),
             tls_listeners: Vec::new(),
             unix: bound.1,
+            referring: Accepting(Vec::new()),
             shared: Rc::new(Shared {
                 node,
                 workers: Workers {
@@ -144,14 +147,22 @@ impl Server {
         self.shared.workers.clone()
     }
 
-    /// Accepts clients until the future is dropped. That closes the listeners, but not the existing connections.
+    /// Accepts clients until the future is dropped. That closes the listeners except the cluster port's, but not the
+    /// existing connections.
     pub async fn accept(&mut self) -> std::io::Result<()> {
         let mut accepting = Accepting(Vec::new());
         for listener in self.listeners.drain(..) {
+            let port = listener.local_addr()?.port();
+            let is_cluster_port = port == self.shared.node.config.load().client.cluster_port;
             let listener = TcpListener::from_std(listener)?;
             let shared = Rc::clone(&self.shared);
             let run = async move { accept_on(&listener, &shared).await };
-            accepting.0.push(task::local("accept", run));
+            let tasks = if is_cluster_port {
+                &mut self.referring
+            } else {
+                &mut accepting
+            };
+            tasks.0.push(task::local("accept", run));
         }
         let Shared { node, spread, .. } = &*self.shared;
         let listeners = std::mem::take(&mut self.tls_listeners);
@@ -183,6 +194,7 @@ struct Shared {
 async fn accept_on(listener: &TcpListener, shared: &Shared) {
     loop {
         match listener.accept().await {
+            Ok(_) if shared.node.closing.load(Ordering::Relaxed) => return,
             Ok((socket, peer)) => {
                 if let Ok(stream) = prepare(socket, keepalive_seconds(&shared.node)) {
                     admit(&shared.node, &shared.spread, stream, peer).await;

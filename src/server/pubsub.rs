@@ -1,6 +1,6 @@
 //! Drives pub/sub between nodes: polls the backlogs of peers, and hands this node's over when it stops.
 //!
-//! While this node has no subscriber, it polls no peer. If it is slow, it waives their wait for it.
+//! While this node has no subscriber, it polls no peer. It announces its filter to the peers that publish.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,40 +11,51 @@ use tokio::task::JoinHandle;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
+use crate::node::Node;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
+use crate::protocol::pubsub::{Filter, Interest, Topic};
 use crate::replication::rpc;
-use crate::types::NodeId;
+use crate::types::{ColdCollect as _, NodeId};
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 
 /// The time between two polls of a peer, which is how long a lost message delays the later ones.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// The time between two renewals of a waiver.
-const WAIVER_PERIOD: Duration = Duration::from_secs(1);
+/// How often a node checks whether a publisher should get its first filter.
+const FILTER_PERIOD: Duration = Duration::from_secs(1);
 
-/// A first subscriber waits this long for a silent peer, beyond the round trip.
-const WAIVER_TIMEOUT_MS: u64 = 250;
+/// A filter keeps an ended subscription for up to this long, so that clients which come and go rarely wait.
+const SHRINK_PERIOD: Duration = Duration::from_secs(30);
+
+/// A new subscription waits this long for a silent peer, beyond the round trip.
+const FILTER_TIMEOUT_MS: u64 = 250;
 
 /// Runs until the node stops.
 pub(super) async fn drive(worker: Rc<Worker>) {
     let (bus, messages) = (Bus(&worker.node), &worker.node.messages);
     let mut polls: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
-    task::local("waivers", announce_waivers(Rc::clone(&worker)));
+    task::local("filter", announce_filter(Rc::clone(&worker)));
+    let (mut peers, mut due) = (bus.tick(), worker.node.clock.now() + PERIOD);
     loop {
-        let peers = bus.tick();
         polls.retain(|_, it| !it.is_finished());
         for &peer in peers.iter().flatten() {
             let start = || task::local("message poll", poll(Rc::clone(&worker), peer));
             polls.entry(peer).or_insert_with(start);
         }
+        let left = due.saturating_duration_since(worker.node.clock.now());
         tokio::select! {
             biased;
             () = messages.sealed.notified() => break,
             () = messages.subscribed.notified() => {}
-            () = sleep(PERIOD), if peers.is_some() => {}
+            () = sleep(left), if peers.is_some() => {}
+            () = messages.polls_due.notified(), if peers.is_some() => {
+                peers = Some(bus.urgent());
+                continue;
+            }
         }
+        (peers, due) = (bus.tick(), worker.node.clock.now() + PERIOD);
     }
     let peers = bus.peers().into_iter().filter(|it| it.is_polled);
     let offers = peers.map(|it| task::local("last messages", offer(Rc::clone(&worker), it.id)));
@@ -55,37 +66,65 @@ pub(super) async fn drive(worker: Rc<Worker>) {
     messages.handed_over.notify_one();
 }
 
-/// Gives and revokes this node's waivers, one announcement at a time. It sleeps until a peer has published.
-async fn announce_waivers(worker: Rc<Worker>) {
-    let (node, due) = (&*worker.node, &worker.node.messages.waivers_due);
+/// Keeps the publishers' copies of this node's filter current. It sleeps until a peer has published.
+async fn announce_filter(worker: Rc<Worker>) {
+    let (node, due) = (&*worker.node, &worker.node.messages.filter_due);
     due.notified().await;
+    let mut shrinks_at = node.clock.now();
     loop {
-        let routing = node.shared_routing();
-        let is_impaired = routing.condition(NodeIndex::ME).impairment.is_some();
-        let is_slow = |peer| {
-            is_impaired
-                || routing
-                    .index_of(peer)
-                    .is_some_and(|it| routing.condition(it).timing.grace_ms() > 0)
-        };
-        let announcement = Bus(node).waivers(|it, now_us| it.announce(is_slow, now_us));
-        let (call, mut calls) = (
-            rpc::Waive::call(&(node.id, announcement.waives)),
-            Calls::new(),
-        );
-        for to in announcement
-            .to
-            .iter()
-            .filter_map(|it| routing.index_of(*it))
-        {
-            calls.send(&worker, to, &call);
+        if node.clock.now() >= shrinks_at {
+            shrink_filter(node);
+            shrinks_at = node.clock.now() + SHRINK_PERIOD;
         }
-        let timeout = Duration::from_millis(WAIVER_TIMEOUT_MS + routing.round_trip_ms());
-        // A waiver that is not revoked ends by itself.
-        calls.replies(&worker, node.clock.now() + timeout).await;
-        Bus(node).waivers(|it, _| it.announced(&announcement));
-        let _ = tokio::time::timeout(WAIVER_PERIOD, due.notified()).await;
+        let is_complete = announce(&worker).await;
+        let pause = if is_complete { FILTER_PERIOD } else { PERIOD };
+        let _ = tokio::time::timeout(pause, due.notified()).await;
     }
+}
+
+fn shrink_filter(node: &Node) {
+    Bus(node).interest(Interest::begin_shrinking);
+    let mut current = Filter::default();
+    node.pubsub.for_each_name(|name, is_pattern| {
+        current.add(if is_pattern {
+            Topic::Pattern(name)
+        } else {
+            Topic::Channel(name)
+        });
+    });
+    Bus(node).interest(|it| it.shrink(current));
+}
+
+/// Sends the filter to the reachable publishers that lack it. Returns true if all members have it then.
+async fn announce(worker: &Worker) -> bool {
+    let (bus, routing) = (Bus(&worker.node), worker.node.shared_routing());
+    // If all messages go to all nodes, a filter only spares the publishers their wait for a slow node.
+    let is_useful = bus.may_skip(&routing) || routing.condition(NodeIndex::ME).impairment.is_some();
+    let is_far = |peer| routing.condition(peer).timing.grace_ms() > 0;
+    let gains = |peer| {
+        routing.supports(Capability::MessageFilters)
+            && (is_useful || routing.index_of(peer).is_some_and(is_far))
+    };
+    let (announcement, peers) = bus.interest(|it| it.announce(gains));
+    let known = peers.iter().filter_map(|id| {
+        let index = routing.index_of(*id)?;
+        Some((index, routing.node(index).filter(|it| !it.gone)?))
+    });
+    let reachable = known.clone().filter(|(_, it)| it.reachable);
+    let (call, mut calls) = (rpc::AnnounceFilter::call(&announcement), Calls::new());
+    for (to, _) in reachable.clone() {
+        calls.send(worker, to, &call);
+    }
+    let timeout = Duration::from_millis(FILTER_TIMEOUT_MS + routing.round_trip_ms());
+    let replies = calls
+        .replies(worker, worker.node.clock.now() + timeout)
+        .await;
+    let replies = reachable
+        .zip(replies)
+        .filter_map(|((_, it), reply)| Some((it.id, reply.ok()?)));
+    let replies: BTreeMap<_, _> = replies.cold_collect();
+    bus.interest(|it| it.announced(announcement, &replies));
+    replies.len() == known.count()
 }
 
 /// Asks a peer how many messages it has published, and fetches the missing ones. The inbox's time limit handles failure.
@@ -93,17 +132,24 @@ async fn poll(worker: Rc<Worker>, peer: NodeId) {
     let (bus, mut wanted) = (Bus(&worker.node), None);
     loop {
         let request = bus.polling(peer, wanted);
-        let has_reports = worker.node.routing().supports(Capability::Registration);
-        wanted = if has_reports {
+        let [has_filters, has_reports] = [Capability::MessageFilters, Capability::Registration]
+            .map(|it| worker.node.routing().supports(it));
+        wanted = if has_filters {
+            let call = rpc::PollSkipped::call(&(bus.incarnation(), request));
+            let Ok(((page, report), skipped)) = worker.call_connected(peer, &call).await else {
+                return;
+            };
+            bus.reported(&page, &report, skipped)
+        } else if has_reports {
             let call = rpc::PollMessages::call(&request);
             let reply = worker.call_connected(peer, &call).await.ok();
-            reply.and_then(|(page, report)| bus.reported(&page, &report))
+            reply.and_then(|(page, report)| bus.reported(&page, &report, None))
         } else {
             let call = rpc::FetchMessages::call(&request.wanted);
             let page = worker.call_connected(peer, &call).await;
             page.ok().and_then(|page| bus.polled(&page))
         };
-        if wanted.is_none() {
+        if wanted.is_none() && !(has_filters && bus.urgent().contains(&peer)) {
             return;
         }
     }

@@ -1,6 +1,7 @@
 //! Makes sure that a quorum of peers knows of this node's messages, before it acknowledges them.
 //!
-//! `protocol/pubsub/registration.rs` says why. The pushes normally do that, so this file rarely sends anything.
+//! `protocol/pubsub/registration.rs` says why. A *marker* does that if the pushes have not, and also follows a message
+//! that some of its recipients lack (`replication/pipeline/publish.rs`). Both are rare.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -9,19 +10,15 @@ use super::retry::RETRY;
 use crate::env::clock::sleep;
 use crate::node::clients::message_bus::Bus;
 use crate::replication::PendingReplies;
-use crate::resp::OwnedArgv;
 use crate::types::Writes;
 use crate::worker::Worker;
-
-/// An empty message on this shard channel tells a peer of all earlier ones. No pattern matches a shard channel.
-const CHANNEL: &[u8] = b"__dynamo__:register";
 
 /// Registers this node before a client's transaction that may have messages. If the node then fails between the commit
 /// and those messages, its peers close their subscribers.
 pub(super) async fn before_transaction(worker: &Worker, client: u64, deadline: Instant) {
     // A transaction outlasts a link that is still connecting, so the registration must too.
     while !Bus(&worker.node).begin_transaction(client)
-        && !Box::pin(register(worker, deadline)).await
+        && !Box::pin(register(worker, Writes::Global, deadline)).await
     {
         if worker.node.clock.now() >= deadline || !may_register_soon(worker) {
             // Without a quorum the transaction fails, or `confirm` withholds its reply.
@@ -46,7 +43,7 @@ pub(super) async fn confirm(worker: &Worker, pending: &PendingReplies, deadline:
     if !pending.lacks_registration() {
         return true;
     }
-    while !Box::pin(register(worker, deadline)).await {
+    while !Box::pin(register(worker, pending.marker_scope(), deadline)).await {
         if worker.node.clock.now() >= deadline {
             return false;
         }
@@ -55,18 +52,18 @@ pub(super) async fn confirm(worker: &Worker, pending: &PendingReplies, deadline:
     true
 }
 
-async fn register(worker: &Worker, deadline: Instant) -> bool {
+/// Sends a marker, and waits for the peers that `writes` selects.
+async fn register(worker: &Worker, writes: Writes, deadline: Instant) -> bool {
     if !worker.refreshed().reaches_registration_quorum() {
         return false;
     }
     let (bus, mut pending) = (Bus(&worker.node), PendingReplies::default());
-    let command = OwnedArgv::from_words([b"SPUBLISH".as_slice(), CHANNEL, b""]);
-    let Some(push) = bus.publish(command.argv(), true).and_then(|it| it.push) else {
+    let Some(push) = bus.publish_marker() else {
         return false;
     };
     worker
         .refreshed()
-        .push_and_count(&push, Writes::Global, &mut pending);
+        .push_and_count(&push, writes, &mut pending);
     worker.want_fan_out();
     worker.settle(&mut pending, deadline).await;
     let is_registered = !pending.lacks_registration();

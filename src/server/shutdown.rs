@@ -8,6 +8,8 @@ use std::time::Duration;
 use super::succession;
 use crate::env::clock::sleep;
 use crate::node::clients::message_bus::Bus;
+use crate::node::clients::slot_map::SlotMap;
+use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{DiskEngine, Node};
 
 /// How long a stopping node keeps reading, so that it runs requests that have already arrived.
@@ -18,6 +20,34 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for connections to finish their current requests.
 const FINISH: Duration = Duration::from_secs(10);
+
+/// A stopping node redirects its cluster clients until none has come for the first time, and at most for the second.
+const REFERRAL_QUIET_MS: u64 = 1_500;
+const REFERRAL_MAX_MS: u64 = 6_000;
+
+/// Gives the cluster clients time to load a map without this node, and then moves their shard channels.
+async fn refer_cluster_clients(node: &Node) {
+    let (referral, began_ms) = (&node.steering.referral, node.mono_ms());
+    let clients = || {
+        node.clients
+            .all()
+            .into_iter()
+            .filter(|it| it.is_cluster_client)
+    };
+    if clients().next().is_none() || !SlotMap(&node.routing()).slots_of(NodeIndex::ME).is_empty() {
+        return;
+    }
+    referral.begin(began_ms);
+    while referral.quiet_ms(node.mono_ms()) < REFERRAL_QUIET_MS
+        && node.mono_ms() < began_ms + REFERRAL_MAX_MS
+    {
+        sleep(Duration::from_millis(20)).await;
+    }
+    // This comes last, because a library that ignores it is deaf until its connection closes.
+    referral.end_subscriptions();
+    clients().for_each(|it| it.mailbox.nudge());
+    sleep(GRACE).await;
+}
 
 /// Flushes the writes that are only in the commit log to the LSM tree.
 async fn flush_to_tree(
@@ -73,6 +103,7 @@ pub(crate) async fn stop(
 ) -> Result<(), String> {
     node.draining.store(true, Ordering::Relaxed);
     succession::hand_over(node).await;
+    refer_cluster_clients(node).await;
     node.closing.store(true, Ordering::Relaxed);
     sleep(GRACE).await;
     for client in node.clients.all() {

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::pipeline::Pipeline;
 use super::tracking::append_invalidations;
 use super::withheld::cut_replies;
-use crate::commands::acl;
+use crate::commands::{acl, end_shard_subscriptions};
 use crate::env::clock::sleep;
 use crate::env::net::{Stream, end_with_next};
 use crate::node::clients::departures::Departure;
@@ -125,6 +125,10 @@ impl Socket {
         // The user may have lost a channel that these frames come from.
         if acl::refresh(&self.worker.node, session) {
             return Err(ErrorKind::PermissionDenied.into());
+        }
+        let node = &self.worker.node;
+        if session.handle.is_cluster_client && node.steering.referral.ends_subscriptions() {
+            end_shard_subscriptions(node, session);
         }
         release_invalidations(session);
         let is_borrowed = output.capacity() == 0;

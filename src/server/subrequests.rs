@@ -18,7 +18,7 @@ use crate::node::clients::lease::ClientLease;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::rpc::{self, Call, Response, RpcError};
 use crate::replication::{NodeRequest, PendingReplies};
-use crate::resp::{Protocol, Reply, Value, request, request_of};
+use crate::resp::{Protocol, Reply, Value, move_reply, request, request_of};
 use crate::session::{Quorum, ReplyMode, Session, Watched};
 use crate::types::Database;
 use crate::worker::Worker;
@@ -38,6 +38,8 @@ pub(super) enum With {
     InExec(bool),
     /// If true, the requests run on this node, wherever their seats are.
     Unrouted(bool),
+    /// The partitions that listings cover. `None`: all.
+    Share(Option<Box<[bool]>>),
 }
 
 /// The context of one multi-node command.
@@ -100,6 +102,7 @@ impl<'a> Subrequests<'a> {
                 With::NoBlock(it) => swap(it, &mut self.session.again),
                 With::InExec(it) => swap(it, &mut self.session.in_exec),
                 With::Unrouted(it) => swap(it, &mut self.parent.is_local),
+                With::Share(it) => swap(it, &mut self.session.share),
             }
         }
     }
@@ -139,6 +142,7 @@ impl<'a> Subrequests<'a> {
         pipeline.held = std::mem::take(&mut self.parent.held);
         // These may be the parts of a retry, while a later command of the client waits for its result.
         let audited = session.audit.waiting.take();
+        let mut replies = Vec::new();
         while !socket.is_gone {
             let mut step = pipeline.run(session);
             while matches!(step, Step::Read) && next(session, &mut pipeline.input) {
@@ -148,6 +152,8 @@ impl<'a> Subrequests<'a> {
             if !pipeline.pending.is_empty() {
                 pipeline.settle(session, socket).await;
             }
+            // A batch ends once the output is long, and copies it if a reply changes. So each begins without any.
+            move_reply(&mut replies, std::mem::take(&mut pipeline.output));
             match step {
                 Step::Write => {}
                 // WAIT and WAITAOF do not block inside an EXEC.
@@ -166,7 +172,8 @@ impl<'a> Subrequests<'a> {
         }
         self.parent.held = pipeline.held;
         session.audit.waiting = session.audit.waiting.take().or(audited);
-        pipeline.output
+        move_reply(&mut replies, pipeline.output);
+        replies
     }
 
     /// Runs encoded requests in RESP2, and parses their replies.

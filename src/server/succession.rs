@@ -31,7 +31,7 @@ pub(super) async fn hand_over(node: &Node) {
         .await
         .is_err()
     {
-        tracing::warn!("no other node took over this node's seats before shutdown");
+        tracing::warn!("the successors of this node were not all seated before shutdown");
     }
 }
 

@@ -205,6 +205,19 @@ pub struct Session {
     pub(crate) audit: audit::AuditState,
     /// Close after the replies so far are written.
     pub closing: bool,
+    /// During a cluster client's listing, a flag for each partition that it covers.
+    pub(crate) share: Option<Box<[bool]>>,
+    pub(crate) replica_reads: ReplicaReads,
+}
+
+/// Whether a cluster client may be sent from a replica to the primary, so that it loads a new map.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplicaReads {
+    /// It has sent READONLY.
+    pub(crate) are_meant: bool,
+    /// The redirections in the period that ends at this time.
+    pub(crate) redirected: u8,
+    pub(crate) until_ms: u64,
 }
 
 impl Session {
@@ -247,6 +260,8 @@ impl Session {
             is_error_counted: false,
             audit: audit::AuditState::default(),
             closing: false,
+            share: None,
+            replica_reads: ReplicaReads::default(),
         }
     }
 

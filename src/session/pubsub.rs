@@ -186,6 +186,14 @@ impl PubSub {
             .any(|names| names.read().keys().any(|name| !is_exempt(name)))
     }
 
+    /// Calls `visit` with each name that has a subscriber, and with whether it is a pattern.
+    pub(crate) fn for_each_name(&self, mut visit: impl FnMut(&[u8], bool)) {
+        for names in [&self.channels, &self.shard_channels] {
+            names.read().keys().for_each(|name| visit(name, false));
+        }
+        self.patterns.read().keys().for_each(|it| visit(it, true));
+    }
+
     /// Closes the connections that have such a subscription, and returns their number.
     pub(crate) fn close_subscribers(&self, is_exempt: fn(&[u8]) -> bool) -> u64 {
         let mut closed = 0;

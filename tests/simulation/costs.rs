@@ -4,6 +4,7 @@
 //! all nodes allocate and send. So it sees every copy, log entry and message, but no scan that allocates nothing.
 //! [`paths`] counts what one request costs on each path, and [`rounds`] what requests cost that arrive together.
 //! [`scale`] varies the clients and the requests instead of the keys, and also counts the steps of searches.
+//! [`split`] has more nodes than copies, and varies the keys of a request and the size of its reply.
 
 mod idle_consumers;
 mod idle_workers;
@@ -11,6 +12,7 @@ mod mixed_keys;
 mod paths;
 mod rounds;
 mod scale;
+mod split;
 mod strong_commits;
 mod strong_reads;
 mod whole_collections;

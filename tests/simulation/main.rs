@@ -41,6 +41,7 @@ mod long_work;
 mod lost_writes;
 mod merge_forms;
 mod merges;
+mod message_filters;
 mod mixed_keys;
 mod network_faults;
 mod no_quorum;

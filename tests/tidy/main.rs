@@ -35,7 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("membership", &["types", "version", "ring"]),
     (
         "protocol",
-        &["types", "version", "record", "ring", "membership"],
+        &["types", "glob", "version", "record", "ring", "membership"],
     ),
     // Synchronous storage, without sockets or Redis.
     ("store", &["types"]),

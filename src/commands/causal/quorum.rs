@@ -93,12 +93,14 @@ pub(super) fn readonly(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     if !context.session.handle.is_cluster_client {
         context.session.quorum.r = Some(1);
     }
+    context.session.replica_reads.are_meant = true;
     context.reply.ok();
     Ok(Flow::Done)
 }
 
 pub(super) fn readwrite(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     context.session.quorum.r = None;
+    context.session.replica_reads.are_meant = false;
     context.reply.ok();
     Ok(Flow::Done)
 }

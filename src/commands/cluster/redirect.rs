@@ -2,15 +2,21 @@
 
 use crate::commands::{Command, CommandError, Dependence, Flag, Trait, is_to_write};
 use crate::node::Node;
+use crate::node::clients::slot_history::MapAge;
 use crate::node::clients::slot_map::{SlotMap, host_and_port};
 use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::replication::service::Access;
 use crate::resp::Argv;
-use crate::session::{Session, Writes};
-use crate::types::{Slot, slot_of};
+use crate::session::{ClientHandle, Session, Writes};
+use crate::types::{PartitionId, Slot, slot_of};
 
 const CUT_OFF: CommandError =
     CommandError::text("CLUSTERDOWN this node is cut off from the others; nothing was written");
+
+/// A connection gets this many redirections of reads in each period. redis-py loads a new map after five. A client that
+/// reads from replicas on purpose, but without READONLY, is hardly disturbed.
+const CORRECTIONS_MAX: u8 = 5;
+const CORRECTION_PERIOD_MS: u64 = 10_000;
 
 /// Why a call does not run on this node now.
 pub(in crate::commands) enum Diversion {
@@ -79,28 +85,69 @@ fn disconnect(session: &mut Session) -> Diversion {
 fn redirect_to_primary(
     node: &Node,
     routing: &RoutingTable,
-    session: &Session,
+    session: &mut Session,
     command: &Command,
     argv: Argv<'_>,
 ) -> Result<(), CommandError> {
-    let mut slots = command.keys(argv).map(slot_of);
+    let channel = argv.get(1).filter(|_| command.is(Trait::Sharded));
+    let channel = channel.filter(|_| command.is_any([Trait::Publishes, Trait::Subscribes]));
+    let mut slots = command.keys(argv).chain(channel).map(slot_of);
     let Some(slot) = slots.next().filter(|_| session.handle.is_cluster_client) else {
         return Ok(());
     };
     let partition = slot.partition(node.keyspace.partition_count());
     let primary = SlotMap(routing).primary(partition);
-    // A replica needs no READONLY, because ioredis never sends it to a node that is also a primary.
     if primary == NodeIndex::ME
-        || command.has(Flag::Readonly) && routing.route(partition).mine
-        || !command.write && session.quorum.r == Some(1)
         || session.quorum_once.unwrap_or(session.quorum).writes == Some(Writes::Local)
             && routing.condition(primary).is_in_other_zone
         || slots.any(|other| other != slot)
-        || node.steering.handovers.is_recent(partition, node.mono_ms())
+    {
+        return Ok(());
+    }
+    // The successors of a stopping node have its seats, and its clients must learn that before it goes.
+    if node.steering.referral.has_begun() {
+        node.steering.referral.note_request(node.mono_ms());
+        return Err(moved(routing, slot, primary));
+    }
+    // A replica needs no READONLY, because ioredis never sends it to a node that is also a primary.
+    let may_serve =
+        command.has(Flag::Readonly) && routing.route(partition).mine || channel.is_some();
+    if !command.write && session.quorum.r == Some(1)
+        || command.is(Trait::Subscribes)
+        || node
+            .steering
+            .slots
+            .is_handing_over(partition, node.mono_ms())
+        || may_serve && !corrects_map(node, session, partition)
     {
         return Ok(());
     }
     Err(moved(routing, slot, primary))
+}
+
+/// When a client may have loaded its map, at the earliest.
+pub(crate) fn map_age(node: &Node, client: &ClientHandle) -> MapAge {
+    let age_ms = node.clock.wall().0.saturating_sub(client.created_ms);
+    let asked_ms = node.mono_ms();
+    MapAge {
+        connected_ms: asked_ms.saturating_sub(age_ms),
+        asked_ms,
+    }
+}
+
+/// Whether to redirect a request that this node could serve, because the client may take it for the primary.
+fn corrects_map(node: &Node, session: &mut Session, partition: PartitionId) -> bool {
+    let (reads, history) = (&mut session.replica_reads, &node.steering.slots);
+    if reads.are_meant {
+        return false;
+    }
+    let age = map_age(node, &session.handle);
+    if age.asked_ms >= reads.until_ms {
+        (reads.redirected, reads.until_ms) = (0, age.asked_ms + CORRECTION_PERIOD_MS);
+    }
+    let corrects = reads.redirected < CORRECTIONS_MAX && history.may_be_mapped(partition, age);
+    reads.redirected += u8::from(corrects);
+    corrects
 }
 
 /// The slot of the first key for which the reachable nodes cannot meet the call's quorum.

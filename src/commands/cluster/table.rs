@@ -1,14 +1,14 @@
 //! Command table for Redis Cluster.
 
-use super::{asking, help, slots, topology, unsupported};
+use super::{asking, help, scan, slots, topology, unsupported};
 use crate::commands::spec::Run;
-use crate::commands::{Arg, CommandSpec, Flag, Group, KeySpec, Trait};
+use crate::commands::{Arg, ArgKind, CommandSpec, Flag, Group, KeySpec, Trait};
 
 const VARIES: &[&str] = &["nondeterministic_output"];
 const ADMIN: &[Flag] = &[Flag::Admin, Flag::Stale];
 const SLOT: Arg = Arg::integer("slot");
 const NODE: &[Arg] = &[Arg::string("node-id")];
-const ONE_ROLE: Option<&str> = Some("Every node is shown as a primary without replicas.");
+const ONE_ROLE: Option<&str> = Some("Every reachable node is shown as a primary without replicas.");
 const OWN_COPY: Option<&str> = Some("It reads the node's copy of the slot's whole partition.");
 
 const fn query(name: &'static str, arity: i16, summary: &'static str, run: Run) -> CommandSpec {
@@ -48,7 +48,9 @@ const fn replicas(name: &'static str) -> CommandSpec {
 
 const SUBCOMMANDS: &[CommandSpec] = &[
     CommandSpec {
-        divergence: Some("A node is the primary of some slots and a replica of others."),
+        divergence: Some(
+            "A node is the primary of some slots and a replica of others. redis-py is shown no replicas.",
+        ),
         ..query(
             "slots",
             2,
@@ -173,6 +175,33 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         traits: &[Trait::UsesSession],
         subcommands: SUBCOMMANDS,
         ..CommandSpec::new(Group::Server, "3.0.0")
+    },
+    CommandSpec {
+        name: "clusterscan",
+        arity: -2,
+        flags: &[Flag::Readonly, Flag::Noscript, Flag::NoMulti],
+        summary: "Iterates over the keys of the cluster. It works only on client.cluster_port.",
+        complexity: "O(1) for a call, O(N) for the walk, N keys",
+        args: &[
+            Arg::string("cursor"),
+            Arg::new("match-pattern", ArgKind::Pattern)
+                .with("MATCH")
+                .maybe(),
+            Arg::integer("count").with("COUNT").maybe(),
+            Arg::string("type").with("TYPE").maybe(),
+            Arg::integer("slot").with("SLOT").maybe(),
+        ],
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:special",
+            "response_policy:special",
+        ],
+        divergence: Some(
+            "Any node serves any cursor, as SCAN does. It is refused in scripts and after MULTI.",
+        ),
+        traits: &[Trait::UsesSession, Trait::RunsInParts, Trait::ScansCluster],
+        run: scan::run,
+        ..CommandSpec::new(Group::Generic, "9.1.0")
     },
     CommandSpec {
         name: "asking",

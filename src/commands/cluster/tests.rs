@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use super::ClusterScan;
 use crate::commands::testing::Bench;
+use crate::node::clients::slot_history::Change;
 use crate::node::clients::slot_map::tests::three_nodes;
 use crate::node::replication::service::ClientPriority;
 use crate::node::replication::service::tests::split;
+use crate::resp::OwnedArgv;
+use crate::types::{PartitionId, slot_of};
 
 /// The first of three nodes. `b` is in one of its slots, and `a` too; `c` and `d` are not.
 fn on_cluster_port() -> Bench {
@@ -133,4 +137,97 @@ fn the_ordinary_port_has_no_cluster_mode() {
         ("CLUSTER FORGET x", disabled),
         ("ASKING", disabled),
     ]);
+}
+
+/// Regression: a client that only read kept its map for ever, and so listed too few keys.
+#[test]
+fn a_former_primary_redirects_some_reads_and_a_stopping_one_all() {
+    let (mut bench, moved) = (on_cluster_port(), "-MOVED 7365 10.0.0.1:7000");
+    let mut before = three_nodes();
+    before.nodes[1].reachable = false;
+    before.nodes[2].reachable = false;
+    let change = Change {
+        mono_ms: 0,
+        wall_ms: 1,
+        has_keys: || true,
+    };
+    bench
+        .node
+        .steering
+        .slots
+        .note(&before, &three_nodes(), change);
+    bench.check(&[("SET c 1", "+OK")]);
+    while bench
+        .node
+        .steering
+        .slots
+        .is_handing_over(PartitionId(7), bench.node.mono_ms())
+    {
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+    bench.check(&[("READONLY", "+OK"), ("GET c", "1"), ("READWRITE", "+OK")]);
+    bench.check(&[("GET c", moved); 4]);
+    bench.check(&[
+        ("SPUBLISH c m", moved),
+        ("GET c", "1"),
+        ("SPUBLISH c m", ":0"),
+    ]);
+    bench.session.replica_reads.until_ms = 0;
+    bench.check(&[("GET c", moved), ("READONLY", "+OK"), ("GET c", "1")]);
+    bench.node.steering.referral.begin(0);
+    bench.check(&[
+        ("GET c", moved),
+        ("SSUBSCRIBE c", moved),
+        ("SET b 1", "+OK"),
+    ]);
+}
+
+#[test]
+fn the_cursors_of_clusterscan_name_their_slots() {
+    let bench = on_cluster_port();
+    let next = |line: &str, next: u64| {
+        let words = OwnedArgv::from_words(line.split(' ').map(str::as_bytes));
+        let scan = ClusterScan::parse(&bench.session.handle, words.argv(), 16);
+        scan.map(|it| (it.cursor, it.format_cursor(next)))
+            .map_err(|it| it.to_string())
+    };
+    let third = (2 << 40) + 5;
+    let (first, cursor) = next("CLUSTERSCAN 0 COUNT 5", third).unwrap();
+    assert_eq!((first, slot_of(cursor.as_bytes()).0), (1, 2_048));
+    assert_eq!(
+        next(&format!("CLUSTERSCAN {cursor}"), 0),
+        Ok((third, "0".into()))
+    );
+    let (first, cursor) = next("CLUSTERSCAN 0 SLOT 2050", third).unwrap();
+    assert_eq!((first, slot_of(cursor.as_bytes()).0), (third - 4, 2_050));
+    assert_eq!(
+        next(&format!("CLUSTERSCAN {cursor} SLOT 2050"), 3 << 41),
+        Ok((third, "0".into()))
+    );
+    for (line, error) in [
+        ("5", "Invalid cursor"),
+        ("0-{a}-x", "Invalid cursor"),
+        ("0-{a}-0 SLOT 4", "Cursor slot mismatch with SLOT argument"),
+        ("0 SLOT 16384", "Invalid or out of range slot"),
+        ("0 SLOT 1 SLOT 2", "SLOT option can only be specified once"),
+        ("0 COUNT", "syntax error"),
+    ] {
+        assert_eq!(
+            next(&format!("CLUSTERSCAN {line}"), 0),
+            Err(format!("ERR {error}"))
+        );
+    }
+}
+
+/// Regression: go-redis and Lettuce sent DBSIZE and SCAN to a node that was down, for as long as it was.
+#[test]
+fn a_node_that_is_down_is_no_primary() {
+    let (mut bench, mut routing) = (on_cluster_port(), three_nodes());
+    routing.nodes[1].reachable = false;
+    bench.node.view.store(Arc::new(routing));
+    let shards = bench.run_bytes(&[b"CLUSTER", b"SHARDS"]);
+    let names = |host: &str| memchr::memmem::find(shards.as_ref(), host.as_bytes()).is_some();
+    assert_eq!(["10.0.0.1", "10.0.0.2"].map(names), [false, true]);
+    let nodes = String::from_utf8(bench.run_bytes(&[b"CLUSTER", b"NODES"])).unwrap();
+    assert!(nodes.contains(" fail - ") && !nodes.contains("master,fail"));
 }

@@ -9,6 +9,7 @@ use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::resp::{Argv, Reply};
+use crate::session::ClientHandle;
 use crate::types::SLOTS;
 
 /// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
@@ -19,11 +20,23 @@ fn require_map(routing: &RoutingTable) -> Result<(), CommandError> {
         .ok_or(down)
 }
 
+/// redis-py and its forks take a MOVED that names a replica for a failover, and no longer ask the former primary for
+/// its keys. So they are shown the primary in place of each replica.
+fn takes_moves_for_failovers(client: &ClientHandle) -> bool {
+    let library = &client.names.lock().lib_name;
+    library.starts_with(b"redis-py") || library.starts_with(b"valkey-py")
+}
+
 pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let (routing, reply) = (context.node.routing(), &mut context.reply);
     require_map(&routing)?;
-    let ranges = SlotMap(&routing).ranges_by_role();
+    let mut ranges = SlotMap(&routing).ranges_by_role();
+    if takes_moves_for_failovers(&context.session.handle) {
+        ranges
+            .iter_mut()
+            .for_each(|it| it.replicas.fill(it.primary));
+    }
     reply.array(ranges.len());
     for range in ranges {
         let indexes = std::iter::once(range.primary).chain(range.replicas);
@@ -49,8 +62,10 @@ pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     let (routing, reply) = (context.node.routing(), &mut context.reply);
     require_map(&routing)?;
     let map = SlotMap(&routing);
-    reply.array(map.nodes().count());
-    for (index, known) in map.nodes() {
+    // go-redis sends DBSIZE and its like to every shard, even to one that has failed and has no slots.
+    let nodes = || map.nodes().filter(|(_, known)| known.reachable);
+    reply.array(nodes().count());
+    for (index, known) in nodes() {
         let slots = map.slots_of(index);
         reply.map(2);
         reply.bulk(b"slots");
@@ -81,8 +96,7 @@ fn describe(known: &NodeInfo, has_tls: bool, reply: &mut Reply<'_>) {
     text(reply, "role", "master");
     reply.bulk(b"replication-offset");
     reply.integer(0);
-    let health = if known.reachable { "online" } else { "fail" };
-    text(reply, "health", health);
+    text(reply, "health", "online");
 }
 
 pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
@@ -95,7 +109,8 @@ pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
         let (flags, link) = match index {
             NodeIndex::ME => ("myself,master", "connected"),
             _ if known.reachable => ("master", "connected"),
-            _ => ("master,fail", "disconnected"),
+            // Lettuce sends KEYS and its like to every master, even to one that has failed and has no slots.
+            _ => ("fail", "disconnected"),
         };
         let epoch = routing.layout;
         // Writing to a string does not fail.
@@ -121,13 +136,13 @@ pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     } else {
         ("fail", 0, SLOTS)
     };
-    let known = map.nodes().count();
+    let (known, own_epoch) = (map.nodes().count(), context.node.steering.slots.epoch());
     let has_slots = |(index, _): &(NodeIndex, &NodeInfo)| !map.slots_of(*index).is_empty();
     let size = map.nodes().filter(has_slots).count();
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n\
-         cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
+         cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{own_epoch}\r\ncluster_stats_messages_sent:0\r\n\
          cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
     );
     context.reply.verbatim("txt", text.as_bytes());

@@ -64,6 +64,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     session.no_touch = false;
     session.quorum = Quorum::default();
     session.quorum_once = None;
+    session.replica_reads.are_meant = false;
     stop_tracking(context.node, session);
     log_out(context.node, session);
     let id = session.handle.id;

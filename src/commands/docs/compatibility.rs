@@ -22,10 +22,6 @@ const ABSENT: &[(&str, &str)] = &[
         "The cluster manages its own slots; use RING.",
     ),
     (
-        "clusterscan",
-        "SCAN on the client port covers the whole cluster.",
-    ),
-    (
         "client|import-source",
         "Use [`dynamo admin import`](migration.md).",
     ),

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use crate::commands::{CommandError, Context, Flow, Outcome, Trait, resolve};
+use crate::commands::{Command, CommandError, Context, Flow, Outcome, Trait, resolve};
 use crate::glob;
 use crate::node::Node;
 use crate::node::clients::channel_pins::SubscriptionChange;
-use crate::node::clients::message_bus::Bus;
-use crate::resp::{Argv, OwnedArgv};
+use crate::node::clients::message_bus::{Bus, Topic};
+use crate::resp::{Argv, OwnedArgv, Reply};
 use crate::session::{KEPT_BYTES_MAX, Session, kept_bytes};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,15 @@ enum What {
     Channel,
     Pattern,
     ShardChannel,
+}
+
+impl What {
+    fn topics(self, argv: Argv<'_>) -> impl Iterator<Item = Topic<'_>> {
+        argv.from(1).iter().map(move |name| match self {
+            Self::Channel | Self::ShardChannel => Topic::Channel(name),
+            Self::Pattern => Topic::Pattern(name),
+        })
+    }
 }
 
 /// Confirms a subscription change. Like published messages, confirmations ignore CLIENT REPLY.
@@ -76,14 +85,20 @@ fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
 }
 
 /// Lets a command change its client's subscriptions. `None`: a message that has counted the client as a receiver, or
-/// a commit that has counted without it, must come first. So must the revocation of this node's waivers.
+/// a commit that has counted without it, must come first. So must the announcement of a new topic.
 #[cold]
 pub(in crate::commands) fn begin_change<'n>(
     node: &'n Node,
     session: &Session,
+    command: &Command,
     argv: Argv<'_>,
 ) -> Option<SubscriptionChange<'n>> {
-    if Bus(node).must_revoke_waivers(argv.from(1)) {
+    let what = if command.is(Trait::Patterns) {
+        What::Pattern
+    } else {
+        What::Channel
+    };
+    if command.is(Trait::Subscribes) && Bus(node).must_announce(what.topics(argv)) {
         return None;
     }
     let names = if argv.len() > 1 {
@@ -136,7 +151,7 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
             }
         }
     }
-    Bus(context.node).subscribed();
+    Bus(context.node).subscribed(what.topics(argv));
     publish_counts(context);
     Ok(Flow::Done)
 }
@@ -170,6 +185,23 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
     }
     publish_counts(context);
     Ok(Flow::Done)
+}
+
+/// Tells a cluster client that its shard channels have moved, as Redis does when a slot moves.
+pub(crate) fn end_shard_subscriptions(node: &Node, session: &mut Session) {
+    while let Some(name) = session.shard_channels.pop_first() {
+        session.subscribed_bytes -= kept_bytes(&name);
+        node.pubsub.sunsubscribe(&name, session.handle.id);
+        let mut frame = Vec::new();
+        let mut reply = Reply::new(&mut frame, session.protocol);
+        reply.push(3);
+        reply.bulk(b"sunsubscribe");
+        reply.bulk(&name);
+        reply.integer(session.shard_channels.len() as i64);
+        drop(reply);
+        session.handle.mailbox.push(frame.into());
+    }
+    session.handle.shard_channels.store(0, Relaxed);
 }
 
 pub(super) fn subscribe(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

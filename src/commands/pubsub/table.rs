@@ -92,7 +92,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "ssubscribe",
-        divergence: Some("It works on any node, and continues when the slot moves."),
+        divergence: Some(
+            "It works on any node, and continues when the slot moves, unless the node stops.",
+        ),
         arity: -2,
         flags: &[Flag::Pubsub, Flag::Noscript, Flag::Loading, Flag::Stale],
         summary: "Subscribes to shard channels.",
@@ -129,7 +131,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         name: "spublish",
         semantics: Semantics::NodeWide,
         divergence: Some(
-            "It goes to all nodes, like PUBLISH. In a script or EXEC, only one node's subscribers are counted.",
+            "It reaches the subscribers of all nodes, like PUBLISH. In a script or EXEC, only one node's subscribers are counted.",
         ),
         arity: 3,
         flags: &[Flag::Pubsub, Flag::Loading, Flag::Stale, Flag::Fast],

@@ -18,13 +18,14 @@ const MOVED: &[&str] = &["RW", "access", "delete"];
 
 const ONE_KEY: [(&str, i64); 3] = [("lastkey", 0), ("keystep", 1), ("limit", 0)];
 
-/// What a cluster client routes a command by: its keys, or its shard channels.
+/// What a cluster client routes a command by: its keys, its shard channels or its cursor.
 pub(super) fn routing_keys(spec: &CommandSpec) -> KeySpec {
-    if !spec.traits.contains(&Trait::Sharded) {
+    let has_cursor = spec.traits.contains(&Trait::ScansCluster);
+    if !spec.traits.contains(&Trait::Sharded) && !has_cursor {
         return spec.keys;
     }
     let has_message = spec.traits.contains(&Trait::Publishes);
-    let last = if has_message { 1 } else { -1 };
+    let last = if has_message || has_cursor { 1 } else { -1 };
     KeySpec::Range {
         first: 1,
         last,

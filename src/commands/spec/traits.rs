@@ -120,4 +120,6 @@ pub enum Trait {
     CountsShardSubscribers,
     /// Does not count as a use of its keys.
     KeepsIdleTime,
+    /// Lists the keys of the whole cluster for a cluster client, which routes it by its cursor.
+    ScansCluster,
 }

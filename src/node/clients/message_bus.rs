@@ -5,13 +5,14 @@
 //!
 //! - The *backlog* keeps this node's recent messages, for peers that have missed them.
 //! - The *inbox* delivers the messages of all nodes in order. If it cannot fill a gap, it closes the subscribers.
+//! - The *interest* is this node's filter of channels, and the *audience* has those of its peers.
 //! - The *registration* tells the peers that this node publishes, so that they can judge what its silence hides.
 //! - A *debt* is a write that may still become visible without its messages. Subscribers then close once more.
 //!
 //! The guarantee is that a subscriber hears every acknowledged message, or its connection closes. So the answer to any
 //! possible loss is to close subscribers (`docs/internals/pubsub.md`). This file does no I/O. A message travels so:
 //!
-//! 1. `publish` numbers it in the backlog, and returns a `Push` that the caller sends to the peers.
+//! 1. `publish` numbers it in the backlog, and chooses the peers to which the caller pushes it.
 //! 2. `pushed` gives it to a peer's inbox. A push may be lost.
 //! 3. So the *driver* (`server/pubsub.rs`) of a node with subscribers polls its peers. `polling` builds the request,
 //!    which names the `Wanted` messages. `answer` returns a `Page` of the backlog, and `reported` or `polled` takes it.
@@ -26,23 +27,33 @@ use super::{one_address, sentinel};
 use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
+pub(crate) use crate::protocol::pubsub::Topic;
 use crate::protocol::pubsub::{
-    Backlog, Debt, Gap, Inbox, Incarnation, Message, Page, Peer, Poll, Push, Registration, Report,
-    Subscribers, Waivers, Wanted,
+    Address, Announcement, Audience, Backlog, Channel, Debt, Gap, Inbox, Incarnation, Interest,
+    Message, Outgoing, Page, Peer, Poll, Position, Push, Registration, Report, Subscribers, Target,
+    Wanted,
 };
 use crate::resp::Argv;
 use crate::types::planted::{Wrong, is_planted};
 use crate::types::{Actor, NodeId};
 
+/// The shard channel of a marker. No pattern matches a shard channel.
+const MARKER: &[u8] = b"__dynamo__:register";
+
 /// A load balancer does not move the clients of a node that was silent for less than this.
 const SILENT_US: u64 = 1_000_000;
+
+/// Up to this quorum of a registration, every message goes to all nodes. That spares the subscribers of a small cluster
+/// a close when a node fails, for the price of a few pushes.
+const BROADCAST_QUORUM_MAX: u8 = 2;
 
 #[derive(Debug)]
 struct State {
     backlog: Backlog,
     inbox: Inbox,
     registration: Registration,
-    waivers: Waivers,
+    interest: Interest,
+    audience: Audience,
 }
 
 /// The state behind [`Bus`]. Take `debt` before `state`, if both are needed.
@@ -52,8 +63,10 @@ pub(crate) struct MessageBus {
     debt: Mutex<Option<Debt>>,
     /// Wakes the driver at the first subscription.
     pub(crate) subscribed: Notify,
-    /// Wakes the task that announces this node's waivers.
-    pub(crate) waivers_due: Notify,
+    /// Wakes it to poll the peers for which a held message waits.
+    pub(crate) polls_due: Notify,
+    /// Wakes the task that announces this node's filter.
+    pub(crate) filter_due: Notify,
     /// Asks the driver to hand over the last messages, and reports that it has done so.
     pub(crate) sealed: Notify,
     pub(crate) handed_over: Notify,
@@ -74,11 +87,13 @@ impl MessageBus {
                 backlog: Backlog::new(unstarted),
                 inbox: Inbox::new(node),
                 registration: Registration::default(),
-                waivers: Waivers::default(),
+                interest: Interest::new(unstarted),
+                audience: Audience::default(),
             }),
             debt: Mutex::new(None),
             subscribed: Notify::new(),
-            waivers_due: Notify::new(),
+            polls_due: Notify::new(),
+            filter_due: Notify::new(),
             sealed: Notify::new(),
             handed_over: Notify::new(),
             closed_subscribers: AtomicU64::new(0),
@@ -87,7 +102,13 @@ impl MessageBus {
 
     /// Names this incarnation, before the node knows any peer.
     pub(crate) fn start(&self, me: Incarnation) {
-        self.state.lock().backlog = Backlog::new(me);
+        let mut state = self.state.lock();
+        (state.backlog, state.interest) = (Backlog::new(me), Interest::new(me));
+    }
+
+    /// Forgets a peer's filter if that peer has restarted.
+    pub(crate) fn note_incarnation(&self, peer: NodeId, actor: Actor) {
+        self.state.lock().audience.note_incarnation(peer, actor);
     }
 }
 
@@ -95,8 +116,8 @@ impl MessageBus {
 pub(crate) struct Published {
     /// The subscribers on this node.
     pub(crate) receivers: usize,
-    /// What the caller should send to the peers, if there are any.
-    pub(crate) push: Option<Push>,
+    /// What the caller should send to the peers, if anything.
+    pub(crate) push: Option<Outgoing>,
 }
 
 /// The operations on a node's [`MessageBus`].
@@ -144,12 +165,31 @@ impl Bus<'_> {
     fn with<T>(mut self, act: impl FnOnce(&mut State, u64, &mut Self) -> T) -> T {
         let node = self.0;
         let mut state = node.messages.state.lock();
-        act(&mut state, node.mono_us(), &mut self)
+        let result = act(&mut state, node.mono_us(), &mut self);
+        if !state.inbox.urgent().is_empty() {
+            node.messages.polls_due.notify_one();
+        }
+        result
     }
 
     /// Accepts the message of a PUBLISH or SPUBLISH command. `None`: the node has already told its peers that it stops.
     pub(crate) fn publish(self, command: Argv<'_>, is_sharded: bool) -> Option<Published> {
         let [channel, payload] = [1, 2].map(|at| command.get(at).unwrap_or_default());
+        self.publish_to(channel, payload, is_sharded, false)
+    }
+
+    /// Publishes an empty message to all nodes, which tells them of this node's earlier ones.
+    pub(crate) fn publish_marker(self) -> Option<Outgoing> {
+        self.publish_to(MARKER, b"", true, true)?.push
+    }
+
+    fn publish_to(
+        self,
+        channel: &[u8],
+        payload: &[u8],
+        is_sharded: bool,
+        is_marker: bool,
+    ) -> Option<Published> {
         let routing = self.0.routing();
         // The first node of a routing table is this one.
         let peers = routing.nodes.iter().skip(1);
@@ -161,37 +201,107 @@ impl Bus<'_> {
             });
         }
         // Peers of an older release cannot read the backlog, and get a plain command. The entry records which did.
-        let older = peers.filter(|it| it.linked && !has_backlog(it));
+        let older = peers.clone().filter(|it| it.linked && !has_backlog(it));
         let older = older.map(|it| it.id).collect();
         let message = Message {
             is_sharded,
             channel: channel.into(),
             payload: payload.into(),
         };
-        let (delivered, push) = self.with(|state, now_us, to| {
+        let targets = peers.filter(|it| it.linked && !it.gone).map(|it| Target {
+            node: it.id,
+            is_reachable: it.reachable,
+        });
+        let may_skip = !is_marker && self.may_skip(&routing);
+        let registration_quorum = self.registration_quorum(&routing);
+        let needs_quorum = may_skip && registration_quorum > 0;
+        let channel = Channel::new(channel, is_sharded);
+        let (delivered, mut outgoing) = self.with(|state, now_us, to| {
+            let (number, audience) = (state.backlog.end(), &mut state.audience);
+            // A message that leaves this node needs its registration, for which half of the members must have it.
+            let must_register = needs_quorum
+                && targets
+                    .clone()
+                    .any(|it| audience.is_interested(it.node, channel));
+            let (mut recipients, is_for_all) =
+                audience.choose(channel, number, &targets, may_skip && !must_register);
             // Every inbox delivers the messages that this node has seen before the new one. That keeps the order of a
             // client that publishes through several nodes.
-            let after = state.inbox.take_dependencies();
+            let mut since = number;
+            for recipient in &mut recipients {
+                // A marker that follows an undelivered message is awaited everywhere.
+                recipient.is_interested |= is_marker && registration_quorum == 0;
+                since = since.min(recipient.skipped_from);
+                recipient.after = state.inbox.take_shared(recipient.node);
+            }
+            let after = state.inbox.take_dependencies(since, number);
             let push = state.backlog.append(message, after, older, now_us)?;
             state.registration.renew(None, now_us);
-            Some((state.inbox.pushed(&push, now_us, to), push))
+            let delivered = state.inbox.pushed(&push, now_us, to);
+            let outgoing = Outgoing {
+                push,
+                recipients,
+                is_for_all,
+                is_held: false,
+            };
+            Some((delivered, outgoing))
         })?;
         // If the inbox holds the message back for earlier ones, count the subscribers that will get it.
-        let receivers = delivered.unwrap_or_else(|| self.receivers(&push));
+        let receivers = delivered.unwrap_or_else(|| self.receivers(&outgoing.push));
+        outgoing.is_held = delivered.is_none() && receivers > 0;
+        let is_done = !outgoing.is_for_all && outgoing.recipients.is_empty() && !outgoing.is_held;
         Some(Published {
             receivers,
-            push: Some(push),
+            push: (!is_done).then_some(outgoing),
+        })
+    }
+
+    /// Whether messages go only to the peers whose filters pass them.
+    pub(crate) fn may_skip(self, routing: &RoutingTable) -> bool {
+        routing.supports(Capability::MessageFilters)
+            && !(1..=BROADCAST_QUORUM_MAX).contains(&self.registration_quorum(routing))
+    }
+
+    /// Whether a peer may have subscribers for any of these ordinary channels or shard channels.
+    pub(crate) fn is_interested<'c>(
+        self,
+        peer: NodeIndex,
+        mut channels: impl Iterator<Item = &'c [u8]>,
+    ) -> bool {
+        let Some(peer) = self.0.routing().node(peer).map(|it| it.id) else {
+            return false;
+        };
+        self.with(|State { audience, .. }, _, _| {
+            channels.any(|it| audience.is_interested(peer, Channel::new(it, false)))
+        })
+    }
+
+    /// Adopts a peer's filter. Returns the messages that were published before.
+    pub(crate) fn adopt_filter(self, announcement: Announcement) -> Position {
+        self.with(|state, _, _| {
+            state.audience.adopt(announcement, state.backlog.end());
+            state.backlog.position()
         })
     }
 
     /// Closes the subscribers of all nodes, because this node has dropped a message without publishing it.
     pub(crate) fn report_loss(self) {
-        self.with(|State { backlog, inbox, .. }, now_us, to| {
-            // A skipped number is a gap that no peer can fill.
-            backlog.skip(now_us);
-            // The peers find the gap by polling. This node notifies its own inbox directly.
-            inbox.lost(&backlog.read(None, now_us), to);
-        });
+        self.with(
+            |State {
+                 backlog,
+                 inbox,
+                 audience,
+                 ..
+             },
+             now_us,
+             to| {
+                // A skipped number is a gap that no peer can fill.
+                backlog.skip(now_us);
+                audience.note_loss(backlog.end());
+                // The peers find the gap by polling. This node notifies its own inbox directly.
+                inbox.lost(&backlog.read(None, now_us), to);
+            },
+        );
     }
 
     /// Closes the subscribers of all nodes, because a write with messages has an unknown outcome. `keys` are those that
@@ -309,27 +419,38 @@ impl Bus<'_> {
         }
     }
 
-    /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later.
-    pub(crate) fn pushed(self, push: &Push) -> usize {
-        let delivered = self.with(|state, now_us, to| {
-            if state.waivers.note_push(push) {
-                self.0.messages.waivers_due.notify_one();
-            }
-            state.inbox.pushed(push, now_us, to)
-        });
-        delivered.unwrap_or_else(|| self.receivers(push))
+    /// Handles a peer's new message. Returns its subscribers here, even if they get it a moment later. In that case,
+    /// a push with an address gets the negated number.
+    pub(crate) fn pushed(self, mut push: Push, address: Option<Address>) -> i64 {
+        let sign = if address.is_some() { -1 } else { 1 };
+        let delivered = self.with(
+            |State {
+                 inbox, interest, ..
+             },
+             now_us,
+             to| {
+                if interest.note_push(&push) {
+                    self.0.messages.filter_due.notify_one();
+                }
+                let Some(address) = address else {
+                    return inbox.pushed(&push, now_us, to);
+                };
+                let skipped = interest.believed(push.from, address.skipped_from..push.entry.number);
+                inbox.addressed(&mut push, address, skipped, now_us, to)
+            },
+        );
+        delivered.map_or_else(|| sign * self.receivers(&push) as i64, |it| it as i64)
     }
 
-    /// Calls `act` with the waivers and the time.
-    pub(crate) fn waivers<T>(self, act: impl FnOnce(&mut Waivers, u64) -> T) -> T {
-        self.with(|state, now_us, _| act(&mut state.waivers, now_us))
+    pub(crate) fn interest<T>(self, act: impl FnOnce(&mut Interest) -> T) -> T {
+        self.with(|state, _, _| act(&mut state.interest))
     }
 
-    /// Whether a client must wait before it subscribes to these channels, until the publishers count this node again.
-    pub(crate) fn must_revoke_waivers(self, channels: Argv<'_>) -> bool {
-        let must = !channels.iter().all(is_node_local) && self.waivers(Waivers::note_subscriber);
+    /// Whether a client must wait before it subscribes, until the publishers have a filter that covers these topics.
+    pub(crate) fn must_announce<'t>(self, topics: impl Iterator<Item = Topic<'t>>) -> bool {
+        let must = self.interest(|it| topics.filter(|topic| !it.want(*topic)).count() > 0);
         if must {
-            self.0.messages.waivers_due.notify_one();
+            self.0.messages.filter_due.notify_one();
         }
         must
     }
@@ -347,9 +468,14 @@ impl Bus<'_> {
         self.with(|state, _, _| state.inbox.own_held().any(|it| is_heard(&it.channel)))
     }
 
-    /// Call this after adding a subscription, and before the client gets its confirmation.
-    pub(crate) fn subscribed(self) {
+    /// Call this after adding subscriptions, and before the client gets their confirmations.
+    pub(crate) fn subscribed<'t>(self, topics: impl Iterator<Item = Topic<'t>>) {
         self.with(|state, now_us, _| {
+            for topic in topics {
+                if !state.interest.subscribed(topic) {
+                    self.0.messages.filter_due.notify_one();
+                }
+            }
             // Polling starts with the first subscriber of a channel that is not node-local.
             if !state.inbox.is_listening() && self.0.pubsub.has_subscribers(is_node_local) {
                 state.inbox.listen(&self.peers(), now_us);
@@ -360,23 +486,32 @@ impl Bus<'_> {
 
     /// Checks the time limits. Returns the peers to poll, or `None` if there is no subscriber.
     pub(crate) fn tick(self) -> Option<Vec<NodeId>> {
-        self.with(|State { inbox, waivers, .. }, now_us, to| {
-            if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
-                inbox.rest();
-                return None;
-            }
-            if waivers.note_subscriber(now_us) {
-                self.0.messages.waivers_due.notify_one();
-            }
-            let peers = self.peers();
-            inbox.tick(&peers, now_us, to);
-            if self.0.config.load().client.closes_when_cut_off {
-                // A balancer moves the publishers of a failed peer, and their unacknowledged messages are lost.
-                inbox.close_for_moves(&peers, to);
-            }
-            let polled = peers.iter().filter(|it| it.is_polled);
-            Some(polled.map(|it| it.id).collect())
-        })
+        self.with(
+            |State {
+                 inbox, interest, ..
+             },
+             now_us,
+             to| {
+                if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
+                    inbox.rest();
+                    return None;
+                }
+                let mut peers = self.peers();
+                if self.may_skip(&self.0.routing()) {
+                    // Such a peer registers no message that its filters stop, so nobody can vouch for it.
+                    for peer in peers.iter_mut().filter(|it| interest.distrusts(it.id)) {
+                        peer.registration_quorum = 0;
+                    }
+                }
+                inbox.tick(&peers, now_us, to);
+                if self.0.config.load().client.closes_when_cut_off {
+                    // A balancer moves the publishers of a failed peer, and their unacknowledged messages are lost.
+                    inbox.close_for_moves(&peers, to);
+                }
+                let polled = peers.iter().filter(|it| it.is_polled);
+                Some(polled.map(|it| it.id).collect())
+            },
+        )
     }
 
     /// What the inbox needs to know about each other node.
@@ -413,32 +548,86 @@ impl Bus<'_> {
         poll
     }
 
+    /// The peers to poll at once.
+    pub(crate) fn urgent(self) -> Vec<NodeId> {
+        let state = self.0.messages.state.lock();
+        state.inbox.urgent().iter().copied().collect()
+    }
+
+    pub(crate) fn incarnation(self) -> Incarnation {
+        self.with(|state, _, _| state.backlog.incarnation())
+    }
+
     /// Answers a peer's poll.
     pub(crate) fn answer(self, poll: &Poll) -> (Page, Report) {
-        let quorum = self.registration_quorum(&self.0.routing());
+        self.with(|state, now_us, _| self.report(state, poll, now_us))
+    }
+
+    /// The same, with the number from which all messages were skipped for that peer.
+    pub(crate) fn answer_for(
+        self,
+        peer: Incarnation,
+        poll: &Poll,
+    ) -> ((Page, Report), Option<u64>) {
+        let may_skip = self.may_skip(&self.0.routing());
         self.with(|state, now_us, _| {
-            let last_messages = state.inbox.last_messages(&poll.silent, now_us);
-            let is_stopping = self.0.draining.load(Relaxed);
-            let report = state
-                .registration
-                .report(quorum, is_stopping, last_messages, now_us);
-            (state.backlog.read(poll.wanted, now_us), report)
+            state.audience.note_incarnation(peer.node, peer.actor);
+            let skipped_from = state.audience.skipped_from(peer.node).filter(|_| may_skip);
+            (self.report(state, poll, now_us), skipped_from)
         })
     }
 
+    fn report(self, state: &State, poll: &Poll, now_us: u64) -> (Page, Report) {
+        let quorum = self.registration_quorum(&self.0.routing());
+        let last_messages = state.inbox.last_messages(&poll.silent, now_us);
+        let is_stopping = self.0.draining.load(Relaxed);
+        let report = state
+            .registration
+            .report(quorum, is_stopping, last_messages, now_us);
+        (state.backlog.read(poll.wanted, now_us), report)
+    }
+
     /// Like `polled`, for a reply that also reports on the peer's registration.
-    pub(crate) fn reported(self, page: &Page, report: &Report) -> Option<Wanted> {
-        self.with(|state, now_us, to| state.inbox.reported(page, report, now_us, to))
+    pub(crate) fn reported(
+        self,
+        page: &Page,
+        report: &Report,
+        skipped_from: Option<u64>,
+    ) -> Option<Wanted> {
+        self.with(
+            |State {
+                 inbox, interest, ..
+             },
+             now_us,
+             to| {
+                if let Some(first) = skipped_from {
+                    inbox.skip(page.from, interest.believed(page.from, first..page.end), to);
+                }
+                let wanted = inbox.reported(page, report, now_us, to);
+                if skipped_from.is_none() {
+                    inbox.follow(page);
+                }
+                wanted
+            },
+        )
     }
 
     /// Handles the reply to a poll. Returns the messages to request at once, if any.
     pub(crate) fn polled(self, page: &Page) -> Option<Wanted> {
-        self.with(|state, now_us, to| state.inbox.polled(page, now_us, to))
+        self.with(|State { inbox, .. }, now_us, to| {
+            let wanted = inbox.polled(page, now_us, to);
+            inbox.follow(page);
+            wanted
+        })
     }
 
     /// Handles a page that a peer has sent unasked. Returns the messages that this node still lacks.
     pub(crate) fn offered(self, page: &Page) -> Option<Wanted> {
-        self.with(|state, now_us, to| state.inbox.read(page, now_us, to))
+        self.with(|State { inbox, .. }, now_us, to| {
+            let wanted = inbox.read(page, now_us, to);
+            inbox.follow(page);
+            wanted
+        })
     }
 
     /// Reads this node's backlog.

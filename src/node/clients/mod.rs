@@ -31,9 +31,11 @@ pub(crate) mod message_bus;
 pub(crate) mod message_order;
 pub(super) mod monitor;
 pub(crate) mod one_address;
+pub(crate) mod referral;
 pub mod script_cache;
 pub(crate) mod script_traits;
 pub(crate) mod sentinel;
+pub(crate) mod slot_history;
 pub(crate) mod slot_map;
 pub(crate) mod tracking;
 pub(crate) mod trimmed_blocks;
@@ -51,7 +53,8 @@ pub(crate) struct Observers {
 #[derive(Debug, Default)]
 pub(crate) struct Steering {
     /// Slots that have just moved to other nodes.
-    pub(crate) handovers: slot_map::Handovers,
+    pub(crate) slots: slot_history::SlotHistory,
+    pub(crate) referral: referral::Referral,
     /// Whether clients should leave this node.
     pub(crate) isolation: isolation::Isolation,
     fence: fence::FenceState,

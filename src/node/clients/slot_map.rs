@@ -6,16 +6,8 @@
 //! Each partition is an equal range of slots. Its primary is normally its seat, and its replicas are the other owners.
 //! A *site* is a zone with local writes, and `serves_zone` says that this node's site can serve alone.
 
-use std::collections::BTreeMap;
-
-use parking_lot::Mutex;
-
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::types::{ColdSort as _, PartitionId, SLOTS, Writes};
-
-/// A node that has lost a slot keeps serving it for this long. The new primary may not know yet, and would send the
-/// client back.
-const HANDOVER_MS: u64 = 1_000;
 
 /// Consecutive slots with the same nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +33,11 @@ impl<'a> SlotMap<'a> {
     fn lists(self, known: &NodeInfo) -> bool {
         let is_remote = self.0.serves_zone && known.condition.is_in_other_zone;
         !known.gone && !known.cluster_address.is_empty() && !is_remote
+    }
+
+    /// Whether this node has a cluster port.
+    pub(super) fn lists_this_node(self) -> bool {
+        self.serves(NodeIndex::ME)
     }
 
     fn writes(self) -> Writes {
@@ -102,8 +99,10 @@ impl<'a> SlotMap<'a> {
         for (number, route) in (0..).zip(self.0.routes.iter()) {
             let primary = self.primary(PartitionId(number));
             let owners = route.owners.iter().copied();
+            // A drained node may be about to stop.
+            let stays = |owner| self.0.node(owner).is_some_and(|it| !it.drained);
             let mut replicas: Vec<_> = owners
-                .filter(|owner| *owner != primary && self.serves(*owner))
+                .filter(|owner| *owner != primary && self.serves(*owner) && stays(*owner))
                 .collect();
             // Sort them, so that neighbouring partitions with the same nodes join into one range.
             replicas.cold_sort_by_key(|index| self.0.node(*index).map(|known| known.id));
@@ -160,28 +159,6 @@ impl<'a> SlotMap<'a> {
             }
         }
         slots
-    }
-}
-
-/// When this node stopped being the primary of each partition.
-#[derive(Debug, Default)]
-pub(crate) struct Handovers(Mutex<BTreeMap<PartitionId, u64>>);
-
-impl Handovers {
-    /// Records the partitions of which this node stops being the primary. Call this before `next` is published.
-    pub(crate) fn note(&self, before: &RoutingTable, next: &RoutingTable, now_ms: u64) {
-        if !SlotMap(before).serves(NodeIndex::ME) {
-            return;
-        }
-        let is_mine = |routing, partition| SlotMap(routing).primary(partition) == NodeIndex::ME;
-        let partitions = (0..next.routes.len() as u16).map(PartitionId);
-        let lost = partitions.filter(|it| is_mine(before, *it) && !is_mine(next, *it));
-        self.0.lock().extend(lost.map(|it| (it, now_ms)));
-    }
-
-    pub(crate) fn is_recent(&self, partition: PartitionId, now_ms: u64) -> bool {
-        let since = self.0.lock().get(&partition).copied();
-        since.is_some_and(|since| now_ms < since + HANDOVER_MS)
     }
 }
 
@@ -273,16 +250,5 @@ pub(crate) mod tests {
         };
         routing.preferences = Preferences::new(reports, routing.capabilities, 16).into();
         assert_eq!(SlotMap(&routing).ranges(), SlotMap(&spread).ranges());
-    }
-
-    #[test]
-    fn a_lost_slot_is_served_for_a_second() {
-        let (handovers, next) = (Handovers::default(), three_nodes());
-        let mut before = next.clone();
-        before.nodes[2].reachable = false;
-        handovers.note(&before, &next, 5_000);
-        assert!(handovers.is_recent(PartitionId(2), 5_999));
-        assert!(!handovers.is_recent(PartitionId(2), 6_000));
-        assert!(!handovers.is_recent(PartitionId(1), 5_000));
     }
 }

@@ -8,7 +8,7 @@
 
 use super::events::Event;
 use crate::node::transaction::{Captured, Draft};
-use crate::protocol::pubsub::Push;
+use crate::protocol::pubsub::Outgoing;
 
 /// The modes and side effects of the command, script or EXEC that a worker is running.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct CommandState {
     /// The keyspace events that the command has emitted. `None` while notifications are off.
     pub(crate) events: Option<Vec<Event>>,
     /// The messages that the command has published in place, for the other nodes.
-    pub(crate) pushes: Vec<Push>,
+    pub(crate) pushes: Vec<Outgoing>,
     /// The bytes of all messages that scripts and EXECs have published. It only grows, so a caller compares its values
     /// before and after a command.
     pub(crate) message_bytes: usize,

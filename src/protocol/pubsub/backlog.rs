@@ -46,6 +46,18 @@ impl Backlog {
         self.dropped + self.entries.len() as u64
     }
 
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        self.me
+    }
+
+    /// All its messages so far.
+    pub(crate) fn position(&self) -> Position {
+        Position {
+            actor: self.me.actor,
+            count: self.end(),
+        }
+    }
+
     /// Numbers and keeps a message. Returns `None` after [`Self::seal`].
     pub(crate) fn append(
         &mut self,

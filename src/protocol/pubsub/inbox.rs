@@ -1,16 +1,17 @@
 //! Delivers the messages of all nodes to this node's subscribers, once and in causal order, or closes the subscribers.
 //!
-//! While there are subscribers, a message is skipped only if it is older than all of them. Every other way past a
-//! message leads through [`Inbox::close`].
+//! While there are subscribers, a message is skipped only if it is older than all of them, or if none of them
+//! wants it (`interest.rs`). Every other way past a message leads through [`Inbox::close`].
 
 mod reports;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::registration::Vouching;
 use super::stream::Stream;
-use super::{Entry, Incarnation, Message, Page, Position, Push, Wanted};
+use super::{Address, Entry, Incarnation, Message, Page, Position, Push, Wanted};
 use crate::types::planted::{Wrong, inject, is_planted};
 use crate::types::{Actor, NodeId};
 
@@ -128,6 +129,10 @@ pub(crate) struct Inbox {
     /// The latest incarnation of each node, including this one.
     streams: BTreeMap<NodeId, Stream>,
     watches: BTreeMap<NodeId, Watch>,
+    /// For each peer, the messages of other nodes that only some nodes got, among them this node and that peer.
+    shared: BTreeMap<NodeId, Vec<Position>>,
+    /// The peers whose next poll may release a held message.
+    urgent: BTreeSet<NodeId>,
     /// No subscription is older than this. `None`: there is none.
     since_us: Option<u64>,
     /// A clock that advances with the ticks, and omits this node's stalls.
@@ -141,6 +146,8 @@ impl Inbox {
             me,
             streams: BTreeMap::new(),
             watches: BTreeMap::new(),
+            shared: BTreeMap::new(),
+            urgent: BTreeSet::new(),
             since_us: None,
             running_us: 0,
             ticked_us: 0,
@@ -167,6 +174,7 @@ impl Inbox {
     /// Handles the end of the last subscription. It keeps the outages, because closed subscribers soon return.
     pub(crate) fn rest(&mut self) {
         self.since_us = None;
+        self.urgent.clear();
         self.streams.values_mut().for_each(Stream::reset);
         self.watches.retain(|_, it| it.doubt == Doubt::Outage);
         for watch in self.watches.values_mut() {
@@ -174,11 +182,68 @@ impl Inbox {
         }
     }
 
-    /// The messages of other nodes that this node's next message must follow.
-    pub(crate) fn take_dependencies(&mut self) -> Vec<Position> {
+    /// The messages of other nodes that this node's message `number` must follow. Some of its recipients have not got
+    /// those from `since` on.
+    pub(crate) fn take_dependencies(&mut self, since: u64, number: u64) -> Vec<Position> {
         let me = self.me;
         let others = self.streams.values_mut().filter(|it| it.of.node != me);
-        others.filter_map(Stream::take_news).collect()
+        others
+            .filter_map(|it| it.take_news(since, number))
+            .collect()
+    }
+
+    /// The further messages that this node's next one must follow at this peer.
+    pub(crate) fn take_shared(&mut self, peer: NodeId) -> Vec<Position> {
+        self.shared.remove(&peer).unwrap_or_default()
+    }
+
+    /// Makes this node's later messages follow all that a page counts.
+    pub(crate) fn follow(&mut self, page: &Page) {
+        let stream = self.streams.get_mut(&page.from.node);
+        if let Some(stream) = stream.filter(|it| it.of == page.from) {
+            stream.common = stream.common.max(page.end);
+        }
+    }
+
+    /// The peers to poll at once.
+    pub(crate) fn urgent(&self) -> &BTreeSet<NodeId> {
+        &self.urgent
+    }
+
+    /// Records that these messages of a peer have no subscriber here.
+    pub(crate) fn skip(&mut self, of: Incarnation, numbers: Range<u64>, to: &mut impl Subscribers) {
+        if let Some(stream) = self.streams.get_mut(&of.node).filter(|it| it.of == of) {
+            stream.skip(numbers);
+            self.release(to);
+        }
+    }
+
+    /// Like [`Self::pushed`], for a push with an address. `skipped` is the part of its claim that this node believes.
+    pub(crate) fn addressed(
+        &mut self,
+        push: &mut Push,
+        address: Address,
+        skipped: Range<u64>,
+        now_us: u64,
+        to: &mut impl Subscribers,
+    ) -> Option<usize> {
+        let stream = self.meet(push.from, push.entry.at_us, now_us, to)?;
+        let position = stream.position(push.entry.number.saturating_add(1));
+        self.skip(push.from, skipped, to);
+        let entry = Arc::get_mut(&mut push.entry).expect("a decoded entry is not shared");
+        entry.after.extend(address.after);
+        let Some(others) = address.others else {
+            return self.pushed(push, now_us, to);
+        };
+        // A client may answer this message, and the other recipients must not hear the answer first.
+        for peer in others {
+            let shared = self.shared.entry(peer).or_default();
+            match shared.iter_mut().find(|it| it.actor == position.actor) {
+                Some(known) => known.count = known.count.max(position.count),
+                None => shared.push(position),
+            }
+        }
+        self.receive(push, now_us, to)
     }
 
     /// This node's own messages that still wait for a peer's.
@@ -194,6 +259,15 @@ impl Inbox {
         now_us: u64,
         to: &mut impl Subscribers,
     ) -> Option<usize> {
+        let receivers = self.receive(push, now_us, to);
+        let stream = self.streams.get_mut(&push.from.node);
+        if let Some(stream) = stream.filter(|it| it.of == push.from) {
+            stream.common = stream.common.max(push.entry.number.saturating_add(1));
+        }
+        receivers
+    }
+
+    fn receive(&mut self, push: &Push, now_us: u64, to: &mut impl Subscribers) -> Option<usize> {
         let Push { from, entry } = push;
         let is_listening = self.is_listening();
         let stream = self.meet(*from, entry.at_us, now_us, to)?;
@@ -266,6 +340,7 @@ impl Inbox {
     /// The poll of an overdue peer fetches all new messages, not only the `wanted` ones. Its reply may overtake their
     /// pushes, and a slow link has no time for a second round trip.
     pub(crate) fn polling(&mut self, peer: NodeId, wanted: Option<Wanted>) -> Option<Wanted> {
+        self.urgent.remove(&peer);
         let Some(watch) = self.watches.get_mut(&peer) else {
             return wanted;
         };
@@ -492,6 +567,7 @@ impl Inbox {
             return None;
         }
         let is_next = entry.number == stream.delivered();
+        let earlier = stream.position(entry.number);
         if entry.older_peers.contains(&self.me) {
             // The plain command may or may not have arrived.
             self.close(node, Gap::Unnumbered, now_us, to);
@@ -503,6 +579,11 @@ impl Inbox {
             let receivers = to.deliver(&entry.message);
             self.release(to);
             return Some(receivers);
+        }
+        for position in entry.after.iter().chain([&earlier]) {
+            let stream = self.stream_of(position);
+            let unsure = stream.filter(|it| it.is_selective && it.received < position.count);
+            self.urgent.extend(unsure.map(|it| it.of.node));
         }
         // Without room, a later poll fetches a peer's entry again.
         if self.streams.values().map(|it| it.held_bytes).sum::<usize>() < HELD_BYTES_MAX {

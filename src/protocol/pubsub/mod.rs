@@ -1,25 +1,29 @@
 //! Pub/sub between nodes: a subscriber hears every acknowledged message, or its connection closes.
 //!
-//! Each node numbers the messages that it publishes, pushes them to its peers, and keeps them in a [`Backlog`]. Each
-//! peer's [`Inbox`] delivers them in order, fetches the missing ones and decides when to close the subscribers
+//! Each node numbers the messages that it publishes, pushes them to its [`Audience`], and keeps them in a [`Backlog`].
+//! Each peer's [`Inbox`] delivers them in order, fetches the missing ones and decides when to close the subscribers
 //! (`docs/internals/pubsub.md`). This file has what they exchange. The encodings are frozen.
 
+mod audience;
 mod backlog;
 mod debt;
+mod filter;
 mod inbox;
+mod interest;
 mod registration;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod waiver;
 
 use std::sync::Arc;
 
+pub(crate) use self::audience::{Audience, Outgoing, Target};
 pub(crate) use self::backlog::Backlog;
 pub(crate) use self::debt::Debt;
+pub(crate) use self::filter::{Channel, Filter, Topic};
 pub(crate) use self::inbox::{Gap, Inbox, Peer, Subscribers};
+pub(crate) use self::interest::{Announcement, Interest};
 pub(crate) use self::registration::{Poll, Registration, Report};
-pub(crate) use self::waiver::Waivers;
 use super::codec::wire_struct;
 use crate::types::{Actor, NodeId};
 
@@ -51,10 +55,10 @@ pub(crate) struct Message {
 /// A message in its node's backlog.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    number: u64,
+    pub(crate) number: u64,
     /// The publishing node's uptime.
     at_us: u64,
-    /// The messages of other nodes that come first. It omits the positions that an earlier entry has stated.
+    /// The messages of other nodes that come first. It omits those that its recipients know of already.
     after: Vec<Position>,
     /// The peers that get a plain command instead, because they seem to run an older release.
     pub(crate) older_peers: Vec<NodeId>,
@@ -75,8 +79,19 @@ impl Entry {
 /// A new message, as its node sends it to each peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Push {
-    from: Incarnation,
+    pub(crate) from: Incarnation,
     pub(crate) entry: Arc<Entry>,
+}
+
+/// What accompanies a push of a node that skips messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    /// No message from this number up to the pushed one was meant for the receiver.
+    pub(crate) skipped_from: u64,
+    /// The other recipients. `None`: all nodes get the message.
+    others: Option<Vec<NodeId>>,
+    /// Further messages that come first at the receiver.
+    after: Vec<Position>,
 }
 
 /// A request for the entries from a position up to the number `until`, except those from before `since_us`.
@@ -90,10 +105,10 @@ pub(crate) struct Wanted {
 /// The state of a backlog, and some of its entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Page {
-    from: Incarnation,
+    pub(crate) from: Incarnation,
     uptime_us: u64,
     /// How many messages the incarnation has published.
-    end: u64,
+    pub(crate) end: u64,
     /// It is stopping, and will publish no more.
     is_final: bool,
     /// The number at which `entries` begins, and the time of the message before that.
@@ -121,6 +136,11 @@ wire_struct!(Entry {
     message
 });
 wire_struct!(Push { from, entry });
+wire_struct!(Address {
+    skipped_from,
+    others,
+    after
+});
 wire_struct!(Wanted {
     from,
     until,

@@ -1,8 +1,10 @@
 //! What an inbox has of one incarnation's messages.
 //!
-//! Each message below `received` has been delivered, is held, or is older than every subscription.
+//! Each message below `received` has been delivered, is held, has no subscriber here, or is older than every
+//! subscription.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Entry, Incarnation, Position, Wanted};
@@ -19,8 +21,15 @@ pub(super) struct Stream {
     pub(super) is_final: bool,
     /// A time on the incarnation's clock before the oldest subscription. `None`: no contact since that subscription.
     pub(super) since_us: Option<u64>,
-    /// The value of `known` that this node's own messages have last stated.
+    /// This node's later messages must follow this many. A message that only some nodes get does not count.
+    pub(super) common: u64,
+    /// The value of `common` that this node's own messages have last stated, and the first one that did.
     stated: u64,
+    stated_at: u64,
+    /// The incarnation skips messages, so only it can say whether a missing one is meant for this node.
+    pub(super) is_selective: bool,
+    /// The start and end of each range of skipped messages that follows a gap.
+    skipped: BTreeMap<u64, u64>,
     /// The entries that wait for earlier ones, by number.
     held: BTreeMap<u64, Arc<Entry>>,
     pub(super) held_bytes: usize,
@@ -35,7 +44,11 @@ impl Stream {
             last_message: None,
             is_final: false,
             since_us: None,
+            common: 0,
             stated: 0,
+            stated_at: 0,
+            is_selective: false,
+            skipped: BTreeMap::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
         }
@@ -94,9 +107,28 @@ impl Stream {
         self.receive_held();
     }
 
+    /// Records that these messages have no subscriber here.
+    pub(super) fn skip(&mut self, numbers: Range<u64>) {
+        self.is_selective = true;
+        if numbers.start <= self.received {
+            self.received = self.received.max(numbers.end);
+        } else if !numbers.is_empty() {
+            let end = self.skipped.entry(numbers.start).or_default();
+            *end = numbers.end.max(*end);
+        }
+        self.receive_held();
+    }
+
     fn receive_held(&mut self) {
-        while self.held.contains_key(&self.received) {
-            self.received += 1;
+        loop {
+            let first = self.skipped.first_entry();
+            if let Some(range) = first.filter(|it| *it.key() <= self.received) {
+                self.received = self.received.max(range.remove());
+            } else if self.held.contains_key(&self.received) {
+                self.received += 1;
+            } else {
+                return;
+            }
         }
     }
 
@@ -121,13 +153,15 @@ impl Stream {
         (self.received < until).then_some(wanted)
     }
 
-    /// The known position, if it has grown since the last call.
-    pub(super) fn take_news(&mut self) -> Option<Position> {
-        let before = std::mem::replace(&mut self.stated, self.known);
-        (before < self.known).then(|| self.position(self.known))
+    /// The position that this node's message `number` must state, for recipients that lack those from `since` on.
+    pub(super) fn take_news(&mut self, since: u64, number: u64) -> Option<Position> {
+        if self.stated < self.common {
+            (self.stated, self.stated_at) = (self.common, number);
+        }
+        (self.stated > 0 && self.stated_at >= since).then(|| self.position(self.stated))
     }
 
-    fn position(&self, count: u64) -> Position {
+    pub(super) fn position(&self, count: u64) -> Position {
         Position {
             actor: self.of.actor,
             count,

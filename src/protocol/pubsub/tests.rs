@@ -1,6 +1,7 @@
 //! Tests of backlogs and an inbox, without a network.
 
 use super::backlog::{BYTES_MAX, RETENTION_US};
+use super::filter::{PATTERN_BYTES_MAX, PATTERNS_MAX};
 use super::inbox::{DOUBT_MAX_US, HELD_BYTES_MAX};
 use super::*;
 use crate::protocol::codec::{decode, encode};
@@ -164,7 +165,7 @@ fn a_message_waits_for_those_that_its_node_knew_of() {
     let first = rig.publish(2, "a");
     let second = rig.publish_after(1, "b", &first);
     assert_eq!(rig.push(&second), "");
-    let after = rig.inbox.take_dependencies();
+    let after = rig.inbox.take_dependencies(0, 0);
     let own = rig.append(0, "c", 0, after);
     assert_eq!(rig.push(&own), "");
     assert_eq!(rig.inbox.own_held().count(), 1);
@@ -463,4 +464,90 @@ fn the_encodings_are_frozen() {
         [&head[..], &[10, 1, 0, 0, 0, 1], &entry].concat()
     );
     assert_eq!(decode(&encode(&page)), Ok(page));
+}
+
+#[test]
+fn a_filter_passes_its_slots_and_patterns_and_all_channels_beyond_its_limits() {
+    let passes = |filter: &Filter, name: &str, is_sharded| {
+        filter.passes(Channel::new(name.as_bytes(), is_sharded))
+    };
+    let mut filter = Filter::default();
+    assert!(filter.add(Topic::Channel(b"news")) && !filter.add(Topic::Channel(b"{news}.late")));
+    assert!(filter.add(Topic::Pattern(b"room:*")));
+    let names = ["news", "room:1", "other"];
+    assert_eq!(
+        names.map(|it| passes(&filter, it, false)),
+        [true, true, false]
+    );
+    assert_eq!(
+        names.map(|it| passes(&filter, it, true)),
+        [true, false, false]
+    );
+    assert_eq!(decode(&encode(&filter)).as_ref(), Ok(&filter));
+
+    let mut with_long = filter.clone();
+    with_long.add(Topic::Pattern(&[b'a'; PATTERN_BYTES_MAX + 1]));
+    assert!(passes(&with_long, "other", false) && !passes(&with_long, "other", true));
+    for number in 1..=PATTERNS_MAX {
+        assert!(!passes(&filter, "other", false));
+        filter.add(Topic::Pattern(format!("{number}*").as_bytes()));
+    }
+    assert!(passes(&filter, "other", false));
+}
+
+#[test]
+fn skipped_messages_leave_no_gap_in_any_order_of_pushes() {
+    let mut rig = Rig::listening();
+    let pushes = ["a", "x", "x", "b", "x", "c"].map(|it| encode(&rig.publish(1, it)));
+    let mut push = |number: u64, skipped_from| {
+        let mut push: Push = decode(&pushes[number as usize]).unwrap();
+        let address = Address {
+            skipped_from,
+            others: Some(Vec::new()),
+            after: Vec::new(),
+        };
+        let skipped = skipped_from..number;
+        let receivers =
+            rig.inbox
+                .addressed(&mut push, address, skipped, rig.now_us, &mut rig.events);
+        (receivers.is_some(), rig.inbox.urgent().len())
+    };
+    assert_eq!(
+        [push(5, 4), push(3, 1), push(0, 0)],
+        [(false, 1), (false, 1), (true, 1)]
+    );
+    assert_eq!(rig.events.join(" "), "a b c");
+    assert_eq!(rig.inbox.take_dependencies(0, 0), []);
+}
+
+#[test]
+fn a_peer_is_believed_only_from_its_confirmation_of_the_latest_filter() {
+    let mut rig = Rig::idle();
+    let push = rig.publish(1, "a");
+    let (mut interest, peer) = (Interest::new(rig.backlogs[0].incarnation()), push.from);
+    let confirm = |interest: &mut Interest, count: Option<u64>| {
+        let (sent, to) = interest.announce(|_| true);
+        assert_eq!(to, [peer.node]);
+        let actor = peer.actor;
+        let replies = count.map(|count| (peer.node, Position { actor, count }));
+        interest.announced(sent, &replies.into_iter().collect());
+    };
+    assert!(interest.want(Topic::Channel(b"first")) && interest.note_push(&push));
+    confirm(&mut interest, Some(3));
+    assert_eq!(interest.believed(peer, 0..9), 3..9);
+
+    // A subscription waits for the announcement, but not for ever.
+    assert!(!interest.want(Topic::Channel(b"second")));
+    assert_eq!(interest.believed(peer, 5..9), 5..9);
+    confirm(&mut interest, None);
+    assert!(interest.subscribed(Topic::Channel(b"second")));
+    assert!(interest.believed(peer, 5..9).is_empty() && interest.distrusts(peer.node));
+    confirm(&mut interest, Some(7));
+    assert_eq!(interest.believed(peer, 5..9), 7..9);
+
+    // One in an EXEC cannot wait. Neither can one whose topic the filter has just lost.
+    interest.begin_shrinking();
+    interest.shrink(Filter::default());
+    assert!(!interest.subscribed(Topic::Channel(b"first")));
+    assert!(interest.believed(peer, 7..9).is_empty());
 }

@@ -6,6 +6,9 @@
 //! A message is *registered* once a quorum of peers knows of it. A node whose subscribers have missed it can then find
 //! that out even if this node fails. If that is required, no write is acknowledged before its messages are registered.
 //!
+//! A message that only some peers get must be *delivered* there. Otherwise a later message of its client could overtake
+//! it through a node that does not know of it. If either condition fails, the node first sends a *marker* to all peers.
+//!
 //! A *push* is the request that carries a message to one peer, and is identified by that peer and its number on the
 //! link. Where it is awaited depends on whether its answer is needed:
 //!
@@ -23,12 +26,13 @@ use super::{Item, PendingReplies, Settled, Span, Waits};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::replication::data_plane::DataPlane;
 use crate::replication::link::in_flight::{Answered, Status};
+use crate::types::Writes;
 use crate::types::planted::{Wrong, is_planted};
 
 const UNREGISTERED: &str = "NOQUORUM W=majority not met (too few nodes have its messages); the write may still become visible";
 
 /// The pushes of a batch's last message, of which a quorum must be answered (`protocol/pubsub/registration.rs`).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Registering {
     /// Each push, as the peer and the request's number on its link.
     requests: SmallVec<[(NodeIndex, u64); 2]>,
@@ -36,6 +40,15 @@ pub(super) struct Registering {
     quorum: usize,
     /// The number of answers that `advance_pushes` has counted.
     answers: usize,
+    /// Set if a message of the batch goes only to some peers, with the nodes that its marker would wait for.
+    selective: Option<Writes>,
+    /// A recipient may not have delivered such a message.
+    is_undelivered: bool,
+}
+
+/// Whether an answer says that the peer's subscribers have the message.
+fn is_delivery(reply: &[u8]) -> bool {
+    reply.starts_with(b":") && !reply.starts_with(b":-")
 }
 
 impl Registering {
@@ -55,11 +68,34 @@ impl PendingReplies {
         requests: SmallVec<[(NodeIndex, u64); 2]>,
         quorum: u8,
     ) {
-        self.registering = Some(Box::new(Registering {
-            requests,
-            quorum: quorum.into(),
-            answers: 0,
-        }));
+        let it = self.registering.get_or_insert_default();
+        (it.requests, it.quorum, it.answers) = (requests, quorum.into(), 0);
+    }
+
+    /// Requires that every push of the batch is delivered. `is_possible`: no recipient is known to lack its message.
+    pub(in crate::replication) fn await_delivery(&mut self, writes: Writes, is_possible: bool) {
+        let it = self.registering.get_or_insert_default();
+        it.selective = it
+            .selective
+            .filter(|it| *it == Writes::Global)
+            .or(Some(writes));
+        it.is_undelivered |= !is_possible;
+    }
+
+    /// Checks the deliveries of a batch whose items are all pushes.
+    pub(crate) fn check_deliveries(&mut self) {
+        let is_delivered = |it: &Settled| matches!(it, Settled::Reply(it) if is_delivery(it));
+        if let Some(registering) = &mut self.registering {
+            registering.is_undelivered |= !self.settled.iter().all(is_delivered);
+        }
+    }
+
+    /// The nodes for which the batch's marker waits.
+    pub(crate) fn marker_scope(&self) -> Writes {
+        let registering = self.registering.as_ref().filter(|it| it.quorum == 0);
+        registering
+            .and_then(|it| it.selective)
+            .unwrap_or(Writes::Global)
     }
 
     /// Whether the batch has a message of which too few peers know.
@@ -76,7 +112,10 @@ impl PendingReplies {
                 }
                 _ => false,
             });
-            registering.answers + answered.count() < registering.quorum
+            let may_be_overtaken = registering.selective.is_some()
+                && registering.is_undelivered
+                && !is_planted(Wrong::UndeliveredMessageStaysSecret);
+            may_be_overtaken || registering.answers + answered.count() < registering.quorum
         })
     }
 
@@ -101,10 +140,11 @@ impl PendingReplies {
                 }
                 (Status::Answered(Answered::Reply(reply)), Some(registering)) => {
                     registering.answers += usize::from(registering.counts((to, number), &reply));
+                    registering.is_undelivered |= !is_delivery(&reply);
                 }
-                // The push has failed, or no registration is required. A peer with subscribers fetches what it has
-                // missed.
-                _ => {}
+                // The push has failed. A peer with subscribers fetches what it has missed.
+                (_, Some(registering)) => registering.is_undelivered = true,
+                (_, None) => {}
             }
         }
         true

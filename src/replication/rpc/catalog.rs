@@ -21,7 +21,7 @@ use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::protocol::transaction::{Key, TransactionId};
 use crate::protocol::{activation, copies, pubsub, receipts, search, snapshot};
 use crate::resp::Reply;
-use crate::types::{Actor, Database, Hlc, NodeId, PartitionId};
+use crate::types::{Actor, Database, Hlc, PartitionId};
 
 /// Where the receiver runs an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,16 +94,20 @@ rpcs! {
     /// Reports on writes whose seat has failed.
     Receipts "receipts": Inquiry => Vec<receipts::Report>, Task, Replies;
 
-    /// Delivers a published message, and counts its receivers.
+    /// Delivers a published message, and counts its receivers. A second argument is its `pubsub::Address`. The count
+    /// is then negated if they do not have the message yet.
     PushMessage "message": pubsub::Push => i64, Batch, MessageBacklog;
     /// Reads the receiver's backlog of messages.
     FetchMessages "backlog": Option<pubsub::Wanted> => pubsub::Page, Batch, MessageBacklog;
     /// The same, with the receiver's registration and what it knows of silent nodes.
     PollMessages "poll": pubsub::Poll => (pubsub::Page, pubsub::Report), Batch, Registration;
+    /// The same for a named sender. The reply adds the number from which the receiver has skipped all messages for it.
+    PollSkipped "skipped": (pubsub::Incarnation, pubsub::Poll) => ((pubsub::Page, pubsub::Report), Option<u64>), Batch,
+        MessageFilters;
+    /// Replaces the sender's filter. The reply has the messages that the receiver has published before.
+    AnnounceFilter "filter": pubsub::Announcement => pubsub::Position, Batch, MessageFilters;
     /// Offers a page of the sender's backlog. The reply says what the receiver still lacks.
     OfferMessages "offer": pubsub::Page => Option<pubsub::Wanted>, Batch, MessageBacklog;
-    /// Says whether the receiver's messages need not wait for this node, which is the sender.
-    Waive "waive": (NodeId, bool) => (), Batch, Waivers;
 
     /// Adds a client to wait queues, and counts the keys that have data for it.
     Enter "enter": WaitRequest => i64, Batch;

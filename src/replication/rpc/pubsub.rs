@@ -11,35 +11,41 @@ use super::{OfferMessages, PushMessage};
 use crate::membership::Capability;
 use crate::node::clients::message_bus::Bus;
 use crate::node::replication::routing_table::NodeIndex;
-use crate::protocol::pubsub::Push;
+use crate::protocol::codec::encode;
+use crate::protocol::pubsub::Outgoing;
 use crate::replication::codec::transaction::{DIRECT, PLAIN};
 use crate::replication::data_plane::DataPlane;
 use crate::replication::pipeline::PendingReplies;
 use crate::types::Writes;
 
 impl DataPlane {
-    /// Sends a message to each connected peer whose link has room. Calls `awaits` with the peer and the number of each
-    /// request that the publisher should wait for. `writes` selects those: `Global` means all reachable peers, `Local`
-    /// those in this zone, and `None` no peer.
+    /// Sends a message to each connected recipient whose link has room. Calls `awaits` with the peer and the number of
+    /// each request that the publisher should wait for. `writes` selects those: `Global` means all reachable peers,
+    /// `Local` those in this zone, and `None` no peer. Returns false if a peer that it selects was left out.
     pub(in crate::replication) fn push_message(
         &mut self,
-        push: &Push,
+        outgoing: &Outgoing,
         writes: Option<Writes>,
         mut awaits: impl FnMut(NodeIndex, u64),
-    ) {
-        let (call, message) = (PushMessage::call(push), &push.entry.message);
-        let unawaited = self.unawaited_peers();
-        // Index 0 is this node. `is_linked` says that a connection is up, and `linked` that the peer is in a layout.
-        for to in (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16)) {
-            let has_room = self.is_linked(to) && !self.is_congested(to);
-            let Some(peer) = self.view.node(to).filter(|it| it.linked && has_room) else {
+    ) -> bool {
+        let entry = &outgoing.push.entry;
+        let (call, message) = (PushMessage::call(&outgoing.push), &entry.message);
+        let (unawaited, mut is_complete) = (self.unawaited_peers(outgoing), true);
+        for recipient in &outgoing.recipients {
+            let Some(to) = self.view.index_of(recipient.node) else {
+                is_complete = false;
                 continue;
             };
-            let is_remote = writes == Some(Writes::Local) && peer.condition.is_in_other_zone;
-            let is_awaited =
-                writes.is_some() && peer.reachable && !is_remote && !unawaited.contains(&to);
+            let is_remote =
+                writes == Some(Writes::Local) && self.view.condition(to).is_in_other_zone;
+            if !self.is_linked(to) || self.is_congested(to) {
+                is_complete &= is_remote;
+                continue;
+            }
+            let is_reachable = self.view.node(to).is_some_and(|it| it.reachable);
+            is_complete &= is_reachable || is_remote;
             // A peer of an older release does not know the RPC, and gets the plain command.
-            let number = if push.entry.older_peers.contains(&peer.id) {
+            let number = if entry.older_peers.contains(&recipient.node) {
                 let name: &[u8] = if message.is_sharded {
                     b"SPUBLISH"
                 } else {
@@ -48,67 +54,68 @@ impl DataPlane {
                 let words = [name, &*message.channel, &*message.payload];
                 self.link(to).command(&DIRECT, words.into_iter())
             } else {
-                self.link(to).command(&PLAIN, call.words().into_iter())
+                let address = outgoing.address(recipient).map(|it| encode(&it));
+                let mut words = call.words();
+                words.extend(address.as_deref());
+                self.link(to).command(&PLAIN, words.into_iter())
             };
-            if is_awaited {
+            if writes.is_some() && is_reachable && !is_remote && !unawaited.contains(&to) {
                 awaits(to, number);
             } else {
                 self.link(to).commands.forget(number);
             }
         }
+        is_complete
     }
 
-    /// The slow peers that have no subscribers (`protocol/pubsub/waiver.rs`).
-    pub(crate) fn waiving_peers(&self) -> SmallVec<[NodeIndex; 4]> {
-        Bus(&self.node).waivers(|it, now_us| {
-            it.waiving(now_us)
-                .filter_map(|id| self.view.index_of(id))
-                .collect()
-        })
-    }
-
-    /// The waiving peers, except the nearest ones if the registration needs them.
-    fn unawaited_peers(&self) -> SmallVec<[NodeIndex; 4]> {
-        let mut waiving = self.waiving_peers();
+    /// The slow recipients without a subscriber for a message, except the nearest ones if the registration needs them.
+    fn unawaited_peers(&self, outgoing: &Outgoing) -> SmallVec<[NodeIndex; 4]> {
+        let slowness = |peer: &NodeIndex| {
+            let condition = self.view.condition(*peer);
+            (condition.impairment.is_some(), condition.timing.grace_ms())
+        };
+        let idle = outgoing.recipients.iter().filter(|it| !it.is_interested);
+        let idle = idle.filter_map(|it| self.view.index_of(it.node));
+        let mut slow: SmallVec<_> = idle.filter(|it| slowness(it) > (false, 0)).collect();
         // A member that misses a message learns its order only from the later messages of peers that have it.
-        if waiving.is_empty() || self.view.absent_members().next().is_some() {
+        if slow.is_empty() || self.view.absent_members().next().is_some() {
             return SmallVec::new();
         }
-        waiving.sort_by_key(|it| {
-            let condition = self.view.condition(*it);
-            Reverse((condition.impairment.is_some(), condition.timing.grace_ms()))
-        });
+        slow.sort_by_key(|it| Reverse(slowness(it)));
         let peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
         let members = peers.filter(|to| self.is_member(*to)).count();
-        waiving.truncate(
+        slow.truncate(
             members.saturating_sub(Bus(&self.node).registration_quorum(&self.view).into()),
         );
-        waiving
+        slow
     }
 
     /// Like `push_message`. `pending` collects each peer's number of receivers.
     pub(crate) fn push_and_count(
         &mut self,
-        push: &Push,
+        outgoing: &Outgoing,
         writes: Writes,
         pending: &mut PendingReplies,
     ) {
-        self.push_awaited(push, writes, pending, Self::await_answer);
+        self.push_awaited(outgoing, writes, pending, Self::await_answer);
     }
 
-    /// Like `push_message`. `pending` also notes the answers that register this message and all earlier ones.
+    /// Like `push_message`. `pending` also notes the answers that decide whether a marker must follow.
     pub(in crate::replication) fn push_awaited(
         &mut self,
-        push: &Push,
+        outgoing: &Outgoing,
         writes: Writes,
         pending: &mut PendingReplies,
         awaits: fn(NodeIndex, u64, &mut PendingReplies),
     ) {
         let mut requests = SmallVec::<[_; 2]>::new();
-        self.push_message(push, Some(writes), |to, number| {
+        let is_complete = self.push_message(outgoing, Some(writes), |to, number| {
             requests.push((to, number));
             awaits(to, number, pending);
         });
+        if !outgoing.is_for_all {
+            return pending.await_delivery(writes, is_complete && !outgoing.is_held);
+        }
         let quorum = Bus(&self.node).registration_quorum(&self.view);
         // With a quorum of 0, messages need no registration.
         if quorum > 0 {
@@ -130,21 +137,17 @@ impl DataPlane {
         up.count() >= usize::from(Bus(&self.node).registration_quorum(&self.view))
     }
 
-    /// Whether a message would skip a reachable peer for lack of room.
-    pub(crate) fn has_congested_peer(&self) -> bool {
+    /// Whether a message on this channel would skip a reachable peer for lack of room. `None`: any channel.
+    pub(crate) fn has_congested_peer(&self, channel: Option<&[u8]>) -> bool {
         let mut peers = (1..self.view.nodes.len()).map(|index| NodeIndex(index as u16));
-        peers.any(|to| {
-            self.is_congested(to) && self.is_up(to) && !self.unawaited_peers().contains(&to)
-        })
+        let wants =
+            |to| channel.is_none() || Bus(&self.node).is_interested(to, channel.into_iter());
+        peers.any(|to| self.is_congested(to) && self.is_up(to) && wants(to))
     }
 
     /// Tells a peer that is back how many messages there are, so that its own do not overtake them.
     pub(in crate::replication) fn announce_messages(&mut self, to: NodeIndex) {
         let (bus, peer) = (Bus(&self.node), self.view.node(to));
-        if let Some(peer) = peer {
-            // Its revocation may have been lost, or it has restarted.
-            bus.waivers(|it, now_us| it.receive(peer.id, false, now_us));
-        }
         if peer.is_some_and(|it| it.capabilities.contains(Capability::MessageBacklog))
             && bus.has_published()
         {

@@ -86,7 +86,13 @@ impl Forwarded {
         let cold = if is_push(forwarded)
             && let Some(Ok(push)) = argv.get(1).map(decode)
         {
-            rpc::PushMessage::reply(&(Bus(&self.worker.node).pushed(&push) as i64), &mut reply);
+            match argv.get(2).map(decode).transpose() {
+                Ok(address) => {
+                    let receivers = Bus(&self.worker.node).pushed(push, address);
+                    rpc::PushMessage::reply(&receivers, &mut reply);
+                }
+                Err(_) => reply.error("ERR the address of a message is malformed"),
+            }
             None
         } else {
             let words: Vec<Box<[u8]>> = argv.iter().map(Box::from).collect();

@@ -5,6 +5,7 @@
 mod batch;
 mod blocking;
 mod broadcast;
+mod cluster_scan;
 mod flush;
 mod in_sync;
 mod key_by_key;
@@ -116,6 +117,10 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
         Split::Subrequests if command.is(Trait::UsesIndex) => {
             return Box::pin(search::run(sub, command, argv)).await;
         }
+        Split::Subrequests if command.is(Trait::ScansCluster) => {
+            let page = Box::pin(cluster_scan::run(sub, argv)).await;
+            return sub.reply(|reply| page.write(reply));
+        }
         Split::Subrequests => {}
     }
     let routing = &sub.worker.node.view;
@@ -128,7 +133,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, split: Split, argv: Argv<'_>)
         Plan::Scan(_) if seat_listing::applies_alone(sub) => {
             return transaction::run(sub, argv).await;
         }
-        Plan::Scan(scan) => return scan::run(sub, scan, Listing::Keys, argv).await,
+        Plan::Scan(scan) => return cluster_scan::list(sub, scan, Listing::Keys, argv).await,
         Plan::Broadcast(kind) => broadcast::run(sub, command, argv, kind).await,
         Plan::ClusterSetting if policy::is_policy(argv) => {
             return Box::pin(policy::change(sub, argv)).await;

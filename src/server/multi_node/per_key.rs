@@ -4,7 +4,14 @@ use std::collections::BTreeMap;
 
 use super::Subrequests;
 use crate::commands::{Command, CommandError, Join};
-use crate::resp::{Argv, ErrorCode, Reply, append_request, line_number, reply_length, split_line};
+use crate::resp::{
+    Argv, ErrorCode, Reply, append_request, gathered_bytes_max, line_number, move_reply,
+    reply_length, split_line, too_long_error,
+};
+use crate::server::suspend::is_client_gone;
+
+/// The sub-requests that start together. Between them, a read checks that its client is still there.
+const KEYS_AT_A_TIME: usize = 2_048;
 
 /// The reply to a write that was refused for only some of its keys. It must claim neither success nor refusal.
 pub(super) const PARTIAL_WRITE: &str =
@@ -29,11 +36,25 @@ pub(super) async fn run(
         Join::Concat => distinct(rest.chunks(step)),
         Join::Sum | Join::Ok => (rest.chunks(step).collect(), Vec::new()),
     };
-    let mut requests = Vec::new();
-    for part in parts {
-        append_request(&mut requests, [&[name], part].concat().iter());
+    let (since, mut replies) = (sub.now(), Vec::new());
+    for some in parts.chunks(KEYS_AT_A_TIME) {
+        // A write runs to its end, as in Redis.
+        if !command.write
+            && !replies.is_empty()
+            && is_client_gone(sub.session, &sub.socket.stream, sub.now() - since)
+        {
+            sub.socket.is_gone = true;
+            return Vec::new();
+        }
+        if replies.len() > gathered_bytes_max() {
+            return sub.reply(|reply| reply.error(too_long_error(replies.len())));
+        }
+        let mut requests = Vec::new();
+        for part in some {
+            append_request(&mut requests, [&[name], *part].concat().iter());
+        }
+        move_reply(&mut replies, sub.run(requests).await);
     }
-    let replies = sub.run(requests).await;
     sub.reply(|reply| {
         if command.write && is_partial(&replies) {
             reply.error(PARTIAL_WRITE);

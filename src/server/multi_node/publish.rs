@@ -1,6 +1,6 @@
 //! PUBLISH and SPUBLISH on a cluster, and the messages of a committed transaction.
 //!
-//! The reply waits for the reachable peers. So it counts their subscribers, and a client cannot outrun them.
+//! The reply waits for the reachable recipients. So it counts their subscribers, and a client cannot outrun them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,7 +56,7 @@ pub(super) async fn run(sub: &mut Subrequests<'_>, command: &Command, argv: Argv
         .handle
         .last_command
         .store(command.number, Relaxed);
-    await_room(sub).await;
+    await_room(sub, argv.get(1)).await;
     let turn = await_turn(&sub.worker.node, None, [argv]).await;
     // The message of an EXEC belongs to writes that have committed.
     if !sub.session.in_exec && has_moved(sub) {
@@ -75,10 +75,10 @@ pub(super) fn has_moved(sub: &Subrequests<'_>) -> bool {
         && has_ended(&sub.socket.stream)
 }
 
-/// Waits while a message would skip a peer.
-pub(super) async fn await_room(sub: &Subrequests<'_>) {
+/// Waits while a message on this channel would skip a peer. `None`: any channel.
+pub(super) async fn await_room(sub: &Subrequests<'_>, channel: Option<&[u8]>) {
     let deadline = sub.deadline();
-    while sub.worker.refreshed().has_congested_peer() && sub.now() < deadline {
+    while sub.worker.refreshed().has_congested_peer(channel) && sub.now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -158,6 +158,7 @@ pub(super) async fn send<'a>(
     }
     Bus(&sub.worker.node).add_publisher(sub.session.handle.id);
     sub.worker.settle(&mut pending, sub.deadline()).await;
+    pending.check_deliveries();
     // The new deadline lets the peers close their subscribers before this client publishes through one of them.
     if !sub.socket.is_gone && !registration::confirm(&sub.worker, &pending, sub.deadline()).await {
         sub.socket.is_gone = true;
@@ -167,6 +168,7 @@ pub(super) async fn send<'a>(
         let answers = answers.by_ref().take(peers).flatten();
         own + answers
             .filter_map(|it| decode_reply::<i64>(&it).ok())
+            .map(i64::abs)
             .sum::<i64>()
     };
     sent.into_iter().map(receivers).collect()

@@ -23,7 +23,6 @@ use crate::commands::context::Found;
 use crate::commands::generic::walks::{SCAN_BYTES, UNREADABLE_KEYS, random_cursor};
 use crate::env::clock::sleep;
 use crate::env::rng;
-use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{Place, cursor_at, partition_of};
 use crate::protocol::transaction::message::HELD;
@@ -102,11 +101,10 @@ fn partition_count(sub: &Subrequests<'_>) -> u16 {
     sub.worker.node.keyspace.partition_count()
 }
 
-/// Whether the client's scans include this partition. A cluster client asks every primary and adds up the replies, so
-/// it sees only this node's slots.
+/// Whether the client's scans include this partition. A cluster client has a share (`cluster_scan.rs`).
 fn shows(sub: &Subrequests<'_>, partition: PartitionId) -> bool {
-    !sub.session.handle.is_cluster_client
-        || SlotMap(&sub.worker.node.routing()).primary(partition) == NodeIndex::ME
+    let share = sub.session.share.as_ref();
+    share.is_none_or(|it| it.get(usize::from(partition.0)) == Some(&true))
 }
 
 /// Whether a scan makes do with the reachable owners, whatever the policies say, and skips partitions without one. Only
@@ -211,8 +209,7 @@ async fn try_step(
 ) -> Step {
     let mut later = (partition_of(cursor).0..partition_count(sub)).map(PartitionId);
     let is_skipped = |it| is_partial(sub) && owners_up(sub, it).is_empty();
-    let partition =
-        later.find(|it| (listing == Listing::Conflicts || shows(sub, *it)) && !is_skipped(*it));
+    let partition = later.find(|it| shows(sub, *it) && !is_skipped(*it));
     let partition = partition.unwrap_or(PartitionId(partition_count(sub)));
     let cursor = if partition == partition_of(cursor) {
         cursor
@@ -387,7 +384,7 @@ async fn join(sub: &mut Subrequests<'_>, listing: Listing, pages: Vec<OwnerPage>
         let keyspace = &sub.worker.node.keyspace;
         joined(pages, |key| cursor_at(keyspace.place(key)))
     };
-    if sub.session.handle.is_cluster_client && listing != Listing::Conflicts {
+    if sub.session.share.is_some() {
         let is_shown = |key: &Vec<u8>| shows(sub, sub.worker.node.keyspace.partition_of(key));
         keys.retain(is_shown);
         doubtful.retain(is_shown);

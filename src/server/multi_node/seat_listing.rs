@@ -8,7 +8,7 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 
 use super::listing::Listing;
-use super::{Subrequests, With, scan};
+use super::{Subrequests, With, cluster_scan};
 use crate::commands::{Job, Plan, Scan, resolve};
 use crate::membership::Capability;
 use crate::resp::{ErrorCode, Gathered, OwnedArgv, Protocol};
@@ -85,7 +85,7 @@ async fn answer(sub: &mut Subrequests<'_>, question: &Question) -> Option<Vec<u8
         With::Protocol(Protocol::Resp2),
         With::Reported(true),
     ]);
-    let reply = scan::run(scope, scan_of(&words)?, listing, words.argv()).await;
+    let reply = cluster_scan::list(scope, scan_of(&words)?, listing, words.argv()).await;
     let has_failed =
         scope.socket.is_gone || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
     (!has_failed).then_some(reply)

@@ -175,7 +175,7 @@ pub(super) async fn await_turn<'s>(
     turn: Option<PublishTurn>,
 ) -> Option<PublishTurn> {
     if statements.clone().any(|it| it.role == Role::Message) {
-        publish::await_room(sub).await;
+        publish::await_room(sub, None).await;
     }
     let messages = statements.flat_map(Statement::all_messages);
     publish::await_turn(&sub.worker.node, turn, messages).await

@@ -66,7 +66,7 @@ pub fn simulate_pubsub(seed: u64, variant: Variant) -> Outcome {
         return one_address::simulate(seed, variant);
     }
     let mut random = Sampler::seeded(seed ^ 0x9b5b);
-    let machines = 3 + random.below(2) as u8;
+    let machines = 3 + random.below(3) as u8;
     let incidents = (0..INCIDENTS).map(|_| Incident::draw(&mut random, machines));
     play_pubsub(seed, machines, incidents.collect(), variant)
 }
@@ -94,7 +94,11 @@ pub fn play_pubsub(seed: u64, machines: u8, incidents: Vec<Incident>, variant: V
         let mut subscribers = Vec::new();
         for node in 0..machines {
             let one = std::slice::from_ref(run.pick(&Form::SUBSCRIPTIONS));
-            for commands in [one, &Form::SUBSCRIPTIONS] {
+            // On such a node, the filter stops the other messages.
+            let is_choosy = !seed.is_multiple_of(2) && run.below(3) > 0;
+            let other = std::slice::from_ref(run.pick(&Form::SUBSCRIPTIONS));
+            let has_two = is_choosy && other != one;
+            for commands in [one, if has_two { other } else { &Form::SUBSCRIPTIONS }] {
                 subscribers.push(spawn_local(Rc::clone(&clients).subscribe(node, commands)));
             }
         }

@@ -113,6 +113,19 @@ fn cluster_and_sentinel_clients_survive_a_cut_and_a_kill() {
 
 #[test]
 #[ignore = "second tier: outside programs"]
+fn cluster_clients_list_all_keys_and_hardly_notice_planned_changes() {
+    require!(
+        Part("python"),
+        Part("glide"),
+        Part("node"),
+        Part("go"),
+        Part("java")
+    );
+    run_suites("run_clients.py", "--suite cluster_changes");
+}
+
+#[test]
+#[ignore = "second tier: outside programs"]
 fn transactions_are_correct_on_five_nodes() {
     require!(Part("python"));
     run_suites(

@@ -10,6 +10,7 @@ use crate::node::Node;
 use crate::node::clients::blocked_calls::Cutoff;
 use crate::node::clients::channel_pins::{ChannelPin, yield_to_subscribers};
 use crate::node::clients::guessed_writes::GuessedWrite;
+use crate::node::clients::message_bus::Bus;
 use crate::node::clients::message_order::{Place, has_total_order};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::transaction::{Text, lock_id};
@@ -238,10 +239,10 @@ pub(super) async fn count_remote_subscribers(
     let call = rpc::Audience::call(&counts.keys().cloned().collect());
     let mut calls = Calls::new();
     let nodes = worker.plane.borrow().publish_targets();
-    let waiving = worker.plane.borrow().waiving_peers();
+    let is_interested = |to| Bus(&worker.node).is_interested(to, counts.keys().map(|it| &**it));
     for to in nodes
         .into_iter()
-        .filter(|to| *to != NodeIndex::ME && !waiving.contains(to))
+        .filter(|to| *to != NodeIndex::ME && is_interested(*to))
     {
         calls.send(worker, to, &call);
     }
