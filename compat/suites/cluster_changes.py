@@ -70,14 +70,16 @@ class GlideDriver(Glide):
         return super().call(name, *words)
 
 
-def connect():
+def connect(keys=60):
+    """With one key, a library has not connected to every node yet."""
     ports = [node.cluster_port for node in CLUSTER.nodes]
     own = {"redis_py": lambda: RedisPyDriver(ports), "glide": lambda: GlideDriver(ports[0])}
     for driver in DRIVERS.values():
         driver.close()
     for name in os.environ["COMPAT_LIBRARIES"].split():
         DRIVERS[name] = own[name]() if name in own else Program(f"{name}_changes", "cluster", ports)
-        eventually(lambda name=name: DRIVERS[name].call("GET", KEYS[0]))
+        for key in KEYS[:keys]:
+            eventually(partial(DRIVERS[name].call, "GET", key))
 
 
 def stop(node):
@@ -169,7 +171,7 @@ def listings_are_complete_while_a_node_stops_and_returns():
     node = CLUSTER.nodes[2]
     lists_everything_through(lambda: stop(node))
     # Their maps lack the node.
-    connect()
+    connect(keys=1)
     lists_everything_through(lambda: start(node))
 
 
