@@ -53,10 +53,13 @@ class Program:
 
 
 class Glide:
+    # All its clients in a process need the same event loop.
+    loop = asyncio.new_event_loop()
+
     def __init__(self, port):
         from glide import GlideClusterClient, GlideClusterClientConfiguration, NodeAddress
 
-        self.run = asyncio.new_event_loop().run_until_complete
+        self.run = self.loop.run_until_complete
         configuration = GlideClusterClientConfiguration([NodeAddress("127.0.0.1", port)])
         self.client = eventually(lambda: self.run(GlideClusterClient.create(configuration)))
 
