@@ -182,6 +182,7 @@ impl Control {
         let held = held_up(view, self.node.id).filter(|_| auto_join);
         let held = held.map(|(waiting, silent)| Held { waiting, silent });
         self.node.transfers.set_held(held);
+        self.lifecycle.set_layout(self.layouts.newest().cloned());
         self.lifecycle.step(self.now(), view, input, &mut effects);
         effects
     }

@@ -30,11 +30,13 @@ mod waiting;
 pub use admit::held_up;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use self::waiting::SeedReplies;
 
 use super::member::{MemberEntry, Members, Status};
 use super::message::{JoinAnswer, Refusal};
+use crate::ring::Layout;
 use crate::types::{ClusterId, Hlc, MonoMs, NodeId};
 
 /// Time between two rounds of asking the seeds.
@@ -216,6 +218,8 @@ pub struct Lifecycle {
     claim_at: Option<MonoMs>,
     /// The unreachable members last reported as blocking the commit.
     blocked_by: BTreeSet<NodeId>,
+    /// The newest layout, which says who shares partitions with a member.
+    layout: Option<Arc<Layout>>,
 }
 
 impl Lifecycle {
@@ -236,6 +240,7 @@ impl Lifecycle {
             arrivals: BTreeSet::new(),
             claim_at: None,
             blocked_by: BTreeSet::new(),
+            layout: None,
         };
         match setup.saved {
             Some(saved) if saved.status.is_removed() => {
@@ -249,6 +254,11 @@ impl Lifecycle {
             }
         }
         machine
+    }
+
+    /// Sets the layout whose members are [`View::placed`]. Without one, all members count as owners of all partitions.
+    pub(crate) fn set_layout(&mut self, layout: Option<Arc<Layout>>) {
+        self.layout = layout;
     }
 
     /// The current phase.

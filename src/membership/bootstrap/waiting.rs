@@ -49,9 +49,9 @@ impl fmt::Display for Waiting {
             Self::Vote(name) => write!(f, "waiting for the vote of {name}; see its log"),
             Self::Admission => write!(
                 f,
-                "waiting for the cluster to admit this node; after the loss of its disk, all other members must be \
-                 reachable and no layout change in progress. If a member is gone for good, or a change waits for \
-                 this node's former self, declare that one lost: RING LOST"
+                "waiting for the cluster to admit this node; after the loss of its disk, the other owners of its data \
+                 and most members must be reachable, and no layout change in progress. If a member is gone for \
+                 good, or a change waits for this node's former self, declare that one lost: RING LOST"
             ),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::super::member::{MAX_MEMBERS, MemberEntry, Status};
 use super::super::message::{JoinAnswer, Refusal};
 use super::{CLAIM_MS, Effect, Lifecycle, Phase, View};
-use crate::ring::ZONE_BYTES_MAX;
+use crate::ring::{Layout, ZONE_BYTES_MAX};
 use crate::types::{MonoMs, NodeId};
 
 impl Lifecycle {
@@ -85,17 +85,31 @@ impl Lifecycle {
         if !self.auto_join || !view.has_copies || former.id == self.me.id {
             return Replacement::Refused;
         }
-        let others_answer = silent(view, self.me.id).iter().all(|id| *id == former.id);
+        let matters = self.shares_data_with(view, former.id);
+        let others_answer = !silent(view, self.me.id).iter().any(&matters);
         if view.is_changing || view.reachable.contains(&former.id) || !others_answer {
             return Replacement::Later;
         }
-        // A write may have been only on this disk and on another member that lacks data. Waiting
-        // may not help, because that member's rebuild may be waiting for this disk.
+        // A write may have been only on this disk and on another owner that lacks data. Waiting
+        // may not help, because that owner's rebuild may be waiting for this disk.
         let lacks = |id: &NodeId| view.resting.contains(id) || view.members.is_removed(*id);
-        if view.placed.iter().any(|id| *id != former.id && lacks(id)) {
+        if view.placed.iter().any(|id| matters(id) && lacks(id)) {
             return Replacement::Refused;
         }
         Replacement::Of(former.id)
+    }
+
+    /// Returns a test for the other owners of a member's partitions. A node outside the layout or on the smaller side
+    /// of a split may have missed a newer layout, and takes all other members for such owners.
+    fn shares_data_with(&self, view: View<'_>, member: NodeId) -> impl Fn(&NodeId) -> bool {
+        let is_reached = |id: &&NodeId| **id == self.me.id || view.reachable.contains(id);
+        let reached = view.placed.iter().filter(is_reached).count();
+        let is_current = view.placed.contains(&self.me.id) && 2 * reached > view.placed.len();
+        let layout = self.layout.clone().filter(|_| is_current);
+        move |other| {
+            let shares = |it: &Layout| it.partitions_of(member).any(|id| it.owns(*other, id));
+            *other != member && layout.as_deref().is_none_or(shares)
+        }
     }
 
     /// Updates the phase and the commit timer after a change of members or reachability.
@@ -186,8 +200,8 @@ impl Lifecycle {
 enum Replacement {
     /// Not automatically. It is refused, because the name is taken.
     Refused,
-    /// Possibly, once that member is down, all others are reachable and no layout change is in
-    /// progress.
+    /// Possibly, once that member is down, the other owners are reachable and no layout change is
+    /// in progress.
     Later,
     /// It replaces this member.
     Of(NodeId),

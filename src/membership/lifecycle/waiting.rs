@@ -34,9 +34,9 @@ impl Lifecycle {
             let name = ShellWord::new(&self.me.name);
             return format!(
                 "waiting: the cluster at the seeds ({seeds}) has not admitted this node yet; a node that returns \
-                 without its data must wait until all other members are reachable and no layout change is in \
-                 progress. Check RING STATUS there: if a change is waiting for {name} itself, run RING LOST \
-                 {name}"
+                 without its data must wait until the other owners of that data and most members are reachable, \
+                 and no layout change is in progress. Check RING STATUS there: if a change is waiting for {name} \
+                 itself, run RING LOST {name}"
             );
         }
         if !self.heard.waiting.is_empty() {

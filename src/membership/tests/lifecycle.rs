@@ -2,13 +2,14 @@
 //! committing layouts.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::values::{entry, id};
 use crate::membership::{
     JoinAnswer, Lifecycle, LifecycleEffect as Effect, LifecycleInput as Input, MemberEntry,
     Members, Phase, Refusal, Saved, Setup, Status, View, held_up,
 };
-use crate::ring::ZONE_BYTES_MAX;
+use crate::ring::{Capacity, Layout, Member, ZONE_BYTES_MAX};
 use crate::types::{ClusterId, Hlc, MonoMs, NodeId};
 
 /// A lifecycle machine and its view of the cluster.
@@ -686,6 +687,52 @@ fn a_second_lost_disk_is_not_replaced_automatically() {
             .asked(replacement_of(2))
             .contains(&Effect::GiveUp { node: id(2) })
     );
+}
+
+/// Regression: two nodes of one zone returned with empty disks, and each waited for the other's former self.
+#[test]
+fn only_the_other_owners_hold_up_a_replacement() {
+    // Each partition has an owner in each of three zones. Nodes 3 and 6 are in the same one.
+    let member = |number: u8| Member {
+        id: id(number),
+        zone: format!("z{}", number % 3).into(),
+        capacity: Capacity::ONE,
+    };
+    let members: Vec<Member> = (1..=6).map(member).collect();
+    let first = Layout::found(member(1), 64, 3).unwrap();
+    let layout = Arc::new(crate::ring::claim(&first, &members, 3).unwrap());
+    let world_with = |reachable: &[u8]| {
+        let mut world = World::member(1, &[1, 2, 3, 4, 5, 6].map(entry));
+        world.placed = (1..=6).map(id).collect();
+        world.reachable = reachable.iter().copied().map(id).collect();
+        let machine = world.machine.as_mut().unwrap();
+        machine.set_layout(Some(Arc::clone(&layout)));
+        world
+    };
+    let replaces = |world: &mut World, number| {
+        let effects = world.asked(replacement_of(number));
+        effects.contains(&Effect::GiveUp { node: id(number) })
+    };
+    let mut world = world_with(&[2, 4, 5]);
+    assert!(replaces(&mut world, 3));
+    world.members.merge_entry(MemberEntry {
+        status: Status::Lost,
+        ..entry(3)
+    });
+    assert!(replaces(&mut world, 6));
+    world.resting = [id(2)].into();
+    assert!(!replaces(&mut world, 6), "an owner may lack data");
+    assert!(
+        !replaces(&mut world_with(&[2, 4, 6]), 3),
+        "an owner is down"
+    );
+    // The layout that this node knows may be outdated.
+    let mut world = world_with(&[2, 4, 5]);
+    world.placed.extend([20, 21].map(id));
+    assert!(!replaces(&mut world, 3), "it reaches only half");
+    let mut world = world_with(&[2, 4, 5]);
+    world.placed.remove(&id(1));
+    assert!(!replaces(&mut world, 3), "it is outside the layout");
 }
 
 /// No member is declared lost for a node that cannot join.

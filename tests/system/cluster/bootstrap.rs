@@ -201,3 +201,42 @@ fn the_doctor_names_members_that_have_returned_empty() {
         found.matches("node-empty").count() == 2 && !found.contains("secret")
     });
 }
+
+/// Regression: each waited for the other's former self, although they shared no partition.
+#[test]
+#[ignore = "second tier: slow or timed"]
+fn two_empty_disks_of_one_zone_take_their_places_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = |(launch, n): (Launch, usize)| {
+        launch
+            .set(&format!("node.name=n{n}"))
+            .set(&format!("node.zone=z{}", n % 3))
+    };
+    let launches = launches(directory.path(), 6).into_iter().zip(0..);
+    let launches: Vec<Launch> = launches.map(place).collect();
+    let mut servers: Vec<Server> = launches.iter().map(Launch::spawn).collect();
+    let status = |it: &Server| it.connect().ask("RING STATUS").unwrap();
+    let until_settled = |servers: &[Server]| {
+        let servers: Vec<&Server> = servers.iter().collect();
+        until_owners(&servers);
+        until("all are ready", &servers, |it| {
+            readiness(it).is_some_and(|it| it.0 == 200) && number(&status(it), "reachable") == 6
+        });
+    };
+    until_settled(&servers);
+    let mut client = servers[0].connect();
+    for key in 0..100 {
+        assert_eq!(client.ask(&format!("SET k{key} 1")).unwrap(), Reply::ok());
+    }
+    [5, 2]
+        .map(|n| servers.remove(n))
+        .into_iter()
+        .for_each(Server::kill);
+    for launch in [&launches[2], &launches[5]] {
+        std::fs::remove_dir_all(&launch.data).unwrap();
+        servers.push(launch.spawn());
+    }
+    until_settled(&servers);
+    let mut client = servers[5].connect();
+    assert_eq!(client.ask("DBSIZE").unwrap(), Reply::Integer(100));
+}

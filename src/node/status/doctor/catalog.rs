@@ -83,8 +83,8 @@ catalog! {
     AT_RISK: Warning "keys-at-risk", "Start the unreachable nodes, and stop no other node until they are back.";
     SILENT: Warning "node-silent", "Restart {}, or repair its links. If it will never return, start a new node and run \
         `dynamo admin stage replace {} NEWNODE now`, or go on without it: `dynamo admin lost {}`.";
-    EMPTY: Warning "node-empty", "Start the members that still have their data. If several have lost it, {} cannot \
-        take its place by itself: see \"Recover from losing most nodes\" in docs/deployment.md.";
+    EMPTY: Warning "node-empty", "Start the members that still have their data. If another owner has lost it too, \
+        {} cannot take its place by itself: see \"Recover from losing most nodes\" in docs/deployment.md.";
     REFUSES: Warning "node-refuses", "Check peer.secret, peer.tls, the version and the address of {} against this node's. \
         Its server log says why it refused.";
     SECOND_CLUSTER: Warning "second-cluster", "To make them one cluster, back up the node that should join (dynamo \
