@@ -81,6 +81,8 @@ pub(crate) struct Opinions {
     cleared: BTreeMap<NodeId, Hlc>,
     /// The members that a peer has begun to suspect. This node should probe them, to have an opinion of its own.
     challenged: BTreeSet<NodeId>,
+    /// The members that a peer has had marked down. That peer may have sent their writes to fallbacks.
+    reported_down: BTreeSet<NodeId>,
     /// The peers lack this node's latest opinion, or its news of a member that was marked down.
     has_news: bool,
     next_broadcast: MonoMs,
@@ -139,8 +141,11 @@ impl Opinions {
     ) -> bool {
         let Some(told) = told else {
             self.witnesses.insert(from, Witness::Mute);
+            // It does not say whom it has marked down.
+            self.reported_down.insert(me);
             return true;
         };
+        self.note_down(&told.suspects);
         let marked_down = self.marked_down(me);
         if let Some(at) = told.marked_down_ms.and_then(|ms| now.0.checked_sub(ms)) {
             let latest = self.marked_down.entry(me).or_default();
@@ -153,6 +158,8 @@ impl Opinions {
             Some(Witness::Says(known)) => known.suspects.clone(),
             Some(Witness::Mute) | None => Suspects::new(),
         };
+        // These verdicts have lasted until now.
+        self.note_down(&before);
         let mut others = told.suspects.clone();
         others.remove(&me);
         self.witnesses.insert(from, Witness::Says(told));
@@ -160,6 +167,16 @@ impl Opinions {
         let is_new = |node: &NodeId| !before.contains_key(node);
         self.challenged.extend(others.into_keys().filter(is_new));
         true
+    }
+
+    fn note_down(&mut self, suspects: &Suspects) {
+        let down = suspects.iter().filter(|it| *it.1 == Belief::Down);
+        self.reported_down.extend(down.map(|it| *it.0));
+    }
+
+    /// Takes the members that a peer has had marked down since the last call. This node can be one.
+    pub(crate) fn take_reported_down(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.reported_down)
     }
 
     /// Forgets the opinion of a peer that has restarted, because its version numbers start again.
@@ -228,6 +245,25 @@ mod tests {
 
     fn frame_of(peer: &Opinions, now_ms: u64, to: NodeId) -> Option<Opinion> {
         Opinion::decode(&peer.for_peer(MonoMs(now_ms), to).encode())
+    }
+
+    #[test]
+    fn a_peers_verdict_is_reported_until_its_end() {
+        use Belief::{Down, Suspect, Up};
+        let mut opinions = Opinions::default();
+        for (beliefs, is_reported) in [
+            (&[Suspect][..], false),
+            (&[Suspect, Down], true),
+            (&[Suspect, Down], true),
+            (&[Suspect, Down, Up], true),
+            (&[Suspect, Down, Up], false),
+        ] {
+            opinions.heard(MonoMs(0), ME, PEER, frame_of(&peer_after(beliefs), 100, ME));
+            let reported = opinions.take_reported_down();
+            assert_eq!(reported.contains(&OWNER), is_reported, "{beliefs:?}");
+        }
+        opinions.heard(MonoMs(0), ME, PEER, None);
+        assert_eq!(opinions.take_reported_down(), [ME].into());
     }
 
     #[test]

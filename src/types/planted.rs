@@ -227,6 +227,7 @@ wrong! {
     ProbesHideBrokenLink "a peer that answers probes is up, although requests cannot reach it"
     DeadConnectionIsKept "a connection whose bytes stay unacknowledged is never replaced"
     ClaimSkipsNewerVersions "a claimant tells an owner that it has replaced all versions that differ"
+    PinsIgnoreFallbacks "a cache keeps tombstones only for the partitions that an absent member owns"
 }
 
 #[cfg(any(test, feature = "simulation"))]

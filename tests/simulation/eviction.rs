@@ -251,6 +251,75 @@ fn pinned_tombstones_of_small_keys_leave_room_and_go_after_the_outage() {
     });
 }
 
+/// Regression: one absent member pinned the tombstones of all partitions, so the whole cache shrank.
+#[test]
+#[ignore = "second tier: slow"]
+fn an_absent_member_shrinks_only_its_own_partitions() {
+    for is_owner in [false, true] {
+        let [before, after] = script_in_memory(5, move |cluster| async move {
+            configure(&cluster, "allkeys-lru", &[20_000; 5]).await;
+            let tag = key_of(&cluster, |it| {
+                it.contains(&0) && it.contains(&4) == is_owner
+            });
+            let mut counts = [0_u64; 2];
+            for (phase, count) in counts.iter_mut().enumerate() {
+                each(&cluster, 0, 800, &format!("SET {{{tag}}}{phase}:# 1")).await;
+                cluster.wait_ms(NOTICED_MS).await;
+                *count = cluster.ask(0, "DBSIZE").await.parse().unwrap();
+                cluster.part(&[4]);
+                cluster.wait_ms(NOTICED_MS).await;
+            }
+            counts
+        });
+        assert_eq!(after < before * 3 / 4, is_owner, "{before} to {after}");
+    }
+}
+
+/// The deleted keys that return with the hints of a fallback, which was cut off just when their owner came back.
+fn returned_with_hints(bug: Option<Wrong>) -> usize {
+    const KEYS: usize = 30;
+    script_in_memory(5, move |cluster| async move {
+        plant(bug);
+        configure(&cluster, "allkeys-lru", &[40_000; 5]).await;
+        let tag = key_of(&cluster, |_| true);
+        let (owners, prefix) = (cluster.owners(&tag), format!("{{{tag}}}"));
+        cluster.part(&[owners[2]]);
+        cluster.wait_ms(NOTICED_MS).await;
+        each(&cluster, owners[0], KEYS, &format!("SET {prefix}# old")).await;
+        cluster.wait_ms(100).await;
+        let holds_hints = |node: &u8| !owners.contains(node) && cluster.kept(*node) > 0;
+        let fallback = (0..5).find(holds_hints).unwrap();
+        cluster.heal();
+        cluster.part(&[fallback]);
+        cluster.wait_ms(3 * NOTICED_MS).await;
+        let deleted = each(&cluster, owners[0], KEYS, &format!("DEL {prefix}#")).await;
+        assert_eq!(deleted, ["1"; KEYS]);
+        let churn = format!("SET {prefix}churn# {}", "x".repeat(300));
+        assert_eq!(each(&cluster, owners[0], 600, &churn).await, ["OK"; 600]);
+        assert!(cluster.kept(fallback) > 0);
+        // A key that returns must not be evicted again.
+        for owner in &owners {
+            assert_eq!(cluster.ask(*owner, "CONFIG SET maxmemory 1mb").await, "OK");
+        }
+        cluster.heal();
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        assert_eq!(cluster.kept(fallback), 0);
+        let mut returned = 0;
+        for key in (0..KEYS).map(|n| format!("{prefix}{n}")) {
+            returned += cluster.versions(owners[2], &key, true).await.0.len();
+        }
+        plant(None);
+        returned
+    })
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn an_absent_fallback_brings_no_deleted_key_back() {
+    assert_eq!(returned_with_hints(None), 0);
+    assert!(returned_with_hints(Some(Wrong::PinsIgnoreFallbacks)) > 0);
+}
+
 /// The only reachable owner is no seat, so it drops its own copies, which begins an eighth above the limit.
 #[test]
 #[ignore = "second tier: slow"]

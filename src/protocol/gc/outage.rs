@@ -32,7 +32,9 @@ pub(crate) struct Outage {
 impl Outage {
     /// The outage's ID, if an absent member may have keys of a partition with these owners.
     pub(crate) fn id_for(&self, mut owners: impl Iterator<Item = NodeId>) -> Option<OutageId> {
-        owners.any(|it| self.bypassed.contains(&it)).then_some(self.id)
+        owners
+            .any(|it| self.bypassed.contains(&it))
+            .then_some(self.id)
     }
 }
 
@@ -60,7 +62,12 @@ pub(crate) struct Outages {
 
 impl Outages {
     pub(crate) fn observe(&mut self, seen: Observation) {
-        let Observation { absent, hlc, horizon, .. } = seen;
+        let Observation {
+            absent,
+            hlc,
+            horizon,
+            ..
+        } = seen;
         if absent.iter().any(|it| !self.absent.contains(it)) {
             (self.latest, self.absent_at) = (OutageId(self.latest.0 + 1), Some(hlc));
         } else if absent.is_empty() {
@@ -150,7 +157,7 @@ mod tests {
         for (absent, bypassed, now, horizon, concerned, awaits_horizon) in [
             (vec![1], vec![], 1, 0, vec![1], false),
             // Node 2 leaves before the horizon has passed the absence of 1, so it may hold hints for 1.
-            (vec![], vec![], 2, 1, vec![], false),
+            (vec![], vec![], 2, 1, vec![1], false),
             (vec![2], vec![], 3, 1, vec![1, 2], false),
             // Barriers that leave out node 2 prove nothing about its hints.
             (vec![2], vec![], 9, 8, vec![1, 2], false),
@@ -168,8 +175,11 @@ mod tests {
                 let owners = [NodeId(9), NodeId(*owner)].into_iter();
                 outage.as_ref().and_then(|it| it.id_for(owners)).is_some()
             };
-            let expected = if now == 2 { vec![1] } else { concerned };
-            assert_eq!((1..=4).filter(concerns).collect::<Vec<_>>(), expected, "at {now}");
+            assert_eq!(
+                (1..=4).filter(concerns).collect::<Vec<_>>(),
+                concerned,
+                "at {now}"
+            );
             let awaits = outages.awaits_horizon(MonoMs(now * 1_000));
             assert_eq!(awaits, awaits_horizon, "at {now}");
         }

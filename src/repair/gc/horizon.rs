@@ -18,6 +18,9 @@ use crate::types::{NodeId, PartitionId};
 /// The interval between barriers right after a split. Expired hash fields wait for the first that succeeds.
 const RETRY_MS: u64 = 250;
 
+/// The interval while a memory cache counts members as bypassed that are back. An outage would pin their partitions.
+const CACHE_MS: u64 = 1_000;
+
 /// The GC periods between barriers while no record is overdue. The horizon lags by two intervals, and a tombstone is
 /// due after [`super::PERIODS`].
 const ROUTINE_PERIODS: u64 = 2;
@@ -37,9 +40,12 @@ impl Default for BarrierState {
 /// The pause between barriers. `None`: nothing needs the horizon to move.
 fn interval_ms(node: &Node) -> Option<u64> {
     let (floors, period) = (&node.keyspace.floors, period_ms(&node.config.load()));
+    let pins_await_horizon = node.pins_await_horizon();
     let horizon = floors.horizon.lock();
     if horizon.is_split() {
         Some(RETRY_MS.min(period))
+    } else if pins_await_horizon {
+        Some(CACHE_MS.min(period))
     } else if horizon.is_held() || floors.awaits_horizon.load(Relaxed) {
         Some(period)
     } else {

@@ -1,20 +1,24 @@
 //! Pins the tombstones that an unreachable member of a memory cache needs.
 //!
 //! That member can hold only the keys that existed when its outage began. Their tombstones stay until it has received
-//! them, and take about as much memory as those keys did at most. All other tombstones may still be dropped.
+//! them, and take about as much memory as those keys did at most. All other tombstones may still be dropped, and so may
+//! those of the partitions of which the member can have no copy (`protocol::gc::outage`).
 //!
 //! A full node takes tombstones from the GC queue (`Space::dead`) to drop them. In an outage it first calls `pin`, and
 //! a pinned one stays in the memtable, outside the queue. The outage ends when the members are back and the GC
 //! *horizon*, up to which all writes have arrived, has passed it. A *space* is one database of one partition, and a
 //! *token* is a key's hash.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::Node;
 use crate::node::keyspace::partition::Space;
-use crate::protocol::gc::outage::OutageId;
+use crate::node::repair::gc::horizon::HorizonInputs;
+use crate::node::replication::routing_table::RoutingTable;
+use crate::protocol::gc::outage::{Observation, Outage, OutageId};
 use crate::store::table::entry;
-use crate::types::{Hlc, Token};
+use crate::types::{Hlc, MonoMs, NodeId, PartitionId, Token};
 
 /// Pinned tombstones are given up at this multiple of the limit. One outage cannot reach it.
 const PINNED_FACTOR_MAX: u64 = 2;
@@ -85,15 +89,63 @@ impl Space {
     }
 }
 
+/// The outage for which a partition's tombstones are pinned.
+pub(super) fn outage_of(
+    routing: &RoutingTable,
+    outage: Option<&Outage>,
+    id: PartitionId,
+) -> Option<OutageId> {
+    let owners = routing
+        .route(id)
+        .keepers()
+        .filter_map(|it| routing.node(it));
+    // A bypassed node pins all that it holds, also as a fallback or a former owner.
+    outage?.id_for(owners.chain(routing.nodes.first()).map(|it| it.id))
+}
+
 impl Node {
+    /// The members that a peer has marked down since the last call. This node is among them if an absent member may
+    /// have keys of any partition.
+    fn take_bypassed(&self, routing: &RoutingTable) -> BTreeSet<NodeId> {
+        let mut bypassed = self.opinions.lock().take_reported_down();
+        bypassed.retain(|id| routing.nodes.iter().any(|it| it.id == *id && it.linked));
+        // Hints from before a change of the layout go to all new owners.
+        let pressure = &self.keyspace.eviction.pressure;
+        let has_moved = pressure.layout.swap(routing.written, Relaxed) != routing.layout;
+        // After a start or a pause, this node cannot know what it has missed. In a split, the others write any key.
+        let was_apart = self.keyspace.floors.horizon.lock().is_split();
+        if has_moved
+            || routing.layout != routing.written
+            || was_apart
+            || HorizonInputs::of(self).is_split(routing)
+        {
+            bypassed.insert(self.id);
+        }
+        bypassed
+    }
+
+    /// Whether this is a memory cache, and only the horizon keeps the next outage from pinning fewer partitions.
+    pub(crate) fn pins_await_horizon(&self) -> bool {
+        let (eviction, now) = (&self.keyspace.eviction, MonoMs(self.mono_ms()));
+        eviction.is_on()
+            && !self.is_logged()
+            && eviction.pressure.outages.lock().awaits_horizon(now)
+    }
+
     /// Updates and returns the outage for which tombstones are pinned.
-    pub(crate) fn observe_outage(&self) -> Option<OutageId> {
+    pub(crate) fn observe_outage(&self) -> Option<Outage> {
         let eviction = &self.keyspace.eviction;
         let floors = &self.keyspace.floors;
-        let horizon = floors.horizon_for(Hlc(0)).hlc;
+        let (horizon, routing) = (floors.horizon_for(Hlc(0)).hlc, self.routing());
+        let bypassed = self.take_bypassed(&routing);
         let mut outages = eviction.pressure.outages.lock();
-        let absent = self.routing().absent_members().map(|it| it.id).collect();
-        outages.observe(absent, self.keyspace.clock.last(), horizon);
+        outages.observe(Observation {
+            absent: routing.absent_members().map(|it| it.id).collect(),
+            bypassed,
+            now: MonoMs(self.mono_ms()),
+            hlc: self.keyspace.clock.last(),
+            horizon,
+        });
         if eviction.is_on() {
             // GC moves the horizon only on demand, so ask for that if the outage waits for nothing else.
             let all_are_back = outages.is_healing();

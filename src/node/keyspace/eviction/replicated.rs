@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::pins::outage_of;
 use super::quorum::{Evidence, RemovalQuorum};
 use super::{
     Breadth, Candidate, DEAD_BYTES, DEAD_SHARE, Room, SAMPLED_PARTITIONS, Search, TRIES, drop_key,
@@ -78,6 +79,8 @@ pub(crate) struct Pressure {
     key_bytes: AtomicU64,
     /// Take no other lock while holding this one.
     pub(in crate::node) outages: Mutex<Outages>,
+    /// The newest layout when the outages were last observed.
+    pub(super) layout: AtomicU64,
     /// The number of tombstones that are not pinned. `count_dead` updates it and `pinned_bytes`.
     pub(in crate::node) queued: AtomicU64,
     pub(in crate::node) pinned_bytes: AtomicU64,
@@ -210,6 +213,7 @@ impl<'a> Evictor<'a> {
             if self.surplus_tombstones() > 0 {
                 let until = self.time_of_age(0);
                 let outage = self.node.observe_outage();
+                let outage = outage_of(&self.routing, outage.as_ref(), victim.id);
                 forget_first(keyspace, self.write_batch, victim.id, until, outage);
             }
         }
@@ -445,6 +449,7 @@ impl<'a> Evictor<'a> {
             // Take one from each partition in turn. A partition leaves the list when it has no more of this age.
             while dropped < most && !ids.is_empty() {
                 ids.retain(|id| {
+                    let outage = outage_of(&self.routing, outage.as_ref(), *id);
                     let is_dropped = dropped < most
                         && forget_first(keyspace, self.write_batch, *id, until, outage);
                     dropped += u64::from(is_dropped);
