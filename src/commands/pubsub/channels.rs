@@ -189,6 +189,10 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
 
 /// Tells a cluster client that its shard channels have moved, as Redis does when a slot moves.
 pub(crate) fn end_shard_subscriptions(node: &Node, session: &mut Session) {
+    // Lettuce would forget the channels, but it subscribes again when its connection closes.
+    if session.handle.names.lock().lib_name.starts_with(b"Lettuce") {
+        return;
+    }
     while let Some(name) = session.shard_channels.pop_first() {
         session.subscribed_bytes -= kept_bytes(&name);
         node.pubsub.sunsubscribe(&name, session.handle.id);
