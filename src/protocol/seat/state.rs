@@ -447,7 +447,8 @@ impl SeatState {
             .promise
             .seat()
             .filter(|seat| *seat != me || self.cut_off);
-        let seat = seat.filter(|seat| {
+        // A former owner hears of no later claim, so it goes by the ranks, like any other node.
+        let seat = seat.filter(|_| self.bit(me) != 0).filter(|seat| {
             let bit = self.bit(*seat);
             bit & up != 0 || (bit != 0 && self.holds(now))
         });

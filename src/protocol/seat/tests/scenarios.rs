@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::sim::{Setting, Sim};
 use super::table;
+use crate::protocol::seat::Standing;
 
 /// Three nodes, all seats taken.
 fn three() -> Sim {
@@ -76,6 +77,26 @@ fn a_seat_that_is_cut_off_comes_back_by_handover() {
     sim.run_until(sim.now + 200);
     sim.check_all_ordered(&back).unwrap();
     sim.quiescent().unwrap();
+}
+
+/// Regression: it forwarded to the former seat for ever, which cost each request a second hop.
+#[test]
+fn a_former_owner_routes_to_the_new_seat() {
+    let mut sim = Sim::new(Setting::calm(4, 3, 2), 3);
+    sim.run_until(1000);
+    // The fourth node becomes the first owner, and the third owner goes.
+    let (older, mut newer) = (sim.layouts[0].clone(), table(sim.setting.partitions, 4, 4));
+    for owners in &mut newer {
+        owners.rotate_right(1);
+        owners.pop();
+    }
+    let seat = newer[0][0];
+    for live in [vec![older, newer.clone()], vec![newer]] {
+        sim.layouts = live;
+        (0..4).for_each(|at| sim.give_layouts(at));
+        sim.run_until(sim.now + 3000);
+    }
+    assert_eq!(sim.standing(2, 0), Standing::Elsewhere { seat });
 }
 
 #[test]
