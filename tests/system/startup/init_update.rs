@@ -6,6 +6,7 @@ use std::process::Command;
 
 use super::directory;
 use super::init::{REPLACE, config_in, init};
+use crate::common::needs::require;
 use crate::common::server::{Launch, binary, free_port};
 use crate::common::writers::until;
 
@@ -333,6 +334,37 @@ fn each_machine_gets_its_zone_or_is_asked_for_it() {
     init(root, "--purpose sharded --out plain a b c").unwrap();
     let error = init(root, "--update --out plain --add d --zone x").unwrap_err();
     assert!(error.contains("--zone ZONE=a,b,c"), "{error}");
+}
+
+/// A queued update runs later without the operator, so it keeps the answer.
+#[test]
+#[ignore = "second tier: outside programs"]
+fn a_terminal_is_asked_for_the_zone() {
+    require!(Program("script"));
+    let root = directory();
+    let root = root.path();
+    init(root, "--purpose sharded --zone x=a,b --zone y=c a b c").unwrap();
+    let answer = |flags: &str| {
+        let line = format!(
+            "printf 'two words\\ny\\n' | script -qec \"$0 init --update {flags}\" /dev/null"
+        );
+        let done = Command::new("sh")
+            .args(["-c", &line])
+            .arg(binary())
+            .current_dir(root)
+            .output()
+            .unwrap();
+        let said = String::from_utf8(done.stdout).unwrap();
+        assert!(
+            done.status.success() && said.contains("has the zones x, y"),
+            "{said}"
+        );
+    };
+    answer("--add d");
+    assert_eq!(config_in(root, "d").node.zone, "y");
+    fs::write(root.join("cluster/update/begun"), "").unwrap();
+    answer("--replace a=e");
+    assert!(read(root, "update/next").contains("--zone=y=e"));
 }
 
 #[test]

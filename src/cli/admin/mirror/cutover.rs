@@ -182,6 +182,8 @@ mod tests {
     struct World {
         now_ms: u64,
         gates: [Gate; 2],
+        /// It has admitted a write since its start, whose reply may come at any later time.
+        has_admitted: [bool; 2],
         cut_ms: [u64; 2],
         last_id: u64,
         acknowledged_ms: u64,
@@ -194,10 +196,11 @@ mod tests {
     impl World {
         fn pass(&mut self, length_ms: u64) {
             self.now_ms += length_ms;
-            for gate in &mut self.gates {
+            for (gate, has_admitted) in self.gates.iter_mut().zip(&mut self.has_admitted) {
                 self.last_id += 1;
                 gate.advance(self.now_ms, || self.last_id);
-                if gate.judge_reply(0) == Verdict::Pass {
+                *has_admitted |= gate.judge_request(Effect::Writes, false) == Verdict::Pass;
+                if *has_admitted && gate.judge_reply(0) == Verdict::Pass {
                     self.acknowledged_ms = self.now_ms;
                 }
             }
@@ -210,7 +213,7 @@ mod tests {
                 match fault {
                     Fault::Restarts(member) => {
                         let role = std::mem::take(&mut self.gates[member]).role;
-                        self.gates[member].role = role;
+                        (self.gates[member].role, self.has_admitted[member]) = (role, false);
                     }
                     Fault::IsCut(member) => self.cut_ms[member] = self.now_ms + 3_000,
                     Fault::ToolStalls => self.pass(20_000),
