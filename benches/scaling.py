@@ -35,15 +35,15 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from cluster import Cluster
 from load import KEY
-from peers import Lab, is_complete, wait_until, wait_until_seated
+from peers import Lab, is_complete, is_seated, wait_until
 from random_keys import SLOTS, VALUE, Load, call_all, names_by_primary
-from servers import Client, Server, free_port, tool
+from servers import Client, Fleet, Server, free_port, tool
 
 CONNECTIONS = 16
 CHANNELS = 10_000
 IDLE_S = 0.5
+FORMING_S = 60
 # Without --slowdown, the clocks are slower by one for this many nodes.
 NODES_PER_SLOWDOWN = 8
 
@@ -105,13 +105,33 @@ def start_dynamo(lab: Lab, name: str, binary: str, size: int, slowdown: int) -> 
         plan = lab.enter_context(tempfile.NamedTemporaryFile(buffering=0))
         plan.write(struct.pack("5q", sys.maxsize, time.monotonic_ns(), time.time_ns(), slowdown, slowdown))
         lab.preload("slow_clock.c", SLOW_CLOCK=plan.name)
-    cluster = Cluster(argparse.Namespace(binary=binary, workers=1, directory=None), 0, has_cluster_ports=True)
-    for _ in range(size):
-        lab.start(cluster.prepare())
-    wait_until_seated(cluster.nodes)
-    settings = [word for node in cluster.nodes for word in node.command if word.startswith("peer.port=")]
-    peer_ports = [int(setting.partition("=")[2]) for setting in settings]
-    return System(name, cluster.nodes, cluster.cluster_ports, peer_ports, slowdown)
+    peer_ports, cluster_ports = ([free_port() for _ in range(size)] for _ in range(2))
+    seeds = [word for port in peer_ports for word in ("--seed", f"127.0.0.1:{port}")]
+    nodes = []
+    for number in range(size):
+        # The nodes form the cluster together. One join after another would take many minutes on one machine.
+        settings = [f"node.name=n{number}", "node.workers=1", "http.enabled=false", f"cluster.bootstrap_expect={size}",
+                    f"peer.port={peer_ports[number]}", f"client.cluster_port={cluster_ports[number]}"]
+        node = Fleet(lab.options).ours("memory", binary, settings)
+        node.command = [*lab.launcher, *node.command, *seeds]
+        lab.callback(node.close)
+        with Path(node.directory, "output").open("ab") as output:
+            node.process = subprocess.Popen(node.command, stdout=output, stderr=output, stdin=subprocess.DEVNULL)
+        nodes.append(node)
+    wait_until_formed(nodes, slowdown)
+    return System(name, nodes, cluster_ports, peer_ports, slowdown)
+
+
+def wait_until_formed(nodes: Sequence[Server], slowdown: int) -> None:
+    def is_ready(node: Server) -> bool:
+        if node.process is not None and node.process.poll() is not None:
+            raise RuntimeError(f"a node has exited: {Path(node.directory, 'output').read_text()[-1000:]}")
+        try:
+            return is_complete(node, len(nodes)) and is_seated(node)
+        except (OSError, RuntimeError):
+            return False
+
+    wait_until(lambda: all(map(is_ready, nodes)), "the cluster forms; try a larger --slowdown", FORMING_S * slowdown)
 
 
 def start_valkey(lab: Lab, program: str, size: int) -> System:
@@ -281,7 +301,7 @@ def measure_failure(options: argparse.Namespace, system: System) -> None:
         victim.start()
         wait_until(partial(is_complete, victim, size), "the node is rebuilt")
         rebuilds_s.append(time.monotonic() - began)
-        wait_until_seated(system.nodes)
+        wait_until_formed(system.nodes, system.slowdown)
     print(f"| {size} | rebuild | {system.name} | {', '.join(f'{one:.1f}' for one in rebuilds_s)} s |", flush=True)
 
 
