@@ -65,6 +65,12 @@ final class ChangesDriver {
             public void smessage(String from, String message) {
                 heard.add(message);
             }
+
+            // Lettuce itself follows no channel to another node.
+            @Override
+            public void sunsubscribed(String from, long count) {
+                connection.async().ssubscribe(from);
+            }
         });
         connection.sync().ssubscribe(channel);
         return "OK";

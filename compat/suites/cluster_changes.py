@@ -189,7 +189,8 @@ def listings_are_complete_while_a_node_joins_and_leaves():
     lists_everything_through(lambda: leave(node))
 
 
-def is_hardly_noticed(change):
+def work_through(change):
+    """No request may fail. Returns the node, the shard channels, and the libraries that were deaf for a second."""
     connect()
     node = CLUSTER.nodes[2]
     channels = {name: CLUSTER.key_at(name, node) for name in DRIVERS}
@@ -220,18 +221,27 @@ def is_hardly_noticed(change):
         known = sorted({0, *heard[name], len(times) - 1})
         gaps[name] = round(max(times[later] - times[one] for one, later in itertools.pairwise(known)), 2)
     print(f"the longest time between two messages: {gaps}", flush=True)
-    equal((sorted(set(errors)), [name for name, gap in gaps.items() if gap >= 1]), ([], []))
-    return node
+    equal(sorted(set(errors)), [])
+    return node, channels, {name for name, gap in gaps.items() if gap >= 1}
 
 
 @case
 def a_planned_stop_gives_no_error_and_moves_shard_subscribers():
-    start(is_hardly_noticed(stop))
+    def hears(name):
+        DRIVERS[name].call("SPUBLISH", channels[name], "0")
+        assert DRIVERS[name].call("HEARD"), name
+
+    node, channels, deaf = work_through(stop)
+    start(node)
+    # Lettuce waits for the node to return.
+    equal(deaf - {"lettuce"}, set())
+    for name in DRIVERS:
+        eventually(partial(hears, name))
 
 
 @case
 def a_leave_gives_no_error_and_moves_shard_subscribers():
-    is_hardly_noticed(leave)
+    equal(work_through(leave)[2], set())
 
 
 DRIVERS = {}

@@ -189,8 +189,9 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
 
 /// Tells a cluster client that its shard channels have moved, as Redis does when a slot moves.
 pub(crate) fn end_shard_subscriptions(node: &Node, session: &mut Session) {
-    // Lettuce would forget the channels, but it subscribes again when its connection closes.
-    if session.handle.names.lock().lib_name.starts_with(b"Lettuce") {
+    // Lettuce follows no channel. It would forget them, and so not subscribe again when this node returns.
+    let may_return = node.routing().nodes.first().is_some_and(|me| me.member);
+    if may_return && session.handle.names.lock().lib_name.starts_with(b"Lettuce") {
         return;
     }
     while let Some(name) = session.shard_channels.pop_first() {

@@ -5,9 +5,10 @@ use dynamo::node::sim_hooks::observer;
 use dynamo::sim::{Cluster, Connection, script};
 
 use super::{Cost, send};
-use crate::observers::eval;
+use crate::observers::{begin, eval};
 use crate::progress::numbered;
 use crate::scenarios::NOTICED_MS;
+use crate::transactions::info;
 
 /// In a request, `NAMES` are its keys, and `EACH x;` is a command for each of them.
 fn requests() -> Vec<String> {
@@ -146,4 +147,22 @@ fn long_replies() {
 #[ignore = "second tier: slow"]
 fn many_keys() {
     compare(requests(), size(1_000, 200), size(8_000, 200));
+}
+
+/// Regression: the node worked on for minutes after the client had left.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_long_read_ends_when_its_client_has_gone() {
+    script(5, async |cluster| {
+        (1..5).for_each(|peer| cluster.set_round_trip(0, peer, 600));
+        cluster.wait_ms(3 * NOTICED_MS).await;
+        // It would take fifty round trips.
+        let client = begin(&cluster, 0, &format!("MGET {}", numbered("k#", 100_000)));
+        cluster.wait_ms(1_000).await;
+        client.abort();
+        cluster.wait_ms(1_000).await;
+        assert_eq!(info(&cluster, 0, "connected_clients").await, 2);
+        cluster.wait_ms(11_000).await;
+        assert_eq!(info(&cluster, 0, "connected_clients").await, 1);
+    });
 }
