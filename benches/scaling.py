@@ -3,7 +3,7 @@
 
     benches/scaling.py --binary target/release/dynamo
     benches/scaling.py --baseline OLD_BINARY --nodes 24 --rows cluster-set spublish
-    benches/scaling.py --nodes 100 --rows idle
+    benches/scaling.py --nodes 100 --rows idle    # Needs an otherwise idle machine.
     benches/scaling.py --nodes 24 --rows failure --keys 1000000 --slowdown 1
 
 Each node has one worker and the memory engine. The client keeps 16 connections for each node, and uses random keys
