@@ -108,7 +108,10 @@ async fn announce(worker: &Worker) -> bool {
     let (announcement, peers) = bus.interest(|it| it.announce(gains));
     let known = peers.iter().filter_map(|id| {
         let index = routing.index_of(*id)?;
-        Some((index, routing.node(index).filter(|it| !it.gone)?))
+        Some((
+            index,
+            routing.node(index).filter(|it| it.linked && !it.gone)?,
+        ))
     });
     let reachable = known.clone().filter(|(_, it)| it.reachable);
     let (call, mut calls) = (rpc::AnnounceFilter::call(&announcement), Calls::new());

@@ -8,6 +8,7 @@ use super::history::Ended;
 use super::machine::client_address;
 use super::reply::{Reply, request};
 use crate::env::net::Stream;
+use crate::types::threshold::Threshold;
 
 /// The client's timeout, longer than any request timeout or node pause.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -72,7 +73,14 @@ impl Link {
                 }
             }
         };
-        match tokio::time::timeout(REPLY_TIMEOUT, exchange).await {
+        // With these thresholds lowered, each request can be a batch of its own, and have its own timeout.
+        let is_lowered = |it: Threshold| it.limit(0, usize::MAX) < usize::MAX;
+        let batches = if is_lowered(Threshold::ReplyBytes) || is_lowered(Threshold::PassBytes) {
+            requests.len().max(1) as u32
+        } else {
+            1
+        };
+        match tokio::time::timeout(batches * REPLY_TIMEOUT, exchange).await {
             Ok(Some(replies)) => {
                 self.stream = Some(stream);
                 Ok(replies)

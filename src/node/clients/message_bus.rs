@@ -256,9 +256,10 @@ impl Bus<'_> {
         })
     }
 
-    /// Whether messages go only to the peers whose filters pass them.
+    /// Whether messages go only to the peers whose filters pass them. A node that joins or leaves gets no new filters.
     pub(crate) fn may_skip(self, routing: &RoutingTable) -> bool {
         routing.supports(Capability::MessageFilters)
+            && routing.nodes.first().is_some_and(|me| me.member)
             && !(1..=BROADCAST_QUORUM_MAX).contains(&self.registration_quorum(routing))
     }
 
