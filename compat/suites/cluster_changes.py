@@ -27,6 +27,8 @@ from node import free_port
 
 KEYS = [f"k{number}" for number in range(1_000)]
 PUBLISH_PAUSE_S = 0.02
+# How long a library waits by itself before it follows `sunsubscribe`.
+OWN_DELAY_S = {"glide": 3}
 
 
 class RedisPyDriver:
@@ -213,7 +215,8 @@ def work_through(change):
         for name, driver in DRIVERS.items():
             driver.call("SSUBSCRIBE", channels[name])
             loops.start(lambda name=name, driver=driver: work(name, driver), PUBLISH_PAUSE_S)
-        time.sleep(2)
+        # valkey-glide reloads its map at most every 15 to 30 s.
+        time.sleep(31)
         change(node)
         time.sleep(8)
     gaps = {}
@@ -222,7 +225,7 @@ def work_through(change):
         gaps[name] = round(max(times[later] - times[one] for one, later in itertools.pairwise(known)), 2)
     print(f"the longest time between two messages: {gaps}", flush=True)
     equal(sorted(set(errors)), [])
-    return node, channels, {name for name, gap in gaps.items() if gap >= 1}
+    return node, channels, {name for name, gap in gaps.items() if gap >= 1 + OWN_DELAY_S.get(name, 0)}
 
 
 @case

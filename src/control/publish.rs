@@ -12,6 +12,7 @@ use super::rebalance::placeholder_layout;
 use crate::control::routing_table::zone::ZoneSources;
 use crate::control::routing_table::{Quorums, Sources, view_with_disputes};
 use crate::membership::{Belief, DetectorInput, Drained, MemberEntry, Message, RoundTrips};
+use crate::node::clients::referral::end_subscriptions;
 use crate::node::clients::sentinel::announce_switches;
 use crate::node::clients::slot_history::Change;
 use crate::node::replication::routing_table::{Condition, NodeIndex, RoutingTable};
@@ -255,6 +256,10 @@ impl Control {
         }
         self.node.viewed.notify_waiters();
         announce_switches(&self.node, before, &next);
+        let is_member = |table: &RoutingTable| table.nodes.first().is_some_and(|me| me.member);
+        if before.has_layout() && is_member(before) && !is_member(&next) {
+            end_subscriptions(&self.node);
+        }
         if has_other_seats || next.has_other_zone_seats(before) {
             // Wait queues live at the seats, so blocked clients must join them again.
             self.node.clients.lines_moved();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::succession;
 use crate::env::clock::sleep;
 use crate::node::clients::message_bus::Bus;
+use crate::node::clients::referral::end_subscriptions;
 use crate::node::clients::slot_map::SlotMap;
 use crate::node::replication::routing_table::NodeIndex;
 use crate::node::{DiskEngine, Node};
@@ -25,28 +26,20 @@ const FINISH: Duration = Duration::from_secs(10);
 const REFERRAL_QUIET_MS: u64 = 1_500;
 const REFERRAL_MAX_MS: u64 = 6_000;
 
-/// Gives the cluster clients time to load a map without this node, and then moves their shard channels.
+/// Moves the shard channels of the cluster clients, and gives them time to load a map without this node.
 async fn refer_cluster_clients(node: &Node) {
     let (referral, began_ms) = (&node.steering.referral, node.mono_ms());
-    let clients = || {
-        node.clients
-            .all()
-            .into_iter()
-            .filter(|it| it.is_cluster_client)
-    };
-    if clients().next().is_none() || !SlotMap(&node.routing()).slots_of(NodeIndex::ME).is_empty() {
+    let has_clients = node.clients.all().iter().any(|it| it.is_cluster_client);
+    if !has_clients || !SlotMap(&node.routing()).slots_of(NodeIndex::ME).is_empty() {
         return;
     }
     referral.begin(began_ms);
+    end_subscriptions(node);
     while referral.quiet_ms(node.mono_ms()) < REFERRAL_QUIET_MS
         && node.mono_ms() < began_ms + REFERRAL_MAX_MS
     {
         sleep(Duration::from_millis(20)).await;
     }
-    // This comes last, because a library that ignores it is deaf until its connection closes.
-    referral.end_subscriptions();
-    clients().for_each(|it| it.mailbox.nudge());
-    sleep(GRACE).await;
 }
 
 /// Flushes the writes that are only in the commit log to the LSM tree.

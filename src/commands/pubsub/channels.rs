@@ -189,9 +189,11 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
 
 /// Tells a cluster client that its shard channels have moved, as Redis does when a slot moves.
 pub(crate) fn end_shard_subscriptions(node: &Node, session: &mut Session) {
-    // Lettuce follows no channel. It would forget them, and so not subscribe again when this node returns.
+    // These libraries would lose the channels, but subscribe again when the connection closes. Lettuce does so only at
+    // this node, so the application's listener must move it away from a node that has left.
     let may_return = node.routing().nodes.first().is_some_and(|me| me.member);
-    if may_return && session.handle.names.lock().lib_name.starts_with(b"Lettuce") {
+    let is = |library: &[u8]| session.handle.names.lock().lib_name.starts_with(library);
+    if is(b"go-redis") || is(b"redis-py") || may_return && is(b"Lettuce") {
         return;
     }
     while let Some(name) = session.shard_channels.pop_first() {

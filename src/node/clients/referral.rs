@@ -3,6 +3,19 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use crate::node::Node;
+
+/// Has the connections of cluster clients end their shard subscriptions, because this node has no slots any more.
+pub(crate) fn end_subscriptions(node: &Node) {
+    node.steering
+        .referral
+        .ends_subscriptions
+        .store(true, Relaxed);
+    for client in node.clients.all().iter().filter(|it| it.is_cluster_client) {
+        client.mailbox.nudge();
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Referral {
     has_begun: AtomicBool,
@@ -28,10 +41,6 @@ impl Referral {
     /// For how long no client has needed a redirection.
     pub(crate) fn quiet_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.requested_ms.load(Relaxed))
-    }
-
-    pub(crate) fn end_subscriptions(&self) {
-        self.ends_subscriptions.store(true, Relaxed);
     }
 
     /// Whether cluster clients must be told that their shard channels have moved.

@@ -6,6 +6,7 @@
 //! Each partition is an equal range of slots. Its primary is normally its seat, and its replicas are the other owners.
 //! A *site* is a zone with local writes, and `serves_zone` says that this node's site can serve alone.
 
+use crate::membership::Drained;
 use crate::node::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::types::{ColdSort as _, PartitionId, SLOTS, Writes};
 
@@ -99,8 +100,12 @@ impl<'a> SlotMap<'a> {
         for (number, route) in (0..).zip(self.0.routes.iter()) {
             let primary = self.primary(PartitionId(number));
             let owners = route.owners.iter().copied();
-            // A drained node may be about to stop.
-            let stays = |owner| self.0.node(owner).is_some_and(|it| !it.drained);
+            let drained = &self.0.preferences.reports().drained;
+            let stays = |owner| {
+                self.0
+                    .node(owner)
+                    .is_some_and(|it| drained.get(&it.id) != Some(&Drained::Stops))
+            };
             let mut replicas: Vec<_> = owners
                 .filter(|owner| *owner != primary && self.serves(*owner) && stays(*owner))
                 .collect();
