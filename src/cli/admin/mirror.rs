@@ -346,7 +346,7 @@ impl Mirror<'_> {
             let now_ms = self.progress.elapsed_ms();
             match finish {
                 Finish::Signal(flag) if flag.load(Ordering::Relaxed) => {
-                    self.agreement.note_stop(now_ms)
+                    self.agreement.note_stop(now_ms);
                 }
                 Finish::Signal(_) => {}
                 Finish::Switch(switch) => self.agreement.set_stop(switch.cutover.stop_ms()),
