@@ -84,6 +84,8 @@ pub(super) struct Claim {
 pub(super) struct SeatState {
     /// The owners, older layout first, then those that only the newer one has.
     pub(super) order: Vec<NodeId>,
+    /// The promise when `order` last changed.
+    promise_at_change: Epoch,
     /// The live layouts.
     pub(super) quorums: Vec<LayoutQuorum>,
     /// The latest epoch promised.
@@ -109,6 +111,7 @@ impl SeatState {
     pub(super) fn new(boot: Epoch) -> Self {
         Self {
             order: Vec::new(),
+            promise_at_change: Epoch::NONE,
             quorums: Vec::new(),
             promise: boot,
             knows_seat: false,
@@ -184,6 +187,7 @@ impl SeatState {
             // The seat that caused the hold may be about to stop, and no other node would take
             // over.
             self.hold_until = None;
+            self.promise_at_change = self.promise;
         }
         self.order = order;
         self.quorums = quorums;
@@ -447,8 +451,9 @@ impl SeatState {
             .promise
             .seat()
             .filter(|seat| *seat != me || self.cut_off);
-        // A former owner hears of no later claim, so it goes by the ranks, like any other node.
-        let seat = seat.filter(|_| self.bit(me) != 0).filter(|seat| {
+        // Only owners hear of the claim that follows a change, so any other node then goes by the ranks.
+        let is_current = self.bit(me) != 0 || self.promise != self.promise_at_change;
+        let seat = seat.filter(|_| is_current).filter(|seat| {
             let bit = self.bit(*seat);
             bit & up != 0 || (bit != 0 && self.holds(now))
         });
