@@ -265,6 +265,8 @@ fn failover_takes_under_half_a_second() {
         (true, Pace::Every(5)),
     ] {
         deployment(3, 1, move |cluster| async move {
+            // While a new cluster's seats still move, a refusal gives later writes the full time to begin.
+            cluster.wait_ms(HANDOVER_MS).await;
             let fault = async {
                 if is_paused {
                     cluster.stand_still(2, 1_500).await;

@@ -84,7 +84,7 @@ async fn miss_late_keys(cluster: &Cluster) {
     cluster.kill(SEAT);
     cluster.wait_ms(NOTICED_MS).await;
     cluster.heal();
-    cluster.slow(1, READER, 40);
+    cluster.slow(1, READER, 90);
 }
 
 /// How many keys with this prefix the reader lists, once it can.
