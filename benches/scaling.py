@@ -100,7 +100,7 @@ def cpu_us_of(node: Server) -> float:
     return sum(int(thread.read_text().split()[0]) for thread in threads) / 1000
 
 
-def start_dynamo(lab: Lab, name: str, binary: str, size: int, slowdown: int) -> System:
+def start_dynamo(lab: Lab, name: str, binary: str, size: int, slowdown: int, needs_seats: bool) -> System:
     if slowdown > 1:
         plan = lab.enter_context(tempfile.NamedTemporaryFile(buffering=0))
         plan.write(struct.pack("5q", sys.maxsize, time.monotonic_ns(), time.time_ns(), slowdown, slowdown))
@@ -118,16 +118,16 @@ def start_dynamo(lab: Lab, name: str, binary: str, size: int, slowdown: int) -> 
         with Path(node.directory, "output").open("ab") as output:
             node.process = subprocess.Popen(node.command, stdout=output, stderr=output, stdin=subprocess.DEVNULL)
         nodes.append(node)
-    wait_until_formed(nodes, slowdown)
+    wait_until_formed(nodes, slowdown, needs_seats)
     return System(name, nodes, cluster_ports, peer_ports, slowdown)
 
 
-def wait_until_formed(nodes: Sequence[Server], slowdown: int) -> None:
+def wait_until_formed(nodes: Sequence[Server], slowdown: int, needs_seats: bool = True) -> None:
     def is_ready(node: Server) -> bool:
         if node.process is not None and node.process.poll() is not None:
             raise RuntimeError(f"a node has exited: {Path(node.directory, 'output').read_text()[-1000:]}")
         try:
-            return is_complete(node, len(nodes)) and is_seated(node)
+            return is_complete(node, len(nodes)) and (not needs_seats or is_seated(node))
         except (OSError, RuntimeError):
             return False
 
@@ -318,7 +318,9 @@ def measure(options: argparse.Namespace, size: int) -> None:
             return stack.enter_context(Lab(argparse.Namespace(directory=None)))
 
         binaries = {"dynamo": options.binary, "baseline": options.baseline}
-        ours = [start_dynamo(lab(), name, binary, size, slowdown) for name, binary in binaries.items() if binary]
+        # The rush of a large cluster's start can cost some nodes their seats for minutes. An idle node needs none.
+        needs_seats = options.rows != ["idle"]
+        ours = [start_dynamo(lab(), name, it, size, slowdown, needs_seats) for name, it in binaries.items() if it]
         has_valkey = any(name in ROWS and ROWS[name].is_cluster_client for name in options.rows) and size % 3 == 0
         systems = [*ours, start_valkey(lab(), options.valkey, size)] if has_valkey and options.valkey else ours
         for system in systems:
