@@ -112,7 +112,8 @@ fn redirect_to_primary(
     // A replica needs no READONLY, because ioredis never sends it to a node that is also a primary.
     let may_serve =
         command.has(Flag::Readonly) && routing.route(partition).mine || channel.is_some();
-    if !command.write && session.quorum.r == Some(1)
+    if may_serve && session.replica_reads.are_meant
+        || !command.write && session.quorum.r == Some(1)
         || command.is(Trait::Subscribes)
         || node
             .steering
@@ -138,9 +139,6 @@ pub(crate) fn map_age(node: &Node, client: &ClientHandle) -> MapAge {
 /// Whether to redirect a request that this node could serve, because the client may take it for the primary.
 fn corrects_map(node: &Node, session: &mut Session, partition: PartitionId) -> bool {
     let (reads, history) = (&mut session.replica_reads, &node.steering.slots);
-    if reads.are_meant {
-        return false;
-    }
     let age = map_age(node, &session.handle);
     if age.asked_ms >= reads.until_ms {
         (reads.redirected, reads.until_ms) = (0, age.asked_ms + CORRECTION_PERIOD_MS);

@@ -130,6 +130,13 @@ fn is_node_local(channel: &[u8]) -> bool {
         || sentinel::CHANNELS.iter().any(|it| it.as_bytes() == channel)
 }
 
+/// [`Bus::may_skip`] for a known quorum. A node that joins or leaves gets no new filters, so it skips nothing.
+fn may_skip(routing: &RoutingTable, registration_quorum: u8) -> bool {
+    routing.supports(Capability::MessageFilters)
+        && routing.nodes.first().is_some_and(|me| me.member)
+        && !(1..=BROADCAST_QUORUM_MAX).contains(&registration_quorum)
+}
+
 fn has_backlog(peer: &NodeInfo) -> bool {
     peer.capabilities.contains(Capability::MessageBacklog)
 }
@@ -212,8 +219,8 @@ impl Bus<'_> {
             node: it.id,
             is_reachable: it.reachable,
         });
-        let may_skip = !is_marker && self.may_skip(&routing);
         let registration_quorum = self.registration_quorum(&routing);
+        let may_skip = !is_marker && may_skip(&routing, registration_quorum);
         let needs_quorum = may_skip && registration_quorum > 0;
         let channel = Channel::new(channel, is_sharded);
         let (delivered, mut outgoing) = self.with(|state, now_us, to| {
@@ -256,11 +263,9 @@ impl Bus<'_> {
         })
     }
 
-    /// Whether messages go only to the peers whose filters pass them. A node that joins or leaves gets no new filters.
+    /// Whether messages go only to the peers whose filters pass them.
     pub(crate) fn may_skip(self, routing: &RoutingTable) -> bool {
-        routing.supports(Capability::MessageFilters)
-            && routing.nodes.first().is_some_and(|me| me.member)
-            && !(1..=BROADCAST_QUORUM_MAX).contains(&self.registration_quorum(routing))
+        may_skip(routing, self.registration_quorum(routing))
     }
 
     /// Whether a peer may have subscribers for any of these ordinary channels or shard channels.
@@ -287,22 +292,19 @@ impl Bus<'_> {
 
     /// Closes the subscribers of all nodes, because this node has dropped a message without publishing it.
     pub(crate) fn report_loss(self) {
-        self.with(
-            |State {
-                 backlog,
-                 inbox,
-                 audience,
-                 ..
-             },
-             now_us,
-             to| {
-                // A skipped number is a gap that no peer can fill.
-                backlog.skip(now_us);
-                audience.note_loss(backlog.end());
-                // The peers find the gap by polling. This node notifies its own inbox directly.
-                inbox.lost(&backlog.read(None, now_us), to);
-            },
-        );
+        self.with(|state, now_us, to| {
+            let State {
+                backlog,
+                inbox,
+                audience,
+                ..
+            } = state;
+            // A skipped number is a gap that no peer can fill.
+            backlog.skip(now_us);
+            audience.note_loss(backlog.end());
+            // The peers find the gap by polling. This node notifies its own inbox directly.
+            inbox.lost(&backlog.read(None, now_us), to);
+        });
     }
 
     /// Closes the subscribers of all nodes, because a write with messages has an unknown outcome. `keys` are those that
@@ -424,22 +426,19 @@ impl Bus<'_> {
     /// a push with an address gets the negated number.
     pub(crate) fn pushed(self, mut push: Push, address: Option<Address>) -> i64 {
         let sign = if address.is_some() { -1 } else { 1 };
-        let delivered = self.with(
-            |State {
-                 inbox, interest, ..
-             },
-             now_us,
-             to| {
-                if interest.note_push(&push) {
-                    self.0.messages.filter_due.notify_one();
-                }
-                let Some(address) = address else {
-                    return inbox.pushed(&push, now_us, to);
-                };
-                let skipped = interest.believed(push.from, address.skipped_from..push.entry.number);
-                inbox.addressed(&mut push, address, skipped, now_us, to)
-            },
-        );
+        let delivered = self.with(|state, now_us, to| {
+            let State {
+                inbox, interest, ..
+            } = state;
+            if interest.note_push(&push) {
+                self.0.messages.filter_due.notify_one();
+            }
+            let Some(address) = address else {
+                return inbox.pushed(&push, now_us, to);
+            };
+            let skipped = interest.believed(push.from, address.skipped_from..push.entry.number);
+            inbox.addressed(&mut push, address, skipped, now_us, to)
+        });
         delivered.map_or_else(|| sign * self.receivers(&push) as i64, |it| it as i64)
     }
 
@@ -487,32 +486,29 @@ impl Bus<'_> {
 
     /// Checks the time limits. Returns the peers to poll, or `None` if there is no subscriber.
     pub(crate) fn tick(self) -> Option<Vec<NodeId>> {
-        self.with(
-            |State {
-                 inbox, interest, ..
-             },
-             now_us,
-             to| {
-                if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
-                    inbox.rest();
-                    return None;
+        self.with(|state, now_us, to| {
+            let State {
+                inbox, interest, ..
+            } = state;
+            if !inbox.is_listening() || !self.0.pubsub.has_subscribers(is_node_local) {
+                inbox.rest();
+                return None;
+            }
+            let mut peers = self.peers();
+            if self.may_skip(&self.0.routing()) {
+                // Such a peer registers no message that its filters stop, so nobody can vouch for it.
+                for peer in peers.iter_mut().filter(|it| interest.distrusts(it.id)) {
+                    peer.registration_quorum = 0;
                 }
-                let mut peers = self.peers();
-                if self.may_skip(&self.0.routing()) {
-                    // Such a peer registers no message that its filters stop, so nobody can vouch for it.
-                    for peer in peers.iter_mut().filter(|it| interest.distrusts(it.id)) {
-                        peer.registration_quorum = 0;
-                    }
-                }
-                inbox.tick(&peers, now_us, to);
-                if self.0.config.load().client.closes_when_cut_off {
-                    // A balancer moves the publishers of a failed peer, and their unacknowledged messages are lost.
-                    inbox.close_for_moves(&peers, to);
-                }
-                let polled = peers.iter().filter(|it| it.is_polled);
-                Some(polled.map(|it| it.id).collect())
-            },
-        )
+            }
+            inbox.tick(&peers, now_us, to);
+            if self.0.config.load().client.closes_when_cut_off {
+                // A balancer moves the publishers of a failed peer, and their unacknowledged messages are lost.
+                inbox.close_for_moves(&peers, to);
+            }
+            let polled = peers.iter().filter(|it| it.is_polled);
+            Some(polled.map(|it| it.id).collect())
+        })
     }
 
     /// What the inbox needs to know about each other node.
@@ -595,22 +591,19 @@ impl Bus<'_> {
         report: &Report,
         skipped_from: Option<u64>,
     ) -> Option<Wanted> {
-        self.with(
-            |State {
-                 inbox, interest, ..
-             },
-             now_us,
-             to| {
-                if let Some(first) = skipped_from {
-                    inbox.skip(page.from, interest.believed(page.from, first..page.end), to);
-                }
-                let wanted = inbox.reported(page, report, now_us, to);
-                if skipped_from.is_none() {
-                    inbox.follow(page);
-                }
-                wanted
-            },
-        )
+        self.with(|state, now_us, to| {
+            let State {
+                inbox, interest, ..
+            } = state;
+            if let Some(first) = skipped_from {
+                inbox.skip(page.from, interest.believed(page.from, first..page.end), to);
+            }
+            let wanted = inbox.reported(page, report, now_us, to);
+            if skipped_from.is_none() {
+                inbox.follow(page);
+            }
+            wanted
+        })
     }
 
     /// Handles the reply to a poll. Returns the messages to request at once, if any.
