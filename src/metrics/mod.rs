@@ -138,19 +138,24 @@ pub fn markdown() -> String {
          <!-- Generated from src/metrics/catalog.rs by `BLESS=1 cargo test --test tidy`. -->\n\n\
          Each node serves these at `/metrics` on its HTTP port, in Prometheus's text format. Metrics of the commit\n\
          log, the disk and the LSM tree exist only with the disk engine.\n\
-         [Monitoring](monitoring.md) has the dashboard, the alerts and what to look for.\n\n\
-         | Metric | Type | Labels | Unit | Description |\n|---|---|---|---|---|\n",
+         [Monitoring](monitoring.md) has the dashboard and the alerts.\n\n\
+         The last column also covers the rows below it in which it is empty. Its links in parentheses lead to\n\
+         findings of `dynamo admin doctor`.\n\n\
+         | Metric | Type | Labels | Unit | Description | What to look for |\n|---|---|---|---|---|---|\n",
     );
-    for metric in METRICS {
-        let _ = writeln!(
-            out,
-            "| `{PREFIX}{}` | {} | {} | {} | {} |",
-            metric.name,
-            metric.kind.name(),
-            metric.labels.join(", "),
-            metric.unit,
-            metric.help
-        );
+    for &(mut advice, metrics) in catalog::GROUPS {
+        for metric in metrics {
+            let _ = writeln!(
+                out,
+                "| `{PREFIX}{}` | {} | {} | {} | {} | {} |",
+                metric.name,
+                metric.kind.name(),
+                metric.labels.join(", "),
+                metric.unit,
+                metric.help,
+                std::mem::take(&mut advice)
+            );
+        }
     }
     out
 }

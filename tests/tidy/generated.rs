@@ -38,15 +38,11 @@ fn the_haproxy_file_of_the_chart_is_current() {
     is_current("deploy/helm/dynamo/files/haproxy.cfg", shipped);
 }
 
-/// An operator finds what to do about each metric and each alert.
+/// An operator finds what to do about each alert. The catalog's macro demands such advice for each metric.
 #[test]
-fn the_runbook_has_every_metric_and_every_alarm() {
+fn the_runbook_has_every_alarm() {
     let runbook = include_str!("../../docs/monitoring.md");
     let alerts = include_str!("../../deploy/alerts.yml");
-    for metric in metrics::METRICS {
-        let name = format!("`{}`", metric.name);
-        assert!(runbook.contains(&name), "docs/monitoring.md lacks {name}");
-    }
     let mut alarms = 0;
     for alarm in alerts
         .lines()
