@@ -157,6 +157,12 @@ impl LongFrames {
         }
     }
 
+    /// Whether no frame waits.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.frames.is_empty()
+    }
+
     /// Takes the frames and their positions. Call it whenever the buffer is emptied.
     #[inline]
     pub(crate) fn take(&mut self) -> Vec<(usize, LongFrame)> {

@@ -78,6 +78,8 @@ kinds! {
     BOOTSTRAP = 32, "bootstrap", "A node without a cluster polls another one, or proposes a roster.";
     BOOTSTRAP_ANSWER = 33, "bootstrap-answer", "The other node's entry and vote.";
     ZONE_SEAT = 34, "zone-seat", "Like `seat`, for the seats of a zone.";
+    EARLY_ANSWER = 35, "early-answer", "The replies to forwarded writes that the receiver's copy completes.";
+    HURRY = 36, "hurry", "Asks for the acknowledgements that the receiver holds.";
 }
 
 impl fmt::Debug for FrameKind {

@@ -31,6 +31,7 @@ pub(crate) mod forwarded;
 pub(crate) mod framing;
 pub(crate) mod leaves;
 pub(crate) mod operations;
+pub(crate) mod pairing;
 mod purpose;
 pub(crate) mod transaction;
 pub(crate) mod watermarks;
@@ -198,7 +199,7 @@ pub(crate) enum Outcome {
     NotSeat = 1,
     /// Not executed: overload.
     Busy = 2,
-    /// The seat has logged the write. Another answer follows.
+    /// Only releases up to 0.8.0 send this. Another answer follows.
     Logged = 3,
     /// The reply follows, and then the digest of the copy that it shows. The seat has asked no other owner.
     Unconfirmed = 4,

@@ -20,11 +20,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::codec::Malformed;
-use super::codec::framing::Marks;
+use super::codec::framing::{Awaits, Marks};
 use super::codec::operations::{learn_actors, list_missed, stamps, take_ack};
-use super::early_replies::EarlyReplies;
+use super::codec::pairing::Offer;
 use super::link::in_flight::Status;
 use super::link::{DeliveryStatus, Link, ReplicaAnswer};
+use super::pairing::Pairing;
 use super::pipeline::Item;
 use super::quorum::acks::HeldAck;
 use super::quorum::read_batch::ReadBatches;
@@ -38,6 +39,9 @@ use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::{Node, Policies, WriteBatch};
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::types::Actor;
+
+/// The round-trip time from which a link counts as *long*: a round trip then costs more than further messages.
+const LONG_MS: u64 = 10;
 
 /// One worker's peer links and pending requests.
 pub struct DataPlane {
@@ -78,8 +82,8 @@ pub struct DataPlane {
     pub(super) restamps: Restamps,
     /// The partitions whose presumed seat has recently refused a forwarded write.
     pub(super) refusals: Refusals,
-    /// Forwarded writes that this node may answer from its own copy (`early_replies.rs`).
-    pub(super) early: EarlyReplies,
+    pub(super) pairing: Pairing,
+    has_long_links: bool,
     /// Until then, a request that cannot run is rejected without retries. `route/postpone.rs` sets it, and the return
     /// of any peer clears it.
     pub(super) fails_fast_until_us: u64,
@@ -119,7 +123,8 @@ impl DataPlane {
             held_acks: Vec::new(),
             restamps: Restamps::default(),
             refusals: Refusals::default(),
-            early: EarlyReplies::default(),
+            pairing: Pairing::default(),
+            has_long_links: false,
             fails_fast_until_us: 0,
             reads_fail_fast_until_us: 0,
             is_free_of_intents: false,
@@ -138,7 +143,8 @@ impl DataPlane {
         let newest = self.node.routing();
         if !Arc::ptr_eq(&newest, &self.view) {
             let before = std::mem::replace(&mut self.view, Arc::clone(&newest));
-            self.early.adopt(&newest);
+            let mut nodes = newest.nodes.iter();
+            self.has_long_links = nodes.any(|it| it.condition.timing.round_trip_ms >= LONG_MS);
             self.is_free_of_intents = false;
             self.follow_reachability(&before, &newest);
             if let Some(fanout) = &mut write_batch.fanout {
@@ -153,6 +159,7 @@ impl DataPlane {
                 .fanout
                 .get_or_insert_with(|| Box::new(Fanout::new(Arc::clone(&self.view))));
             self.batch_us = self.node.mono_us();
+            self.pairing.refresh(&self.node, self.batch_us);
             self.refresh_actors();
         }
     }
@@ -289,6 +296,12 @@ impl DataPlane {
             .is_some_and(|link| link.all_count(first, last))
     }
 
+    /// Whether the round trip to some peer is long.
+    #[inline]
+    pub(crate) fn has_long_links(&self) -> bool {
+        self.has_long_links
+    }
+
     /// Whether a connection to this peer is established.
     #[inline]
     pub fn is_linked(&self, to: NodeIndex) -> bool {
@@ -359,6 +372,8 @@ impl DataPlane {
     /// Handles the loss of the connection to a peer.
     pub fn disconnected(&mut self, to: NodeIndex) {
         self.link(to).disconnected();
+        // It may have been the partner of a write.
+        self.wants_group |= self.hurry();
         self.node.stats.peers.links.fetch_sub(1, Relaxed);
         self.node.stats.peers.links_lost.fetch_add(1, Relaxed);
         self.wake();
@@ -383,6 +398,17 @@ impl DataPlane {
         self.note_missed(write_batch);
         let header = self.header();
         self.push_operations(&header, write_batch);
+        if std::mem::take(&mut self.pairing.is_hurried) {
+            for index in 1..self.links.len() {
+                if self
+                    .links
+                    .get_mut(index)
+                    .is_some_and(|it| it.hurry(&header))
+                {
+                    self.link(NodeIndex(index as u16));
+                }
+            }
+        }
         self.flush_links(&header)
     }
 
@@ -397,9 +423,16 @@ impl DataPlane {
             // `filled` lists the peers that have operations. It is put back empty, to keep its memory.
             let mut filled = std::mem::take(&mut fanout.filled);
             let counts = filled.iter().map(|to| fanout.batch(*to).count as usize);
-            let awaits_only_fsync = wants_disk
-                && counts.sum::<usize>() == strong_operations
-                && self.view.supports(Capability::JoinedAcks);
+            let awaits = if !wants_disk {
+                Awaits::Commit
+            } else if counts.sum::<usize>() == strong_operations
+                && self.view.supports(Capability::JoinedAcks)
+            {
+                Awaits::Fsync
+            } else {
+                Awaits::CommitAndFsync
+            };
+            let may_wait = !wants_disk && !self.pairing.is_hurried;
             for to in filled.drain(..) {
                 let batch = fanout.batch(to);
                 let repair_bytes = batch.repair_bytes;
@@ -408,16 +441,22 @@ impl DataPlane {
                 // The stamps are this node's seat epochs that the peer has not accepted yet.
                 let stamps = stamps(&self.view, to, &ops.buffer);
                 let link = self.link(to);
+                let (from, bytes) = (link.out.len(), link.unacknowledged_bytes() + ops.bytes());
+                let is_unawaited = may_wait && link.pace.is_unawaited(batch.last, bytes);
                 // A receipt is the reply of a forwarded write. It travels ahead of the write's operations.
                 if !batch.receipts.is_empty() {
                     link.push_receipts(header, batch.last, &mut batch.receipts);
                 }
                 let marks = Marks {
                     stamps: &stamps,
-                    wants_disk,
-                    awaits_only_fsync,
+                    awaits: if is_unawaited {
+                        Awaits::Nothing
+                    } else {
+                        awaits
+                    },
                 };
                 link.push_ops(header, &actors, marks, batch.last, count, ops);
+                link.pace.note_group(is_unawaited, link.out.len() - from);
                 link.limit_restamps(restamp_until_us);
                 // Repairs do not count towards the lag between zones.
                 link.discount(repair_bytes);
@@ -436,6 +475,7 @@ impl DataPlane {
             !write_batch.is_empty() || write_batch.fanout.as_deref().is_some_and(has_operations);
         has_writes && !is_deferred
             || self.restamps.is_due()
+            || self.pairing.is_hurried
             || !self.refused.is_empty()
             || used.any(|link| !link.up || !link.out.is_empty() || link.has_unsent())
     }
@@ -461,11 +501,11 @@ impl DataPlane {
                 link.update_gauge(now_us, || node.replication.zone_lag.register(*to));
             }
             let has_output = !link.out.is_empty();
-            if has_output {
+            if !link.pace.is_quiet(link.out.len()) {
                 node.heartbeats().asked(*to, now_us);
                 link.silent_since_us.get_or_insert(now_us);
-                any = true;
             }
+            any |= has_output;
             // The next group may have to abandon the operations retained for a disconnected peer.
             link.flush_due = has_output || !link.up && !link.is_idle();
             link.flush_due
@@ -548,14 +588,15 @@ impl DataPlane {
                 }
                 self.link(from).timer.handle_ack(ack.committed, now_us);
                 self.link(from).note_voter(ack.committed, frame);
+                if let Some(offer) = Offer::of(frame)? {
+                    self.link(from).pace.offer = offer;
+                }
+                if ack.has_objection() {
+                    self.hurry();
+                }
                 self.handle_ack(from, ack);
             }
-            FrameKind::ANSWER => {
-                // This stores the replies, and returns the writes that the seat has only logged so far.
-                for id in self.link(from).take_answers(frame, now_us)? {
-                    self.early.logged.push((from, id));
-                }
-            }
+            FrameKind::ANSWER => self.link(from).take_answers(frame, now_us)?,
             FrameKind::READ_ANSWER => self.handle_read_answers(from, frame, write_batch)?,
             FrameKind::FAREWELL => self.link(from).handle_farewell(),
             _ => {}

@@ -1,98 +1,190 @@
 //! Answers a forwarded write after one round trip, if the client's node (the *entry node*) is an owner and W is 2.
 //!
-//! The seat reports that it has logged the write, which is the first of the two copies. The entry node's own copy is
-//! the second, if it is *clean* (`Holding::Clean`). The reply arrives with that copy, in its receipt. The report costs
-//! an extra message, so the seat sends it only if it has a high-latency link.
+//! Once the seat has logged the write, which is the first of the two copies, it sends an *early answer*. That follows
+//! the write's operations on their connection. The entry node gives it to the client once its own copy is *clean*: it
+//! has committed that, and has seen no sign of another seat or of a later sibling. Otherwise the usual answer counts.
 //!
-//! A *receipt* is the reply of a forwarded write, which the seat sends to the replicas with the write. A copy is clean
-//! if the replica has committed it, and has seen no sign of another seat or of a later sibling.
+//! For a paired write (`pairing.rs`), the operations wait for the early answer and share its message. On long links
+//! they leave first, so that both nodes commit side by side.
+
+use std::collections::VecDeque;
 
 use super::codec::framing::put_extended;
-use super::codec::{Outcome, put_answer};
-use super::link::in_flight::Answered;
-use super::link::request_age::CLOCK;
-use super::pipeline::Waits;
+use super::codec::{self, Malformed, Outcome};
+use super::link::in_flight::{Answered, ReplyBytes};
+use super::link::request_age::{CLOCK, clock_of};
+use super::pipeline::{Item, Waits};
 use super::quorum::write::Copies;
 use super::{DataPlane, ForwardedRequest, PendingReplies};
-use crate::node::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::peer::FrameKind;
+use crate::node::clients::lease::ClientLease;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::peer::{FrameKind, Parsed};
 use crate::protocol::receipts::RequestId;
 use crate::types::NodeId;
+use crate::types::planted::{Wrong, is_planted};
+use crate::version::wire::Reader;
 
-/// The round-trip time from which a link counts as *long*. A shorter one may not gain: if the copy arrives at another
-/// worker, the waiting worker notices it only with its next frame or its 10 ms tick.
-const LONG_MS: u64 = 10;
+/// A longer reply is not sent twice.
+const REPLY_BYTES_MAX: usize = 1_024;
 
-#[derive(Debug, Default)]
-pub(super) struct EarlyReplies {
-    pub(super) has_long_links: bool,
-    /// Unanswered writes that their seats have logged.
-    pub(super) logged: Vec<(NodeIndex, RequestId)>,
+/// A forwarded write that the entry node's copy completes.
+pub(super) struct Answerable<'a> {
+    pub(super) id: RequestId,
+    item: &'a Item,
+    /// The first and last of its operations on the link to the entry node.
+    first: u64,
+    last: u64,
 }
 
-impl EarlyReplies {
-    /// Takes the round-trip times from a new routing table.
-    pub(super) fn adopt(&mut self, routing: &RoutingTable) {
-        let mut nodes = routing.nodes.iter();
-        self.has_long_links = nodes.any(|it| it.condition.timing.round_trip_ms >= LONG_MS);
-    }
+/// The writes of a batch that need nothing but this node's commit and a clean copy at `entry`.
+pub(super) fn answerable<'a>(
+    pending: &'a PendingReplies,
+    requests: &'a [ForwardedRequest],
+    entry: NodeIndex,
+) -> impl Iterator<Item = Answerable<'a>> {
+    // A fallback's copy counts only in place of an owner that has failed, which only the seat can judge.
+    let at_entry = move |copies: &Copies| {
+        let index = copies.sent.iter().position(|(to, _)| *to == entry)?;
+        let (_, last) = *copies.sent.get(index)?;
+        let counts = copies.fallbacks >> index & 1 == 0 && copies.shares.is_none();
+        counts.then_some((last + 1 - u64::from(copies.count), last))
+    };
+    // In a batch of forwarded requests, `asked_from` is the request's index.
+    let items = if pending.awaits_messages() {
+        &[]
+    } else {
+        pending.items.as_slice()
+    };
+    let by_request = items.chunk_by(|a, b| a.span.asked_from == b.span.asked_from);
+    by_request.filter_map(move |items| {
+        let [item] = items else { return None };
+        let Waits::Written { copies, wanted } = &item.waits else {
+            return None;
+        };
+        let request = requests.get(item.span.asked_from)?;
+        let id = request.id.filter(|it| it.number == request.number)?;
+        let is_plain = (wanted.w, wanted.dw) == (2, 0)
+            && !request.passed_on
+            && item.span.to - item.span.from <= REPLY_BYTES_MAX
+            && copies.iter().all(|it| at_entry(it).is_some());
+        // The copies list the last partition first.
+        let ((first, _), (_, last)) = (at_entry(copies.last()?)?, at_entry(copies.first()?)?);
+        is_plain.then_some(Answerable {
+            id,
+            item,
+            first,
+            last,
+        })
+    })
 }
 
 impl DataPlane {
-    /// Whether some peer is far enough away for early replies.
-    #[inline]
-    pub(crate) fn has_long_links(&self) -> bool {
-        self.early.has_long_links
-    }
-
-    /// At the seat: encodes which writes of a committed batch need only the copy of the peer that sent them.
-    pub(crate) fn put_logged(
+    /// At the seat: encodes the early answers of a committed batch, whose replies are in `output`. Returns the link
+    /// that must carry them, if there are any.
+    pub(crate) fn put_early_answers(
         &self,
         peer: NodeId,
         pending: &PendingReplies,
         requests: &[ForwardedRequest],
+        output: &[u8],
         out: &mut Vec<u8>,
-    ) {
-        let peer = self.view.index_of(peer);
-        let goes_to_peer = |copies: &Copies| copies.sent.iter().any(|(to, _)| Some(*to) == peer);
-        let mut body = Vec::new();
-        for item in &pending.items {
-            // The peer's copy must complete the quorum, and the peer must be the entry node and get a receipt. In a
-            // batch of forwarded requests, `asked_from` is the request's index. A request gets a receipt if it has an
-            // ID, and comes from its entry node unless it was `passed_on`.
-            if let Waits::Written { copies, wanted } = &item.waits
-                && (wanted.w, wanted.dw) == (2, 0)
-                && copies.iter().all(goes_to_peer)
-                && let Some(request) = requests.get(item.span.asked_from)
-                && request.id.is_some()
-                && !request.passed_on
-            {
-                put_answer(&mut body, request.number, Outcome::Logged, &[]);
+    ) -> Option<NodeIndex> {
+        let entry = self.view.index_of(peer).filter(|it| self.is_linked(*it))?;
+        let writes = || answerable(pending, requests, entry);
+        let (Answerable { id, first, .. }, last) = (writes().next()?, writes().last()?.last);
+        // The entry node cannot tell which operations were never sent, or must not count after an outage.
+        if last > self.last_sent(entry) || !self.all_count(entry, first, last) {
+            return None;
+        }
+        let (kind, clock) = (FrameKind::EARLY_ANSWER, self.node.mono_us().to_le_bytes());
+        put_extended(&self.header(), kind, &[(CLOCK, &clock)], out, |out| {
+            out.extend_from_slice(&id.origin.to_le_bytes());
+            codec::put_numbers(out, &[first, last]);
+            for write in writes().filter(|it| it.id.origin == id.origin) {
+                let reply = output.get(write.item.span.from..write.item.span.to);
+                let reply = reply.expect("a span is in the output");
+                codec::put_answer(out, write.id.number, Outcome::Replied, reply);
+            }
+        });
+        Some(entry)
+    }
+}
+
+/// An early answer that waits for this node's copy of the operations `first..=last`.
+#[derive(Debug)]
+struct Waiting {
+    seat: NodeIndex,
+    number: u64,
+    reply: ReplyBytes,
+    first: u64,
+    last: u64,
+}
+
+/// At the entry node: the early answers that one incoming connection has brought.
+#[derive(Debug, Default)]
+pub(super) struct EarlyAnswers {
+    waiting: VecDeque<Waiting>,
+    /// No operation up to this number is known to be clean.
+    spoiled: u64,
+}
+
+impl EarlyAnswers {
+    /// Takes a frame of early answers. Those for another worker are dropped, and that worker gets the usual ones.
+    pub(super) fn receive(
+        &mut self,
+        plane: &mut DataPlane,
+        seat: NodeIndex,
+        frame: &Parsed<'_>,
+    ) -> Result<(), Malformed> {
+        let mut reader = Reader::new(frame.body);
+        let (origin, first, last) = (reader.fixed_u64()?, reader.varint()?, reader.varint()?);
+        if plane.link_of(seat).and_then(|it| it.origin) != Some(origin) {
+            return Ok(());
+        }
+        if ClientLease(&plane.node).is_on() {
+            plane.compare_clock(seat, frame);
+        }
+        let (shown_us, now_us) = (clock_of(frame)?, plane.node.mono_us());
+        while !reader.is_empty() {
+            let (number, _, reply) = codec::take_answer(&mut reader)?;
+            let link = plane.link(seat);
+            if link.record_peer_clock(number, shown_us, now_us) {
+                // The command has arrived, so its link works.
+                link.note_frame();
+                link.replied_us = Some(now_us);
+                plane.node.heartbeats().heard(seat, now_us);
+                self.waiting.push_back(Waiting {
+                    seat,
+                    number,
+                    reply: ReplyBytes::from_slice(reply),
+                    first,
+                    last,
+                });
             }
         }
-        if !body.is_empty() {
-            let clock = self.node.mono_us().to_le_bytes();
-            let extensions = &[(CLOCK, clock.as_slice())];
-            let put_body = |out: &mut Vec<u8>| out.append(&mut body);
-            put_extended(&self.header(), FrameKind::ANSWER, extensions, out, put_body);
+        Ok(())
+    }
+
+    /// Notes that the operations up to `number` may have met an objection.
+    pub(super) fn spoil(&mut self, number: u64) {
+        if !is_planted(Wrong::EarlyAnswerIgnoresObjection) {
+            self.spoiled = self.spoiled.max(number);
         }
     }
 
-    /// At the entry node: answers the logged writes of which this node has a clean copy by now.
+    /// Delivers the answers whose operations are clean, given that all up to `acknowledged` are committed.
     #[inline]
-    pub(super) fn answer_early(&mut self) {
-        if self.early.logged.is_empty() {
-            return;
-        }
-        let mut logged = std::mem::take(&mut self.early.logged);
-        logged.retain(|&(seat, id)| {
-            if let Some(reply) = self.node.replication.receipts.take_early(id) {
-                self.link(seat)
-                    .store_answer(id.number, Answered::Reply(reply.into_vec().into()));
+    pub(super) fn deliver(&mut self, plane: &mut DataPlane, acknowledged: u64) {
+        let mut has_answered = false;
+        while let Some(it) = self.waiting.pop_front_if(|it| it.last <= acknowledged) {
+            if it.first > self.spoiled {
+                let reply = Answered::Reply(it.reply);
+                plane.link(it.seat).store_answer(it.number, reply);
+                has_answered = true;
             }
-            // The write stays listed until it has ended, through this reply or in any other way.
-            self.link(seat).commands.is_waiting(id.number)
-        });
-        self.early.logged = logged;
+        }
+        if has_answered {
+            plane.wake_concerned();
+        }
     }
 }

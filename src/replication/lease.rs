@@ -16,7 +16,7 @@ impl DataPlane {
     #[inline(never)]
     pub(super) fn compare_clock(&self, from: NodeIndex, frame: &Parsed<'_>) {
         let field = match frame.header.kind {
-            FrameKind::ANSWER => frame.extensions.get(CLOCK),
+            FrameKind::ANSWER | FrameKind::EARLY_ANSWER => frame.extensions.get(CLOCK),
             FrameKind::ACK => frame.extensions.get(UPTIME),
             _ => None,
         };

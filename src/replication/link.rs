@@ -6,7 +6,8 @@
 //! - `writes`: replicated operations. They are sent again after a reconnect.
 //! - `outgoing`, `in_flight`: digest reads and forwarded commands. They end with their connection.
 //! - `request_age`: the deadlines of forwarded writes.
-//! - `timer`: latencies for the metrics.
+//! - `pace`: output that may wait.
+//! - `timer`: the age of awaited operations, also for the metrics.
 //!
 //! An *operation* is one log entry for the peer to merge. A *digest read* asks the peer to compare a hash of a key's
 //! versions. A peer's *promised epoch* names the latest seat that it has accepted for a partition. Times that end in
@@ -14,6 +15,7 @@
 
 pub(crate) mod in_flight;
 mod outgoing;
+mod pace;
 pub(crate) mod request_age;
 mod timer;
 mod writes;
@@ -24,7 +26,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::codec::epochs::Epochs;
-use super::codec::framing::{Marks, encode_apply};
+use super::codec::framing::{Awaits, Marks, encode_apply, put_frame};
 use super::codec::operations::announce_actors;
 use super::codec::watermarks::SentFloors;
 use super::quorum::p99::Latency;
@@ -32,7 +34,7 @@ use super::read_repair::DeferredAnswer;
 use super::read_repair::collections::PeerHistory;
 use crate::node::clients::script_cache::Name;
 use crate::node::replication::zone_lag::LinkGauge;
-use crate::peer::{Header, LongFrames};
+use crate::peer::{FrameKind, Header, LongFrames};
 use crate::protocol::seat::Epoch;
 use crate::types::{Actor, ActorIndex};
 use in_flight::{Answered, Requests};
@@ -107,6 +109,7 @@ pub struct Link {
     pub(crate) long: LongFrames,
     /// Bytes that the driver has taken but not yet written, including those of abandoned requests.
     pub unwritten: Rc<Cell<usize>>,
+    pub(super) pace: pace::Pace,
 
     // Replicated writes and digest reads.
     writes: Writes,
@@ -186,12 +189,28 @@ impl Link {
             let marks = Marks {
                 stamps: &stamps(&group.ops.buffer),
                 // Any of these writes may be waiting for an fsync.
-                wants_disk: true,
-                awaits_only_fsync: false,
+                awaits: Awaits::CommitAndFsync,
             };
             let (numbers, ops) = (group.first..=group.last, &group.ops);
             encode_apply(header, marks, numbers, ops, &mut self.out, &mut self.long);
         }
+    }
+
+    /// Asks the peer for the acknowledgement that it holds. Returns whether it owes one.
+    pub(super) fn hurry(&mut self, header: &Header) -> bool {
+        let last = self.writes.retained.back().map_or(0, |group| group.last);
+        // Without an answer, the link would count as silent.
+        let is_owed = self.pace.take_needs_hurry() && self.up && last > self.writes.arrived;
+        if is_owed {
+            put_frame(header, FrameKind::HURRY, &mut self.out, |_| {});
+        }
+        is_owed
+    }
+
+    /// Whether the driver may hold [`Self::out`] until the link's next output. Call it once for each write.
+    #[inline]
+    pub(crate) fn take_may_wait(&mut self) -> bool {
+        self.pace.take_may_wait(self.out.len()) && self.long.is_empty()
     }
 
     /// Whether unacknowledged operations, unanswered requests or unwritten output exceed `most` bytes.

@@ -22,7 +22,7 @@
 //! - `read_repair`: replicas that differ.
 //! - `data_plane`, `link`, `wakeups`: the coordinator's side of peer links.
 //! - `replica`, `rpc`: the replica's side, and internal requests.
-//! - `early_replies`: one round trip on long links.
+//! - `pairing`, `early_replies`: a write between two nodes, in one round trip.
 //! - `lease`: writes that a load balancer may have given up.
 //! - `transaction`: the steps of a transaction at a seat.
 //! - `stalls`, `shedding`: silent and slow peers.
@@ -39,6 +39,7 @@ mod expiry;
 mod flush_quorum;
 mod lease;
 mod link;
+mod pairing;
 mod pipeline;
 mod quorum;
 mod read_repair;
@@ -58,6 +59,7 @@ pub use codec::forwarded::{ForwardedRequest, NOT_SEAT_REPLY, TOO_LATE, put_answe
 pub use data_plane::DataPlane;
 pub(crate) use flush_quorum::FlushQuorum;
 pub use link::{DeliveryStatus, Link};
+pub(crate) use pairing::{Partner, Watched};
 pub(crate) use pipeline::lost::{Finding, LostWrite};
 pub(crate) use pipeline::overtime::{GRACE_FROM_MS, OVERTIME_MAX};
 pub use pipeline::{PendingReplies, RetryState, SavedSession, Span};
@@ -65,6 +67,7 @@ pub use quorum::hedge::travel_ms;
 pub use quorum::read_before_write::Consulted;
 pub(crate) use quorum::read_before_write::Heard;
 pub use read_repair::DeferredAnswer;
+pub(crate) use replica::AckHold;
 pub use replica::{Served, put_synced};
 pub use route::Router;
 pub(crate) use route::path::Split;

@@ -38,7 +38,9 @@ use super::codec::Malformed;
 use super::codec::epochs::{self, Epochs};
 use super::codec::forwarded::{ForwardedRequest, take_commands};
 use super::codec::operations::{Acknowledged, learn_actors, put_ack, put_flagged_ack};
+use super::codec::pairing::OFFER;
 use super::data_plane::DataPlane;
+use super::early_replies::EarlyAnswers;
 use crate::node::clients::lease::ClientLease;
 use crate::node::replication::outbox::PASSED_ON;
 use crate::node::storage::Searches;
@@ -51,6 +53,15 @@ use crate::version::wire::Reader;
 use atomic_batch::skip_atomic_batch;
 use prefetch::prefetch;
 use seat_check::Observed;
+
+/// How long an acknowledgement may wait for other output of its connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum AckHold {
+    #[default]
+    None,
+    UntilFsync,
+    UntilHurried,
+}
 
 /// The replica's side of one peer link.
 #[derive(Debug, Default)]
@@ -77,6 +88,8 @@ pub struct Served {
     has_retired_layout: bool,
     /// The replies of the forwarded writes in the current group, which are kept in case the peer fails.
     receipts: receipts::Collector,
+    /// The replies to this node's own forwarded writes, which wait for its commit.
+    early: EarlyAnswers,
 
     // The next acknowledgement.
     /// The number of the last operation received, committed or not.
@@ -96,8 +109,12 @@ pub struct Served {
     has_wanted_disk: bool,
     /// The last operation whose acknowledgement must leave at its commit, and not wait for an fsync.
     last_urgent: u64,
-    /// The last acknowledgement covers no such operation, and reports nothing that the peer must act on.
-    pub(crate) may_hold_ack: bool,
+    /// The last operation whose acknowledgement must not wait until the peer hurries this node.
+    last_awaited: u64,
+    /// How long the last acknowledgement may wait.
+    pub(crate) ack_hold: AckHold,
+    /// The peer has asked for the acknowledgements that are held. The driver takes the flag.
+    pub(crate) is_hurried: bool,
     /// An operation has changed nothing, so its log entry may still be in another worker's write batch. The driver
     /// takes the flag. If strong keys exist, it then persists all workers' batches before it reports an fsync.
     pub(crate) has_duplicate: bool,
@@ -146,8 +163,17 @@ impl Served {
                 self.wants_disk |= frame.extensions.get(epochs::DISK).is_some();
                 self.has_wanted_disk |= self.wants_disk;
                 self.apply(&node, frame.body, write_batch, now)?;
-                if frame.extensions.get(epochs::ONLY_FSYNC).is_none() {
-                    self.last_urgent = self.taken;
+                if frame.extensions.get(epochs::UNAWAITED).is_none() {
+                    self.last_awaited = self.taken;
+                    if frame.extensions.get(epochs::ONLY_FSYNC).is_none() {
+                        self.last_urgent = self.taken;
+                    }
+                }
+            }
+            FrameKind::HURRY => (self.last_urgent, self.is_hurried) = (self.taken, true),
+            FrameKind::EARLY_ANSWER => {
+                if let Some(seat) = self.peer.and_then(|it| plane.view.index_of(it)) {
+                    self.early.receive(plane, seat, frame)?;
                 }
             }
             // Under a retired layout, the reader could mistake this node's "not found" for an owner's. Without an
@@ -176,6 +202,7 @@ impl Served {
         if self.taken == 0 {
             // Numbering continues across connections. This one acknowledges only the operations that it received.
             self.acknowledged = first - 1;
+            self.early.spoil(first - 1);
         }
         Ok(first..end)
     }
@@ -311,7 +338,13 @@ impl Served {
         if number <= self.acknowledged {
             return;
         }
-        let is_urgent = self.last_urgent > self.acknowledged;
+        let hold = if self.last_urgent > self.acknowledged {
+            AckHold::None
+        } else if self.last_awaited > self.acknowledged {
+            AckHold::UntilFsync
+        } else {
+            AckHold::UntilHurried
+        };
         // The flags are read before the notices. A node that has lost data abstains until it has relearned its
         // promises. In the other order, that could end in between, and the peer would count a vote that lacks its
         // notice.
@@ -329,11 +362,27 @@ impl Served {
             shadowed: std::mem::take(&mut self.shadowed),
             notices,
         };
-        self.may_hold_ack = !is_urgent && !ack.has_objection();
-        self.acknowledge_receipts(plane, &ack);
+        self.ack_hold = hold;
+        if ack.has_objection() {
+            self.ack_hold = AckHold::None;
+            // The objection may concern any operation that has arrived.
+            self.early.spoil(self.taken);
+        }
+        self.acknowledge_receipts(&ack);
         let flags = flags.unwrap_or_default().into_iter().flatten();
         let uptime = uptime_for_lease(&plane.node, &ack);
-        put_flagged_ack(&plane.header(), &mut self.out, &ack, flags, uptime.as_ref());
+        let offer = plane.offer_to(peer).encode();
+        let fields = flags
+            .map(|tag| (tag, [].as_slice()))
+            .chain(uptime.as_ref().map(|it| (epochs::UPTIME, it.as_slice())))
+            .chain([(OFFER, offer.as_slice())]);
+        put_flagged_ack(&plane.header(), &mut self.out, &ack, fields);
+    }
+
+    /// Answers the writes of this worker's clients that its committed copies complete.
+    #[inline]
+    pub(crate) fn answer_early(&mut self, plane: &mut DataPlane) {
+        self.early.deliver(plane, self.acknowledged);
     }
 }
 

@@ -148,9 +148,10 @@ impl DataPlane {
         std::mem::take(&mut self.wants_group)
     }
 
-    /// Whether a task waits, or an acknowledgement is held back for the seat state machine (see `quorum::acks`).
+    /// Whether a task waits, replicas must be hurried, or an acknowledgement is held back for the seat state machine
+    /// (see `quorum::acks`).
     pub fn is_waited_for(&self) -> bool {
-        !self.waiting.is_empty() || !self.held_acks.is_empty()
+        !self.waiting.is_empty() || !self.held_acks.is_empty() || self.pairing.has_unawaited
     }
 
     /// Counts the held acknowledgements that are ready, and wakes all waiters.
@@ -181,8 +182,6 @@ impl DataPlane {
     }
 
     fn wake_those(&mut self, is_meant: impl Fn(&Self, &Waiting) -> bool) {
-        // This may complete forwarded writes from this node's own copy (`early_replies.rs`), so it comes first.
-        self.answer_early();
         // The list is taken out, because `is_meant` borrows all of `self`.
         let mut waiting = std::mem::take(&mut self.waiting);
         let plane = &*self;

@@ -134,7 +134,7 @@ impl Forwarded {
         let batch = self.execute(&mut left, batch);
         // Reads that their entry node confirms wait for nothing, so they need no task.
         if left.is_empty() && batch.is_final() {
-            self.answer(&batch);
+            self.wire.send(&mut self.encode_answers(&batch));
             self.worker.record_latency(arrived);
         } else {
             self.begin(batch, left, arrived);
@@ -161,11 +161,17 @@ impl Forwarded {
     ) {
         let (count, mut searches) = (left.len(), Searches::default());
         loop {
-            self.settle(&mut batch).await;
+            self.settle(&mut batch, left.is_empty(), arrived).await;
             if batch.has_abandoned {
                 deadline::wait_out(&self.worker.node, &batch.requests).await;
             }
-            self.answer(&batch);
+            if batch.is_answered_early {
+                // One acknowledgement settles many such batches, whose answers share a message.
+                self.wire.hold(&mut self.encode_answers(&batch));
+                tokio::task::yield_now().await;
+                return self.wire.release();
+            }
+            self.wire.send(&mut self.encode_answers(&batch));
             if batch.requests.iter().any(|request| !request.inner) {
                 self.worker.record_latency(arrived);
             }
@@ -290,8 +296,8 @@ impl Forwarded {
         foresee(&self.worker.node.keyspace, commands, |_, _| true)
     }
 
-    /// Sends the replies of a settled batch in one frame.
-    fn answer(&self, batch: &Batch) {
+    /// The replies of a settled batch, as one frame.
+    fn encode_answers(&self, batch: &Batch) -> Vec<u8> {
         let (dropped, mut bytes) = (LazyCell::new(dropped_reply), batch.output.len());
         let mut answers = batch.answers();
         if !self.worker.node.headroom().may_send(&batch.output) {
@@ -306,8 +312,7 @@ impl Forwarded {
         let plane = self.worker.plane.borrow();
         let mut out = Vec::with_capacity(bytes + batch.requests.len() * 16 + 64);
         put_answers_with_digests(&plane, &answers, &batch.digests, &mut out);
-        drop(plane);
-        self.wire.send(&mut out);
+        out
     }
 }
 

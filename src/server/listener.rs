@@ -430,6 +430,7 @@ pub(crate) fn arrived(repair: &Rc<Repair>, arrival: WorkerMessage) {
         }
         WorkerMessage::Events(events) => {
             task::local("ticker", Rc::clone(worker).run_ticker());
+            task::local("partners", Rc::clone(worker).watch_partners());
             if worker.number == 0 {
                 // Start the sync task even if no peer is left to repair from.
                 repair.exchanger();

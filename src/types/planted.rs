@@ -228,6 +228,7 @@ wrong! {
     DeadConnectionIsKept "a connection whose bytes stay unacknowledged is never replaced"
     ClaimSkipsNewerVersions "a claimant tells an owner that it has replaced all versions that differ"
     PinsIgnoreFallbacks "a cache keeps tombstones only for the partitions that an absent member owns"
+    EarlyAnswerIgnoresObjection "an entry node answers from its own copy although it has objected to that"
 }
 
 #[cfg(any(test, feature = "simulation"))]

@@ -44,6 +44,7 @@ thresholds! {
     RefusedWrites [0, 2] "A link forgets which writes its peer has refused."
     ReceiptReplyBytes [0, 4] "A receipt leaves its reply out."
     ReceiptInboxBytes [1, 512] "An owner forgets its oldest receipts."
+    PairedStreak [0] "A write is completed between two nodes."
     MessagePageBytes [1, 256] "Missed messages take another page."
 
     // Transactions

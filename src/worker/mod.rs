@@ -4,7 +4,7 @@
 //! worker's group, which commits once every ready connection has run. So one `write` to the commit log serves them all.
 //!
 //! - `pool`, `inbox`: the set of workers and their messages.
-//! - `replicate`, `durable_acks`, `large_records`, `peer_wait`, `rpc`, `lease`: traffic with peers.
+//! - `replicate`, `pairing`, `durable_acks`, `large_records`, `peer_wait`, `rpc`, `lease`: traffic with peers.
 //! - `deferred`: writes that wait for the next group.
 //! - `slow_disk`: commits on a disk that lags.
 //! - `ticker`: the wait for quorums.
@@ -21,6 +21,7 @@ pub(crate) mod large_records;
 mod lease;
 pub(crate) mod lookahead;
 pub(crate) mod net;
+mod pairing;
 pub(crate) mod peer_wait;
 pub(crate) mod pool;
 mod replicate;
@@ -75,6 +76,8 @@ pub(super) struct Worker {
     wanted: Notify,
     deferred: deferred::Deferred,
     ticker: ticker::Ticker,
+    /// Wakes [`Self::watch_partners`].
+    has_partners: Notify,
     /// When the oldest command with unsent output for peers ran.
     unsent_since: Cell<Option<Instant>>,
     /// The bytes of the current group that were sent early.
@@ -134,6 +137,7 @@ impl Worker {
             wanted: Notify::new(),
             deferred: deferred::Deferred::default(),
             ticker: ticker::Ticker::default(),
+            has_partners: Notify::new(),
             unsent_since: Cell::new(None),
             in_pieces: Cell::new(0),
             piece: Cell::new(replicate::PIECE),

@@ -70,8 +70,11 @@ impl Worker {
         }
         let wires = self.wires.borrow();
         plane.write_links(|to, link| {
-            if let Some(Some(wire)) = wires.get(usize::from(to.0)) {
-                wire.send_with_long(&mut link.out, &mut link.long);
+            let may_wait = link.take_may_wait();
+            match wires.get(usize::from(to.0)) {
+                Some(Some(wire)) if may_wait => wire.hold(&mut link.out),
+                Some(Some(wire)) => wire.send_with_long(&mut link.out, &mut link.long),
+                _ => {}
             }
         });
     }
@@ -88,6 +91,7 @@ impl Worker {
             let fanout = &mut self.write_batch.borrow_mut().fanout;
             fanout.as_mut().map_or(0, |fanout| fanout.batch(to).last)
         };
+        self.hurry();
         self.fan_out();
         for _ in 0..STEPS {
             if self.has_all(to, last) {
@@ -114,6 +118,7 @@ impl Worker {
             let batches = write_batch.fanout.iter().flat_map(|fanout| &fanout.batches);
             batches.map(|batch| batch.last).collect()
         };
+        self.hurry();
         self.want_fan_out();
         loop {
             let ended = {

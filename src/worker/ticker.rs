@@ -68,6 +68,7 @@ impl Worker {
             let late = took.saturating_sub(ON_TIME);
             self.ticker.late_us.set(late.as_micros() as u64);
             self.release_overdue_acks(began);
+            self.hurry();
             let plane = &mut *self.plane.borrow_mut();
             // Every connection may be waiting for a node that is marked down by now.
             plane.refresh(&mut self.write_batch.borrow_mut());

@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 
@@ -35,11 +36,6 @@ const CLOSED_KEPT_US: u64 = 60_000_000;
 
 /// The most inboxes of closed connections, however often links break.
 const CLOSED_KEPT: usize = 128;
-
-/// The limits on the number of replies in `Early`, and on the length of each. A client whose reply is not kept waits
-/// for the seat's answer.
-const EARLY_KEPT: usize = 4_096;
-const EARLY_BYTES: usize = 1_024;
 
 /// The receipts of one commit group of a peer.
 #[derive(Debug, Default)]
@@ -120,16 +116,11 @@ impl Inbox {
         spare
     }
 
-    /// Marks the pending groups up to operation `number` as clean, and calls `on_clean` for each.
+    /// Marks the pending groups up to operation `number` as clean.
     ///
     /// With `has_objection`, the acknowledgement reports a refusal, a shadowed write or another seat. That may concern
     /// any unacknowledged group, so all of them become `Holding::Trace` instead.
-    pub(crate) fn acknowledge(
-        &mut self,
-        number: u64,
-        has_objection: bool,
-        mut on_clean: impl FnMut(&Group),
-    ) {
+    pub(crate) fn acknowledge(&mut self, number: u64, has_objection: bool) {
         let count = self.groups.len();
         // Take the oldest unacknowledged group. Once there is none, the index is past the end.
         while let Some(group) = self.groups.get_mut(count - self.unacknowledged)
@@ -140,7 +131,6 @@ impl Inbox {
                 group.holding = Holding::Trace;
             } else if group.holding == Holding::Pending {
                 group.holding = Holding::Clean;
-                on_clean(group);
             }
         }
     }
@@ -163,23 +153,13 @@ impl Inbox {
     }
 }
 
-/// The replies to writes that this node has forwarded, taken from clean receipts (see `replication::early_replies`). On
-/// a slow link, they let the entry node answer its client before the seat's own answer arrives.
-#[derive(Debug, Default)]
-struct Early {
-    replies: BTreeMap<RequestId, Box<[u8]>>,
-    /// The order of arrival, for eviction. It may name replies that have been taken.
-    order: VecDeque<RequestId>,
-}
-
 /// All inboxes of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
     /// The newest first. Take this lock before that of an inbox.
     inboxes: Mutex<Vec<Arc<Mutex<Inbox>>>>,
-    /// The numbers that identify this node's outgoing links in request IDs.
-    origins: Mutex<BTreeSet<u64>>,
-    early: Mutex<Early>,
+    /// How many outgoing links have an origin.
+    origins: AtomicU64,
     /// The hybrid time at which a write last arrived after two hops. A lost write that was sent before then may have
     /// run here, and not at the node that it was sent to. `keyspace/repeats.rs` checks this before it repeats one.
     pub(crate) last_relayed: AtomicU64,
@@ -189,11 +169,8 @@ impl Receipts {
     /// Returns the *origin* of a new outgoing link: the number that its request IDs begin with. It mixes the link's
     /// count into the actor. An actor is random, so the origins of different processes differ.
     pub(crate) fn new_origin(&self, actor: Actor) -> u64 {
-        let mut origins = self.origins.lock();
-        // Origins are never removed, so each link has another count. Reversing it puts it into the high bits.
-        let origin = actor.0 ^ (origins.len() as u64).reverse_bits();
-        origins.insert(origin);
-        origin
+        // Reversing the count puts it into the high bits.
+        actor.0 ^ self.origins.fetch_add(1, Relaxed).reverse_bits()
     }
 
     /// Creates the inbox of a new connection, and drops old ones.
@@ -310,28 +287,6 @@ impl Receipts {
         });
         (found == ids).then_some(keys)
     }
-
-    /// Keeps a clean group's replies to the writes that this node has forwarded with W = 2. This node's copy and the
-    /// seat's make up their quorum.
-    pub(crate) fn keep_early(&self, group: &Group) {
-        let (origins, mut early) = (self.origins.lock(), self.early.lock());
-        for Receipt { id, w, reply } in Receipt::decode_all(&group.receipts) {
-            if w == 2 && reply.len() <= EARLY_BYTES && origins.contains(&id.origin) {
-                early.replies.insert(id, reply.into());
-                early.order.push_back(id);
-            }
-        }
-        while early.order.len() > EARLY_KEPT
-            && let Some(oldest) = early.order.pop_front()
-        {
-            early.replies.remove(&oldest);
-        }
-    }
-
-    /// Removes and returns a reply that `keep_early` has kept.
-    pub(crate) fn take_early(&self, id: RequestId) -> Option<Box<[u8]>> {
-        self.early.lock().replies.remove(&id)
-    }
 }
 
 #[cfg(test)]
@@ -372,10 +327,10 @@ mod tests {
         for number in 1..=3 {
             inbox.lock().store(group(number));
         }
-        inbox.lock().acknowledge(1, false, |_| {});
+        inbox.lock().acknowledge(1, false);
         assert_eq!(holdings(), [2, 1, 1, 0]);
-        inbox.lock().acknowledge(2, true, |_| {});
-        inbox.lock().acknowledge(3, false, |_| {});
+        inbox.lock().acknowledge(2, true);
+        inbox.lock().acknowledge(3, false);
         inbox.lock().store(group(4));
         inbox.lock().close(20);
         assert_eq!(holdings(), [2, 3, 3, 3]);
@@ -406,7 +361,7 @@ mod tests {
         for number in 1..=2_000 {
             inbox.lock().store(group(number));
         }
-        inbox.lock().acknowledge(2_000, false, |_| {});
+        inbox.lock().acknowledge(2_000, false);
         assert_eq!(report(&receipts, 2_000).holding, Holding::Clean);
         assert_eq!(receipts.keys_of(&[id(1), id(2_000)]), None);
         let keys = receipts.keys_of(&[id(2_000)]).unwrap();

@@ -8,11 +8,13 @@
 //!   apply                  1    stamps: entries, one for each partition whose writes need an epoch
 //!                          2    empty: requests an acknowledgement after the receiver's fsync
 //!                          3    empty: nothing waits for the acknowledgement before that
+//!                          4    empty: nothing waits for the acknowledgement at all (`pairing.rs`)
 //!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
 //!                          2    shadowed: count, numbers of shadowed operations
 //!                          3    empty: the sender may have lost data or promises
 //!                          4    empty: the sender has no disk
 //!                          5    the sender's monotonic clock, in microseconds (8 bytes)
+//!                          6    the sender's offer (`pairing.rs`)
 //!   read                   1    empty: requests the promised epochs
 //!   read-answer            1    promises: for each item in order, hlc (varint), node (16 bytes)
 //!                          2    unheard: count, numbers of items that the sender lacks, and may have lost
@@ -39,6 +41,8 @@ pub(in crate::replication) const STAMPS: u64 = 1;
 pub(in crate::replication) const DISK: u64 = 2;
 /// On apply frames with `DISK`: nothing waits for the first acknowledgement, so both may share a message.
 pub(in crate::replication) const ONLY_FSYNC: u64 = 3;
+/// On apply frames: the receiver holds its acknowledgement until it is hurried.
+pub(in crate::replication) const UNAWAITED: u64 = 4;
 /// On acknowledgements: the replica's promised epochs, for partitions whose seat the writer does not hold.
 pub(super) const NOTICES: u64 = 1;
 /// On acknowledgements: the operations that a sibling shadows.

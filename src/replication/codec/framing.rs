@@ -8,7 +8,9 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::epochs::{DISK, Epochs, ONLY_FSYNC, STAMPS, put_epochs};
+use smallvec::SmallVec;
+
+use super::epochs::{DISK, Epochs, ONLY_FSYNC, STAMPS, UNAWAITED, put_epochs};
 use crate::node::replication::outbox::UNITED;
 use crate::node::replication::shared_entries::SharedEntries;
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, LongFrames, encode_long};
@@ -39,10 +41,18 @@ pub(in crate::replication) const UNIT_BYTES: usize = 16 << 20;
 pub(in crate::replication) struct Marks<'a> {
     /// The sender's seat epochs that the peer has not accepted yet.
     pub(in crate::replication) stamps: &'a Epochs,
-    /// A write waits for the peer's fsync.
-    pub(in crate::replication) wants_disk: bool,
-    /// With `wants_disk`: no write waits for the peer's commit alone.
-    pub(in crate::replication) awaits_only_fsync: bool,
+    pub(in crate::replication) awaits: Awaits,
+}
+
+/// What the replies to a group's writes need from the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replication) enum Awaits {
+    /// Another replica completes them.
+    Nothing,
+    Commit,
+    CommitAndFsync,
+    /// No write waits for the peer's commit alone.
+    Fsync,
 }
 
 /// Encodes a group as frames. `numbers` are those of its operations.
@@ -55,26 +65,23 @@ pub(in crate::replication) fn encode_apply(
     out: &mut Vec<u8>,
     long: &mut LongFrames,
 ) {
-    let Marks {
-        stamps,
-        wants_disk,
-        awaits_only_fsync,
-    } = marks;
+    let Marks { stamps, awaits } = marks;
     let (first, last) = numbers.into_inner();
     let field = if stamps.is_empty() {
         Vec::new()
     } else {
         put_epochs(stamps)
     };
-    // Each mark is an optional field of the frame. The cases are spelled out to avoid an allocation.
-    let extensions: &[(u64, &[u8])] = match (stamps.is_empty(), wants_disk) {
-        (true, false) => &[],
-        (true, true) if awaits_only_fsync => &[(DISK, &[]), (ONLY_FSYNC, &[])],
-        (true, true) => &[(DISK, &[])],
-        (false, false) => &[(STAMPS, &field)],
-        (false, true) if awaits_only_fsync => &[(STAMPS, &field), (DISK, &[]), (ONLY_FSYNC, &[])],
-        (false, true) => &[(STAMPS, &field), (DISK, &[])],
+    let flags: &[u64] = match awaits {
+        Awaits::Nothing => &[UNAWAITED],
+        Awaits::Commit => &[],
+        Awaits::CommitAndFsync => &[DISK],
+        Awaits::Fsync => &[DISK, ONLY_FSYNC],
     };
+    let mut extensions: SmallVec<[(u64, &[u8]); 3]> = SmallVec::new();
+    extensions.extend((!stamps.is_empty()).then_some((STAMPS, field.as_slice())));
+    extensions.extend(flags.iter().map(|tag| (*tag, [].as_slice())));
+    let extensions = extensions.as_slice();
     // Emits one frame with the operations `first..=last`, which lie in `range`.
     let mut encode = |first: u64, last: u64, range: Range<usize>| {
         let put_numbers = |out: &mut Vec<u8>| {

@@ -97,16 +97,15 @@ impl Acknowledged {
 }
 
 pub(in crate::replication) fn put_ack(header: &Header, out: &mut Vec<u8>, ack: &Acknowledged) {
-    put_flagged_ack(header, out, ack, std::iter::empty(), None);
+    put_flagged_ack(header, out, ack, std::iter::empty());
 }
 
-/// Like [`put_ack`], with an empty extension for each of the ascending tags in `flags`, and the sender's clock.
-pub(in crate::replication) fn put_flagged_ack(
+/// Like [`put_ack`], with further extensions. Their tags must ascend.
+pub(in crate::replication) fn put_flagged_ack<'a>(
     header: &Header,
     out: &mut Vec<u8>,
     ack: &Acknowledged,
-    flags: impl Iterator<Item = u64>,
-    uptime: Option<&[u8; 8]>,
+    fields: impl Iterator<Item = (u64, &'a [u8])>,
 ) {
     let (notices, shadowed) = (put_epochs(&ack.notices), put_number_list(&ack.shadowed));
     let mut extensions: SmallVec<[(u64, &[u8]); 2]> = SmallVec::new();
@@ -116,11 +115,8 @@ pub(in crate::replication) fn put_flagged_ack(
     if !ack.shadowed.is_empty() {
         extensions.push((SHADOWED, &shadowed));
     }
-    for tag in flags {
-        extensions.push((tag, &[]));
-    }
-    if let Some(uptime) = uptime {
-        extensions.push((super::epochs::UPTIME, uptime));
+    for (tag, field) in fields {
+        extensions.push((tag, field));
     }
     put_extended(header, FrameKind::ACK, &extensions, out, |out| {
         let refused = &ack.refused;

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::in_flight::{Answered, ReplyBytes};
+use super::pace::Pace;
 use super::{Link, ReplicaAnswer};
 use crate::peer::{FRAME_BYTES_MAX, FrameKind, Header, Parsed};
-use crate::protocol::receipts::RequestId;
 use crate::replication::codec::epochs::PROMISES;
 use crate::replication::codec::framing::put_extended;
 use crate::replication::codec::transaction::PLAIN;
@@ -162,7 +162,9 @@ impl Link {
             self.commands.lose_all();
             return;
         }
-        if let Some(group) = self.writes.retained.back() {
+        if let Some(group) = self.writes.retained.back()
+            && !self.pace.needs_hurry()
+        {
             self.timer.sent(group.last, now_us);
         }
         self.flush_commands(header, now_us);
@@ -312,6 +314,7 @@ impl Link {
         self.out.clear();
         self.long.take();
         self.unwritten = Rc::default();
+        self.pace = Pace::default();
         self.clock = PeerClock::default();
         // The commands that were held back keep their deadline.
         self.dates = FrameTiming {
@@ -342,13 +345,12 @@ impl Link {
         self.reads.answer(number, answer);
     }
 
-    /// Handles a frame of answers to commands. Returns the writes that the peer has only logged so far.
+    /// Handles a frame of answers to commands.
     pub(in crate::replication) fn take_answers(
         &mut self,
         frame: &Parsed<'_>,
         now_us: u64,
-    ) -> Result<Vec<RequestId>, Malformed> {
-        let mut logged = Vec::new();
+    ) -> Result<(), Malformed> {
         let shown_us = clock_of(frame)?;
         let mut reader = Reader::new(frame.body);
         while !reader.is_empty() {
@@ -364,12 +366,7 @@ impl Link {
                     Answered::NotSeat
                 }
                 Outcome::Busy => Answered::Busy,
-                // This is an interim report, so the request stays open (`early_replies.rs`).
-                Outcome::Logged => {
-                    logged.extend(self.origin.map(|origin| RequestId { origin, number }));
-                    self.record_peer_clock(number, shown_us, now_us);
-                    continue;
-                }
+                Outcome::Logged => continue,
             };
             let is_awaited = self.record_peer_clock(number, shown_us, now_us);
             if is_awaited {
@@ -382,7 +379,7 @@ impl Link {
             self.unchecked_bytes = 0;
             self.commands.bound_replies();
         }
-        Ok(logged)
+        Ok(())
     }
 
     /// Stores the answer to a forwarded command.

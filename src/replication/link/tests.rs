@@ -47,8 +47,7 @@ impl Link {
             &[],
             Marks {
                 stamps: &Epochs::new(),
-                wants_disk: false,
-                awaits_only_fsync: false,
+                awaits: Awaits::Commit,
             },
             last,
             count,

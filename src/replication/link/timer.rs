@@ -1,4 +1,4 @@
-//! Times the writes on a link for /metrics: one sample per frame, from clock readings that the link has anyway.
+//! Times the awaited writes on a link: one sample per frame, from clock readings that the link has anyway.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,6 +31,12 @@ impl Timer {
             let nanos = now_us.saturating_sub(sent_us) * 1_000;
             self.latencies.writes.record(nanos, 1);
         }
+    }
+
+    /// When the oldest unacknowledged frame left.
+    #[inline]
+    pub(crate) fn oldest_us(&self) -> Option<u64> {
+        self.sent.front().map(|(_, sent_us)| *sent_us)
     }
 
     /// The connection is closed, so its frames get no acknowledgement.

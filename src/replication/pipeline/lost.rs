@@ -110,8 +110,7 @@ impl PendingReplies {
         // for one of those, the receipt has `NO_REPLY` in place of W. It then only shows that the write ran, which
         // rules out a repeat.
         let is_final = wanted.dw == 0
-            && self.pushes.is_empty()
-            && self.registering.is_none()
+            && !self.awaits_messages()
             && copies.iter().all(|one| one.shares.is_none());
         let w = if is_final { wanted.w } else { NO_REPLY };
         for (to, last) in copies.iter().flat_map(|one| &one.sent) {
@@ -121,6 +120,12 @@ impl PendingReplies {
                 Receipt { id, w, reply }.encode(&mut batch.receipts);
             }
         }
+    }
+
+    /// Whether the replies also wait for published messages.
+    #[inline]
+    pub(in crate::replication) fn awaits_messages(&self) -> bool {
+        !self.pushes.is_empty() || self.registering.is_some()
     }
 
     #[inline]

@@ -44,7 +44,7 @@ impl DataPlane {
 
     /// The measured round trip to a peer with a quarter to spare, in microseconds. Zero on a LAN.
     #[inline]
-    pub(super) fn round_trip_us(&self, to: NodeIndex) -> u64 {
+    pub(in crate::replication) fn round_trip_us(&self, to: NodeIndex) -> u64 {
         self.view.condition(to).timing.round_trip_ms * 1_250
     }
 

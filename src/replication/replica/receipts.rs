@@ -17,7 +17,6 @@ use crate::peer::Parsed;
 use crate::protocol::receipts::Holding;
 use crate::replication::codec::Malformed;
 use crate::replication::codec::operations::Acknowledged;
-use crate::replication::data_plane::DataPlane;
 use crate::version::wire::Reader;
 
 #[derive(Debug, Default)]
@@ -84,21 +83,14 @@ impl Served {
     }
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
-    pub(super) fn acknowledge_receipts(&mut self, plane: &DataPlane, ack: &Acknowledged) {
+    pub(super) fn acknowledge_receipts(&mut self, ack: &Acknowledged) {
         let has_objection = ack.has_objection();
         // The objection may concern the part of the open group that has arrived.
         if has_objection && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;
         }
         if let Some(inbox) = &self.receipts.inbox {
-            let mut inbox = inbox.lock();
-            inbox.acknowledge(ack.committed, has_objection, |group| {
-                // Over slow links, this node answers the writes that it has forwarded from its own clean copy, without
-                // waiting for the seat's answer (`early_replies.rs`).
-                if plane.early.has_long_links {
-                    plane.node.replication.receipts.keep_early(group);
-                }
-            });
+            inbox.lock().acknowledge(ack.committed, has_objection);
         }
     }
 }

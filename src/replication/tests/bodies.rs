@@ -6,7 +6,7 @@ use super::*;
 use crate::node::Place as KeyPlace;
 use crate::peer::{FrameKind, Header};
 use crate::replication::codec::epochs::Epochs;
-use crate::replication::codec::framing::Marks;
+use crate::replication::codec::framing::{Awaits, Marks};
 use crate::replication::codec::operations::{Acknowledged, put_ack, take_ack};
 use crate::replication::codec::transaction::PLAIN;
 use crate::replication::codec::{self, CommandItem, DigestReply, Outcome, Purpose, ReadItem};
@@ -63,8 +63,7 @@ fn request_frames_match_the_fixture() {
         &actors,
         Marks {
             stamps: &Epochs::new(),
-            wants_disk: false,
-            awaits_only_fsync: false,
+            awaits: Awaits::Commit,
         },
         300,
         1,

@@ -118,7 +118,7 @@ fn an_ordinary_write_beside_a_record_waits_for_no_fsync() {
         let pending = step.attempt(&mut it.world);
         step.settle(&mut it.world, pending);
         assert_eq!(
-            it.world.peers[b].served[a].may_hold_ack,
+            it.world.peers[b].served[a].ack_hold == AckHold::UntilFsync,
             !has_ordinary_write
         );
     }

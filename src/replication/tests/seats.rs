@@ -8,7 +8,7 @@ use crate::commands::elsewhere::{Elsewhere as _, Routed};
 use crate::node::Place;
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::Epochs;
-use crate::replication::codec::framing::Marks;
+use crate::replication::codec::framing::{Awaits, Marks};
 use crate::replication::codec::operations::{Acknowledged, stamps};
 use crate::replication::link::in_flight::{Answered, ReplyBytes};
 use crate::replication::pipeline::Settled;
@@ -82,8 +82,7 @@ fn a_held_acknowledgement_counts_even_if_no_client_waits() {
         &actors,
         Marks {
             stamps: &Epochs::new(),
-            wants_disk: false,
-            awaits_only_fsync: false,
+            awaits: Awaits::Commit,
         },
         number,
         1,

@@ -8,13 +8,15 @@ use super::Forwarded;
 use super::batch::Batch;
 use crate::commands::dispatch::{Ended, add_cold_keys};
 use crate::node::storage::LoadBatch;
-use crate::replication::{NOT_SEAT_REPLY, PendingReplies, RetryState, Span, travel_ms};
+use crate::replication::{NOT_SEAT_REPLY, Partner, PendingReplies, RetryState, Span, travel_ms};
 use crate::resp::Protocol;
 use crate::server::retry::{self, ColdKey, Retryable, work_ms};
 
 impl Forwarded {
     /// Waits for the log and for other nodes; afterwards the output holds every reply as it is to be sent.
-    pub(super) async fn settle(&self, batch: &mut Batch) {
+    ///
+    /// `is_last`: no further request waits for this batch.
+    pub(super) async fn settle(&self, batch: &mut Batch, is_last: bool, arrived: Instant) {
         let worker = &self.worker;
         // The batch waits together, so the longest timeout applies.
         let default_ms = worker.plane.borrow().view.request_timeout_ms;
@@ -34,22 +36,45 @@ impl Forwarded {
             time_limit += travel_ms(words.sum());
         }
         let deadline = worker.node.clock.now() + Duration::from_millis(time_limit);
+        let partner = worker.pair(|plane| {
+            if is_last {
+                plane.pair_forwarded(&batch.pending, &batch.requests, self.peer)
+            } else {
+                plane.pair(&batch.pending)
+            }
+        });
+        let is_early = partner == Partner::Entry;
+        let answers_early = batch.wrote && (is_early || worker.plane.borrow().has_long_links());
         let mut running = Running {
             forwarded: self,
             batch,
         };
         running.commit().await;
-        if worker.plane.borrow().has_long_links() {
-            let (batch, mut frame) = (&*running.batch, Vec::new());
-            worker.plane.borrow().put_logged(
-                self.peer,
-                &batch.pending,
-                &batch.requests,
-                &mut frame,
-            );
-            self.wire.send(&mut frame);
+        if answers_early && self.answer_early(running.batch).await {
+            running.batch.is_answered_early = is_early;
+        } else if is_early {
+            worker.hurry();
+        }
+        if running.batch.is_answered_early {
+            worker.record_latency(arrived);
         }
         retry::settle(worker, &mut running, deadline).await;
+    }
+
+    /// Sends the early answers of a committed batch. Returns whether there were any.
+    async fn answer_early(&self, batch: &Batch) -> bool {
+        let worker = &self.worker;
+        if !worker.node.is_logged() {
+            // Without a log, nothing has waited for the operations to leave.
+            worker.commit(worker.group()).await;
+        }
+        let (plane, mut frame) = (worker.plane.borrow(), Vec::with_capacity(128));
+        let (pending, requests) = (&batch.pending, &batch.requests);
+        let entry =
+            plane.put_early_answers(self.peer, pending, requests, &batch.output, &mut frame);
+        entry
+            .inspect(|entry| worker.send_after_operations(*entry, &mut frame))
+            .is_some()
     }
 }
 

@@ -39,6 +39,8 @@ pub(super) struct Batch {
     pub(super) has_sent: bool,
     /// The log has failed, and the outcome of the commands that were passed on was not awaited.
     pub(super) has_abandoned: bool,
+    /// The entry node has all replies already, unless something has failed.
+    pub(super) is_answered_early: bool,
     /// What the next command must wait for.
     pub(super) stopped: Option<Ended>,
     /// The quorum reads made for the command that will run again.

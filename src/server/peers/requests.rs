@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Broken, admit, each, more};
 use crate::node::replication::routing_table::NodeIndex;
 use crate::peer::FrameReader;
-use crate::replication::Served;
+use crate::replication::{AckHold, Served};
 use crate::server::forwarded::Forwarded;
 use crate::types::{Actor, NodeId};
 use crate::worker::Worker;
@@ -170,19 +170,26 @@ impl<'a> Requests<'a> {
                     reports_fsync = true;
                 }
             }
+            let has_answers = !self.served.out.is_empty();
             self.served
                 .committed(&worker.plane.borrow(), merged, synced);
-            if reports_fsync && self.served.may_hold_ack {
-                // `commit` has sent all earlier output. The ticker ends the hold if the fsync is slow.
-                self.wire.hold(&mut self.served.out);
-                worker.start_ticker();
+            match self.served.ack_hold {
+                AckHold::UntilHurried if !has_answers => self.wire.hold(&mut self.served.out),
+                AckHold::UntilFsync if reports_fsync => {
+                    // `commit` has sent all earlier output. The ticker ends the hold if the fsync is slow.
+                    self.wire.hold(&mut self.served.out);
+                    worker.start_ticker();
+                }
+                _ => {}
             }
-            if worker.plane.borrow().has_long_links() {
-                // This copy may complete the write of a client of this worker.
-                worker.plane.borrow_mut().wake_concerned();
-            }
+            self.served.answer_early(&mut worker.plane.borrow_mut());
         }
+        // An early answer can also arrive after its operations were acknowledged.
+        self.served.answer_early(&mut worker.plane.borrow_mut());
         self.wire.send(&mut self.served.out);
+        if std::mem::take(&mut self.served.is_hurried) {
+            self.wire.release();
+        }
         Ok(())
     }
 

@@ -34,6 +34,9 @@ pub(super) struct Deferred {
 impl Pipeline {
     /// Commits the writes. If that fails, errors replace their replies, because their outcome is unknown.
     pub(crate) async fn commit(&mut self, session: &mut Session) {
+        if !self.pending.is_empty() {
+            self.worker.pair(|plane| plane.pair(&self.pending));
+        }
         let is_durable =
             !std::mem::take(&mut self.has_used_strong) || Box::pin(self.worker.persist_all()).await;
         if self.uncommitted.is_empty() {

@@ -170,8 +170,7 @@ impl Wire {
 
     /// Writes the bytes that are held.
     pub(crate) fn release(&self) {
-        self.is_prefix_due.set(true);
-        self.send(&mut Vec::new());
+        self.send(&mut self.prefix.take());
     }
 
     /// Writes what the socket takes, and keeps the rest: `bytes` is empty afterwards.

@@ -1,0 +1,284 @@
+//! Completes a write between two nodes. With W = 2, a reply needs the seat and one replica, its *partner*. All other
+//! frames of the write are *unawaited*, and wait for company.
+//!
+//! ```text
+//!   the client is at          at once                                   later
+//!   another owner             command; copy with early answer           third copy, both acks, answer
+//!   the seat                  copy to the partner; its ack              third copy, its ack
+//!   a node without a copy     command; the same two; answer             the same
+//! ```
+//!
+//! The seat marks a group as unawaited, and the replica then holds its acknowledgement. The seat holds the copies too,
+//! unless that replica serves reads. Any other output of a connection takes what is held along. The seat *hurries* its
+//! replicas at each tick, and at once if a partner objects, fails or is late. So only the time of frames changes, and
+//! no rule of safety relies on this file.
+
+use super::codec::pairing::{Offer, Patience};
+use super::early_replies::answerable;
+use super::link::Link;
+use super::pipeline::{Item, Waits};
+use super::quorum::write::Copies;
+use super::{DataPlane, ForwardedRequest, PendingReplies};
+use crate::config::RepeatWrites;
+use crate::node::Node;
+use crate::node::replication::routing_table::NodeIndex;
+use crate::types::NodeId;
+use crate::types::threshold::Threshold;
+
+/// Frames wait only if they can expect company: after this many batches of writes, none longer than `GAP_US` apart.
+const STREAK: usize = 4;
+const GAP_US: u64 = 5_000;
+
+/// A longer batch needs few messages anyway, and gains from the faster of two replicas.
+const REQUESTS_MAX: usize = 64;
+
+/// A partner is late after this long, apart from its round trip. It is then chosen last for `AVOID_US`.
+const LATE_US: u64 = 500;
+const AVOID_US: u64 = 100_000;
+
+/// An entry node that has owed an acknowledgement for this long cannot answer its writes early.
+const SILENT_US: u64 = 10_000;
+
+/// How often a worker looks at the settings and counters that decide its own patience.
+const SAMPLE_US: u64 = 10_000;
+
+/// The replica whose copy completes the writes of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Partner {
+    /// All frames leave at once.
+    None,
+    /// The entry node, which answers its clients itself (`early_replies.rs`).
+    Entry,
+    /// A replica that acknowledges at once. The driver must call [`DataPlane::watch_partners`].
+    Replica,
+}
+
+/// What [`DataPlane::watch_partners`] has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watched {
+    Done,
+    Waiting,
+    /// The driver must hurry the other replicas.
+    Late,
+}
+
+/// One worker's state, as a seat and as a replica.
+#[derive(Debug, Default)]
+pub(super) struct Pairing {
+    /// What this node offers. With `Patience::None`, it pairs no write either.
+    patience: Patience,
+    sample_due_us: u64,
+    /// The number of batches in the current streak, and the time of the last.
+    streak: usize,
+    wrote_us: u64,
+    /// Writes are paired beyond this length of a streak.
+    streak_limit: usize,
+    /// Writes were paired since the last hurry.
+    pub(super) has_unawaited: bool,
+    /// The next flush hurries all replicas.
+    pub(super) is_hurried: bool,
+}
+
+impl Pairing {
+    /// Keeps this node's patience current.
+    #[inline]
+    pub(super) fn refresh(&mut self, node: &Node, now_us: u64) {
+        if now_us >= self.sample_due_us {
+            self.sample(node, now_us);
+        }
+    }
+
+    fn sample(&mut self, node: &Node, now_us: u64) {
+        self.sample_due_us = now_us + SAMPLE_US;
+        // Two fsyncs should run side by side, so no streak is long enough for a node that makes one for each group.
+        let never = usize::MAX;
+        let usual = if node.fsyncs_each_group() {
+            never
+        } else {
+            STREAK
+        };
+        self.streak_limit = Threshold::PairedStreak.limit(self.streak, usual);
+        // `crash` relies on a seat that sends before it logs.
+        let repeats = node.config.load().cluster.repeat_writes;
+        self.patience = if self.streak_limit == never || repeats == RepeatWrites::Crash {
+            Patience::None
+        } else {
+            Patience::Acks
+        };
+    }
+
+    /// Counts a batch of writes, and returns whether more are likely to follow soon.
+    fn is_busy(&mut self, now_us: u64) -> bool {
+        let is_close = now_us < std::mem::replace(&mut self.wrote_us, now_us) + GAP_US;
+        self.streak = if is_close { self.streak + 1 } else { 1 };
+        self.streak > self.streak_limit
+    }
+}
+
+/// The copies of a write that any one owner completes, in the order of its operations.
+fn pairable(item: &Item) -> impl Iterator<Item = &Copies> {
+    let copies = match &item.waits {
+        Waits::Written { copies, wanted } if (wanted.w, wanted.dw) == (2, 0) => copies.as_slice(),
+        _ => &[],
+    };
+    let all = copies.iter().rev();
+    all.filter(|it| it.fallbacks == 0 && it.shares.is_none())
+}
+
+impl DataPlane {
+    /// Pairs the writes of a batch that has just run. Its group must not have left.
+    #[inline]
+    pub(crate) fn pair(&mut self, pending: &PendingReplies) -> Partner {
+        if self.may_pair(pending) {
+            self.pair_with_replicas(pending)
+        } else {
+            Partner::None
+        }
+    }
+
+    /// Like [`Self::pair`], for all the requests that `peer` has forwarded together. With [`Partner::Entry`], the
+    /// driver must send the early answers after its commit.
+    pub(crate) fn pair_forwarded(
+        &mut self,
+        pending: &PendingReplies,
+        requests: &[ForwardedRequest],
+        peer: NodeId,
+    ) -> Partner {
+        if !self.may_pair(pending) {
+            return Partner::None;
+        }
+        // The batch is answered as a whole, so one other request would have to wait for the acknowledgements.
+        let entry = self.view.index_of(peer).filter(|entry| {
+            let origin = self.quick_origin(*entry);
+            let answerable = answerable(pending, requests, *entry);
+            answerable.filter(|it| Some(it.id.origin) == origin).count() == requests.len()
+        });
+        let Some(entry) = entry else {
+            return self.pair_with_replicas(pending);
+        };
+        for copies in pending.items.iter().flat_map(pairable) {
+            self.spare_all_but(None, copies);
+        }
+        self.link(entry).pace.await_commit();
+        self.pairing.has_unawaited = true;
+        Partner::Entry
+    }
+
+    #[inline]
+    fn may_pair(&mut self, pending: &PendingReplies) -> bool {
+        pending.items.len() <= REQUESTS_MAX
+            && pending.items.iter().flat_map(pairable).next().is_some()
+            && self.pairing.patience > Patience::None
+            && !self.has_long_links()
+            && self.pairing.is_busy(self.batch_us)
+    }
+
+    /// The origin of the requests that a peer would answer early and promptly.
+    fn quick_origin(&self, peer: NodeIndex) -> Option<u64> {
+        let link = self.link_of(peer).filter(|_| self.is_up(peer))?;
+        let Offer { patience, origin } = link.pace.offer;
+        let is_silent = self.is_overdue(peer, link, SILENT_US, self.batch_us);
+        origin.filter(|_| patience > Patience::None && !is_silent)
+    }
+
+    /// Whether a peer has owed an acknowledgement for so long, apart from its round trip.
+    fn is_overdue(&self, peer: NodeIndex, link: &Link, time_us: u64, now_us: u64) -> bool {
+        let sent_us = link.timer.oldest_us();
+        sent_us.is_some_and(|sent_us| now_us >= sent_us + time_us + self.round_trip_us(peer))
+    }
+
+    fn pair_with_replicas(&mut self, pending: &PendingReplies) -> Partner {
+        let mut has_spared = false;
+        for copies in pending.items.iter().flat_map(pairable) {
+            if let Some(partner) = self.choose_partner(copies) {
+                has_spared |= self.spare_all_but(Some(partner), copies);
+            }
+        }
+        self.pairing.has_unawaited |= has_spared;
+        if has_spared {
+            Partner::Replica
+        } else {
+            Partner::None
+        }
+    }
+
+    /// The quickest replica. Among equals, it prefers one that gets a message anyway.
+    fn choose_partner(&self, copies: &Copies) -> Option<NodeIndex> {
+        let ranked = copies.sent.iter().filter_map(|&(to, last)| {
+            let (link, known) = (self.link_of(to)?, self.view.node(to)?);
+            let (pace, first) = (&link.pace, last + 1 - u64::from(copies.count));
+            // The least rank wins, and `false` sorts first.
+            let rank = (
+                self.batch_us < pace.late_until_us,
+                known.read_rank(),
+                known.condition.timing.round_trip_ms,
+                !pace.is_urgent_before(first, link.last_sent()),
+                pace.offer.patience,
+                !link.has_unsent(),
+            );
+            self.is_up(to).then_some((rank, to))
+        });
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, to)| to)
+    }
+
+    /// Marks the copies as unawaited, except the partner's. Returns whether that counts for any.
+    fn spare_all_but(&mut self, partner: Option<NodeIndex>, copies: &Copies) -> bool {
+        let mut has_spared = false;
+        for &(to, last) in copies.sent.iter().filter(|it| Some(it.0) != partner) {
+            let link = self.link(to);
+            let (first, sent) = (last + 1 - u64::from(copies.count), link.last_sent());
+            has_spared |= link.pace.spare(first, last, sent);
+        }
+        has_spared
+    }
+
+    /// Looks for a partner that is late, and lets the next writes avoid it.
+    pub(crate) fn watch_partners(&mut self) -> Watched {
+        let (now_us, mut watched) = (self.node.mono_us(), Watched::Done);
+        for to in (1..self.links().len()).map(|index| NodeIndex(index as u16)) {
+            let link = self.link_of(to).filter(|_| self.pairing.has_unawaited);
+            let Some(link) = link.filter(|it| self.is_up(to) && it.timer.oldest_us().is_some())
+            else {
+                continue;
+            };
+            if self.is_overdue(to, link, LATE_US, now_us) {
+                self.link(to).pace.late_until_us = now_us + AVOID_US;
+                watched = Watched::Late;
+            } else if watched == Watched::Done {
+                watched = Watched::Waiting;
+            }
+        }
+        watched
+    }
+
+    /// Makes the next flush ask for all acknowledgements that are held. Returns whether there may be any.
+    pub(crate) fn hurry(&mut self) -> bool {
+        self.pairing.is_hurried |= std::mem::take(&mut self.pairing.has_unawaited);
+        self.pairing.is_hurried
+    }
+
+    /// At a replica: the terms that its acknowledgements state.
+    pub(super) fn offer_to(&self, peer: NodeId) -> Offer {
+        let link = self.view.index_of(peer).and_then(|to| self.link_of(to));
+        Offer {
+            patience: self.pairing.patience,
+            origin: link.and_then(|it| it.origin),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_writes_that_follow_each_other_closely_are_paired() {
+        let mut pairing = Pairing {
+            streak_limit: STREAK,
+            ..Pairing::default()
+        };
+        let mut is_busy = |step: u64| pairing.is_busy(1_000_000 + step * (GAP_US - 1));
+        let streaks = [0, 1, 2, 3, 4, 5, 7, 8].map(&mut is_busy);
+        assert_eq!(streaks.map(u8::from), [0, 0, 0, 0, 1, 1, 0, 0]);
+    }
+}

@@ -1,0 +1,162 @@
+//! Writes that complete between two nodes: their messages, and what a failed partner costs.
+
+use dynamo::config::Durability;
+use dynamo::env::clock::simulated_ms;
+use dynamo::env::net::simulated::{Delay, with};
+use dynamo::sim::{Cluster, Connection, Wrong, deployment, override_settings};
+use dynamo::types::planted::plant;
+
+use crate::scenarios::NOTICED_MS;
+
+/// The simulator's host of all clients.
+const CLIENT_HOST: u8 = 200;
+
+/// A counter, the client that increments it, and the nodes by their roles.
+struct Stream {
+    cluster: Cluster,
+    client: Connection,
+    count: u64,
+    /// The seat, the other two owners, and then the nodes without a copy.
+    nodes: Vec<u8>,
+}
+
+impl Stream {
+    /// Runs `body` on a network without delays. The client uses the node with this role.
+    fn run<T: 'static>(nodes: u8, role: usize, body: impl AsyncFnOnce(Stream) -> T + 'static) -> T {
+        override_settings(Some(|config| {
+            config.storage.durability = Durability::Everysec;
+            config.repair.interval_ms = 3_600_000;
+        }));
+        let outcome = deployment(nodes, 1, async move |cluster| {
+            let hosts = || (0..nodes).chain([CLIENT_HOST]);
+            for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from, to))) {
+                let (least_ms, more_ms) = (0, 0);
+                with(|it| it.set_delay(from, to, Some(Delay { least_ms, more_ms })));
+            }
+            cluster.wait_ms(NOTICED_MS).await;
+            let owners = cluster.owners("k");
+            let others = (0..nodes).filter(|it| !owners.contains(it));
+            let nodes: Vec<u8> = owners.iter().copied().chain(others).collect();
+            let mut stream = Self {
+                client: cluster.connect(nodes[role]),
+                cluster,
+                count: 0,
+                nodes,
+            };
+            stream.write(50).await;
+            body(stream).await
+        });
+        override_settings(None);
+        outcome
+    }
+
+    /// Increments the counter once a millisecond, and returns the longest wait.
+    async fn write(&mut self, writes: u64) -> u64 {
+        let mut longest_ms = 0;
+        for _ in 0..writes {
+            self.cluster.wait_ms(1).await;
+            let began = simulated_ms();
+            self.count += 1;
+            assert_eq!(
+                self.client.ask_all(&["INCR k"]).await,
+                [self.count.to_string()]
+            );
+            longest_ms = longest_ms.max(simulated_ms() - began);
+        }
+        longest_ms
+    }
+
+    /// The peer messages of a write, rounded down. The rest is what each tick sends.
+    async fn messages(&mut self) -> u64 {
+        const WRITES: u64 = 200;
+        let sends = || with(|it| it.trace()).1;
+        let before = sends();
+        self.write(WRITES).await;
+        // A request and its reply are not peer messages.
+        let messages = sends() - before - 2 * WRITES;
+        println!("{messages} messages for {WRITES} writes");
+        messages / WRITES
+    }
+
+    async fn set(&mut self, setting: &str) {
+        let command = format!("CONFIG SET {setting}");
+        for node in &self.nodes {
+            assert_eq!(self.cluster.ask(*node, &command).await, "OK");
+        }
+        self.write(50).await;
+    }
+}
+
+#[test]
+fn a_write_takes_three_messages_at_an_owner_and_five_elsewhere() {
+    for (role, paired, unpaired) in [(0, 3, 4), (1, 3, 6), (3, 5, 6)] {
+        Stream::run(4, role, async move |mut stream| {
+            assert_eq!(stream.messages().await, paired, "role {role}");
+            stream.set("cluster.repeat_writes crash").await;
+            assert_eq!(stream.messages().await, unpaired, "role {role}");
+            stream.set("cluster.repeat_writes safe").await;
+            stream.set("storage.durability always").await;
+            assert_eq!(stream.messages().await, unpaired, "role {role}");
+        });
+    }
+}
+
+#[test]
+fn a_failed_partner_delays_a_write_by_two_milliseconds_at_most() {
+    let faults: [fn(&Cluster, u8, u8); 5] = [
+        |cluster, _, partner| cluster.pause(partner),
+        |cluster, _, partner| cluster.kill(partner),
+        |cluster, _, partner| cluster.break_log(partner),
+        |cluster, seat, partner| cluster.deafen(partner, seat),
+        |cluster, seat, partner| cluster.slow(seat, partner, 8),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        // The client is at the seat, and either of the other owners may be the partner.
+        let longest_ms = [1, 2].map(|partner| {
+            Stream::run(3, 0, async move |mut stream| {
+                fault(&stream.cluster, stream.nodes[0], stream.nodes[partner]);
+                stream.write(300).await
+            })
+        });
+        assert!(
+            longest_ms.iter().all(|it| *it <= 2),
+            "fault {number}: {longest_ms:?}"
+        );
+    }
+}
+
+#[test]
+fn an_entry_node_without_a_clean_copy_waits_for_the_third_owner() {
+    let waited_ms = |wrong| {
+        plant(wrong);
+        let waited_ms = Stream::run(3, 1, async |mut stream| {
+            let [seat, entry, third] = stream.nodes[..] else {
+                unreachable!()
+            };
+            stream.cluster.slow(seat, third, 5);
+            stream.cluster.break_log(entry);
+            stream.write(1).await
+        });
+        plant(None);
+        waited_ms
+    };
+    assert!((5..=7).contains(&waited_ms(None)));
+    assert_eq!(waited_ms(Some(Wrong::EarlyAnswerIgnoresObjection)), 0);
+}
+
+/// Regression: on long links, the entry node counted its hint although an owner could still acknowledge.
+#[test]
+fn a_fallback_does_not_answer_from_its_hint() {
+    Stream::run(4, 3, async |mut stream| {
+        let [seat, owner, dead, fallback] = stream.nodes[..] else {
+            unreachable!()
+        };
+        stream.cluster.kill(dead);
+        stream.cluster.set_round_trip(seat, fallback, 20);
+        stream.cluster.set_round_trip(seat, owner, 100);
+        stream.cluster.wait_ms(10_000).await;
+        for _ in 0..3 {
+            assert!(stream.write(1).await >= 100);
+        }
+    });
+}
