@@ -42,6 +42,9 @@ const SILENT_US: u64 = 10_000;
 /// How often a worker looks at the settings and counters that decide its own patience.
 const SAMPLE_US: u64 = 10_000;
 
+/// A node counts as serving reads for this long after the last one.
+const READING_US: u64 = 2_000_000;
+
 /// The replica whose copy completes the writes of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Partner {
@@ -68,6 +71,9 @@ pub(super) struct Pairing {
     /// What this node offers. With `Patience::None`, it pairs no write either.
     patience: Patience,
     sample_due_us: u64,
+    /// The node's count of read commands at the last sample.
+    reads: u64,
+    reading_until_us: u64,
     /// The number of batches in the current streak, and the time of the last.
     streak: usize,
     wrote_us: u64,
@@ -90,6 +96,10 @@ impl Pairing {
 
     fn sample(&mut self, node: &Node, now_us: u64) {
         self.sample_due_us = now_us + SAMPLE_US;
+        let reads = node.stats.sum(|worker| &worker.ran_reads);
+        if std::mem::replace(&mut self.reads, reads) != reads {
+            self.note_read(now_us);
+        }
         // Two fsyncs should run side by side, so no streak is long enough for a node that makes one for each group.
         let never = usize::MAX;
         let usual = if node.fsyncs_each_group() {
@@ -102,9 +112,17 @@ impl Pairing {
         let repeats = node.config.load().cluster.repeat_writes;
         self.patience = if self.streak_limit == never || repeats == RepeatWrites::Crash {
             Patience::None
-        } else {
+        } else if now_us < self.reading_until_us {
             Patience::Acks
+        } else {
+            Patience::Copies
         };
+    }
+
+    /// Notes that a read has used this node's copy. A late copy would cost such a read a round trip.
+    #[inline]
+    pub(super) fn note_read(&mut self, now_us: u64) {
+        self.reading_until_us = now_us + READING_US;
     }
 
     /// Counts a batch of writes, and returns whether more are likely to follow soon.

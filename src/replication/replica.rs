@@ -180,6 +180,7 @@ impl Served {
             // answer it asks other nodes, and learns the new layout meanwhile.
             FrameKind::READ if self.has_retired_layout => {}
             FrameKind::READ => {
+                plane.pairing.note_read(plane.batch_us);
                 if plane.has_strong {
                     node.transactions.note_replica_use(plane.batch_us / 1_000);
                 }

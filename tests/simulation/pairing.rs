@@ -78,6 +78,12 @@ impl Stream {
         messages / WRITES
     }
 
+    /// Whether an owner has the last write. Asking it makes it a node that serves reads.
+    async fn is_current(&self, role: usize) -> bool {
+        let versions = self.cluster.versions(self.nodes[role], "k", true).await;
+        versions.0 == [self.count.to_string()]
+    }
+
     async fn set(&mut self, setting: &str) {
         let command = format!("CONFIG SET {setting}");
         for node in &self.nodes {
@@ -88,8 +94,8 @@ impl Stream {
 }
 
 #[test]
-fn a_write_takes_three_messages_at_an_owner_and_five_elsewhere() {
-    for (role, paired, unpaired) in [(0, 3, 4), (1, 3, 6), (3, 5, 6)] {
+fn a_write_takes_two_messages_at_an_owner_and_four_elsewhere() {
+    for (role, paired, unpaired) in [(0, 2, 4), (1, 2, 6), (3, 4, 6)] {
         Stream::run(4, role, async move |mut stream| {
             assert_eq!(stream.messages().await, paired, "role {role}");
             stream.set("cluster.repeat_writes crash").await;
@@ -97,6 +103,47 @@ fn a_write_takes_three_messages_at_an_owner_and_five_elsewhere() {
             stream.set("cluster.repeat_writes safe").await;
             stream.set("storage.durability always").await;
             assert_eq!(stream.messages().await, unpaired, "role {role}");
+        });
+    }
+}
+
+#[test]
+fn the_third_owner_gets_its_copies_at_the_tick_or_at_once_if_it_serves_reads() {
+    Stream::run(3, 1, async |mut stream| {
+        stream.cluster.wait_ms(12).await;
+        assert!(stream.is_current(2).await);
+        stream.write(30).await;
+        for _ in 0..20 {
+            stream.write(1).await;
+            assert!(stream.is_current(2).await);
+        }
+        assert_eq!(stream.messages().await, 3);
+        stream.write(2_000).await;
+        assert_eq!(stream.messages().await, 2);
+    });
+}
+
+#[test]
+fn lone_long_or_large_writes_reach_the_third_owner_at_once() {
+    let large = format!("SET {{k}}large {}", "x".repeat(40 << 10));
+    for (pause_ms, before, is_at_once) in [
+        (0, vec![], false),
+        (20, vec![], true),
+        (0, vec!["SET {k}other v".to_owned(); 63], false),
+        (0, vec!["SET {k}other v".to_owned(); 64], true),
+        (0, vec![large], true),
+    ] {
+        Stream::run(3, 1, async move |mut stream| {
+            stream.cluster.wait_ms(pause_ms).await;
+            let commands: Vec<&str> = before.iter().map(|it| &**it).chain(["INCR k"]).collect();
+            stream.client.ask_all(&commands).await;
+            stream.count += 1;
+            assert_eq!(
+                stream.is_current(2).await,
+                is_at_once,
+                "{} commands",
+                commands.len()
+            );
         });
     }
 }
