@@ -188,6 +188,8 @@ impl DataPlane {
             && pending.items.iter().flat_map(pairable).next().is_some()
             && self.pairing.patience > Patience::None
             && !self.has_long_links()
+            // With sites, WAIT polls for the copies and hurries no node.
+            && !self.view.has_sites()
             && self.pairing.is_busy(self.batch_us)
     }
 

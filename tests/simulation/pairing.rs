@@ -3,6 +3,8 @@
 use dynamo::config::Durability;
 use dynamo::env::clock::simulated_ms;
 use dynamo::env::net::simulated::{Delay, with};
+use dynamo::sim::network_faults::{Kind, NetworkFault};
+use dynamo::sim::plan::Fault;
 use dynamo::sim::{Cluster, Connection, Wrong, deployment, override_settings};
 use dynamo::types::planted::plant;
 
@@ -189,6 +191,38 @@ fn an_entry_node_without_a_clean_copy_waits_for_the_third_owner() {
     };
     assert!((5..=7).contains(&waited_ms(None)));
     assert_eq!(waited_ms(Some(Wrong::EarlyAnswerIgnoresObjection)), 0);
+}
+
+#[test]
+fn an_entry_node_that_gets_no_copies_waits_for_two_ticks_at_most() {
+    // One of the seat's two connections to that node carries the copies.
+    let delays = [0, 1].map(|connection| {
+        Stream::run(3, 1, async move |mut stream| {
+            stream.cluster.strike(&Fault::Network(NetworkFault {
+                node: stream.nodes[1],
+                peer: Some(stream.nodes[0]),
+                kind: Kind::DeadConnection(connection),
+            }));
+            let mut waited_ms = 0;
+            for _ in 0..200 {
+                waited_ms += stream.write(1).await;
+            }
+            waited_ms
+        })
+    });
+    assert!((1..=22).contains(&(delays[0] + delays[1])), "{delays:?}");
+}
+
+#[test]
+fn wait_does_not_wait_for_the_tick() {
+    Stream::run(3, 1, async |mut stream| {
+        for _ in 0..10 {
+            stream.write(7).await;
+            let began = simulated_ms();
+            assert_eq!(stream.client.ask_all(&["WAIT 2 0"]).await, ["2"]);
+            assert!(simulated_ms() - began <= 4);
+        }
+    });
 }
 
 /// Regression: on long links, the entry node counted its hint although an owner could still acknowledge.
