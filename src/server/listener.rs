@@ -327,6 +327,7 @@ fn start_worker(
             .expect("a worker's runtime can be built where the main one could");
         tokio::task::LocalSet::new().block_on(&runtime, async move {
             spread.begin(number);
+            crate::store::blocking::mark_worker();
             begin_worker(number, spread.script_workers().contains(&number));
             if spread.is_large(number) {
                 task::stand_back(task::Share::Tenth);

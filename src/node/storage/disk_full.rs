@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::DiskEngine;
-use crate::store::log::LogError;
+use crate::store::log::{LogError, Synced};
 use crate::store::tree::TreeError;
 use crate::types::Hlc;
 use crate::version::lease_above;
@@ -68,8 +68,7 @@ impl DiskEngine {
         // This lock is held to the end, so that no later time of a peer is noted after the new lease is chosen.
         let unleased = self.stall.unleased.lock();
         let syncing = self.syncing.lock();
-        let resumed = self.writer.lock().log.resume();
-        let synced = resumed.and_then(|handle| handle.sync());
+        let synced = self.write_backlog();
         drop(syncing);
         // Wake the waiters even without progress (sequence 0), because a worker may have found the fsync lock taken.
         self.publish_synced(synced.as_ref().map_or(0, |synced| synced.sequence));
@@ -95,6 +94,17 @@ impl DiskEngine {
             tracing::info!("the disk has room again: the commit log has caught up");
         }
         Ok(())
+    }
+
+    /// Writes and fsyncs what a full disk has refused. The caller holds `syncing`.
+    fn write_backlog(&self) -> Result<Synced, LogError> {
+        loop {
+            let turn = self.writer.lock().log.resuming_turn()?;
+            let Some(turn) = turn else { break };
+            self.take_turn(turn)?;
+        }
+        let handle = self.writer.lock().log.sync_handle();
+        handle.sync()
     }
 
     /// Makes everything appended so far durable, waiting for room if necessary. For the flusher.

@@ -77,6 +77,7 @@ use crate::config::Durability;
 use crate::env::Clock;
 use crate::env::progress::Progress;
 use crate::protocol::disk_limit::Admission;
+use crate::store::blocking::BriefMutex;
 use crate::store::disk::NodeDisk;
 use crate::store::high_water::HighWater;
 use crate::store::lock::DirectoryLock;
@@ -121,7 +122,11 @@ pub struct DiskEngine {
     keyspace: Arc<Keyspace>,
     clock: Clock,
     durability: Mutex<Durability>,
-    writer: Mutex<Writer>,
+    writer: BriefMutex<Writer>,
+    /// The sequence number up to which the log is in its files. Each turn to write them raises it, even by nothing.
+    written: Progress,
+    /// The same signal for threads, which wait with the lock of `writer`.
+    turn_ended: Condvar,
     /// The partitions whose counts in `writer` may be wrong. It changes under the lock of `writer`.
     counts_in_doubt: Mutex<BTreeSet<PartitionId>>,
     /// The size of the log, readable without the lock of `writer`.
@@ -176,8 +181,8 @@ pub struct DiskEngine {
     appended: AtomicU64,
     /// The sequence number up to which the log is fsynced, or `FAILED`. It never falls.
     synced: Progress,
-    /// Held during a segment rotation, and while a large group is appended in pieces.
-    rotating: Mutex<()>,
+    /// Held during a segment rotation until the seal, and while a large group is appended in pieces. Workers await it.
+    rotating: tokio::sync::Mutex<()>,
     /// Held by the one thread that fsyncs the log. This lock is taken before `writer`.
     syncing: Mutex<()>,
     /// An fsync was requested from the sync thread, which waits on `sync_signal`.

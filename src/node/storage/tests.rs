@@ -31,6 +31,7 @@ mod salvage;
 mod sweep;
 mod sweep_races;
 mod trimmed;
+mod turns;
 mod unreadable;
 
 pub(crate) use unreadable::with_bad_keys;
@@ -443,7 +444,7 @@ fn writes_do_not_wait_for_a_failed_flusher() {
     store.stop();
 }
 
-/// The log's lock is held during disk writes, so status requests must not need it.
+/// Status requests must not compete with commits for the log's lock.
 #[test]
 fn a_report_does_not_take_the_log_lock() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -1,90 +1,175 @@
-//! Buffers the commit log's writes while the disk is full. `Log` queues them here, and `Log::resume` writes them.
+//! The bytes that the commit log has accepted and not written yet, and the *turn* in which a thread writes them.
 //!
-//! Unlike a failed fsync, a write to a full disk leaves a known state: the file ends with a prefix of the bytes. The
-//! rest waits here, and every later append queues behind it. The files therefore always hold a prefix of the log, and a
-//! crash leaves an ordinary torn tail.
+//! One thread at a time has the turn. It writes all that is queued, without the log's lock, while later appends queue
+//! behind it. The turn that ends a sealed segment also fsyncs it, so the next segment gets no byte before that. The
+//! files therefore always hold a prefix of the log, and a crash leaves an ordinary torn tail.
+//!
+//! Unlike a failed fsync, a write to a full disk leaves a known state: the file ends with a prefix of the bytes. They
+//! return to the queue, and a later turn writes the rest.
 
-use std::collections::VecDeque;
 use std::io;
 
+use super::LogError;
 use super::scan::segment_name;
-use super::sync::Synced;
-use crate::store::disk::{Disk, DiskFile};
+use super::sync::{Failure, SyncHandle, Synced};
+use crate::store::blocking::assert_no_brief_lock;
+use crate::store::disk::{Disk, DiskFile, is_out_of_room};
 
-/// The node refuses writes while there is a backlog, so it holds little more than the groups that were in flight.
-/// Beyond this size the log fails.
+/// Each worker waits for its group, and the node refuses writes while the disk is full. So the queue holds little more
+/// than the groups that are in flight. Beyond this size the log fails.
 const BYTES_MAX: usize = 1 << 30;
 
-/// The unwritten end of the log, oldest segment first.
+/// A buffer up to this size is used again, so that ordinary groups allocate nothing.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// The unwritten end of the log.
 pub(super) struct Backlog<F> {
-    tails: VecDeque<Tail<F>>,
-    /// The last group that is entirely in the files.
+    /// The end of the previous segment and its last group, until that segment is durable.
+    sealed: Option<(Tail<F>, Synced)>,
+    current: Tail<F>,
+    /// An empty buffer, which a turn leaves in place of the one that it takes. `None` during a turn.
+    spare: Option<Vec<u8>>,
+    /// The last group that is entirely in the files. A segment counts once it has its header.
     pub(super) written: Synced,
+    /// The disk has refused a turn, and later ones have not caught up.
+    pub(super) is_full: bool,
 }
 
 /// The unwritten end of one segment.
 struct Tail<F> {
     file: F,
-    segment: u64,
-    /// Where `bytes` belong in the file. Some of them may be there already.
+    /// The length of the file after the last complete turn.
     offset: u64,
     bytes: Vec<u8>,
 }
 
+/// The right to write to the log's files. Call [`Turn::write`] without the log's lock, and `Log::end_turn` with it.
+#[must_use]
+pub(crate) struct Turn<'p, F: DiskFile> {
+    /// The file, and the log's position after this turn.
+    end: SyncHandle<F>,
+    bytes: Vec<u8>,
+    /// Follows `bytes`. The thread that finds the turn free need not copy its group.
+    payload: &'p [u8],
+    ends_segment: bool,
+}
+
+impl<F: DiskFile> Turn<'_, F> {
+    pub(crate) fn write(&self) -> Result<(), LogError> {
+        assert_no_brief_lock();
+        let Synced { segment, sequence } = self.end.synced;
+        match self.end.file.append([&self.bytes, self.payload]) {
+            Ok(()) if self.ends_segment => self.end.sync().map(drop),
+            Ok(()) => Ok(()),
+            Err(error) if is_out_of_room(&error) => Err(LogError::Full(sequence)),
+            Err(error) => (self.end.failure).fail("append to", &segment_name(segment), &error),
+        }
+    }
+}
+
 impl<F: DiskFile> Backlog<F> {
-    pub(super) fn after(written: Synced) -> Self {
-        let tails = VecDeque::new();
-        Self { tails, written }
+    /// An empty backlog after a file of this length.
+    pub(super) fn after(file: F, offset: u64, written: Synced) -> Self {
+        let bytes = Vec::new();
+        Self {
+            sealed: None,
+            current: Tail {
+                file,
+                offset,
+                bytes,
+            },
+            spare: Some(Vec::new()),
+            written,
+            is_full: false,
+        }
     }
 
-    /// Queues bytes that belong at `offset` of a segment, directly after those queued before.
-    pub(super) fn push(
-        &mut self,
-        file: &F,
-        segment: u64,
-        offset: u64,
-        parts: [&[u8]; 2],
-    ) -> io::Result<()> {
-        let queued: usize = self.tails.iter().map(|tail| tail.bytes.len()).sum();
-        if queued > BYTES_MAX {
-            return Err(io::Error::other("too much data waits for a full disk"));
-        }
-        match self.tails.back_mut() {
-            Some(tail) if tail.segment == segment => {
-                for part in parts {
-                    tail.bytes.extend_from_slice(part);
-                }
-            }
-            _ => self.tails.push_back(Tail {
-                file: file.clone(),
-                segment,
-                offset,
-                bytes: parts.concat(),
-            }),
+    pub(super) fn check_size(&self) -> io::Result<()> {
+        if self.current.bytes.len() > BYTES_MAX {
+            return Err(io::Error::other("too much data waits for the disk"));
         }
         Ok(())
     }
 
-    /// The segment file that the written part of the log ends in.
-    pub(super) fn file(&self) -> Option<&F> {
-        self.tails.front().map(|tail| &tail.file)
+    /// The queue of the segment in use.
+    pub(super) fn bytes(&mut self) -> &mut Vec<u8> {
+        &mut self.current.bytes
     }
 
-    /// Writes everything. After an error for lack of room, the next call continues where this one stopped.
-    pub(super) fn write<D: Disk<File = F>>(&mut self, disk: &D) -> io::Result<()> {
-        while let Some(tail) = self.tails.front() {
-            let length = disk.length(&segment_name(tail.segment))?;
-            let done = length.checked_sub(tail.offset);
-            let rest = done.and_then(|done| tail.bytes.get(done as usize..));
-            let rest = rest.ok_or_else(|| io::Error::other("its length has changed"))?;
-            tail.file.append([rest, &[]])?;
-            // A sealed segment is durable before the next one gets a byte. The error is wrapped so that it never
-            // counts as lack of room: an fsync must not be retried.
-            if self.tails.len() > 1 {
-                tail.file.sync().map_err(io::Error::other)?;
-            }
-            self.tails.pop_front();
+    /// Ends the segment in use at the group `last`, and queues the header of the next.
+    pub(super) fn begin_segment(&mut self, last: Synced, file: F, header: Vec<u8>) {
+        assert!(self.sealed.is_none(), "one rotation at a time");
+        let next = Tail {
+            file,
+            offset: 0,
+            bytes: header,
+        };
+        self.sealed = Some((std::mem::replace(&mut self.current, next), last));
+    }
+
+    /// The file that the next turn writes. All earlier ones are durable.
+    pub(super) fn file(&self) -> &F {
+        &self.sealed.as_ref().map_or(&self.current, |it| &it.0).file
+    }
+
+    fn oldest(&mut self) -> &mut Tail<F> {
+        (self.sealed.as_mut()).map_or(&mut self.current, |it| &mut it.0)
+    }
+
+    /// Whether the next turn fsyncs.
+    pub(super) fn ends_segment(&self) -> bool {
+        self.sealed.is_some()
+    }
+
+    /// Takes the turn, if it is free. It writes the queue of the oldest segment, and then `payload`. `last` is the log's
+    /// last group.
+    pub(super) fn turn<'p>(
+        &mut self,
+        last: Synced,
+        payload: &'p [u8],
+        failure: &Failure,
+    ) -> Option<Turn<'p, F>> {
+        let spare = self.spare.take()?;
+        Some(Turn {
+            end: SyncHandle {
+                file: self.file().clone(),
+                synced: self.sealed.as_ref().map_or(last, |it| it.1),
+                failure: failure.clone(),
+            },
+            bytes: std::mem::replace(&mut self.oldest().bytes, spare),
+            payload,
+            ends_segment: self.ends_segment(),
+        })
+    }
+
+    /// Frees the turn. If it has not succeeded, its bytes return to the front of the queue.
+    pub(super) fn end_turn(&mut self, turn: Turn<'_, F>, result: &Result<(), LogError>) {
+        let (mut bytes, tail) = (turn.bytes, self.oldest());
+        if result.is_ok() {
+            tail.offset += (bytes.len() + turn.payload.len()) as u64;
+            self.written = turn.end.synced;
+            self.sealed.take_if(|_| turn.ends_segment);
+            self.is_full &= self.sealed.is_some() || !self.current.bytes.is_empty();
+        } else {
+            bytes.extend_from_slice(turn.payload);
+            bytes.extend_from_slice(&tail.bytes);
+            std::mem::swap(&mut bytes, &mut tail.bytes);
+            self.is_full = matches!(result, Err(LogError::Full(_)));
         }
+        bytes.clear();
+        let is_kept = bytes.capacity() <= KEPT_BYTES;
+        self.spare = Some(if is_kept { bytes } else { Vec::new() });
+    }
+
+    /// Drops the bytes that a refused turn has written before the disk was full.
+    pub(super) fn skip_written(&mut self, disk: &impl Disk, in_use: u64) -> io::Result<()> {
+        let length = disk.length(&segment_name(in_use - u64::from(self.ends_segment())))?;
+        let tail = self.oldest();
+        let done = length.checked_sub(tail.offset).map(|it| it as usize);
+        let done = done.filter(|it| *it <= tail.bytes.len());
+        let done = done.ok_or_else(|| io::Error::other("its length has changed"))?;
+        tail.bytes.drain(..done);
+        tail.offset = length;
         Ok(())
     }
 }

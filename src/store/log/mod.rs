@@ -1,4 +1,4 @@
-//! The commit log: append-only segments of commit groups. Each group has one checksum and takes one write call.
+//! The commit log: append-only segments of commit groups. Each group has one checksum.
 //!
 //! A write reaches the log before it is acknowledged, and the LSM tree later. Groups hold resulting state rather than
 //! operations, so replay is idempotent. Sequence numbers are consecutive across segments.
@@ -33,6 +33,7 @@ use std::io;
 use super::high_water::Mark;
 use crate::types::WallMs;
 
+pub(crate) use backlog::Turn;
 pub use entry::{
     APPEARED, Body, DeltaRef, Entries, EntryKind, EntryRef, MalformedEntry, VANISHED, append_delta,
     append_opaque, append_record, append_record_head, append_record_parts, append_record_with,
@@ -48,6 +49,7 @@ pub use saved::{SavedRef, about, append_about, append_saved};
 pub use scan::{replay, segment_name};
 pub use sync::{Extent, Prepared, Rotation, Spent, SyncHandle, Synced};
 pub use writer::Log;
+pub(crate) use writer::Next;
 
 /// How a log is opened.
 #[derive(Clone, Copy, Debug)]

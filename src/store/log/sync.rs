@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::LogError;
 use super::scan::segment_name;
+use crate::store::blocking::assert_no_brief_lock;
 use crate::store::disk::{Disk, DiskFile};
 
 /// A position in the log, which covers all groups up to a sequence number.
@@ -21,7 +22,7 @@ pub struct Synced {
 #[derive(Clone, Default)]
 pub(super) struct Failure(pub(super) Arc<OnceLock<String>>);
 
-/// The log's disk usage. It is readable without the log's lock, which is held during disk writes.
+/// The log's disk usage. It is readable without the log's lock.
 #[derive(Debug, Default)]
 pub struct Extent {
     segments: AtomicU64,
@@ -62,14 +63,14 @@ pub struct SyncHandle<F: DiskFile> {
 pub struct Rotation<D: Disk> {
     pub(super) disk: D,
     pub(super) sync: SyncHandle<D::File>,
-    pub(super) turn: Arc<()>,
+    pub(super) token: Arc<()>,
 }
 
 /// A rotation whose slow half is done.
 pub struct Prepared<D: Disk> {
     pub(super) file: D::File,
     pub(super) segment: u64,
-    pub(super) _turn: Arc<()>,
+    pub(super) _token: Arc<()>,
 }
 
 /// A flushed segment that can be deleted.
@@ -81,6 +82,7 @@ pub struct Spent<D: Disk> {
 impl<D: Disk> Spent<D> {
     /// Deletes the file. That can take several tenths of a second, so do not hold the log's lock.
     pub fn unlink(&self) -> Result<(), LogError> {
+        assert_no_brief_lock();
         match self.disk.unlink(&segment_name(self.number)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
@@ -111,6 +113,7 @@ impl<F: DiskFile> SyncHandle<F> {
     /// Fsyncs the groups that were appended before the handle was taken, and returns their position. An error fails the
     /// log.
     pub fn sync(&self) -> Result<Synced, LogError> {
+        assert_no_brief_lock();
         self.failure.check()?;
         match self.file.sync() {
             Ok(()) => Ok(self.synced),
@@ -122,7 +125,7 @@ impl<F: DiskFile> SyncHandle<F> {
 }
 
 impl<D: Disk> Rotation<D> {
-    /// Syncs the full segment, so that little is left to sync under the lock, and durably creates the next file.
+    /// Syncs the full segment, so that little is left to sync while commits wait, and durably creates the next file.
     /// Appends to the full segment continue meanwhile.
     ///
     /// If the file cannot be created, for example for lack of descriptors, this returns [`LogError::Io`]. Appends then
@@ -135,7 +138,7 @@ impl<D: Disk> Rotation<D> {
             Ok(file) => Ok(Prepared {
                 file,
                 segment,
-                _turn: self.turn,
+                _token: self.token,
             }),
             // Another process created the file, or an earlier attempt failed to make its name durable.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

@@ -5,10 +5,13 @@ use crate::store::disk::simulated::{Fault, Operation, SimDisk, Survival};
 use crate::store::disk::{Disk, RealDisk};
 use crate::types::{Database, PartitionId, Token};
 
+use full::recovered;
+
 mod damage;
 mod fixture;
 mod full;
 mod salvage;
+mod turns;
 
 /// A small log, so that a few groups fill a segment.
 pub(super) fn config() -> LogConfig {

@@ -4,13 +4,13 @@
 //! files, its *segments*. Only the last one is open. A *rotation* ends it with a *seal*, which lets recovery tell a
 //! complete segment from a truncated one, and begins the next.
 //!
-//! An I/O error fails the log for good (invariant 3). A full disk does not: the bytes wait in a *backlog*,
-//! unacknowledged, until [`Log::resume`] has written them.
+//! Appended bytes wait in a *backlog* until a thread takes its *turn* to write them. An I/O error fails the log for good
+//! (invariant 3). A full disk does not: the bytes stay there, unacknowledged, until [`Log::resume`] has written them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Turn};
 use super::format::{
     Chain, GroupKind, HEADER_BYTES, MAX_GROUP_BYTES, Seal, SegmentHeader, group_header,
 };
@@ -18,19 +18,19 @@ use super::recovery::{Examination, Recovery, examine};
 use super::scan::{End, segment_name};
 use super::sync::{Extent, Failure, Prepared, Rotation, Spent, SyncHandle, Synced};
 use super::{LogConfig, LogError};
-use crate::store::disk::{Disk, DiskFile, is_out_of_room};
+use crate::store::disk::{Disk, DiskFile};
 use crate::types::WallMs;
 
-/// The commit log, open for writing. Its owner guards it with one lock. Fsyncs can run outside that lock
-/// ([`Log::sync_handle`], [`Log::rotation`]).
+/// The commit log, open for writing. A node guards it with one lock, and does all I/O outside that lock: in turns, and
+/// with [`Log::sync_handle`] and [`Log::rotation`]. The public methods that write take their turn themselves.
 pub struct Log<D: Disk> {
     disk: D,
     config: LogConfig,
     /// Set by the first I/O error, here or in a [`SyncHandle`], and never cleared.
     failure: Failure,
-    current: Current<D::File>,
-    /// The bytes that a full disk has refused. All other fields count them as appended.
-    backlog: Option<Backlog<D::File>>,
+    current: Current,
+    /// The bytes that are not written yet. All other fields count them as appended.
+    backlog: Backlog<D::File>,
     /// The number of the next group. It is at least 1, and continues across segments.
     next_sequence: u64,
     last_time: WallMs,
@@ -39,14 +39,24 @@ pub struct Log<D: Disk> {
     /// The totals of `sealed` and `current`, for readers without the lock.
     extent: Arc<Extent>,
     /// A token that allows one rotation at a time: a rotation in progress holds a second reference.
-    turn: Arc<()>,
+    rotation: Arc<()>,
     /// A buffer for the header of a group.
     head: Vec<u8>,
 }
 
+/// What a thread must do so that its group gets written.
+pub(crate) enum Next<F: DiskFile> {
+    Done,
+    Write(Turn<'static, F>),
+    /// Ask again after another thread's turn.
+    Wait,
+}
+
+/// The sequence number of a group, and the turn that writes it if that was free.
+type Submitted<'p, F> = (u64, Option<Turn<'p, F>>);
+
 /// The segment in use.
-struct Current<F> {
-    file: F,
+struct Current {
     header: SegmentHeader,
     groups: u64,
     entries: u64,
@@ -56,15 +66,9 @@ struct Current<F> {
     chain: Chain,
 }
 
-impl<F> Current<F> {
+impl Current {
     /// An empty segment. The caller writes its header.
-    fn new(
-        config: &LogConfig,
-        file: F,
-        segment: u64,
-        first_sequence: u64,
-        created: WallMs,
-    ) -> Self {
+    fn new(config: &LogConfig, segment: u64, first_sequence: u64, created: WallMs) -> Self {
         let header = SegmentHeader {
             salt: config.salt,
             segment,
@@ -72,7 +76,6 @@ impl<F> Current<F> {
             created,
         };
         Self {
-            file,
             header,
             groups: 0,
             entries: 0,
@@ -117,30 +120,35 @@ impl<D: Disk> Log<D> {
                 open = Some((number, length, scan));
             }
         }
-        let current = if let (Some((number, length, scan)), Some(header)) = (open, last_header) {
-            let name = segment_name(number);
-            let good = scan.good as u64;
-            if good < length {
-                disk.truncate(&name, good)?;
-            }
-            let file = disk.open(&name)?;
-            Current {
-                file,
-                header,
-                groups: scan.groups,
-                entries: scan.entries,
-                length: good,
-                chain: scan.chain,
-            }
-        } else {
-            let segment = last.saturating_add(1); // `create` fails if the name exists
-            let file = disk.create(&segment_name(segment))?;
-            let current = Current::new(&config, file, segment, next_sequence, config.now);
-            current.file.append([&current.header.encode(), &[]])?;
-            current
-        };
+        let (current, file) =
+            if let (Some((number, length, scan)), Some(header)) = (open, last_header) {
+                let name = segment_name(number);
+                let good = scan.good as u64;
+                if good < length {
+                    disk.truncate(&name, good)?;
+                }
+                let file = disk.open(&name)?;
+                let current = Current {
+                    header,
+                    groups: scan.groups,
+                    entries: scan.entries,
+                    length: good,
+                    chain: scan.chain,
+                };
+                (current, file)
+            } else {
+                let segment = last.saturating_add(1); // `create` fails if the name exists
+                let file = disk.create(&segment_name(segment))?;
+                let current = Current::new(&config, segment, next_sequence, config.now);
+                file.append([&current.header.encode(), &[]])?;
+                (current, file)
+            };
         // Recovered data may still be only in the page cache. Make it durable before serving it.
-        current.file.sync()?;
+        file.sync()?;
+        let written = Synced {
+            segment: current.header.segment,
+            sequence: next_sequence - 1,
+        };
         let extent = Extent::default();
         let sealed_bytes: u64 = sealed.iter().map(|(_, length)| length).sum();
         extent.grow(sealed.len() as u64 + 1, sealed_bytes + current.length);
@@ -148,13 +156,13 @@ impl<D: Disk> Log<D> {
             disk,
             config,
             failure: Failure::default(),
+            backlog: Backlog::after(file, current.length, written),
             current,
-            backlog: None,
             next_sequence,
             last_time: found.recovery.last_good_time,
             sealed,
             extent: Arc::new(extent),
-            turn: Arc::default(),
+            rotation: Arc::default(),
             head: Vec::new(),
         })
     }
@@ -167,8 +175,22 @@ impl<D: Disk> Log<D> {
         count: u32,
         payload: &[u8],
     ) -> Result<u64, LogError> {
+        let (sequence, turn) = self.submit(now, count, payload)?;
+        match turn {
+            Some(turn) => self.take_turn(turn).map(|()| sequence),
+            None => Err(LogError::Full(sequence)),
+        }
+    }
+
+    /// Gives a group its place in the log, without I/O. It is queued unless the caller gets the turn.
+    pub(crate) fn submit<'p>(
+        &mut self,
+        now: WallMs,
+        count: u32,
+        payload: &'p [u8],
+    ) -> Result<Submitted<'p, D::File>, LogError> {
         let sequence = self.next_sequence;
-        self.append(GroupKind::Data, sequence, now, count, payload)?;
+        self.queue_header(GroupKind::Data, sequence, now, count, payload)?;
         self.next_sequence += 1;
         self.current.groups += 1;
         self.current.entries += u64::from(count);
@@ -177,13 +199,16 @@ impl<D: Disk> Log<D> {
             self.current.header.first_sequence + self.current.groups <= self.next_sequence,
             "each group has its own number"
         );
-        if self.has_backlog() {
-            return Err(LogError::Full(sequence));
+        let is_plain = !self.has_backlog() && !self.backlog.ends_segment();
+        let turn = is_plain.then(|| self.turn(payload)).flatten();
+        if turn.is_none() {
+            self.backlog.bytes().extend_from_slice(payload);
         }
-        Ok(sequence)
+        Ok((sequence, turn))
     }
 
-    fn append(
+    /// Counts a group and queues its header. The payload must follow.
+    fn queue_header(
         &mut self,
         kind: GroupKind,
         sequence: u64,
@@ -195,62 +220,88 @@ impl<D: Disk> Log<D> {
         if payload.len() > MAX_GROUP_BYTES {
             return Err(LogError::TooLarge(payload.len()));
         }
-        let mut head = std::mem::take(&mut self.head);
+        (self.backlog.check_size()).or_else(|error| self.fail(&error))?;
         let salt = self.current.header.salt;
-        let crc = group_header(salt, kind, sequence, now, count, payload, &mut head);
-        self.write(self.current.length, [&head, payload])?;
-        let written = (head.len() + payload.len()) as u64;
-        self.head = head;
-        self.current.length += written;
-        self.extent.grow(0, written);
+        let crc = group_header(salt, kind, sequence, now, count, payload, &mut self.head);
+        self.backlog.bytes().extend_from_slice(&self.head);
+        let length = (self.head.len() + payload.len()) as u64;
+        self.current.length += length;
+        self.extent.grow(0, length);
         self.current.chain.add(crc);
         self.last_time = now;
         Ok(())
     }
 
-    /// Writes at the end of the segment in use, which is at `offset`, or adds to the backlog.
-    fn write(&mut self, offset: u64, parts: [&[u8]; 2]) -> Result<(), LogError> {
-        let (file, at) = (&self.current.file, self.position());
-        let result = match &mut self.backlog {
-            Some(backlog) => backlog.push(file, at.segment, offset, parts),
-            None => match file.append(parts) {
-                Err(error) if is_out_of_room(&error) => {
-                    // A segment without its header does not count yet.
-                    let segment = at.segment - u64::from(offset == 0);
-                    let backlog = self
-                        .backlog
-                        .insert(Backlog::after(Synced { segment, ..at }));
-                    backlog.push(file, at.segment, offset, parts)
-                }
-                result => result,
-            },
-        };
-        result.or_else(|error| {
-            self.failure
-                .fail("append to", &segment_name(at.segment), &error)
-        })
+    fn fail(&self, error: &std::io::Error) -> Result<(), LogError> {
+        let name = segment_name(self.current.header.segment);
+        self.failure.fail("append to", &name, error)
+    }
+
+    fn turn<'p>(&mut self, payload: &'p [u8]) -> Option<Turn<'p, D::File>> {
+        self.backlog.turn(self.position(), payload, &self.failure)
+    }
+
+    /// The next step towards having the log written up to `target`. A turn that fsyncs needs `may_sync`.
+    pub(crate) fn next(
+        &mut self,
+        target: Synced,
+        may_sync: bool,
+    ) -> Result<Next<D::File>, LogError> {
+        let written = self.backlog.written;
+        if written.sequence >= target.sequence && written.segment >= target.segment {
+            return Ok(Next::Done);
+        }
+        self.failure.check()?;
+        if self.has_backlog() {
+            return Err(LogError::Full(target.sequence));
+        }
+        if self.backlog.ends_segment() && !may_sync {
+            return Ok(Next::Wait);
+        }
+        Ok(self.turn(&[]).map_or(Next::Wait, Next::Write))
+    }
+
+    /// Takes the result of [`Turn::write`], and returns the last group that is in the files.
+    pub(crate) fn end_turn(
+        &mut self,
+        turn: Turn<'_, D::File>,
+        result: &Result<(), LogError>,
+    ) -> Synced {
+        self.backlog.end_turn(turn, result);
+        self.backlog.written
+    }
+
+    fn take_turn(&mut self, turn: Turn<'_, D::File>) -> Result<(), LogError> {
+        let result = turn.write();
+        self.end_turn(turn, &result);
+        result
     }
 
     /// Whether appended bytes wait for room on the disk.
     pub(crate) fn has_backlog(&self) -> bool {
-        self.backlog.is_some()
+        self.backlog.is_full
     }
 
     /// Writes what a full disk has refused, and returns the handle that makes it durable. After [`LogError::Full`] it
     /// can be called again.
     pub fn resume(&mut self) -> Result<SyncHandle<D::File>, LogError> {
-        self.failure.check()?;
-        let at = self.position();
-        match self.backlog.as_mut().map(|all| all.write(&self.disk)) {
-            Some(Err(error)) if is_out_of_room(&error) => Err(LogError::Full(at.sequence)),
-            Some(Err(error)) => self
-                .failure
-                .fail("append to", &segment_name(at.segment), &error),
-            _ => {
-                self.backlog = None;
-                Ok(self.sync_handle())
-            }
+        while let Some(turn) = self.resuming_turn()? {
+            let full = LogError::Full(self.position().sequence);
+            self.take_turn(turn)
+                .map_err(|error| error.queued().err().unwrap_or(full))?;
         }
+        Ok(self.sync_handle())
+    }
+
+    /// The next turn of [`Self::resume`], which may fsync. Only one thread at a time may resume.
+    pub(crate) fn resuming_turn(&mut self) -> Result<Option<Turn<'static, D::File>>, LogError> {
+        self.failure.check()?;
+        if !self.has_backlog() {
+            return Ok(None);
+        }
+        let skipped = (self.backlog).skip_written(&self.disk, self.current.header.segment);
+        skipped.or_else(|error| self.fail(&error))?;
+        Ok(self.turn(&[]))
     }
 
     /// The last appended group.
@@ -261,13 +312,11 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A handle that can sync all groups appended so far, except a backlog, without the lock.
+    /// A handle that can sync all groups written so far, without the lock.
     pub fn sync_handle(&self) -> SyncHandle<D::File> {
-        let backlog = self.backlog.as_ref();
-        let file = backlog.and_then(Backlog::file);
         SyncHandle {
-            file: file.unwrap_or(&self.current.file).clone(),
-            synced: backlog.map_or_else(|| self.position(), |backlog| backlog.written),
+            file: self.backlog.file().clone(),
+            synced: self.backlog.written,
             failure: self.failure.clone(),
         }
     }
@@ -283,7 +332,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn is_rotating(&self) -> bool {
-        Arc::strong_count(&self.turn) > 1
+        Arc::strong_count(&self.rotation) > 1
     }
 
     /// Begins a rotation, one at a time: [`Rotation::prepare`] without the lock, then
@@ -299,7 +348,7 @@ impl<D: Disk> Log<D> {
         Ok(Rotation {
             disk: self.disk.clone(),
             sync: self.sync_handle(),
-            turn: Arc::clone(&self.turn),
+            token: Arc::clone(&self.rotation),
         })
     }
 
@@ -315,6 +364,22 @@ impl<D: Disk> Log<D> {
         prepared: Prepared<D>,
         now: WallMs,
     ) -> Result<(u64, SyncHandle<D::File>), LogError> {
+        let (sealed, may_sync) = (self.begin_segment(prepared, now)?, true);
+        while !self.has_backlog()
+            && let Next::Write(turn) = self.next(self.position(), may_sync)?
+        {
+            self.take_turn(turn)
+                .or_else(|error| error.queued().map(drop))?;
+        }
+        Ok((sealed, self.sync_handle()))
+    }
+
+    /// Like [`Self::rotate`], but only queues the seal and the next header.
+    pub(crate) fn begin_segment(
+        &mut self,
+        prepared: Prepared<D>,
+        now: WallMs,
+    ) -> Result<u64, LogError> {
         let sealed = self.current.header.segment;
         assert!(
             prepared.segment == sealed + 1,
@@ -326,11 +391,11 @@ impl<D: Disk> Log<D> {
             bytes: self.current.length,
             chain: self.current.chain.value(),
         };
-        let last = self.next_sequence - 1;
-        self.append(GroupKind::Seal, last, now, 0, &seal.encode())?;
-        self.sync()?;
-        let first = self.next_sequence;
-        let next = Current::new(&self.config, prepared.file, prepared.segment, first, now);
+        let (last, seal) = (self.position(), seal.encode());
+        self.queue_header(GroupKind::Seal, last.sequence, now, 0, &seal)?;
+        self.backlog.bytes().extend_from_slice(&seal);
+        let next = Current::new(&self.config, prepared.segment, self.next_sequence, now);
+        (self.backlog).begin_segment(last, prepared.file, next.header.encode());
         self.extent.grow(1, next.length);
         let full = std::mem::replace(&mut self.current, next);
         debug_assert!(
@@ -338,8 +403,7 @@ impl<D: Disk> Log<D> {
             "segments are sealed in order"
         );
         self.sealed.push_back((sealed, full.length));
-        self.write(0, [&self.current.header.encode(), &[]])?;
-        Ok((sealed, self.sync_handle()))
+        Ok(sealed)
     }
 
     /// A whole rotation under the lock.

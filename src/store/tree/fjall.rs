@@ -19,12 +19,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ::fjall::{Guard, Keyspace, PersistMode, Readable as _, Slice};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use self::keyspaces::Keyspaces;
 pub(crate) use self::pieces::LargeValues;
 use self::pieces::{Joiner, Splitter};
 use super::{Change, Order, Pair, Pairs, Tree, TreeError, TreeSizes, Value, ValueChange, Visit};
+use crate::store::blocking::assert_not_worker;
 use crate::store::disk::{is_out_of_room, is_unreadable};
 
 /// The first level never has more runs than this. lsm-tree stores their number in one byte, and a tree with 256 loses
@@ -74,6 +75,10 @@ pub struct FjallTree {
     large: LargeValues,
     /// `None` after a failed attempt to reopen. Every user holds the `Arc` for as long as it uses the files.
     open: RwLock<Option<Arc<Keyspaces>>>,
+    /// The last measurement. Workers read this, because fjall holds the locks of its statistics across fsyncs.
+    sizes: Mutex<TreeSizes>,
+    /// Held while the sizes are measured, so that an older result replaces no newer one.
+    measuring: Mutex<()>,
     failure: OnceLock<String>,
     /// What is left of [`FULL_MEMORY_TICKS`].
     recently_full: AtomicU32,
@@ -87,6 +92,8 @@ impl FjallTree {
             directory: directory.to_owned(),
             config,
             large: LargeValues::default(),
+            sizes: Mutex::new(open.measure()),
+            measuring: Mutex::new(()),
             open: RwLock::new(Some(Arc::new(open))),
             failure: OnceLock::new(),
             recently_full: AtomicU32::new(0),
@@ -111,7 +118,19 @@ impl FjallTree {
         self.open.read().clone().ok_or_else(closed)
     }
 
+    /// Like [`Self::readable`], but does not wait while the tree is reopened.
+    fn open_now(&self) -> Option<Arc<Keyspaces>> {
+        self.open.try_read()?.clone()
+    }
+
+    fn publish_sizes(&self, open: &Keyspaces) {
+        let _in_order = self.measuring.lock();
+        let sizes = open.measure();
+        *self.sizes.lock() = sizes;
+    }
+
     fn writable(&self) -> Result<Arc<Keyspaces>, TreeError> {
+        assert_not_worker();
         if let Some(reason) = self.failure.get() {
             return Err(TreeError::Failed(reason.clone()));
         }
@@ -246,16 +265,16 @@ impl Tree for FjallTree {
     }
 
     fn pairs(&self, from: &[u8], to: &[u8]) -> Pairs {
-        let range = (Bound::Included(from), Bound::Excluded(to));
+        let range = (Bound::Included(from.to_vec()), Bound::Excluded(to.to_vec()));
         let open = match self.readable() {
             Ok(open) => open,
             Err(error) => return Box::new(std::iter::once(Err(error))),
         };
         let joiner = self.joiner(&open);
-        let pairs = joiner
-            .snapshot
-            .range::<&[u8], _>(&open.data, range)
-            .map(Guard::into_inner);
+        // The caller may hold a partition. The snapshot fixes the contents now, and only the range takes fjall's lock.
+        let (snapshot, data) = (joiner.snapshot.clone(), open.data.clone());
+        let pairs = std::iter::once_with(move || snapshot.range(&data, range));
+        let pairs = pairs.flatten().map(Guard::into_inner);
         let pairs =
             pairs.filter(|pair| !pair.as_ref().is_ok_and(|(key, _)| pieces::is_internal(key)));
         // The snapshot must end before the reader does.
@@ -319,6 +338,7 @@ impl Tree for FjallTree {
         }
         splitter.take().try_for_each(write)?;
         self.written(&open, ingestion.finish())?;
+        self.publish_sizes(&open);
         Ok(count)
     }
 
@@ -336,10 +356,12 @@ impl Tree for FjallTree {
     }
 
     fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TreeError> {
+        assert_not_worker();
         find(&self.readable()?.meta, key)
     }
 
     fn meta_prefix(&self, prefix: &[u8]) -> Result<Vec<Pair>, TreeError> {
+        assert_not_worker();
         let mut pairs = Vec::new();
         let open = self.readable()?;
         for pair in open.meta.prefix(prefix) {
@@ -350,21 +372,14 @@ impl Tree for FjallTree {
     }
 
     fn sizes(&self) -> Result<TreeSizes, TreeError> {
-        let open = self.readable()?;
-        let (data_bytes, unmerged) = (open.table_bytes(), open.data.l0_table_count() as u64);
-        let all_keyspaces = open.database.disk_space().map_err(unreadable)?;
-        Ok(TreeSizes {
-            data_bytes,
-            disk_bytes: all_keyspaces.saturating_sub(open.data.disk_space()) + data_bytes,
-            entries: open.data.approximate_len() as u64,
-            unmerged_tables: unmerged,
-            merge_bytes: merge_bytes(data_bytes, unmerged, self.config.unmerged_threshold.into()),
-        })
+        Ok(*self.sizes.lock())
     }
 
     fn compact(&self) -> Result<(), TreeError> {
         let open = self.writable()?;
-        self.written(&open, open.compact())
+        self.written(&open, open.compact())?;
+        self.publish_sizes(&open);
+        Ok(())
     }
 
     fn tick(&self) -> Result<(), TreeError> {
@@ -373,6 +388,7 @@ impl Tree for FjallTree {
         let _ = self
             .recently_full
             .fetch_update(Relaxed, Relaxed, count_down);
+        self.publish_sizes(&open);
         self.written(&open, open.tick())
     }
 
@@ -388,18 +404,20 @@ impl Tree for FjallTree {
     }
 
     fn is_quiet(&self, bytes: u64) -> bool {
-        let Ok(open) = self.writable() else {
+        let is_writable = |it: &Arc<Keyspaces>| it.full.get().is_none() && self.failed().is_none();
+        let Some(open) = self.open_now().filter(is_writable) else {
             return true;
         };
+        let sizes = *self.sizes.lock();
         // Allow for the unfinished files of a flush.
-        let current = open.table_bytes();
         open.database.active_compactions() == 0
-            && open.data.l0_table_count() < usize::from(self.config.unmerged_threshold)
-            && open.old_file_bytes() <= bytes.saturating_add(current / 8)
+            && sizes.unmerged_tables < self.config.unmerged_threshold.into()
+            && self.old_file_bytes() <= bytes.saturating_add(sizes.data_bytes / 8)
     }
 
     fn old_file_bytes(&self) -> u64 {
-        self.readable().map_or(0, |open| open.old_file_bytes())
+        let all = self.open_now().map_or(0, |open| open.all_file_bytes());
+        all.saturating_sub(self.sizes.lock().data_bytes)
     }
 
     /// Reopens fjall, as a restart would. That also deletes the unfinished tables.

@@ -5,7 +5,8 @@
 //! never before an earlier ingestion. A reader sees a snapshot from the time when it began. As with the commit log, a
 //! failed write fails the tree permanently, except for [`TreeError::Full`]. Reads still work.
 //!
-//! Only the flusher thread writes, and any thread may read. Calls block, so async workers must not make them.
+//! Only the flusher thread writes, and any thread may read. Calls block, so async workers must not make them,
+//! except those that say otherwise.
 
 mod fjall;
 mod memory;
@@ -50,7 +51,7 @@ pub trait Tree: Send + Sync + 'static {
     /// Like [`Self::visit`], in reverse order.
     fn visit_back(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), TreeError>;
 
-    /// Iterates over a snapshot of `from..to`, which later ingestions do not affect.
+    /// Iterates over a snapshot of `from..to`, which later ingestions do not affect. Only the iterator blocks.
     fn pairs(&self, from: &[u8], to: &[u8]) -> Pairs;
 
     /// Atomically applies changes whose keys strictly ascend, and returns their number. Blocks while the tree is at its
@@ -75,7 +76,7 @@ pub trait Tree: Send + Sync + 'static {
     /// All metadata entries whose keys start with `prefix`.
     fn meta_prefix(&self, prefix: &[u8]) -> Result<Vec<Pair>, TreeError>;
 
-    /// The tree's approximate sizes.
+    /// The tree's approximate sizes, as of its last ingestion, compaction or tick. A worker may call it.
     fn sizes(&self) -> Result<TreeSizes, TreeError>;
 
     /// Rewrites the entire tree to free the space of deleted and superseded entries. It is slow, so run it when idle.
@@ -92,12 +93,13 @@ pub trait Tree: Send + Sync + 'static {
         true
     }
 
-    /// Whether no merge is running or due, and replaced or unfinished files take at most `bytes`.
+    /// Whether no merge is running or due, and replaced or unfinished files take at most `bytes`. A worker may call it.
     fn is_quiet(&self, _bytes: u64) -> bool {
         true
     }
 
-    /// The bytes on disk beyond [`TreeSizes::data_bytes`], which are in replaced or unfinished files.
+    /// The bytes on disk beyond [`TreeSizes::data_bytes`], which are in replaced or unfinished files. A worker may call
+    /// it.
     fn old_file_bytes(&self) -> u64 {
         0
     }

@@ -39,6 +39,7 @@ use crate::node::storage::metadata::counts::Counts;
 use crate::node::storage::metadata::meta;
 use crate::node::storage::metadata::watermarks::LoggedFloors;
 use crate::node::storage::{self, DiskEngine, FREE_UNKNOWN, Storage, Writer};
+use crate::store::blocking::BriefMutex;
 use crate::store::high_water::{HighWater, HighWaterError};
 use crate::store::lock::LockError;
 use crate::store::log::{EntryKind, Log, LogConfig, LogError, Reason};
@@ -245,7 +246,9 @@ pub(in crate::node) fn open_with(
         clock,
         durability: config.durability.into(),
         log_usage: Arc::clone(log.extent()),
-        writer: Mutex::new(Writer { log, counts, known }),
+        writer: BriefMutex::new(Writer { log, counts, known }),
+        written: Progress::new(sequence),
+        turn_ended: Condvar::new(),
         counts_in_doubt: Mutex::default(),
         _lock: lock,
         disk,
@@ -274,7 +277,7 @@ pub(in crate::node) fn open_with(
         warmed: AtomicBool::new(!threads),
         appended: AtomicU64::new(sequence),
         synced: Progress::new(sequence),
-        rotating: Mutex::new(()),
+        rotating: tokio::sync::Mutex::new(()),
         syncing: Mutex::new(()),
         sync_wanted: Mutex::new(false),
         sync_signal: Condvar::new(),

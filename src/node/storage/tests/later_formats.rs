@@ -98,10 +98,8 @@ fn a_log_entry_in_a_later_format_is_refused_unless_optional() {
         let directory = tempfile::tempdir().expect("a directory");
         let config = config(directory.path());
         let store = Store::open_with(&config, |storage| storage.threads = false);
-        let mut writer = store.durable.writer.lock();
-        let appended = writer.log.append_group(store.clock.wall(), 1, &entry);
+        let appended = store.durable.submit(1, &entry, |_| {});
         appended.expect("there is room");
-        drop(writer);
         store.stop();
         if opens {
             Store::open(&config).stop();

@@ -1,16 +1,13 @@
 //! Appending to the commit log: the workers' groups, and the node's own entries.
 //!
-//! A *group* is all that one worker has written since its last commit. It is appended under the log's lock, together
-//! with its changes to the key counts, and fsynced outside that lock. On a full disk it waits in the log's *backlog*,
-//! and is not acknowledged. Any other error fails the node.
+//! A *group* is all that one worker has written since its last commit. It gets its place under the log's lock, together
+//! with its changes to the key counts, and is written (`turns`) and fsynced outside that lock. On a full disk it waits
+//! in the log's *backlog*, and is not acknowledged. Any other error fails the node.
 //!
 //! The log numbers its groups with a *sequence*. `LogError::Full` carries one too: a group in the backlog already has
 //! its place in the order, and is written when there is room.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use parking_lot::MutexGuard;
 
 use super::batch::WriteBatch;
 use super::commit::Committed;
@@ -24,13 +21,11 @@ use crate::types::{Actor, ActorIndex, Database, PartitionId, WallMs};
 
 /// The free space is checked this many times while the log grows by the size of the reserve.
 const CHECKS_PER_RESERVE: u64 = 16;
-/// How long a large group waits for a segment rotation. After that, it is written in one piece.
-const ROTATION_WAIT: Duration = Duration::from_millis(100);
 
 impl DiskEngine {
     /// Commits one worker's group, as durably as the settings say.
     pub async fn commit(&self, write_batch: &mut WriteBatch) -> Committed {
-        let sequence = match self.append(write_batch) {
+        let sequence = match self.append(write_batch).await {
             Ok(sequence) => {
                 write_batch.end_group();
                 sequence
@@ -68,48 +63,54 @@ impl DiskEngine {
         if write_batch.is_empty() {
             return;
         }
-        match self.append(&mut write_batch) {
+        let omitted = write_batch.take_omitted();
+        let payload = omitted.joined(&write_batch.log);
+        self.count_removals(&write_batch, omitted.bytes());
+        match self.submit_group(write_batch.entries, &payload, Some(&write_batch)) {
             Ok(_) | Err(LogError::Full(_)) => write_batch.end_group(),
             Err(error) => self.fail(&error.to_string()),
         }
+        self.check_disk_if_due(payload.len() as u64);
     }
 
-    /// Appends a group in one write, or in pieces if it is large enough to delay other workers. Returns its sequence.
-    fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
+    /// Appends a group, in pieces if it is large enough to delay other workers. Returns its sequence once it is written.
+    async fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
         // The batch holds large records by reference. They are spliced into its `log` bytes here.
         let omitted = write_batch.take_omitted();
         let bytes = write_batch.log.len() + omitted.bytes();
+        self.count_removals(write_batch, omitted.bytes());
+        let appended = if Threshold::LogGroupBytes.is_exceeded(bytes, LARGE_GROUP_BYTES) {
+            Box::pin(self.append_pieces(omitted.parts(&write_batch.log), write_batch)).await
+        } else {
+            let payload = omitted.joined(&write_batch.log);
+            (self.append_group(write_batch.entries, &payload, Some(write_batch))).await
+        };
+        self.check_disk_if_due(bytes as u64);
+        appended
+    }
+
+    /// Logs each piece as a group of one entry. The writes take effect with the last piece.
+    async fn append_pieces(&self, parts: Vec<&[u8]>, batch: &WriteBatch) -> Result<u64, LogError> {
+        // All pieces must be in one log segment, so rotation is locked out meanwhile.
+        let _in_one_segment = self.rotating.lock().await;
+        let mut pieces = pieces_of(parts).peekable();
+        loop {
+            let piece = pieces
+                .next()
+                .expect("a large group ends with its last piece");
+            if pieces.peek().is_none() {
+                return self.append_group(1, &piece, Some(batch)).await;
+            }
+            let appended = self.append_group(1, &piece, None).await;
+            appended.or_else(LogError::queued)?;
+        }
+    }
+
+    fn count_removals(&self, write_batch: &WriteBatch, omitted_bytes: usize) {
         // Without its large records, the log of a batch does not parse. Removals are small.
-        if self.disk_limit.refuses_replica_writes() && omitted.bytes() == 0 {
+        if self.disk_limit.refuses_replica_writes() && omitted_bytes == 0 {
             self.disk_limit.count_removals(&write_batch.log);
         }
-        let mut last_piece = None;
-        // All pieces must be in one log segment, so rotation is locked out meanwhile.
-        if Threshold::LogGroupBytes.is_exceeded(bytes, LARGE_GROUP_BYTES)
-            && let Some(_in_one_segment) = self.rotating.try_lock_for(ROTATION_WAIT)
-        {
-            let mut pieces = pieces_of(omitted.parts(&write_batch.log)).peekable();
-            while let Some(piece) = pieces.next() {
-                // Each piece is logged as a group of one entry. The writes take effect with the last piece.
-                let is_last = pieces.peek().is_none();
-                let completed = is_last.then_some(&*write_batch);
-                last_piece = Some(self.append_group(1, &piece, completed)?);
-            }
-        }
-        let (sequence, is_written) = match last_piece {
-            Some(appended) => appended,
-            None => self.append_group(
-                write_batch.entries,
-                &omitted.joined(&write_batch.log),
-                Some(&*write_batch),
-            )?,
-        };
-        self.appended.fetch_max(sequence, Ordering::AcqRel);
-        self.flusher.note_appended(bytes);
-        self.check_disk_if_due(bytes as u64);
-        is_written
-            .then_some(sequence)
-            .ok_or(LogError::Full(sequence))
     }
 
     /// Counts appended bytes, and checks the free space after enough of them. A fast writer could otherwise fill a
@@ -131,33 +132,57 @@ impl DiskEngine {
         self.keyspace.clock.last().wall()
     }
 
-    /// Returns the group's sequence, and whether the disk had room for it. `completed` is the batch whose writes take
-    /// effect with this group.
-    fn append_group(
+    /// Returns the group's sequence once it is written. `completed` is the batch whose writes take effect with it.
+    async fn append_group(
         &self,
         entries: u32,
         payload: &[u8],
         completed: Option<&WriteBatch>,
-    ) -> Result<(u64, bool), LogError> {
-        let mut writer = self.writer.lock();
-        let had_failed = cfg!(debug_assertions) && writer.log.failed().is_some();
-        let appended = writer.log.append_group(self.group_time(), entries, payload);
-        let is_written = appended.is_ok();
-        let sequence = appended.or_else(LogError::queued)?;
-        debug_assert!(!had_failed, "invariant 3: a failed log accepts no group");
-        if !is_written {
-            self.begin_stall();
-        }
-        if let Some(batch) = completed {
-            writer.counts.add(&batch.changes, batch.groups.changes());
-        }
-        // Let a waiting worker append before our next piece.
-        MutexGuard::unlock_fair(writer);
-        Ok((sequence, is_written))
+    ) -> Result<u64, LogError> {
+        let sequence = self.submit_group(entries, payload, completed)?;
+        self.write_through(sequence).await.map(|()| sequence)
     }
 
-    /// Appends entries that are in no write batch: leases, actors, policies, flush markers. `change` updates the log's
-    /// totals under the same lock. After [`LogError::Full`] the entries are in the backlog and `change` has been made.
+    fn submit_group(
+        &self,
+        entries: u32,
+        payload: &[u8],
+        completed: Option<&WriteBatch>,
+    ) -> Result<u64, LogError> {
+        self.submit(entries, payload, |writer| {
+            if let Some(batch) = completed {
+                writer.counts.add(&batch.changes, batch.groups.changes());
+            }
+        })
+    }
+
+    /// Gives a group its place in the log, and writes it if no other thread has the turn. `change` updates the log's
+    /// totals under the same lock. After [`LogError::Full`] the group is in the backlog and `change` has been made.
+    pub(in crate::node::storage) fn submit(
+        &self,
+        entries: u32,
+        payload: &[u8],
+        change: impl FnOnce(&mut Writer),
+    ) -> Result<u64, LogError> {
+        let mut writer = self.writer.lock();
+        let had_failed = cfg!(debug_assertions) && writer.log.failed().is_some();
+        let (sequence, turn) = writer.log.submit(self.group_time(), entries, payload)?;
+        debug_assert!(!had_failed, "invariant 3: a failed log accepts no group");
+        change(&mut writer);
+        let is_full = writer.log.has_backlog();
+        drop(writer);
+        let result = match turn {
+            Some(turn) => self.take_turn(turn),
+            None if is_full => Err(LogError::Full(sequence)),
+            None => Ok(()),
+        };
+        self.appended.fetch_max(sequence, Ordering::AcqRel);
+        self.flusher.note_appended(payload.len());
+        result.map(|()| sequence)
+    }
+
+    /// Like [`Self::submit`], for entries that are in no write batch: leases, actors, floors. They may still be queued
+    /// afterwards. An error fails the node.
     pub(in crate::node::storage) fn append_own(
         &self,
         entries: &[(EntryKind, Vec<u8>)],
@@ -167,26 +192,24 @@ impl DiskEngine {
         for (kind, bytes) in entries {
             append_opaque(&mut payload, *kind, bytes);
         }
-        let mut writer = self.writer.lock();
-        let appended = writer
-            .log
-            .append_group(self.group_time(), entries.len() as u32, &payload);
-        match appended {
-            Ok(sequence) | Err(LogError::Full(sequence)) => {
-                if appended.is_err() {
-                    self.begin_stall();
-                }
-                change(&mut writer);
-                drop(writer);
-                self.appended.fetch_max(sequence, Ordering::AcqRel);
-                self.flusher.note_appended(payload.len());
-                appended
-            }
-            Err(error) => {
-                drop(writer);
-                self.fail(&error.to_string());
-                Err(error)
-            }
+        let submitted = self.submit(entries.len() as u32, &payload, change);
+        submitted.inspect_err(|error| self.fail_unless_full(error))
+    }
+
+    /// Like [`Self::append_own`], for the entries of FLUSHDB and POLICY, which a client's reply acknowledges. It blocks
+    /// until they are written.
+    fn append_acknowledged(
+        &self,
+        entries: &[(EntryKind, Vec<u8>)],
+        change: impl FnOnce(&mut Writer),
+    ) -> Result<(), LogError> {
+        self.append_own(entries, change)?;
+        (self.write_queued(None)).inspect_err(|error| self.fail_unless_full(error))
+    }
+
+    fn fail_unless_full(&self, error: &LogError) {
+        if !matches!(error, LogError::Full(_)) {
+            self.fail(&error.to_string());
         }
     }
 
@@ -204,7 +227,7 @@ impl DiskEngine {
             .map(|database| (EntryKind::FLUSH, meta::encode_flush(*database, &flushed)))
             .chain((!left.is_empty()).then(|| (EntryKind::RECOUNT, Vec::new())))
             .collect();
-        let logged = self.append_own(&entries, |Writer { counts, .. }| {
+        let logged = self.append_acknowledged(&entries, |Writer { counts, .. }| {
             counts.clear(databases);
             let write_batches = &self.keyspace.write_batches;
             for database in databases {
@@ -217,7 +240,7 @@ impl DiskEngine {
         });
         // The deleted records are still in the LSM tree, until the background sweep removes them.
         self.flusher.sweep_all();
-        logged.map(|_| ())
+        logged
     }
 
     /// Logs a row of the actor table. It must precede any record that uses it. The backlog keeps that order, so a full
@@ -232,6 +255,6 @@ impl DiskEngine {
     pub fn log_policies(&self) -> Result<(), LogError> {
         let policies = self.keyspace.policies.load();
         let entry = (EntryKind::POLICY, meta::encode_policies(&policies));
-        self.append_own(&[entry], |_| {}).map(|_| ())
+        self.append_acknowledged(&[entry], |_| {})
     }
 }

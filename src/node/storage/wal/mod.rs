@@ -7,3 +7,4 @@ pub(in crate::node) mod commit;
 pub(crate) mod patches;
 pub(crate) mod payload;
 pub(super) mod syncer;
+mod turns;

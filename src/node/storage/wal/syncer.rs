@@ -115,11 +115,12 @@ impl DiskEngine {
             needs_sync |= self.write_lease(ceiling)?;
         }
         // Do not split a large group across segments. A skipped or failed rotation is retried in a second.
-        if !self.rotating.is_locked() && self.writer.lock().log.is_full() {
+        if self.rotating.try_lock().is_ok() && self.writer.lock().log.is_full() {
             let _ = self.rotate(|_| ());
         }
         if !needs_sync {
-            return Ok(());
+            // No thread waits for the node's own entries, which may have found the turn taken.
+            return self.write_unless_full(None).map_err(|it| it.to_string());
         }
         let synced = self.sync_now()?;
         // The mark never falls, so 0 leaves its other half, the last flushed segment, as it is.
@@ -161,6 +162,7 @@ impl DiskEngine {
 
     /// Fsyncs everything appended so far, except a backlog, without holding the log's lock.
     pub(in crate::node::storage) fn sync_now(&self) -> Result<Synced, String> {
+        self.write_unless_full(None).map_err(|it| it.to_string())?;
         let guard = self.syncing.lock();
         let result = self.sync_holding(&guard);
         drop(guard);
@@ -168,6 +170,11 @@ impl DiskEngine {
             self.publish_synced(synced.sequence);
         }
         result
+    }
+
+    /// Writes all that is queued, or leaves it to `resume_log`.
+    fn write_unless_full(&self, syncing: Option<&MutexGuard<'_, ()>>) -> Result<(), LogError> {
+        (self.write_queued(syncing)).or_else(|error| error.queued().map(drop))
     }
 
     /// Fsyncs under the `syncing` lock, unless all groups are durable already. The caller must publish the result after
@@ -220,16 +227,17 @@ impl DiskEngine {
     pub(in crate::node::storage) fn write_lease(&self, ceiling: Hlc) -> Result<bool, String> {
         let mark = ClockMark::now(&self.keyspace, ceiling, self.now());
         match self.append_own(&mark.entries(), |_| {}) {
-            Ok(_) => self.sync_now()?,
-            Err(LogError::Full(_)) => return Ok(false),
+            // The fsync falls short if the lease was queued, and the disk has filled up since.
+            Ok(sequence) if self.sync_now()?.sequence >= sequence => {}
+            Ok(_) | Err(LogError::Full(_)) => return Ok(false),
             Err(error) => return Err(error.to_string()),
-        };
+        }
         self.keyspace.clock.granted(ceiling);
         Ok(true)
     }
 
-    /// Seals the current segment and starts the next, doing the slow work without the log's lock. `capture` reads the
-    /// log's totals at the seal. Returns the sealed segment. An error either fails the node or changes nothing.
+    /// Seals the current segment and starts the next, without I/O under the log's lock. `capture` reads the log's
+    /// totals at the seal. Returns the sealed segment. An error either fails the node or changes nothing.
     pub(in crate::node::storage) fn rotate<T>(
         &self,
         capture: impl FnOnce(&Writer) -> T,
@@ -250,18 +258,19 @@ impl DiskEngine {
     }
 
     fn try_rotate<T>(&self, capture: impl FnOnce(&Writer) -> T) -> Result<(u64, T), LogError> {
-        let _one_at_a_time = self.rotating.lock();
+        // The simulator runs this in a runtime, where tokio forbids `blocking_lock`. There the lock is always free.
+        let rotating = (self.rotating.try_lock()).unwrap_or_else(|_| self.rotating.blocking_lock());
         let syncing = self.syncing.lock();
         let rotation = self.writer.lock().log.rotation()?;
         let prepared = rotation.prepare()?;
         let mut writer = self.writer.lock();
-        let (sealed, next) = writer.log.rotate(prepared, self.group_time())?;
-        if writer.log.has_backlog() {
-            self.begin_stall();
-        }
+        let sealed = writer.log.begin_segment(prepared, self.group_time())?;
         let captured = capture(&writer);
-        drop(writer);
+        drop((writer, rotating));
+        // Later groups queue until this has fsynced the sealed segment.
+        self.write_unless_full(Some(&syncing))?;
         // Nothing else would fsync the new segment until the next write.
+        let next = self.writer.lock().log.sync_handle();
         let synced = next.sync()?;
         drop(syncing);
         self.publish_synced(synced.sequence);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// What a restart finds after a crash at this moment.
-fn recovered(disk: &SimDisk, survival: Survival) -> u64 {
+pub(super) fn recovered(disk: &SimDisk, survival: Survival) -> u64 {
     let disk = disk.copy();
     disk.crash(survival);
     disk.set_capacity(None);

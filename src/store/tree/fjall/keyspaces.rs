@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use ::fjall::compaction::Leveled;
@@ -13,7 +13,9 @@ use ::fjall::config::{
 use ::fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use parking_lot::Mutex;
 
-use super::{FjallConfig, TABLE_BYTES, merge_hook};
+use super::{FjallConfig, TABLE_BYTES, merge_bytes, merge_hook};
+use crate::store::blocking::assert_not_worker;
+use crate::store::tree::TreeSizes;
 
 /// The number of ticks that rotate fjall's memtable after the table files change. One rotation truncates the journal,
 /// the next deletes the files that it pinned, and the third is a margin.
@@ -41,6 +43,8 @@ pub(super) struct Keyspaces {
     pub(super) pace: Mutex<Pace>,
     /// A [`Reader`] that kept replaced files has ended since the last tick.
     has_released_files: AtomicBool,
+    /// The number of ticks that have found the table files changed.
+    changes: AtomicU64,
     file_sizes: Mutex<FileSizes>,
 }
 
@@ -55,19 +59,20 @@ struct FileSizes {
 /// files that were replaced meanwhile.
 pub(super) struct Reader {
     open: Arc<Keyspaces>,
-    tables: (usize, usize, u64),
+    changes: u64,
 }
 
 impl Reader {
     pub(super) fn new(open: Arc<Keyspaces>) -> Self {
-        let tables = open.tables();
-        Self { open, tables }
+        let changes = open.changes.load(Relaxed);
+        Self { open, changes }
     }
 }
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        if self.open.tables() != self.tables {
+        // A change that no tick has seen yet is followed by rotations anyway.
+        if self.open.changes.load(Relaxed) != self.changes {
             self.open.has_released_files.store(true, Relaxed);
         }
     }
@@ -127,6 +132,7 @@ impl Keyspaces {
             full: OnceLock::new(),
             pace: Mutex::new(pace),
             has_released_files: AtomicBool::new(false),
+            changes: AtomicU64::new(0),
             file_sizes: Mutex::default(),
         })
     }
@@ -150,9 +156,23 @@ impl Keyspaces {
         )
     }
 
+    pub(super) fn measure(&self) -> TreeSizes {
+        assert_not_worker();
+        let (data_bytes, unmerged) = (self.table_bytes(), self.data.l0_table_count() as u64);
+        // Only a failed journal has no size, and the next write reports that.
+        let all_keyspaces = self.database.disk_space().unwrap_or(0);
+        TreeSizes {
+            data_bytes,
+            disk_bytes: all_keyspaces.saturating_sub(self.data.disk_space()) + data_bytes,
+            entries: self.data.approximate_len() as u64,
+            unmerged_tables: unmerged,
+            merge_bytes: merge_bytes(data_bytes, unmerged, self.unmerged_threshold as u64),
+        }
+    }
+
     /// The size of the current table files. fjall's `disk_space` omits their indexes and filters, which long keys make
     /// larger than the data.
-    pub(super) fn table_bytes(&self) -> u64 {
+    fn table_bytes(&self) -> u64 {
         let version = self.data.tree.current_version();
         let mut sizes = self.file_sizes.lock();
         if sizes.version.replace(version.id()) != Some(version.id()) {
@@ -169,13 +189,13 @@ impl Keyspaces {
         sizes.by_table.values().sum()
     }
 
-    /// The size of the replaced and unfinished table files.
-    pub(super) fn old_file_bytes(&self) -> u64 {
+    /// The size of all table files, including the replaced and unfinished ones.
+    pub(super) fn all_file_bytes(&self) -> u64 {
         let files = std::fs::read_dir(self.data.path().join("tables"))
             .into_iter()
             .flatten();
         let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-        sizes.sum::<u64>().saturating_sub(self.table_bytes())
+        sizes.sum()
     }
 
     /// Merges all tables into one run.
@@ -189,6 +209,8 @@ impl Keyspaces {
         self.check_worker()?;
         let mut pace = self.pace.lock();
         let tables = self.tables();
+        self.changes
+            .fetch_add(u64::from(tables != pace.tables), Relaxed);
         if !self.has_released_files.swap(false, Relaxed) && tables == pace.tables {
             self.request_merge(&mut pace)?;
         } else {

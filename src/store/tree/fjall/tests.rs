@@ -432,3 +432,48 @@ fn a_tree_that_met_a_full_disk_reopens_once_no_reader_uses_it() {
     ingest(&tree, &[pair("b", "2")]).unwrap();
     assert_eq!(tree.range(b"a", None, 9).unwrap().len(), 2);
 }
+
+/// Regression: workers asked for the sizes, and waited for the fsyncs that end a flush or a merge.
+#[test]
+fn a_worker_gets_sizes_and_snapshots_while_fjall_holds_its_lock() {
+    use ::fjall::AbstractTree as _;
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path());
+    ingest(&tree, &[pair("a", "1")]).unwrap();
+    let open = tree.readable().unwrap();
+    let (sender, answers) = std::sync::mpsc::channel();
+    let answer = std::thread::scope(|scope| {
+        let _during_fsync = open.data.tree.get_version_history_lock();
+        scope.spawn(|| {
+            crate::store::blocking::mark_worker();
+            let _ = (tree.is_quiet(0), tree.old_file_bytes(), tree.failed());
+            drop(tree.pairs(b"a", b"z"));
+            sender.send((tree.sizes(), tree.pairs(b"a", b"z"))).unwrap();
+        });
+        answers.recv_timeout(Duration::from_secs(20))
+    });
+    let (sizes, snapshot) = answer.expect("it does not wait");
+    assert_eq!(sizes.unwrap().entries, 1);
+    // The snapshot has not opened any table yet, and must still outlast them.
+    for value in ["2", "3"] {
+        ingest(&tree, &[pair("a", value), pair("b", value)]).unwrap();
+        tree.compact().unwrap();
+        (0..5).for_each(|_| tree.tick().unwrap());
+    }
+    let pairs: Vec<Pair> = snapshot.map(Result::unwrap).collect();
+    assert_eq!(pairs, [(b"a".to_vec(), b"1".to_vec())]);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "a worker must not wait for the tree")]
+fn a_worker_that_could_wait_for_fjall_is_a_bug() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = open(directory.path());
+    let ask = || {
+        crate::store::blocking::mark_worker();
+        tree.is_ready()
+    };
+    let asked = std::thread::scope(|scope| scope.spawn(ask).join());
+    std::panic::resume_unwind(asked.unwrap_err());
+}
