@@ -17,6 +17,7 @@
 //! - `seat`: the choice of the coordinator of each partition.
 //! - `throttle`: rate control of background work.
 //! - `tracking`: the change feed of client-side caching.
+//! - `write_pace`: how writes slow down to the pace of the flusher.
 
 pub(crate) mod activation;
 pub mod anti_entropy;
@@ -40,4 +41,5 @@ pub(crate) mod snapshot;
 pub mod throttle;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
+pub(crate) mod write_pace;
 pub(crate) mod zone_lag;

@@ -95,9 +95,12 @@ pub(crate) const OBSTACLES: &[Obstacle] = &[
     Obstacle {
         name: "flush_behind",
         effect: Effect::StallsWrites,
-        cause: "more than storage.dirty_bytes wait for a flush",
+        cause: "the flusher makes no room below storage.dirty_bytes",
         after_ms: STALL_MS,
-        holds: |node| node.is_flush_behind(),
+        holds: |node| {
+            let engine = node.durable.as_ref();
+            engine.is_some_and(|it| it.is_flush_stalled()) && !node.refuses_writes()
+        },
     },
     Obstacle {
         name: "paused",

@@ -9,8 +9,8 @@
 //! DEL, are admitted when memory is full, because they can free it.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use super::flush::pacer::HOLD;
 use crate::env::clock::sleep;
 use crate::env::rng::Sampler;
 use crate::node::keyspace::eviction::replicated::Evictor;
@@ -63,10 +63,18 @@ impl Node {
 
     /// Waits a little before a held command is tried again.
     pub async fn hold(&self) {
-        sleep(Duration::from_millis(5)).await;
+        sleep(HOLD).await;
+        self.grant_writes();
     }
 
-    /// Whether the unflushed data exceeds its limit, and a flush can still reduce it.
+    /// Follows each pause of a held write. Only then do some writes pass a flush that does not advance.
+    pub(crate) fn grant_writes(&self) {
+        if let Some(durable) = &self.durable {
+            durable.grant_writes(self.mono_ms());
+        }
+    }
+
+    /// Whether writes have outrun the flusher, and a flush can still make room.
     pub(crate) fn is_flush_behind(&self) -> bool {
         self.durable.as_ref().is_some_and(|it| it.is_behind()) && !self.refuses_writes()
     }

@@ -49,7 +49,7 @@ impl Limits {
             .min(self.total.load(Relaxed) / 2)
     }
 
-    /// Above this, writes wait for a flush. Unflushed records get a quarter of the total, and so does the flush in
+    /// Writes slow down to stay below this. Unflushed records get a quarter of the total, and so does the flush in
     /// progress. That flush copies them, so they must also fit into the room of the process.
     pub(super) fn dirty_bytes(&self) -> u64 {
         let share = self.total.load(Relaxed) / 4;

@@ -27,7 +27,7 @@
 //! | The engine has failed, or the log stalls | refused | refused |
 //! | Free space is below the reserve | refused, unless it is small and adds nothing | refused by `may_merge` |
 //! | The data nears `storage.max_disk` | waits or is refused, as `disk_limit` says | as `disk_limit` says |
-//! | Dirty records exceed their limit | waits (`holds_writes`) | refused at `PEER_DIRTY_FACTOR` times the limit |
+//! | Dirty records near their limit | waits (`flush::pacer`) | delayed, then refused at `PEER_DIRTY_FACTOR` times that |
 
 mod admission;
 mod cache;
@@ -190,6 +190,8 @@ pub struct DiskEngine {
     sync_signal: Condvar,
     /// Writes dirty records to the LSM tree.
     flusher: Flusher,
+    /// Slows writes down to the flusher's pace.
+    pacer: flush::pacer::Pacer,
     /// Runs full compactions of the LSM tree.
     compactor: Compactor,
     /// Reads cold keys.
@@ -362,17 +364,12 @@ impl DiskEngine {
     /// catches up, and the client must get the error.
     #[inline]
     pub fn holds_writes(&self) -> bool {
-        (self.is_behind() || self.disk_limit.holds_writes()) && self.may_write().is_ok()
+        (self.paces_writes() || self.disk_limit.holds_writes()) && self.may_write().is_ok()
     }
 
     /// Like [`Self::holds_writes`], for strong writes. The disk limit holds those back one stage later than others.
     fn holds_strong_writes(&self) -> bool {
-        self.holds_writes() && (self.is_behind() || self.disk_limit.is(Admission::HoldStrong))
-    }
-
-    /// Whether the unflushed data exceeds `storage.dirty_bytes`.
-    pub fn is_behind(&self) -> bool {
-        self.dirty_bytes() > self.limits.dirty_bytes()
+        self.holds_writes() && (self.paces_writes() || self.disk_limit.is(Admission::HoldStrong))
     }
 
     /// Whether memory calls for a flush. It starts at half the limit, so that writes can fill the other half meanwhile.

@@ -23,6 +23,7 @@ mod large;
 mod large_partition;
 mod later_formats;
 mod order;
+mod pacing;
 mod partial;
 mod patches;
 mod rebuild_tree;

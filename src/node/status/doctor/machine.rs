@@ -59,7 +59,7 @@ pub(super) fn flush_lag(facts: &Facts, found: &mut Findings) {
         format!("; the last flush finished {} ago", span(ago))
     });
     let waits = if storage.is_behind {
-        "; writes are waiting"
+        "; writes are slowed down"
     } else {
         ""
     };

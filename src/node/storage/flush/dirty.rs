@@ -137,17 +137,21 @@ impl DiskEngine {
         let steps = std::iter::from_fn(move || {
             // Move on to the next partition once this one is done.
             cursors.next_if(|it| it.next.is_none());
-            Some(self.collect_step(collected, cursors.peek_mut()?))
+            let before = collected.dirty_bytes;
+            let (changes, count) = self.collect_step(collected, cursors.peek_mut()?);
+            // One step can take a collection of any size, so each change reports its share.
+            let share = (collected.dirty_bytes - before).cast_unsigned() / count.max(1) as u64;
+            Some(changes.inspect(move |_| self.pacer.note_flushed(share)))
         });
         steps.flatten()
     }
 
-    /// Takes one step's records under the lock, and then encodes and sorts them without it.
+    /// Takes one step's records under the lock, and then encodes and sorts them without it. Also returns their number.
     fn collect_step(
         &self,
         collected: &mut Collected,
         cursor: &mut Cursor,
-    ) -> impl Iterator<Item = ValueChange> + use<> {
+    ) -> (impl Iterator<Item = ValueChange> + use<>, usize) {
         let mut taken = self.take_dirty(collected, cursor);
         // A released partition is taken whole. `delete_released` deletes every stored name that `changes` lacks, so
         // that must have all of them, including the cells.
@@ -162,6 +166,7 @@ impl DiskEngine {
             .into_iter()
             .map(|(name, large)| (name, self.share(id, large, &mut collected.wait_left)));
         let mut shared: BTreeMap<Vec<u8>, Value> = shared.collect();
+        let cell_count: usize = taken.cells.iter().map(|it| it.changed.len()).sum();
         let (mut changes, mut cells) = taken.into_changes(self.name_key);
         if cursor.release.is_some() {
             // This leaves `cells` empty for the merge below.
@@ -170,11 +175,14 @@ impl DiskEngine {
         // Already sorted by token, except for collisions, which clients cannot provoke.
         changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.delete_released(id, cursor.release, &mut changes);
-        merge_sorted(changes.into_iter(), cells).map(move |change| match shared.remove(&change.0) {
+        let count = changes.len() + cell_count;
+        let merged = merge_sorted(changes.into_iter(), cells);
+        let filled = merged.map(move |change| match shared.remove(&change.0) {
             // A large record gets its value only here.
             Some(value) => (change.0, Some(value)),
             None => Value::wrap(change),
-        })
+        });
+        (filled, count)
     }
 
     /// Copies a large record into a value for the tree. The memtable then gives up its own copy for that one, unless

@@ -375,7 +375,7 @@ impl DiskEngine {
         self.keyspace.sums.dirty_bytes.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether a flush may start. It waits for a lagging compaction only while dirty records are within their limit.
+    /// Whether a flush may start. It waits for a lagging compaction only until writes are slowed down.
     fn tree_has_room(&self) -> bool {
         let keeps_up = |sizes: TreeSizes| sizes.unmerged_tables < UNMERGED_MAX;
         // The disk needs room for the unflushed records and no more (0). The log must have no backlog from a full disk.

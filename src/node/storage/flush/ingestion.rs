@@ -161,6 +161,7 @@ impl DiskEngine {
             .map_err(|error| error.to_string())?;
         let dirty_bytes = &self.keyspace.sums.dirty_bytes;
         dirty_bytes.fetch_sub(flush.collected.dirty_bytes, Ordering::Relaxed);
+        self.pacer.end_flush();
         self.forget_absent(flush.collected.absent);
         self.finish_releases(flush.released_keys);
         flusher.flushing_bytes.store(0, Ordering::Release);

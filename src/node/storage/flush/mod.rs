@@ -5,6 +5,7 @@ pub(super) mod compactor;
 pub(super) mod dirty;
 pub(super) mod flusher;
 pub(super) mod ingestion;
+pub(super) mod pacer;
 pub(super) mod released;
 pub(super) mod retained;
 mod schedule;

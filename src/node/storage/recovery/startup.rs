@@ -282,6 +282,7 @@ pub(in crate::node) fn open_with(
         sync_wanted: Mutex::new(false),
         sync_signal: Condvar::new(),
         flusher: Flusher::new(config.partitions, sweep, has_stored_cells),
+        pacer: storage::flush::pacer::Pacer::default(),
         compactor: Compactor::default(),
         loader: Loader::start(tree, config.name_key, threads)?,
         stopping: AtomicBool::new(false),

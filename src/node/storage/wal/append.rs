@@ -44,6 +44,9 @@ impl DiskEngine {
                 return Committed::No;
             }
         };
+        if self.paces_commits() {
+            Box::pin(self.pace_commit()).await;
+        }
         if !self.fsyncs_each_group() {
             return Committed::Yes;
         }
