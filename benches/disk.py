@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Measures how one node uses its disk: under a light load, when idle, and for cold reads. Needs Linux and cc.
+"""Measures how one node uses its disk: under a light load, when idle, for cold reads, and if it is slow.
 
     benches/disk.py --binary target/release/dynamo
     benches/disk.py --binary target/release/dynamo --keys 50000 --minutes 10 --cache 2    # only tries the script
 
 A light load causes most of its writes hours later, in a merge. So its rows run the node's timers, the load and the
-TTLs `--speed` times faster. The exit code is 1 if a row misses its target.
+TTLs `--speed` times faster. The exit code is 1 if a row misses its target. Needs Linux and cc.
 """
 
 import argparse
@@ -17,6 +17,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -30,6 +31,7 @@ AMPLIFICATION_MAX = 5
 IDLE_BYTES_MAX = 100_000
 COLD_READS_MIN = 15_000
 CONNECTIONS, DEPTH = 16, 16
+WAIT_MAX_S = 0.2
 
 Command = Sequence[object]
 
@@ -68,22 +70,28 @@ def info(client: Client, name: str) -> int:
 
 
 @contextlib.contextmanager
-def loaded(options: argparse.Namespace, speed: int, cache: str, *ttl: object) -> Iterator[tuple[Server, Client]]:
-    """A node that has flushed and merged its keys."""
+def started(options: argparse.Namespace, speed: int, setting: str) -> Iterator[tuple[Server, Client]]:
     shim = ["env", "LD_PRELOAD={dir}/shim.so", "SLOW_READS={dir}/slow", f"CLOCK_SPEED={speed}"]
-    flags = ["--port", "{port}", "--data-dir", "{dir}/data", "--set", f"storage.cache_bytes={cache}"]
+    flags = ["--port", "{port}", "--data-dir", "{dir}/data", "--set", setting]
     command = [*shim, str(Path(options.binary).resolve()), *flags]
     with contextlib.closing(Server("dynamo", command, root=options.directory)) as node:
         source = Path(__file__).with_name("disk_shim.c")
         subprocess.run(["cc", "-O", "-shared", "-fPIC", "-o", f"{node.directory}/shim.so", source, "-ldl"], check=True)
         node.start()
         with contextlib.closing(node.client()) as client:
-            for first in range(0, options.keys, 1000):
-                run(client, (put(number, *ttl) for number in range(first, min(first + 1000, options.keys))))
-            client.call("SAVE")
-            while info(client, "tree_unmerged") >= 10 or info(client, "tree_compacting"):
-                time.sleep(0.2)
             yield node, client
+
+
+@contextlib.contextmanager
+def loaded(options: argparse.Namespace, speed: int, cache: str, *ttl: object) -> Iterator[tuple[Server, Client]]:
+    """A node that has flushed and merged its keys."""
+    with started(options, speed, f"storage.cache_bytes={cache}") as (node, client):
+        for first in range(0, options.keys, 1000):
+            run(client, (put(number, *ttl) for number in range(first, min(first + 1000, options.keys))))
+        client.call("SAVE")
+        while info(client, "tree_unmerged") >= 10 or info(client, "tree_compacting"):
+            time.sleep(0.2)
+        yield node, client
 
 
 def light_load(options: argparse.Namespace, write: Callable[[int], list[Command]]) -> Result:
@@ -153,12 +161,57 @@ def cold(options: argparse.Namespace) -> Result:
     return Result(f"Reads {keys:,.0f} cold keys a second", keys >= COLD_READS_MIN)
 
 
+def wait_s(client: Client, commands: list[Command]) -> float:
+    began = time.monotonic()
+    run(client, commands)
+    return time.monotonic() - began
+
+
+def slow_flush(options: argparse.Namespace) -> Result:
+    """Writes 300 MB, in pipelines of 100 kB."""
+    with started(options, 1, "storage.dirty_bytes=96mb") as (node, client):
+        Path(node.directory, "slow-flush").touch()
+        waits = [
+            wait_s(client, [("SET", key(number), random.randbytes(10_000)) for number in range(first, first + 10)])
+            for first in range(0, 30_000, 10)
+        ]
+    text = f"Takes {300 / sum(waits):.0f} MB a second. The longest wait is {max(waits):.2f} s"
+    return Result(text, max(waits) <= WAIT_MAX_S)
+
+
+def slow_fsync(options: argparse.Namespace) -> Result:
+    with started(options, 1, "node.workers=1") as (node, reader), ThreadPoolExecutor() as pool:
+        run(reader, [put(0)])
+        Path(node.directory, "slow-fsync").touch()
+
+        def save() -> None:
+            with contextlib.closing(node.client()) as client:
+                client.call("SAVE")
+
+        def write() -> None:
+            with contextlib.closing(node.client()) as client:
+                while not saving.done():
+                    client.call("SET", key(1), "v" * 50_000)
+                    time.sleep(0.005)
+
+        saving = pool.submit(save)
+        writing, longest = pool.submit(write), 0.0
+        while not saving.done():
+            longest = max(longest, wait_s(reader, [("GET", key(0))]))
+            time.sleep(0.005)
+        saving.result()
+        writing.result()
+    return Result(f"The longest wait of a GET is {longest:.2f} s", longest <= WAIT_MAX_S)
+
+
 ROWS: dict[str, tuple[str, Callable[[argparse.Namespace], Result]]] = {
     "overwrites": ("Overwrites", overwrites),
     "ttls": ("New keys with a TTL", ttls),
     "deletes": ("New keys, each with a DEL of the oldest", deletes),
     "idle": ("None, and all keys expire in a day", idle),
     "cold": ("GETs, with 1 ms for each disk read", cold),
+    "slow_flush": ("New keys at full speed, with a flusher of 10 MB a second", slow_flush),
+    "slow_fsync": ("GETs of a cached key beside SETs and a flush, with 0.5 s for each fsync", slow_fsync),
 }
 
 

@@ -1,11 +1,14 @@
 /* Preloaded into a node by disk.py. CLOCK_SPEED makes its monotonic clock and its timers that many times faster. While
-   the file named by SLOW_READS exists, each read of a block takes a millisecond longer. */
+   the file named by SLOW_READS exists, each read of a block takes a millisecond longer. While `slow-flush` exists, the
+   flusher writes 10 MB a second. While `slow-fsync` exists, each fsync takes half a second longer. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <linux/futex.h>
 #include <stdarg.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/epoll.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -61,3 +64,20 @@ ssize_t pread64(int descriptor, void *buffer, size_t bytes, off64_t offset) {
     if (flag && access(flag, F_OK) == 0) usleep(1000);
     return real(descriptor, buffer, bytes, offset);
 }
+
+ssize_t write(int descriptor, const void *buffer, size_t bytes) {
+    REAL(write);
+    static __thread char thread[16];
+    if (!thread[0]) prctl(PR_GET_NAME, thread);
+    if (!strcmp(thread, "applier") && access("slow-flush", F_OK) == 0) usleep(bytes / 10);
+    return real(descriptor, buffer, bytes);
+}
+
+static int slow_sync(long number, int descriptor) {
+    if (access("slow-fsync", F_OK) == 0) usleep(500000);
+    return syscall(number, descriptor);
+}
+
+int fsync(int descriptor) { return slow_sync(SYS_fsync, descriptor); }
+
+int fdatasync(int descriptor) { return slow_sync(SYS_fdatasync, descriptor); }

@@ -155,7 +155,7 @@ pub struct StorageConfig {
     pub durability: Durability,
     /// The memtable's size as a cache of the LSM tree, in logical bytes.
     pub cache_bytes: u64,
-    /// The limit on unflushed records, in logical bytes. Above it, writes wait.
+    /// The limit on unflushed records, in logical bytes. Near it, writes slow down.
     pub dirty_bytes: u64,
     /// Size of a log segment.
     pub segment_bytes: u64,

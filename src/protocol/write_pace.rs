@@ -1,9 +1,9 @@
 //! Slows writes down to the pace of the flusher, so that they never stop for a whole flush.
 //!
 //! Dirty records keep their memory until their flush ends. If writes could fill the write buffer at once, they would
-//! then wait that long. So the last third of the buffer is withheld, and a flush releases it as it advances: writes wait
-//! above a *ceiling* that rises from two thirds of the limit towards the limit. That leaves at most two thirds dirty
-//! after the flush, so the next one has its third again.
+//! then wait that long. So the last third of the buffer is withheld, and a flush releases it as it advances. Writes
+//! wait above a *ceiling* that rises from two thirds of the limit towards the limit. That leaves at most two thirds
+//! dirty after the flush, so the next one has its third again.
 //!
 //! The ceiling stands still during a flush's fsyncs, and a large pipeline or the writes of peers can overshoot it. So
 //! waiting writes also get a small *grant* at intervals, which grow as the buffer nears its limit.

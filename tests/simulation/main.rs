@@ -52,6 +52,7 @@ mod one_partition;
 mod one_server;
 mod optimistic_reads;
 mod oracle;
+mod pacing;
 mod pairing;
 mod partial_failures;
 mod pipeline_order;

@@ -203,7 +203,7 @@ pub(super) const ROWS: &[Setting] = &[
         default: "\"12%\"",
         allowed: BYTES,
         unit: "bytes",
-        doc: "Memory for writes not yet flushed to the LSM tree, in logical bytes. From two thirds of it, writes slow down.",
+        doc: "Memory for writes not yet flushed to the LSM tree, in logical bytes. Near it, writes slow down.",
         get: |c| c.storage.dirty_bytes.to_string(),
         put: |c, text| bytes(text).map(|n| c.storage.dirty_bytes = n),
         ..PLAIN

@@ -27,7 +27,7 @@
 //! | The engine has failed, or the log stalls | refused | refused |
 //! | Free space is below the reserve | refused, unless it is small and adds nothing | refused by `may_merge` |
 //! | The data nears `storage.max_disk` | waits or is refused, as `disk_limit` says | as `disk_limit` says |
-//! | Dirty records near their limit | waits (`flush::pacer`) | delayed, then refused at `PEER_DIRTY_FACTOR` times that |
+//! | Dirty records near their limit | waits (`flush::pacer`) | delayed, and refused at twice the limit |
 
 mod admission;
 mod cache;

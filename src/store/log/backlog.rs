@@ -121,8 +121,8 @@ impl<F: DiskFile> Backlog<F> {
         self.sealed.is_some()
     }
 
-    /// Takes the turn, if it is free. It writes the queue of the oldest segment, and then `payload`. `last` is the log's
-    /// last group.
+    /// Takes the turn, if it is free. It writes the queue of the oldest segment, and then `payload`. `last` is the
+    /// log's last group.
     pub(super) fn turn<'p>(
         &mut self,
         last: Synced,

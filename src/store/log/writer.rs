@@ -4,8 +4,8 @@
 //! files, its *segments*. Only the last one is open. A *rotation* ends it with a *seal*, which lets recovery tell a
 //! complete segment from a truncated one, and begins the next.
 //!
-//! Appended bytes wait in a *backlog* until a thread takes its *turn* to write them. An I/O error fails the log for good
-//! (invariant 3). A full disk does not: the bytes stay there, unacknowledged, until [`Log::resume`] has written them.
+//! Appended bytes wait in a *backlog* until a thread takes its *turn* to write them. An I/O error fails the log for
+//! good (invariant 3). A full disk does not: the bytes stay there, unacknowledged, until [`Log::resume`] writes them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -251,6 +251,28 @@ mod tests {
         }
     }
 
+    /// `benches/many_cores.py` gives the SETs a second and the CPU use of each number of workers.
+    #[test]
+    fn the_pool_grows_to_32_workers_unless_they_wait_for_each_other() {
+        let settled = |from_16: [(u64, usize); 2]| {
+            let (mut balance, mut steps) = (Balance::new(32), [0; 33]);
+            for _ in 0..1_000 {
+                let (commands, busy) = match balance.serving {
+                    workers @ ..16 => (120 * workers as u64, 1_000),
+                    workers => from_16[workers / 32],
+                };
+                steps[balance.step(&Done {
+                    busy: busy * balance.serving,
+                    commands,
+                    ..Done::default()
+                })] += 1;
+            }
+            steps.iter().position(|steps| *steps > 900)
+        };
+        assert_eq!(settled([(1_820, 1_000), (3_130, 1_000)]), Some(32));
+        assert_eq!(settled([(490, 270), (250, 80)]), Some(8), "a convoy");
+    }
+
     /// If every request wakes its worker, two workers use more CPU for the same work.
     #[test]
     fn a_worker_that_adds_no_throughput_is_deactivated() {

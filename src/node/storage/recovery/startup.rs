@@ -57,7 +57,7 @@ pub struct DurableConfig {
     pub durability: Durability,
     /// The limit on the memtable's logical size.
     pub cache_bytes: u64,
-    /// The limit on the logical size of unflushed records. Above it, writes wait.
+    /// The limit on the logical size of unflushed records. Near it, writes slow down.
     pub dirty_bytes: u64,
     /// Free space below which writes are refused.
     pub reserve_bytes: u64,

@@ -76,7 +76,7 @@ impl DiskEngine {
         self.check_disk_if_due(payload.len() as u64);
     }
 
-    /// Appends a group, in pieces if it is large enough to delay other workers. Returns its sequence once it is written.
+    /// Appends a group, in pieces if it is large enough to delay other workers. Returns its sequence once written.
     async fn append(&self, write_batch: &mut WriteBatch) -> Result<u64, LogError> {
         // The batch holds large records by reference. They are spliced into its `log` bytes here.
         let omitted = write_batch.take_omitted();
