@@ -15,7 +15,7 @@ compat/setup.py installs Valkey. The row `cold` needs Kvrocks, and the row `lock
 - In `locks`, each of 48 clients takes and releases its own lock: on dynamo with go-redis, by SET NX and a script, and
   on etcd with its Go client's Mutex.
 - `steady` spreads 48 connections over the nodes, and times each SET from when it was due. The delays of its Python
-  client count for both systems.
+  client count for both systems. `tail` does the same with GETs and expiring SETs, on new servers in each round.
 - With `--nodes 5`, both systems still keep three copies.
 - `--baseline` takes part in the rows that have a Valkey without TLS and measure a rate, except `streams`.
 
@@ -29,7 +29,7 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -65,6 +65,8 @@ COLLECTIONS = {
     "sorted set": ["ZADD", *(word for score, member in enumerate(MEMBERS) for word in (str(score), member))],
     "list": ["RPUSH", *MEMBERS],
 }
+# The command that adds to each type, and its arguments for one element.
+ELEMENTS = {"list": "RPUSH {name}", "set": "SADD {name}", "hash": "HSET {name} 12345678", "sorted set": "ZADD 1 {name}"}
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 60) end return n"
 BALANCE = "1000000"  # Of each key before the transfers.
 TRANSFER = """
@@ -120,7 +122,7 @@ class Result:
 
     def line(self) -> str:
         ours, theirs = (statistics.median(side) for side in zip(*self.pairs, strict=True))
-        digits = 1 if self.unit in (CPU, LATENCY) else 0
+        digits = {CPU: 1, LATENCY: 2}.get(self.unit, 0)
         bound = "at least" if self.unit == RATE else "at most"
         target = "" if self.target is None else f"{bound} {self.target}" + ("" if self.is_met else ": MISSED")
         figures = f"{ours:,.{digits}f} | {theirs:,.{digits}f} | {self.unit} | {self.ratio:.2f}"
@@ -181,15 +183,20 @@ def rates(work: str, peer: str, samples: list[list[Sample]], target: float | Non
         yield Result(work, name, RATE, pairs, bound, tolerance, cpu_us, p99_ms)
 
 
-def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -> list[float]:
-    """Writes every key into fresh processes, and returns the growth of each one's resident set."""
+def bytes_per_item(lab: Lab, systems: Sequence[System], commands: Iterable[Sequence[str]], items: int) -> list[float]:
+    """Writes into fresh processes, and returns the growth of each one's resident set."""
     grown = []
-    with lab.requests([command[0], key(number), *command[1:]] for number in range(lab.options.keys)) as send:
+    with lab.requests(commands) as send:
         for system in systems:
             before = system.servers[0].rss_bytes()
             send(system)
-            grown.append((system.servers[0].rss_bytes() - before) / lab.options.keys)
+            grown.append((system.servers[0].rss_bytes() - before) / items)
     return grown
+
+
+def bytes_per_key(lab: Lab, systems: Sequence[System], command: Sequence[str]) -> list[float]:
+    commands = ([command[0], key(number), *command[1:]] for number in range(lab.options.keys))
+    return bytes_per_item(lab, systems, commands, lab.options.keys)
 
 
 def strings(lab: Lab) -> Iterator[Result]:
@@ -266,6 +273,18 @@ def collections(lab: Lab) -> Iterator[Result]:
             yield Result(f"{name.capitalize()} of 5", "Valkey", MEMORY, [(ours, theirs)], target)
 
 
+def large_collections(lab: Lab) -> Iterator[Result]:
+    """Twice as many elements as `--keys`, in collections of 10,000. Each command adds 100."""
+    size, step, elements = 10_000, 100, 2 * lab.options.keys
+    for kind, form in ELEMENTS.items():
+        command, arguments = form.split(maxsplit=1)
+        words = [arguments.format(name=f"m{number:09}") for number in range(elements)]
+        adds = ([command, key(at // size), *" ".join(words[at : at + step]).split()] for at in range(0, elements, step))
+        with Lab(lab.options) as fresh:
+            ours, theirs = bytes_per_item(fresh, [fresh.dynamo("memory"), fresh.valkey()], adds, elements)
+            yield Result(f"Element of a {kind} of {size:,}", "Valkey", MEMORY, [(ours, theirs)])
+
+
 def hset(lab: Lab) -> Iterator[Result]:
     systems = lab.contenders("memory")
     bytes_per_key(lab, systems, COLLECTIONS["hash"])
@@ -285,12 +304,9 @@ def consume(lab: Lab, system: System, entries: int) -> float:
 
 
 def streams(lab: Lab) -> Iterator[Result]:
-    systems, entries, grown = [lab.dynamo("memory"), lab.valkey()], lab.options.keys, []
-    with lab.requests(["XADD", "jobs", f"1-{number}", *FIELDS] for number in range(entries)) as send:
-        for system in systems:
-            before = system.servers[0].rss_bytes()
-            send(system)
-            grown.append((system.servers[0].rss_bytes() - before) / entries)
+    systems, entries = [lab.dynamo("memory"), lab.valkey()], lab.options.keys
+    adds = (["XADD", "jobs", f"1-{number}", *FIELDS] for number in range(entries))
+    grown = bytes_per_item(lab, systems, adds, entries)
     yield Result("Stream entry of 5 fields", "Valkey", MEMORY, [(grown[0], grown[1])], 2.0)
     pairs = [(consume(lab, systems[0], entries), consume(lab, systems[1], entries)) for _ in range(lab.options.rounds)]
     yield Result("XREADGROUP with XACK", "Valkey", RATE, pairs, 0.8)
@@ -427,6 +443,25 @@ def steady_rate(lab: Lab) -> Iterator[Result]:
         yield Result(work, peer, CPU_PER_OPERATION, [(a.cpu_us, b.cpu_us) for a, b in runs], target)
 
 
+def tail_run(options: argparse.Namespace, is_ours: bool) -> steady.Run:
+    """An LSM tree merges after ten flushes. Nine precede the load, so that a merge falls within it."""
+    with Lab(options) as lab:
+        system = lab.cluster(DEFAULT_ENGINE) if is_ours else lab.valkey("--appendonly", "yes", replicas=2)
+        batch = max(1, options.keys // 20)
+        for number in range(9):
+            lab.load(system, sets(options.keys + number * batch, batch, steady.VALUE_BYTES))
+            system.drain()
+        requests = max(1, int(20 * options.seconds * options.rate))
+        return steady.measure(system, options.rate, requests, options.keys, steady.use_cache)
+
+
+def tail(lab: Lab) -> Iterator[Result]:
+    runs = [(tail_run(lab.options, True), tail_run(lab.options, False)) for _ in range(lab.options.rounds)]
+    for name, share in ("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("Maximum", 1):
+        pairs = [(a.latency_ms(share), b.latency_ms(share)) for a, b in runs]
+        yield Result(f"{name} at {lab.options.rate:,} GETs and SETs a second, {lab.size}", DURABLE_PEER, LATENCY, pairs)
+
+
 def locks(lab: Lab) -> Iterator[Result]:
     applications.build_locks(lab.options.go)
     protocols, rounds = {lab.with_policy("STRONG"): "redis", lab.etcd(): "etcd"}, {}
@@ -526,6 +561,7 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "fsynced": fsynced,
     "tls": tls,
     "collections": collections,
+    "large-collections": large_collections,
     "hset": hset,
     "streams": streams,
     "replicated": replicated,
@@ -537,6 +573,7 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "safe-set": safe_set,
     "safe-cost": safe_cost,
     "steady": steady_rate,
+    "tail": tail,
     "locks": locks,
     "bullmq": partial(bullmq, how="default names", target=0.5),
     "bullmq-spread": partial(bullmq, how="a worker per node", target=0.3, workers=3),
@@ -574,9 +611,9 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=2000, help="in one run of BullMQ; RQ and Celery run a quarter")
     parser.add_argument("--producers", type=int, default=10, help="of BullMQ")
     parser.add_argument("--nodes", type=int, default=3, help="in a cluster; targets apply only with 3")
-    parser.add_argument("--rate", type=int, default=4000, help="requests per second in the row `steady`")
+    parser.add_argument("--rate", type=int, default=4000, help="requests per second in `steady` and `tail`")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.5, help="length of one run; `steady` takes 20 times that")
+    parser.add_argument("--seconds", type=float, default=1.5, help="of one run; `steady` and `tail` take 20 times that")
     parser.add_argument("--directory", help="where the servers keep their data")
     rows_by_program = {"kvrocks": "cold", "etcd": "locks", "go": "locks"}
     programs = Programs(parser, *rows_by_program)

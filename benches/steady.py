@@ -1,4 +1,4 @@
-"""SETs at a steady rate, for compare.py.
+"""Requests at a steady rate, for compare.py.
 
 A request is sent when it is due, whether or not earlier ones have their replies, and is timed from that moment. So a
 stall counts for every request that it delays.
@@ -10,6 +10,7 @@ import itertools
 import random
 import select
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
 from load import percentile
@@ -18,6 +19,7 @@ from servers import Client
 
 VALUE_BYTES = 1000
 REPLY_TIMEOUT_S = 30
+TTL_S = 20
 
 
 class Run(NamedTuple):
@@ -43,14 +45,24 @@ class Connection:
     def receive(self) -> list[float]:
         """The latencies of the replies that have arrived, in ms."""
         arrived, now = self.client.socket.recv(65536), time.monotonic()
-        *replies, self.partial_reply = (self.partial_reply + arrived).split(b"\r\n")
-        if not arrived or any(reply != b"+OK" for reply in replies):
-            raise RuntimeError(f"SET failed: {arrived[:200]!r}")
+        *lines, self.partial_reply = (self.partial_reply + arrived).split(b"\r\n")
+        replies = [line for line in lines if line != b"$%d" % VALUE_BYTES]
+        if not arrived or any(reply not in (b"+OK", b"$-1") and len(reply) != VALUE_BYTES for reply in replies):
+            raise RuntimeError(f"a request failed: {arrived[:200]!r}")
         return [(now - self.due_times.popleft()) * 1000 for _ in replies]
 
 
-def measure(system: System, rate: int, requests: int, keys: int) -> Run:
-    chance, latencies_ms, sent = random.Random(), list[float](), 0
+def write(name: str) -> list[object]:
+    """The value has no line end, so that `Connection` can split the replies into lines."""
+    return ["SET", name, random.randbytes(VALUE_BYTES).replace(b"\n", b" ")]
+
+
+def use_cache(name: str) -> list[object]:
+    return ["GET", name] if random.getrandbits(1) else [*write(name), "EX", TTL_S]
+
+
+def measure(system: System, rate: int, requests: int, keys: int, command: Callable[[str], list[object]] = write) -> Run:
+    latencies_ms, sent = list[float](), 0
     with contextlib.ExitStack() as stack:
         connections = [Connection(port) for port in itertools.islice(itertools.cycle(system.write_ports), CONNECTIONS)]
         for connection in connections:
@@ -58,7 +70,7 @@ def measure(system: System, rate: int, requests: int, keys: int) -> Run:
         cpu_seconds, began = system.cpu_by_server(), time.monotonic()
         while len(latencies_ms) < requests:
             while (due := began + sent / rate) <= time.monotonic() and sent < requests:
-                request = Client.encode("SET", key(chance.randrange(keys)), chance.randbytes(VALUE_BYTES))
+                request = Client.encode(*command(key(random.randrange(keys))))
                 connections[sent % CONNECTIONS].send(request, due)
                 sent += 1
             timeout_s = max(0, due - time.monotonic()) if sent < requests else REPLY_TIMEOUT_S
