@@ -224,6 +224,15 @@ fn element_sum(
     })
 }
 
+/// Whether an element that the effect pops is gone.
+pub(crate) fn lacks_popped(keys: &mut Locked<'_>, effect: &Effect) -> bool {
+    let key = select(keys, &effect.key);
+    effect.elements().into_iter().any(|(kind, name)| {
+        let collection = keys.collection(key, kind);
+        !matches!(collection, Ok(Some(it)) if it.element(kind, name).is_some())
+    })
+}
+
 /// Revokes a pop that a failed seat may have applied: writes the effect's elements again, where they still exist. A
 /// removal takes only the versions that it has seen, so the new ones survive if that seat returns.
 pub(crate) fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusal> {

@@ -52,7 +52,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::Notify;
 
-pub(crate) use self::apply::{Applier, Direct, renew};
+pub(crate) use self::apply::{Applier, Direct, lacks_popped, renew};
 pub(crate) use self::bases::{BaseUpkeep, require_holders};
 pub(in crate::node) use self::bases::{holds_base, load_ledgers};
 pub(crate) use self::draft::{Audience, Call, Copies, Draft, KnownKey, Query, ReadyKeys, ScanStep};

@@ -30,23 +30,24 @@ use crate::node::replication::routing_table::RoutingTable;
 use crate::node::status::headroom::Meter;
 use crate::node::status::stats::WorkerStats;
 use crate::node::transaction::{
-    CopyError, Direct, Ledger, Ticket, lock_id, renew, select, snapshot, versions_of,
+    CopyError, Direct, Ledger, Ticket, lacks_popped, lock_id, renew, select, snapshot, versions_of,
 };
 use crate::node::{Locked, Node, Refusal};
+use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::effect::Effect;
 use crate::protocol::transaction::ledger::{Decision, Field, Intent, decide};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::message::{
-    Answer, CONTENDED, Content, Guesses, HELD, Parts, Reads, Replies, Step, Terms, UNSEATED, Want,
-    Writes,
+    Answer, CONTENDED, Content, Guesses, HELD, Parts, Reads, Replies, Step, Terms, UNANSWERED,
+    UNSEATED, Want, Writes,
 };
 use crate::protocol::transaction::{Branch, Key, LockId, TransactionId, Verdict};
 use crate::record::CodecError;
 use crate::record::collection::StreamExcerpt;
 use crate::replication::route::Router;
 use crate::types::planted::{Wrong, inject, is_planted};
-use crate::types::{Database, MonoMs, PartitionId};
+use crate::types::{Actor, Database, MonoMs, PartitionId};
 
 /// A step's provisional answer, or what it must wait for before it is tried again.
 type Tried = Result<Answer, Wait>;
@@ -475,6 +476,9 @@ impl<'a> Seat<'a> {
         load(keys, effects)?;
         self.renew_lease();
         state.releases = true;
+        if reachable < routing.n && self.may_have_popped(keys, effects) {
+            return Ok(Answer::retry(UNANSWERED));
+        }
         let verdict = Verdict::Abort;
         let answer = self.decide(keys, &Decision::of_pop(self.partition, verdict));
         let answer = answer.and_then(|answer| {
@@ -487,6 +491,19 @@ impl<'a> Seat<'a> {
         });
         self.replicate(keys, router);
         Ok(answer.unwrap_or_else(|refusal| Answer::refused(&refusal)))
+    }
+
+    /// Whether this node may have a pop's removal without its decision, which only an unreachable owner then has. The
+    /// pop can no longer be revoked in that case.
+    fn may_have_popped(&self, keys: &mut Locked<'_>, effects: &[Effect]) -> bool {
+        let stored = self.ledger(keys).view().verdicts_of(self.id());
+        // Any other writer may be the failed seat.
+        let (seat, sent) = (Actor(0), self.terms.owner.since);
+        stored.is_ok_and(|it| it.is_empty())
+            && effects.iter().any(|effect| {
+                lacks_popped(keys, effect)
+                    && !keys.may_repeat(self.node, &effect.key.name, Repeat { seat, sent })
+            })
     }
 
     /// Stores the verdict under this seat's epoch, even if an earlier seat has stored it: that write may lack W.
