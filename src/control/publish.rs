@@ -183,6 +183,7 @@ impl Control {
         let policies = self.node.keyspace.policies.load_full();
         let judged = self.judged_policies.replace(Arc::clone(&policies));
         (next.serves_zone, next.client_priority) = (before.serves_zone, before.client_priority);
+        next.stable_since = before.stable_since;
         let has_same_routes = next == *before;
         if has_same_routes
             && judged.is_some_and(|it| Arc::ptr_eq(&it, &policies))
@@ -206,7 +207,7 @@ impl Control {
     /// Replaces the routing table, and informs the parts of the node that depend on it.
     fn install_routing(&self, before: &RoutingTable, mut next: RoutingTable, now: MonoMs) {
         // A new number makes everything derived from the table be re-evaluated.
-        next.number += 1;
+        next.follow(before);
         let (alone, next) = (next.alone, Arc::new(next));
         self.node.replication.zone_lag.adopt(&next);
         let (events, now_ms) = (&self.node.stats.events, self.node.mono_ms());
@@ -249,6 +250,11 @@ impl Control {
         keyspace.strong_epochs.store(Arc::new(epochs.collect()));
         self.node.replication.write_quorums.note(&self.node);
         self.node.view.store(Arc::clone(&next));
+        let mut peers = before.nodes.iter().zip(&next.nodes);
+        if peers.any(|(before, now)| !before.reachable && now.reachable) {
+            // This follows the table, so that recovery judges the orphans by the new one.
+            self.node.transactions.locks.close_opened();
+        }
         if next.layout != before.layout {
             // Invalidate all client-side caches. A client may have read a stale copy that this node now gives away, and
             // no repair of that copy would follow.

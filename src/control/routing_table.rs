@@ -157,6 +157,7 @@ pub(crate) fn view_with_disputes(
     } = sources.quorums;
     RoutingTable {
         number,
+        stable_since: number,
         layout: layout.number(),
         written: live().map(Layout::number).max().unwrap_or_default(),
         least: sources.least,

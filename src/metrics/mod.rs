@@ -143,7 +143,7 @@ pub fn markdown() -> String {
          findings of `dynamo admin doctor`.\n\n\
          | Metric | Type | Labels | Unit | Description | What to look for |\n|---|---|---|---|---|---|\n",
     );
-    for &(mut advice, metrics) in catalog::GROUPS {
+    for &(mut advice, metrics) in GROUPS {
         for metric in metrics {
             let _ = writeln!(
                 out,

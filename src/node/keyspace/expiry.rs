@@ -540,4 +540,4 @@ pub(super) fn forget_one(
 }
 
 #[cfg(test)]
-mod tests;
+pub(in crate::node) mod tests;

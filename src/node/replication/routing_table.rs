@@ -196,6 +196,8 @@ impl Route {
 pub struct RoutingTable {
     /// Grows with each change that this process has seen.
     pub number: u64,
+    /// The number of the last table that changed more than the timing of links, which may never settle.
+    pub(crate) stable_since: u64,
     /// The layout that reads use.
     pub layout: u64,
     /// The newest layout that writes go to.
@@ -240,6 +242,20 @@ pub struct RoutingTable {
 }
 
 impl RoutingTable {
+    /// Numbers this table as the successor of `before`.
+    pub(crate) fn follow(&mut self, before: &Self) {
+        (self.number, self.stable_since) = (before.number, before.stable_since);
+        let mut untimed = self.clone();
+        untimed.request_timeout_ms = before.request_timeout_ms;
+        for (new, old) in untimed.nodes.iter_mut().zip(&before.nodes) {
+            new.condition.timing = old.condition.timing;
+        }
+        self.number += 1;
+        if untimed != *before {
+            self.stable_since = self.number;
+        }
+    }
+
     /// A cluster of one.
     pub fn alone(me: NodeId, partitions: u16) -> Self {
         let route = Route {
@@ -250,6 +266,7 @@ impl RoutingTable {
         };
         Self {
             number: 0,
+            stable_since: 0,
             layout: 1,
             written: 1,
             least: 0,

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
@@ -70,6 +70,8 @@ pub(crate) struct Locks {
     states: Box<[Mutex<State>]>,
     /// Whether each table has holders. Commands read only this while no transaction runs, and the CPU caches it.
     busy: Box<[AtomicBool]>,
+    /// How often [`Self::close_opened`] has run.
+    closings: AtomicU64,
 }
 
 impl Locks {
@@ -77,6 +79,7 @@ impl Locks {
         Self {
             states: (0..partitions).map(|_| Mutex::default()).collect(),
             busy: (0..partitions).map(|_| AtomicBool::default()).collect(),
+            closings: AtomicU64::new(0),
         }
     }
 
@@ -240,9 +243,26 @@ impl Locks {
     }
 
     /// Lets commands use the keys of an unresolved intent. Recovery calls this if it cannot get the decision.
-    pub(crate) fn open(&self, Branch { partition, id }: Branch) {
-        self.with(partition, |state| state.opened.push(id));
+    /// `closings` is [`Self::closings`] from before it read the routing table. If that is outdated, nothing opens.
+    pub(crate) fn open(&self, Branch { partition, id }: Branch, closings: u64) {
+        self.with(partition, |state| {
+            if closings == self.closings() {
+                state.opened.push(id);
+            }
+        });
         self.release(id.at(partition));
+    }
+
+    /// Lets all opened intents lock their keys again, because a peer has returned and may know their decisions.
+    pub(crate) fn close_opened(&self) {
+        self.closings.fetch_add(1, Ordering::SeqCst);
+        for state in &self.states {
+            state.lock().opened.clear();
+        }
+    }
+
+    pub(crate) fn closings(&self) -> u64 {
+        self.closings.load(Ordering::SeqCst)
     }
 
     /// Forgets opened intents that are gone, and locks whose lease ended before `cutoff`.

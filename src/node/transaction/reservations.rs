@@ -230,8 +230,52 @@ impl<'n> LedgerScan<'n> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::keyspace::expiry::tests::tell;
     use crate::node::keyspace::fixture::Fixture;
     use crate::node::keyspace::write::Deadline;
+
+    /// Regression: GC looked only at the tombstones below this node's own floor. While that stood still, the node kept
+    /// those of other writers, which the other owners collected, so each comparison found a difference.
+    #[test]
+    fn a_held_own_floor_keeps_no_tombstone_of_another_writer() {
+        let holds: [fn(&Keyspace, Hlc); 2] = [
+            |keyspace, prepared| {
+                let reservations = &mut keyspace.lock(PartitionId(0)).reservations;
+                reservations.insert(reservation(keyspace, prepared));
+            },
+            // After a release, the node learns its former floor back from the other owners.
+            |keyspace, at| keyspace.lock(PartitionId(0)).last_dropped = Some(at),
+        ];
+        for (number, hold) in holds.into_iter().enumerate() {
+            let mut nodes = [1, 2].map(|actor| Fixture::of(Actor(actor), 1, false));
+            let held_at = nodes[0].keyspace.tick(nodes[0].now);
+            nodes[1].now.0 += 1_000;
+            nodes[1].set("k", "v", None);
+            nodes[1].delete("k");
+            tell(&mut nodes, 1);
+            let [node, writer] = &mut nodes;
+            let deleted_at = writer.keyspace.clock.last();
+            hold(&node.keyspace, held_at);
+            let floor = [(ActorIndex(0), held_at), (ActorIndex(1), deleted_at)];
+            let floors = [(PartitionId(0), floor.into_iter().collect())].into();
+            node.keyspace.raise_floors(&floors, 0);
+            assert_eq!(node.forget(10), 1, "hold {number}");
+        }
+    }
+
+    fn reservation(keyspace: &Keyspace, prepared: Hlc) -> Reservation {
+        Reservation {
+            id: TransactionId {
+                actor: Actor(7),
+                number: 1,
+            },
+            actor: keyspace.actor(),
+            prepared,
+            epoch: None,
+            keys: BTreeMap::new(),
+            events: Vec::new(),
+        }
+    }
 
     #[test]
     fn an_undecodable_record_may_hide_reserved_dots() {
@@ -240,15 +284,8 @@ mod tests {
         let (place, reserved) = (keyspace.place(b"k"), keyspace.tick(fixture.now));
         let (database, token) = (Database(0), place.token);
         let reservation = Reservation {
-            id: TransactionId {
-                actor: Actor(7),
-                number: 1,
-            },
-            actor: keyspace.actor(),
-            prepared: Hlc(reserved.0 - 1),
-            epoch: None,
             keys: [(LockId { database, token }, reserved)].into(),
-            events: Vec::new(),
+            ..reservation(&keyspace, Hlc(reserved.0 - 1))
         };
         keyspace
             .lock(place.partition)

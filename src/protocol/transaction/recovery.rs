@@ -2,7 +2,8 @@
 //!
 //! An intent is an *orphan* once its transaction holds no lease at this seat: the executor has gone, or the seat has
 //! moved. The seat proposes "abort" at the home, and applies the verdict that it gets. If it gets none, it opens the
-//! keys and keeps the intent. A decision that stays is delivered to all its partitions and then deleted.
+//! keys and keeps the intent. They are locked again when the seat returns from a cut. A decision that stays is delivered
+//! to all its partitions and then deleted.
 //!
 //! Fallback nodes may hold the intents and the decision of a sloppy transaction. So a seat leaves it alone until every
 //! member has been reachable for long enough to deliver its hints.
@@ -96,6 +97,10 @@ pub(crate) enum Action {
 struct Tracked {
     /// When this node first observed the entry.
     since: MonoMs,
+    /// The time from which the limit of its lock counts.
+    locked_since: MonoMs,
+    /// The limit of its lock at the last observation.
+    open_after_ms: Option<u64>,
     /// The driver is running an action for the entry.
     is_busy: bool,
     /// The orphan no longer locks its keys.
@@ -119,6 +124,13 @@ impl Recovery {
         self.degraded_at = now;
     }
 
+    /// All orphans lock their keys again, because a peer has returned.
+    pub(crate) fn closed(&mut self) {
+        for tracked in self.tracked.values_mut() {
+            tracked.is_open = false;
+        }
+    }
+
     /// Returns the actions that are due. `entries` must have all entries of the partitions that this node coordinates,
     /// because any other entry is no longer tracked.
     pub(crate) fn observe(
@@ -133,21 +145,30 @@ impl Recovery {
         for (branch, entry) in entries {
             let is_orphan = !matches!(entry, Entry::Decision(_));
             let id = EntryId { branch, is_orphan };
-            let mut tracked = before.remove(&id).unwrap_or_else(|| Tracked {
-                since: match &entry {
+            let open_after_ms = entry.open_after_ms();
+            let mut tracked = before.remove(&id).unwrap_or_else(|| {
+                let since = match &entry {
                     Entry::Orphan { participants, .. } if participants.is_sloppy => {
                         *self.sloppy_since.entry(branch).or_insert(now)
                     }
                     _ => now,
-                },
-                is_busy: false,
-                is_open: false,
+                };
+                Tracked {
+                    since,
+                    locked_since: since,
+                    open_after_ms,
+                    is_busy: false,
+                    is_open: false,
+                }
             });
+            // The time of a cut does not count, since no verdict could come. A sloppy orphan's is not due for long.
+            let limit_before = std::mem::replace(&mut tracked.open_after_ms, open_after_ms);
+            if (limit_before, open_after_ms) == (Some(OPEN_CUT_OFF_MS), Some(OPEN_ANYWAY_MS)) {
+                tracked.locked_since = now;
+            }
             let age_ms = now.0 - tracked.since.0;
             let healthy_ms = age_ms.min(now.0.saturating_sub(self.degraded_at.0));
-            if entry
-                .open_after_ms()
-                .is_some_and(|limit_ms| age_ms >= limit_ms)
+            if open_after_ms.is_some_and(|limit_ms| now.0 - tracked.locked_since.0 >= limit_ms)
                 && !std::mem::replace(&mut tracked.is_open, true)
             {
                 actions.push((id, Action::Open));

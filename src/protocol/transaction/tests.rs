@@ -544,6 +544,30 @@ fn an_orphan_is_decided_at_once_and_opened_only_when_that_fails_for_long() {
     }
 }
 
+/// Regression: a seat that returned from a cut served the old values of a transaction that had committed.
+#[test]
+fn an_orphan_locks_its_keys_again_after_a_cut() {
+    let opens = |recovery: &mut Recovery, is_cut_off, now| {
+        let orphan = Entry::Orphan {
+            participants: participants(),
+            is_cut_off,
+        };
+        let actions = recovery.observe(vec![(owner(1).id.at(A), orphan)], MonoMs(now));
+        actions.iter().any(|(_, action)| *action == Action::Open)
+    };
+    let recovery = &mut Recovery::default();
+    assert!(!opens(recovery, true, 0) && opens(recovery, true, 200));
+    // Too few peers have returned.
+    recovery.closed();
+    assert!(opens(recovery, true, 7_000));
+    recovery.closed();
+    assert!(!opens(recovery, false, 8_000) && recovery.is_urgent());
+    assert!(!opens(recovery, false, 12_999) && opens(recovery, false, 13_000));
+    // The return of another peer does not prolong the lock.
+    recovery.closed();
+    assert!(opens(recovery, false, 13_020));
+}
+
 #[test]
 fn an_undecodable_intent_is_reported_and_opened_but_never_decided() {
     let mut recovery = Recovery::default();

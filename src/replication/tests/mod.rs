@@ -416,6 +416,7 @@ impl World {
         };
         let peer = &mut self.peers[me];
         let routing = RoutingTable {
+            stable_since: 0,
             number: peer.plane.view.number + 1,
             layout: 2,
             written: 2,

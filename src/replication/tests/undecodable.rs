@@ -62,6 +62,21 @@ fn an_undecodable_intent_is_not_applied_and_locks_its_partition() {
 }
 
 #[test]
+fn an_opened_intent_locks_its_keys_again_when_a_peer_returns() {
+    let id = ordinary_terms(2).owner.id;
+    let mut seat = Damaged::new(Field::Intent { id });
+    let node = Arc::clone(&seat.world.peers[0].node);
+    let (locks, intent) = (&node.transactions.locks, id.at(seat.partition));
+    let outdated = locks.closings();
+    locks.open(intent, outdated);
+    locks.close_opened();
+    locks.open(intent, outdated);
+    assert_eq!(seat.lock(), Answer::retry(CONTENDED));
+    locks.open(intent, locks.closings());
+    assert!(seat.lock().is_success());
+}
+
+#[test]
 fn a_proposal_does_not_replace_an_undecodable_decision() {
     let mut seat = Damaged::new(Field::conclusion(ordinary_terms(1).owner.id));
     let proposal = Decision::of_pop(seat.partition, Verdict::Abort);

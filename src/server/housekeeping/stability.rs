@@ -15,9 +15,9 @@ const STABLE_BEFORE_RELEASE: Duration = Duration::from_secs(10);
 /// collected. By then a recovered node has exchanged its TTL changes and deletes with the others.
 const STABLE_BEFORE_EXPIRY: Duration = Duration::from_mins(1);
 
-/// Tracks how long the routing table has been unchanged.
+/// Tracks how long the routing table has been unchanged, apart from the timing of links.
 pub(super) struct StablePeriod {
-    /// The version of the routing table that was first seen at `since`.
+    /// The latest routing table that was seen.
     number: u64,
     since: Instant,
 }
@@ -32,11 +32,11 @@ impl StablePeriod {
 
     /// Starts a new period if the routing table has changed.
     pub(super) fn observe(&mut self, node: &Node) {
-        let number = node.routing().number;
-        if number != self.number {
-            self.number = number;
+        let routing = node.routing();
+        if routing.stable_since > self.number {
             self.since = node.clock.now();
         }
+        self.number = routing.number;
     }
 
     /// Whether the routing table has been unchanged for `length`, with all members reachable and no layout change in
@@ -119,6 +119,36 @@ mod tests {
         let handoff = &node.keyspace.handoff;
         handoff.note_partition(NodeId(2), PartitionId(0), write_batch);
         assert!(!stable.have_all_seen_deletes(node));
+    }
+
+    /// Regression: on links whose round trip varied, each new estimate began a new period. A fallback then never
+    /// released its copies, so no actor was retired, and no abandoned reservation ended.
+    #[test]
+    fn only_the_timing_of_links_may_change_in_a_stable_period() {
+        let node = Arc::clone(&Worker::alone().node);
+        let publish = |change: fn(&mut RoutingTable)| {
+            let mut next = RoutingTable::clone(&node.routing());
+            change(&mut next);
+            next.follow(&node.routing());
+            node.view.store(Arc::new(next));
+        };
+        let retime = |it: &mut RoutingTable| {
+            it.nodes[0].condition.timing.round_trip_ms += 5;
+            it.request_timeout_ms += 20;
+        };
+        let mut stable = StablePeriod::begin(&node);
+        let since = stable.since.checked_sub(STABLE_BEFORE_EXPIRY);
+        stable.since = since.expect("time goes back that far");
+        publish(retime);
+        publish(retime);
+        stable.observe(&node);
+        assert!(stable.have_all_seen_deletes(&node));
+        // An outage counts even if it begins and ends between two observations.
+        publish(|it| it.nodes[0].reachable = false);
+        publish(|it| it.nodes[0].reachable = true);
+        publish(retime);
+        stable.observe(&node);
+        assert!(!stable.have_all_seen_deletes(&node));
     }
 
     /// Regression: the owners were marked down during a release, which dropped the writes that this node had just

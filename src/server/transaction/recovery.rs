@@ -41,6 +41,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
     let recovery = Rc::new(RefCell::new(Recovery::default()));
     let upkeep = Rc::new(Upkeep::default());
     let mut bases = BaseUpkeep::default();
+    let mut closings = transactions.locks.closings();
     loop {
         sleep(SWEEP_URGENT).await;
         if !recovery.borrow().is_urgent() && !upkeep.is_urgent.get() {
@@ -57,6 +58,10 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
             recovery.borrow_mut().degraded(now);
         }
         keep_bases(&worker, &mut bases, now);
+        let closings_before = std::mem::replace(&mut closings, transactions.locks.closings());
+        if closings != closings_before {
+            recovery.borrow_mut().closed();
+        }
         let Ok((entries, due)) = sweep(node, now) else {
             continue;
         };
@@ -75,7 +80,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
                     "a transaction's decision is unreachable; unlocking its keys"
                 );
                 node.keyspace.opened_intents.fetch_add(1, Relaxed);
-                transactions.locks.open(id.branch);
+                transactions.locks.open(id.branch, closings);
                 continue;
             }
             let (worker, recovery) = (Rc::clone(&worker), Rc::clone(&recovery));

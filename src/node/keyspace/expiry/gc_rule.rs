@@ -115,10 +115,15 @@ impl<'k> GcPass<'k> {
         let floor = self.floor_of(partition);
         // The queue has one time for each tombstone, but the floor has one for each actor. This node's own time stands
         // in for them. That is only an estimate, which is safe because `may_drop` checks each actor.
-        let covered_until = match floor.get(self.keyspace.actor()) {
-            // After dropping records, the node has no floor for its own writes, and uses the other actors' instead.
-            None if partition.last_dropped.is_some() => floor.iter().map(|(_, hlc)| hlc).max(),
-            own => own,
+        let own = floor.get(self.keyspace.actor());
+        // If that time cannot rise, the other actors' stand in. The other owners keep collecting their tombstones.
+        let reserved_from = partition.reservations.floor_limit();
+        let is_own_held = partition.last_dropped.is_some()
+            || reserved_from.is_some_and(|limit| own >= Some(limit));
+        let covered_until = if is_own_held {
+            floor.iter().map(|(_, hlc)| hlc).max()
+        } else {
+            own
         };
         let due = covered_until.unwrap_or_default().min(self.old_until);
         // With a disk, look beyond the horizon too. The queue then sheds the tombstones that have left the memtable.

@@ -37,7 +37,7 @@ impl Fixture {
         overdue
     }
 
-    fn forget(&mut self, budget: usize) -> u64 {
+    pub(in crate::node) fn forget(&mut self, budget: usize) -> u64 {
         let forgotten = |fixture: &Self| fixture.keyspace.sums.forgotten.load(Ordering::Relaxed);
         let before = forgotten(self);
         let looked = forget(&self.keyspace, &mut self.write_batch, self.now, budget);
@@ -229,7 +229,7 @@ fn reaping_and_tombstone_gc_mark_the_key_dirty() {
 }
 
 /// Merges one node's record of the key into the other node.
-fn tell(nodes: &mut [Fixture; 2], from: usize) {
+pub(in crate::node) fn tell(nodes: &mut [Fixture; 2], from: usize) {
     let place = nodes[from].keyspace.place(b"k");
     let record = nodes[from].run(|l| l.shared_at(place, b"k"));
     let actors = nodes[from].keyspace.actors.lock().entries().to_vec();
