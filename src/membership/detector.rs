@@ -288,12 +288,14 @@ impl Peer {
         }
     }
 
-    /// Clears earlier relapses. A restarted node claims its seats at once, and a peer that still
-    /// considered it down would take them back every second.
+    /// Clears the relapses and the silence of the earlier process. A restarted node claims its seats at once, and a
+    /// peer that considered it down would take them back.
     fn restarted(&mut self, now: MonoMs) {
         self.relapses = self.relapses.min(1);
         if matches!(self.phase, Phase::Down { .. }) {
             (self.asked, self.due) = (None, now);
+        } else if self.asked.is_some() {
+            (self.asked, self.due) = (Some(now), now);
         }
     }
 

@@ -269,6 +269,19 @@ fn a_restarted_node_is_marked_up_at_once() {
     assert!(world.recover() < 200);
 }
 
+/// Regression: a node was found down just after its restart, and lost the seat that it had claimed.
+#[test]
+fn a_restart_begins_the_silence_anew() {
+    let mut world = World::settled();
+    world.input(Input::Asked(id(2)));
+    world.run(DOWN_AFTER_MS - 1, |_| false);
+    world.input(Input::Restarted(id(2)));
+    world.run(2 * DOWN_AFTER_MS - 2, |_| false);
+    assert_eq!(world.belief(), Belief::Suspect);
+    world.run(2 * DOWN_AFTER_MS, |_| false);
+    assert_eq!(world.belief(), Belief::Down);
+}
+
 #[test]
 fn relapses_are_forgiven_with_time() {
     let mut world = World::settled();
