@@ -77,7 +77,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
             if action == Action::Open {
                 tracing::warn!(
                     partition = id.branch.partition.0,
-                    "a transaction's decision is unreachable; unlocking its keys"
+                    "a transaction's decision is unreachable; unlocking its ordinary keys"
                 );
                 node.keyspace.opened_intents.fetch_add(1, Relaxed);
                 transactions.locks.open(id.branch, closings);
