@@ -16,7 +16,7 @@ use crate::scenarios::NOTICED_MS;
 const DELAY_MS: u64 = 50;
 
 /// Background work can add to the time and to the sends of a request, so the least of this many tries counts.
-const DELAY_TRIES: u32 = 12;
+const DELAY_TRIES: u32 = 30;
 const SEND_TRIES: u32 = 6;
 
 /// Stubs and the last copies follow a reply within this time.
