@@ -62,8 +62,8 @@ pub(super) fn run() {
         }
         let room = free.saturating_sub(limit / RESERVE_FRACTION);
         ROOM_BYTES.store(room, Relaxed);
-        // Writes fill up to a megabyte per millisecond, so the next sample comes about when the room could be used up.
-        let rest_ms = (room >> 20).clamp(10, 1_000);
+        // Writes can fill 4 MiB per millisecond, so the next sample comes about when the memory could be used up.
+        let rest_ms = (free >> 22).clamp(5, 1_000);
         std::thread::sleep(Duration::from_millis(rest_ms));
         spare_ms += rest_ms;
         unread_ms += rest_ms;
