@@ -1,6 +1,7 @@
 //! Drills of durability: an acknowledged write has W real copies, and a superseded one does not return.
 
 use super::{Drill, FAR_AHEAD_MS, NOTICED_MS, wait_ms};
+use crate::env::clock::simulated_ms;
 use crate::node::Node;
 use crate::sim::client::{Each, Quorum};
 use crate::sim::link::Link;
@@ -49,19 +50,26 @@ impl Drill<'_> {
         Fault::Split(vec![self.first, self.second])
     }
 
-    /// The first node reaches only one fallback, which has slow links to the others. So a hint is overwritten while it
-    /// is being delivered (counterexample F8). The first node is destroyed as soon as the fallback has no hints.
+    /// The first node reaches only one fallback, whose slow links to the others then return. Its last write is still on
+    /// its way, and overwrites a hint that is being delivered (counterexample F8). The first node is destroyed as soon
+    /// as the fallback has no hints.
     pub(super) async fn bridge(&mut self) {
         let Some(cast) = self.cast() else { return };
         let key = self.key(&cast, "p");
         let bridge = cast.outsiders.first().copied().unwrap_or(cast.kept);
-        for other in self.director.staying() {
-            if other != self.first && other != bridge {
-                self.cut(self.first, other);
-                self.strike(&Fault::Slow(bridge, other, 60));
-            }
+        let mut others = self.director.staying();
+        others.retain(|it| ![self.first, bridge].contains(it));
+        for &other in &others {
+            self.cut(self.first, other);
+            self.cut(bridge, other);
+            self.strike(&Fault::Slow(bridge, other, 100));
         }
+        self.strike(&Fault::Slow(self.first, bridge, 60));
         wait_ms(NOTICED_MS).await;
+        self.burst(self.first, Each::Set, &key).await;
+        for other in others {
+            self.join(bridge, other);
+        }
         let keeps = |node: &Node| {
             node.keyspace
                 .handoff
@@ -70,9 +78,10 @@ impl Drill<'_> {
                 .any(|(_, kept)| kept.hints > 0)
         };
         // Longer than the interval between hint deliveries.
-        for _ in 0..12_000 / 100 {
+        let until_ms = simulated_ms() + 12_000;
+        while simulated_ms() < until_ms {
             self.burst(self.first, Each::Set, &key).await;
-            wait_ms(100).await;
+            wait_ms(1).await;
             if self.at(bridge, keeps) != Some(true) {
                 break;
             }
