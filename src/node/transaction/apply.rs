@@ -125,9 +125,9 @@ pub(super) fn apply(
             let total = element_sum(*kind, current, from, to)?;
             change.increment(name, &total, tag);
         }
-        Operation::Expire { at, .. } => {
-            // A missing key, or one that has this expiry time already, needs no write.
-            if keys.expiry_of(key)?.is_some_and(|current| current != *at) {
+        Operation::Expire { at, is_changed } => {
+            // A missing key needs no write, and neither does a side effect that has not happened.
+            if (keys.expiry_of(key)?).is_some_and(|current| *is_changed || current != *at) {
                 keys.set_expiry(key, *at)?;
             }
         }

@@ -134,6 +134,8 @@ struct Marks {
     /// The elements that were incremented after a put, a removal or the key's replacement, each with its value in
     /// between. The effect keeps such an increment apart, so that it adds up with concurrent ones.
     bases: BTreeMap<(Kind, Text), Option<Text>>,
+    /// A command has set the key's TTL, perhaps to the time that it had.
+    has_set_ttl: bool,
     /// Hash fields whose TTL has changed.
     retimed: BTreeSet<Text>,
     /// An element was put, so a removed one may be unknown to the seat.
@@ -329,6 +331,12 @@ impl Draft {
         field: &[u8],
     ) {
         self.marks(database, name).displaced.insert(field.into());
+    }
+
+    /// A command has given the key a TTL.
+    #[cold]
+    pub(in crate::node) fn mark_ttl_set(&mut self, database: Database, name: &[u8]) {
+        self.marks(database, name).has_set_ttl = true;
     }
 
     /// The TTL of a hash field has changed.
@@ -711,9 +719,11 @@ fn net_operations(
             let deletes = marks.is_replaced && before.exists && base.flatten().is_none();
             let mut operations: Vec<Operation> =
                 deletes.then_some(Operation::Delete).into_iter().collect();
+            // Even an equal TTL must outrank an earlier one that the seat has not seen.
+            let is_changed =
+                state.expiry != before.expiry || marks.has_set_ttl && state.expiry.is_some();
             let counter = string.as_deref();
             operations.extend(element_operations(keys, name, marks, before.at, counter));
-            let is_changed = state.expiry != before.expiry;
             // The operations may create the key, or empty and recreate it. It then has no expiry time or that of its
             // policy, so the effect must state the right one. A single operation on an existing key does neither.
             let may_begin = !before.exists || operations.len() != 1;

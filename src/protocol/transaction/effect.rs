@@ -40,7 +40,7 @@ pub(crate) enum Operation {
     /// The key's expiry time after the operations before it.
     Expire {
         at: Option<WallMs>,
-        /// Whether the transaction changed the expiry time. If not, this operation only undoes what the earlier
+        /// Whether the transaction set the expiry time. If not, this operation only undoes what the earlier
         /// operations do to it as a side effect.
         is_changed: bool,
     },

@@ -34,11 +34,12 @@ impl Locked<'_> {
     pub fn set_expiry(&mut self, key: &[u8], expiry: Option<WallMs>) -> Result<bool, Refusal> {
         // Two fast paths avoid decoding the record: a counter of this node, and a long string.
         // The first does not apply to a transaction's copy of the key.
-        if let Some(at) = expiry
-            && !self.runs_on_copies()
-            && self.expire_counter(key, at)?
-        {
-            return Ok(true);
+        if let Some(at) = expiry {
+            if let Some(draft) = &mut self.stage.command.draft {
+                draft.mark_ttl_set(self.database, key);
+            } else if self.expire_counter(key, at)? {
+                return Ok(true);
+            }
         }
         // An edit without pieces changes only the expiry time.
         if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {

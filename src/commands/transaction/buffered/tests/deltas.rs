@@ -361,6 +361,22 @@ fn concurrent_increments_of_merged_siblings_all_count() {
     }
 }
 
+/// Regression: the transaction dropped an EXPIRE that changed nothing at its seat, so an earlier PERSIST won.
+#[test]
+fn an_equal_ttl_outranks_a_concurrent_persist() {
+    const EXPIRE: &str = "EXPIREAT k 9000000000";
+    for create in ["SADD k a", "INCR k", "SET k v"] {
+        let mut pair = replicas(&[create, EXPIRE]);
+        run_all(&mut pair[0], &["PERSIST k"]);
+        pair[1].pass(2_000);
+        commit(&mut pair[1], &split(&[EXPIRE]));
+        Bench::meet(&mut pair);
+        for bench in &mut pair {
+            assert_eq!(bench.run("EXPIRETIME k"), ":9000000000", "{create}");
+        }
+    }
+}
+
 #[test]
 fn a_late_expire_spares_the_elements_of_a_recreated_collection() {
     let mut pair = replicas(&["SADD k old"]);
