@@ -299,7 +299,9 @@ def update_released_folders(site: Site) -> None:
         site.start_application()
         # The script of 0.6.0 does not tell the doctor its folder.
         if "CLUSTER_FOLDER" in site.type("cat cluster/admin"):
-            assert "balancer-unchecked" in site.type("cluster/admin doctor || true")
+            is_checkable = "balancer.sh" in site.type("ls cluster")
+            findings = site.type("cluster/admin doctor || true")
+            assert ("balancer-unchecked" in findings) != is_checkable, findings
         site.type("dynamo init --update --replace db3=db4; cluster/apply")
         site.verify(f"the folder of {archive.parent.name}")
 
