@@ -154,8 +154,6 @@ wrong! {
     MissedMessagesAreSkipped "a node delivers a pushed message although earlier ones are missing"
     FetchedMessagesRepeat "a node delivers a message twice if it is both pushed and fetched"
     MessagesOvertake "a node delivers a message before an earlier one of another node"
-    StaleFilterIsTrusted "a node believes a peer that skips messages by a filter without its newest subscription"
-    UndeliveredMessageStaysSecret "a node acknowledges a message that a recipient lacks, and tells no other node"
     SilentPublisherIsTrusted "subscribers stay connected while a peer does not confirm its messages"
     PublisherRestartIsIgnored "subscribers stay connected when a peer returns from a crash"
     EvictsStrongKeys "eviction treats a strong key like any other"
@@ -229,6 +227,8 @@ wrong! {
     ClaimSkipsNewerVersions "a claimant tells an owner that it has replaced all versions that differ"
     PinsIgnoreFallbacks "a cache keeps tombstones only for the partitions that an absent member owns"
     EarlyAnswerIgnoresObjection "an entry node answers from its own copy although it has objected to that"
+    StaleFilterIsTrusted "a node believes a peer that skips messages by a filter without its newest subscription"
+    UndeliveredMessageStaysSecret "a node acknowledges a message that a recipient lacks, and tells no other node"
 }
 
 #[cfg(any(test, feature = "simulation"))]
