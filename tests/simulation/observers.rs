@@ -268,6 +268,24 @@ fn a_stale_entry_of_another_node_holds_up_no_client() {
     });
 }
 
+/// Regression: the seat kept the element for a client whose wait had ended, so the pop timed out beside it.
+#[test]
+fn a_short_wait_takes_the_element_that_a_stale_entry_holds() {
+    for node in [0, 2] {
+        script(3, async move |cluster| {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let key = key_of(&cluster, |owners| owners[0] == 0);
+            let ended = begin(&cluster, 1, &format!("BLPOP {key} 0.1"));
+            cluster.wait_ms(50).await;
+            cluster.part(&[1]);
+            assert_eq!(ended.await.unwrap(), "(nil)");
+            assert_eq!(cluster.ask(0, &format!("RPUSH {key} a")).await, "1");
+            let popped = cluster.ask(node, &format!("BLPOP {key} 0.02")).await;
+            assert_eq!(popped, format!("[{key}, a]"));
+        });
+    }
+}
+
 #[test]
 fn a_client_whose_attempts_fail_does_not_count_as_blocked() {
     for (write, read, expected) in [

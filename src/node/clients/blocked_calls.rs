@@ -436,6 +436,14 @@ impl BlockedCalls {
         (may_be_missed || !client.keys.iter().all(is_behind)) && call.access() == Access::Offered
     }
 
+    /// Whether an earlier call of this node competes with this one for any of its keys.
+    pub(crate) fn has_earlier(&self, call: &BlockedCall) -> bool {
+        let (queues, line) = (self.queues.lock(), call.client.line());
+        let keys = call.client.keys.iter();
+        let mut lines = keys.filter_map(|key| queues.get(key)?.get(&line));
+        lines.any(|it| it.range(..call.number).next().is_some())
+    }
+
     /// The first call that waits for a key and has arrived after the call with this number. `is_due` selects the
     /// types and consumer groups.
     pub(crate) fn next(

@@ -217,7 +217,8 @@ async fn wait_in_queues(
                 Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
                 Woken::Due => {}
                 Woken::TimedOut if !was_empty => {
-                    return time_out(sub, awaited, offer, deadline, argv).await;
+                    let is_promised = is_first && found == Found::Promised;
+                    return time_out(sub, awaited, offer, is_promised, deadline, argv).await;
                 }
                 ended => return give_up(sub, &ended),
             }
@@ -245,18 +246,21 @@ async fn wait_in_queues(
 }
 
 /// Ends a wait in which no attempt has found the keys empty. Strong keys get a last attempt, because a replaced seat
-/// may have queued the client although they have elements.
+/// may have queued the client although they have elements. So does a client that has only found
+/// [promised](Found::Promised) elements, because the seat may keep those for a wait that has ended.
 async fn time_out(
     sub: &mut Subrequests<'_>,
     awaited: &Awaited,
     offer: &Offer,
+    is_promised: bool,
     deadline: Option<Instant>,
     argv: Argv<'_>,
 ) -> Vec<u8> {
     let policies = sub.worker.node.keyspace.policies.load_full();
     let is_strong = awaited.keys.iter().any(|key| policies.is_strong(key));
+    let is_in_doubt = is_strong || is_promised && !offer.is_behind_own_node(sub);
     // CLIENT UNBLOCK ends a wait before its deadline, and must take no element.
-    if is_strong && !is_alone(sub) && deadline.is_some_and(|at| at <= sub.now()) {
+    if is_in_doubt && !is_alone(sub) && deadline.is_some_and(|at| at <= sub.now()) {
         let reply = offer.attempt(sub, argv).await;
         // Only a client that has been blocked outlasts a key of another type.
         let was_replaced = ErrorCode::of_reply(&reply) == Some(ErrorCode::WrongType)

@@ -153,6 +153,12 @@ impl Offer {
         self.sharing == Sharing::Always && self.call.as_deref().is_some_and(is_deferred)
     }
 
+    /// Whether an earlier client of this node waits for one of the keys.
+    pub(super) fn is_behind_own_node(&self, sub: &Subrequests<'_>) -> bool {
+        let blocked = &sub.worker.node.observers.blocked;
+        self.call.as_ref().is_some_and(|it| blocked.has_earlier(it))
+    }
+
     /// Whether [`Self::end`] has the reply.
     pub(super) fn is_served(&self) -> bool {
         self.call.as_ref().is_some_and(|it| it.is_served())

@@ -104,7 +104,7 @@ async fn wait(
             Woken::Turn(turn) => sub.parent.held.turn = Some(turn),
             Woken::Due => {}
             Woken::TimedOut if !was_empty => {
-                return time_out(sub, awaited, offer, deadline, argv).await;
+                return time_out(sub, awaited, offer, false, deadline, argv).await;
             }
             ended => return give_up(sub, &ended),
         }
