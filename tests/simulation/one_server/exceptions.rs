@@ -80,8 +80,8 @@ const MANUAL: [(Exception, &str, &str); 15] = [
     ),
     (
         Exception::BlockedClientsTakeTurns,
-        "consistency.md",
-        "A blocked client of another node than the writer's is woken after the write",
+        "guarantees.md",
+        "If a blocked client uses another node than the writer, or waits on several partitions, a later command",
     ),
     (
         Exception::NodesPublishApart,
@@ -110,8 +110,8 @@ const MANUAL: [(Exception, &str, &str); 15] = [
     ),
     (
         Exception::ReadsSkipSeat,
-        "consistency.md",
-        "can miss part of a transaction that is not yet acknowledged",
+        "guarantees.md",
+        "If its seat is unreachable or 100 ms late, it can miss part of a transaction",
     ),
 ];
 
