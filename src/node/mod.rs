@@ -45,6 +45,7 @@ pub use keyspace::digest::digest_of;
 pub(crate) use keyspace::hlc::doubt::ClockAtStart;
 pub(crate) use keyspace::hlc::pace::Pace;
 pub use keyspace::inspect::is_as_it_was;
+pub(crate) use keyspace::inspect::is_live;
 pub use keyspace::large_values::AHEAD_BYTES;
 pub use keyspace::locked::{Locked, Refusal, Shown};
 pub use keyspace::merge::{

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use dynamo::sim::script;
 use tokio::task::spawn_local;
 
-use super::scenarios::{NOTICED_MS, key_of};
+use super::scenarios::{HANDOVER_MS, NOTICED_MS, key_of};
 
 /// WATCH may see a write at the seat that other owners lack. If the next read missed it, EXEC would overwrite a value
 /// that the client never saw.
@@ -168,6 +168,26 @@ fn an_exec_without_keys_checks_the_watched_keys() {
                 }
             }
         }
+    });
+}
+
+/// Regression: a node that had just lost the seat gave no ticket, so the flush hid the write.
+#[test]
+fn a_watch_that_reaches_a_former_seat_sees_a_flushed_write() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| owners == [0, 1, 2]);
+        let (mut watcher, watch) = (cluster.connect(2), format!("WATCH {key}"));
+        cluster.slow(2, 0, 200);
+        tokio::join!(biased; async { watcher.ask_all(&[&watch]).await }, async {
+            assert_eq!(cluster.ask(0, "RING DRAIN n0").await, "OK");
+        });
+        cluster.slow(2, 0, 1);
+        cluster.wait_ms(NOTICED_MS).await;
+        let hidden = [&format!("SET {key} 1"), "FLUSHALL"];
+        assert_eq!(cluster.ask_all(1, &hidden).await, ["OK"; 2]);
+        let exec = ["MULTI", &format!("SET {key} 2"), "EXEC"];
+        assert_eq!(watcher.ask_all(&exec).await, ["OK", "QUEUED", "(nil)"]);
     });
 }
 

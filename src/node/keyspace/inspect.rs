@@ -31,7 +31,7 @@ pub fn is_as_it_was(then: u64, now: u64) -> bool {
 }
 
 /// Whether an exact fingerprint is that of a key with a value.
-pub(super) fn is_live(fingerprint: u64) -> bool {
+pub(crate) fn is_live(fingerprint: u64) -> bool {
     fingerprint & LIVE != 0
 }
 
