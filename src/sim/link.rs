@@ -75,7 +75,12 @@ impl Link {
         };
         // With these thresholds lowered, each request can be a batch of its own, and have its own timeout.
         let is_lowered = |it: Threshold| it.limit(0, usize::MAX) < usize::MAX;
-        let batches = if is_lowered(Threshold::ReplyBytes) || is_lowered(Threshold::PassBytes) {
+        let dividers = [
+            Threshold::ReplyBytes,
+            Threshold::PassBytes,
+            Threshold::LoadBatchBytes,
+        ];
+        let batches = if dividers.into_iter().any(is_lowered) {
             requests.len().max(1) as u32
         } else {
             1
