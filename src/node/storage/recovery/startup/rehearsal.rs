@@ -16,7 +16,7 @@ use crate::node::keyspace::partition::Space;
 use crate::node::storage::DiskEngine;
 use crate::node::storage::cells::{self, DecodeContext, Found};
 use crate::node::storage::recovery::replay::{Constants, Replay};
-use crate::record::{self, Cell, Record};
+use crate::record::{self, Cell, Record, Version};
 use crate::store::key::{parse_record_key, parse_record_value, partition_range, record_key};
 use crate::store::table::entry;
 use crate::types::{Database, KeyLocation, PartitionId, Token};
@@ -163,10 +163,17 @@ impl DiskEngine {
             // Replay may delete that value again, so a version up to the last dropped tombstone may be missing.
             let survivors = || recovered.iter().flat_map(|cell| &cell.versions);
             let is_kept = |dot| survivors().any(|it| it.dot == dot);
+            // A logged floor applies in a replay at once, and in the running node only after its fsync. Meanwhile that
+            // node can accept a tombstone which the floor counts as collected.
+            let logged = replay.known.floors().get(&id).unwrap_or(Floor::NONE);
+            let seen = after.record(name)?;
+            let is_collected = |it: &Version| {
+                it.value.is_none() && logged.covers(it.dot) && seen.history().covers(it.dot)
+            };
             for cell in &mut held {
                 let until = partition.tombstones_dropped_until;
                 cell.versions
-                    .retain(|it| it.dot.hlc > until || is_kept(it.dot));
+                    .retain(|it| it.dot.hlc > until && !is_collected(it) || is_kept(it.dot));
             }
             held.retain(|cell| !cell.versions.is_empty());
             if held != recovered {
