@@ -13,7 +13,7 @@ import urllib.parse
 import redis
 from dynamo_siblings import OutcomeUnknownError, Siblings, cart
 
-CARTS = [f"cart:{number}" for number in range(8)]
+CARTS = [f"basket:{number}" for number in range(8)]
 CATALOGUE = {f"product:{number}" for number in range(500)}
 
 
