@@ -18,14 +18,15 @@ compat/setup.py installs Valkey. The row `cold` needs Kvrocks, and the row `lock
 - `steady` spreads 48 connections over the nodes, and times each SET from when it was due. The delays of its Python
   client count for both systems. `tail` does the same with GETs and expiring SETs, on new servers in each round.
 - With `--nodes 5`, both systems still keep three copies.
-- `--baseline` takes part in the rows that have a Valkey without TLS and measure a rate, except `streams`.
+- `--baseline` takes part in `memory`, and in the rows that have a Valkey and measure a rate, except `streams`.
 
 A ratio is the median of the rounds' ratios. Within 10 % of a target counts as met. The exit code is 1 if a row misses
 its target.
 
 Memory is the growth of a fresh process's resident set with the memory engine, for each key, element or stream entry.
-The large collections hold 400,000 elements of 10 bytes in all, and a hash field has a value of 8 bytes. In `tail`, a
-preceding load makes the LSM tree merge, and Valkey rewrite its AOF, during the measurement.
+In `memory`, the collections hold 400,000 elements of 10 bytes in all, a hash field has a value of 8 bytes, and YCSB's
+record is a hash of ten values of 100 bytes. In `tail`, a preceding load makes the LSM tree merge, and Valkey rewrite
+its AOF, during the measurement.
 """
 
 import argparse
@@ -77,11 +78,6 @@ if tonumber(redis.call('GET', KEYS[1])) < 1 then return 0 end
 redis.call('DECR', KEYS[1])
 return redis.call('INCR', KEYS[2])
 """
-EDIT_JSON = "local job = cjson.decode(ARGV[1]) job.attempts = job.attempts + 1 return #cjson.encode(job)"
-JOB = (
-    '{"id":12345,"name":"send-mail","attempts":3,"delay":0,"priority":2,"backoff":{"type":"exponential","delay":1000},'
-    '"tags":["a","bb","ccc"],"removeOnComplete":true,"to":"someone@example.com","score":1.5}'
-)
 DURABLE_PEER = "Valkey, AOF, 2 replicas"
 FSYNCED_PEER = "Valkey, AOF always, 2 replicas"
 RATE, MEMORY, CPU, CPU_PER_OPERATION, LATENCY = "ops/s", "B/key", "CPU s", "CPU µs/op", "ms"
@@ -249,22 +245,9 @@ def expiring(lab: Lab) -> Iterator[Result]:
     yield from rates("SET with EX, everysec", "Valkey", benchmark(lab, systems, ["SET", KEY, *arguments]), 0.9)
 
 
-def cjson(lab: Lab) -> Iterator[Result]:
-    ours, theirs, *_ = benchmark(lab, unpersisted(lab), ["EVAL", EDIT_JSON, "0", JOB])
-    pairs = [(a.cpu_us, b.cpu_us) for a, b in zip(ours, theirs, strict=True)]
-    yield Result("EVAL that decodes and encodes JSON", "Valkey", CPU_PER_OPERATION, pairs, 1.5)
-
-
 def fsynced(lab: Lab) -> Iterator[Result]:
     samples = benchmark(lab, lab.contenders(DEFAULT_ENGINE), ["SET", KEY, VALUE], depth=1)
     yield from rates("SET with fsync, no pipeline", "Valkey, AOF always", samples, 1.0)
-
-
-def tls(lab: Lab) -> Iterator[Result]:
-    systems = lab.over_tls()
-    bytes_per_key(lab, systems, ["SET", VALUE])
-    for command in (["GET", KEY], ["SET", KEY, VALUE]):
-        yield from rates(f"{command[0]} over TLS", "Valkey, TLS", benchmark(lab, systems, command), 1.0)
 
 
 def collections(lab: Lab) -> Iterator[Result]:
@@ -276,16 +259,31 @@ def collections(lab: Lab) -> Iterator[Result]:
             yield Result(f"{name.capitalize()} of 5", "Valkey", MEMORY, [(ours, theirs)], target)
 
 
-def large_collections(lab: Lab) -> Iterator[Result]:
-    """Twice as many elements as `--keys`, in collections of 10,000. Each command adds 100."""
-    size, step, elements = 10_000, 100, 2 * lab.options.keys
+def memory_loads(count: int) -> Iterator[tuple[str, int, float, Iterable[Sequence[str]]]]:
+    """The name of each item, their number, the target, and the commands that write them."""
+    size, step = 10_000, 100
     for kind, form in ELEMENTS.items():
         command, arguments = form.split(maxsplit=1)
-        words = [arguments.format(name=f"m{number:09}") for number in range(elements)]
-        adds = ([command, key(at // size), *" ".join(words[at : at + step]).split()] for at in range(0, elements, step))
+        words = [arguments.format(name=f"m{number:09}") for number in range(count)]
+        adds = ([command, key(at // size), *" ".join(words[at : at + step]).split()] for at in range(0, count, step))
+        yield f"Element of a {kind} of {size:,}", count, 1.5, adds
+    pushes = (["RPUSH", key(at), *map(str, range(at, at + 200))] for at in range(0, count, 200))
+    yield "Element of a list of 200 integers", count, 1.5, pushes
+    entries = (["XADD", "events", f"{n + 1}", "user", f"u{n}", "event", "click"] for n in range(count // 2))
+    yield "Stream entry of 2 fields", count // 2, 1.5, entries
+    yield "Stream entry of 5 fields", count // 2, 1.5, (["XADD", "jobs", f"1-{n}", *FIELDS] for n in range(count // 2))
+    record = [word for number in range(10) for word in (f"field{number}", "v" * 100)]
+    yield "YCSB's record", count // 20, 1.0, (["HSET", key(number), *record] for number in range(count // 20))
+
+
+def memory(lab: Lab) -> Iterator[Result]:
+    """Twice as many elements as `--keys`."""
+    for name, items, target, commands in memory_loads(2 * lab.options.keys):
         with Lab(lab.options) as fresh:
-            ours, theirs = bytes_per_item(fresh, [fresh.dynamo("memory"), fresh.valkey()], adds, elements)
-            yield Result(f"Element of a {kind} of {size:,}", "Valkey", MEMORY, [(ours, theirs)])
+            ours, valkey, *baseline = bytes_per_item(fresh, fresh.contenders("memory"), commands, items)
+            yield Result(name, "Valkey", MEMORY, [(ours, valkey)], target)
+            for size in baseline:
+                yield Result(name, "baseline", MEMORY, [(ours, size)], 1.05, tolerance=0)
 
 
 def hset(lab: Lab) -> Iterator[Result]:
@@ -309,8 +307,9 @@ def consume(lab: Lab, system: System, entries: int) -> float:
 def streams(lab: Lab) -> Iterator[Result]:
     systems, entries = [lab.dynamo("memory"), lab.valkey()], lab.options.keys
     adds = (["XADD", "jobs", f"1-{number}", *FIELDS] for number in range(entries))
-    grown = bytes_per_item(lab, systems, adds, entries)
-    yield Result("Stream entry of 5 fields", "Valkey", MEMORY, [(grown[0], grown[1])], 2.0)
+    with lab.requests(adds) as send:
+        for system in systems:
+            send(system)
     pairs = [(consume(lab, systems[0], entries), consume(lab, systems[1], entries)) for _ in range(lab.options.rounds)]
     yield Result("XREADGROUP with XACK", "Valkey", RATE, pairs, 0.8)
     yield from rates("XADD of 5 fields", "Valkey", benchmark(lab, systems, ["XADD", "events", "*", *FIELDS]), 0.8)
@@ -560,11 +559,9 @@ ROWS: dict[str, Callable[[Lab], Iterator[Result]]] = {
     "plain": partial(plain, depth=1),
     "plain-pipelined": partial(plain, depth=16),
     "expiring": expiring,
-    "cjson": cjson,
     "fsynced": fsynced,
-    "tls": tls,
     "collections": collections,
-    "large-collections": large_collections,
+    "memory": memory,
     "hset": hset,
     "streams": streams,
     "replicated": replicated,

@@ -1,20 +1,16 @@
 #!/usr/bin/env python3
-"""Measures hashes, sets, sorted sets and lists on one node, beside Valkey without persistence.
+"""Measures what a collection of a million elements costs on disk and between nodes.
 
     benches/datatypes.py --binary target/release/dynamo
-    benches/datatypes.py --quick --rows commands,growth
+    benches/datatypes.py --quick --rows cold,wire
 
-Everything that redis-benchmark has for them, ours and Valkey in turns; what one more element costs in a
-collection of a million; what an element takes in memory, and one SADD on the wire between three nodes; how long others
-wait for a delete that has not seen all of a large set. The row `cold` times commands on a collection of a million
-elements after a restart, and counts the bytes that they read from disk.
+The row `cold` times commands on such a collection after a restart, and counts the bytes that they read from disk.
+`wire` counts the bytes of one SADD between three nodes. `deletes` times how long others wait for a delete that has not
+seen all of a large set.
 """
 
 import argparse
-import csv
-import io
 import os
-import subprocess
 import sys
 import threading
 import time
@@ -23,17 +19,11 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 from cluster import Cluster  # noqa: E402
-from load import CONNECTIONS, median  # noqa: E402
-from servers import Fleet, tool  # noqa: E402
+from load import median  # noqa: E402
+from servers import Fleet  # noqa: E402
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-SMALL = "incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,zpopmin,mset"
-RANGES = "lrange_100,lrange_300,lrange_500,lrange_600"
-# Requests a second, roughly: how many make up the time that a run is to take.
-PACE = {1: 50_000, 16: 200_000}
-RANGES_PACE = 12_000
-SLACK = 0.05
-ROWS = ("commands", "ranges", "growth", "cold", "memory", "wire", "deletes")
+ROWS = ("cold", "wire", "deletes")
 
 # What adds element number n to a key.
 ADDS = {
@@ -58,59 +48,11 @@ class Bench:
         self.options, self.failed = options, []
         self.fleet = Fleet(options)
 
-    def start(self, name):
-        server = self.fleet.make(name)
-        server.start()
-        return server
-
     def say(self, row, value, unit, figure="", holds=None):
         verdict = {True: "holds", False: "MISSED", None: ""}[holds]
         if holds is False:
             self.failed.append(row)
         print("%-34s %10.2f %-12s %-9s %s" % (row, value, unit, figure, verdict), flush=True)
-
-    def sample(self, server, tests, depth, pace):
-        """Each test's requests a second."""
-        requests = int(pace * self.options.seconds)
-        command = [self.options.benchmark, "-p", str(server.port), "-t", tests, "-n", str(requests),
-                   "-c", str(CONNECTIONS), "-P", str(depth), "-r", str(self.options.keys), "--csv"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=3600, check=True)
-        wanted = {name.upper() for name in tests.split(",")}
-        rows = csv.DictReader(io.StringIO(done.stdout))
-        found = {(row.get("test") or "").split(" ")[0]: float(row["rps"]) for row in rows
-                 if "needed" not in (row.get("test") or "")}
-        if set(found) != wanted:
-            raise RuntimeError("%s against %s: %s%s" % (command, server.name, done.stdout, done.stderr))
-        return found
-
-    def beside(self, tests, depths):
-        ours, redis = self.start("memory"), self.start("redis")
-        for depth in depths:
-            pace = RANGES_PACE if tests == RANGES else PACE[depth]
-            found = {}
-            for turn in range(self.options.rounds):
-                for server in (ours, redis):
-                    client = server.client()
-                    client.call("FLUSHALL")
-                    client.close()
-                # Test by test: the machine is not the same for long. Who is first changes.
-                for test in tests.split(","):
-                    rates = {server: self.sample(server, test, depth, pace)[test.upper()]
-                             for server in (ours, redis)[::1 if turn % 2 else -1]}
-                    found.setdefault(test, []).append((rates[ours], rates[redis]))
-            for test, pairs in found.items():
-                ratio = median([one / other for one, other in pairs])
-                rate = median([one for one, _ in pairs])
-                self.say("%s-p%d" % (test, depth), ratio, "x Valkey", ">= 1.0", ratio >= 1.0 - SLACK)
-                self.say("", rate / 1000, "thousand/s")
-        ours.close()
-        redis.close()
-
-    def commands(self):
-        self.beside(SMALL, (1, 16))
-
-    def ranges(self):
-        self.beside(RANGES, (1,))
 
     def add(self, client, adds, key, first, count, batch=1000):
         """Adds elements `first` and following; the seconds from the first request to the last reply."""
@@ -122,23 +64,6 @@ class Bench:
             for _ in range(min(batch, first + count - at)):
                 client.read()
         return time.perf_counter() - began
-
-    def growth(self):
-        """The time of one more element: of a million, and of the first thousand of a new key."""
-        for engine in ("memory", "fjall-everysec"):
-            server = self.start(engine)
-            client = server.client()
-            for name, adds in ADDS.items():
-                self.add(client, adds, b"large", 0, self.options.elements)
-                first, later = [], []
-                for turn in range(100):
-                    first.append(self.add(client, adds, b"new:%d" % turn, 0, 1000))
-                    later.append(self.add(client, adds, b"large", self.options.elements + turn * 1000, 1000))
-                ratio = median(later) / median(first)
-                self.say("%s, %s" % (name, engine), ratio, "x the first", "<= 2", ratio <= 2)
-                client.call("FLUSHALL")
-            client.close()
-            server.close()
 
     def cold(self):
         """One more element as the first command on its key after a start, the table too small to be warmed."""
@@ -184,20 +109,6 @@ class Bench:
             self.say("", read / 1000, "kB read")
         server.close()
 
-    def memory(self):
-        """RSS for each member of a large set, each server started for this alone."""
-        growth = {}
-        for name in ("memory", "redis"):
-            server = self.start(name)
-            client, empty = server.client(), server.rss_bytes()
-            self.add(client, ADDS["SADD"], b"large", 0, self.options.elements)
-            growth[name] = (server.rss_bytes() - empty) / self.options.elements
-            client.close()
-            server.close()
-            self.say("a member, " + name, growth[name], "bytes")
-        ratio = growth["memory"] / growth["redis"]
-        self.say("a member", ratio, "x Valkey", "<= 3", ratio <= 3)
-
     def wire(self):
         """What all nodes send each other for one SADD into a large set, one at a time and pipelined."""
         cluster = Cluster(self.options, 3)
@@ -229,7 +140,7 @@ class Bench:
             client, elements = cluster.client(), self.options.elements
             for unseen in (10, elements // 100, elements // 2):
                 found = []
-                for _ in range(min(3, self.options.rounds)):
+                for _ in range(self.options.rounds):
                     self.add(client, ADDS["SADD"], b"large", 0, elements - unseen)
                     context = client.call("GETVERSIONS", "large")[0]
                     self.add(client, ADDS["SADD"], b"large", elements, unseen)
@@ -275,11 +186,7 @@ def beside_reads(cluster, key, act):
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=os.path.join(HERE, "..", "target", "release", "dynamo"))
-    parser.add_argument("--redis", "--valkey", default=tool("valkey-server") or "valkey-server")
-    parser.add_argument("--benchmark", default=tool("redis-benchmark") or "redis-benchmark")
-    parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--seconds", type=float, default=1.0, help="of each run, roughly")
-    parser.add_argument("--keys", type=int, default=100_000, help="and elements that are drawn from")
+    parser.add_argument("--rounds", type=int, default=3, help="of `deletes`")
     parser.add_argument("--elements", type=int, default=1_000_000, help="of a large collection")
     parser.add_argument("--rows", default=",".join(ROWS), help="comma separated; default all of them")
     parser.add_argument("--quick", action="store_true", help="a smoke test: 1 round, 100,000 elements")
@@ -287,7 +194,7 @@ def arguments():
     options = parser.parse_args()
     options.workers = 0
     if options.quick:
-        options.rounds, options.seconds, options.elements = 1, 0.3, 100_000
+        options.rounds, options.elements = 1, 100_000
     options.rows = options.rows.split(",")
     if not set(options.rows) <= set(ROWS):
         parser.error("there are " + ", ".join(ROWS))

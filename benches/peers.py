@@ -316,25 +316,6 @@ class Lab(contextlib.ExitStack):
             cluster.call("POLICY", "SET", "", "STRONG")
         return [ours, valkey, *baseline]
 
-    def over_tls(self) -> list[System]:
-        """dynamo's memory engine and Valkey with one new certificate. `rate` uses their TLS ports."""
-        directory = self.enter_context(tempfile.TemporaryDirectory(dir=self.options.directory))
-        cert, key_file = os.path.join(directory, "node.crt"), os.path.join(directory, "node.key")
-        command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-        command += ["-subj", "/CN=localhost", "-keyout", key_file, "-out", cert]
-        subprocess.run(command, check=True, capture_output=True)
-        settings = {"tls-cert-file": cert, "tls-key-file": key_file, "tls-auth-clients": "no"}
-        starters: list[Callable[[dict[str, str]], System]] = [
-            lambda tls: self.dynamo("memory", *(f"{name}={value}" for name, value in tls.items())),
-            lambda tls: self.valkey(*(word for name, value in tls.items() for word in (f"--{name}", value))),
-        ]
-        systems = []
-        for start in starters:
-            port = str(free_port())
-            systems.append(start({**settings, "tls-port": port}))
-            systems[-1].benchmark_flags = ["-p", port, "--tls", "--cacert", cert]
-        return systems
-
     def kvrocks(self, cache_mb: int, flags: Sequence[str] = ()) -> System:
         command = [self.options.kvrocks, "--port", "{port}", "--dir", "{dir}"]
         command += ["--rocksdb.block_cache_size", str(cache_mb), *flags]

@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from batched_reads import Side, Work
 from peers import EVERYSEC_ENGINE, Lab, System, wait_until
 from servers import Client, Server, field, tool
 
@@ -35,6 +34,7 @@ PROBE_PAUSE_S = 0.002
 SCHEMA = ["SCHEMA", "owner", "TAG", "state", "TAG", "price", "NUMERIC"]
 
 Figures = Iterator[tuple[str, str]]
+Work = Callable[[Client], None]
 
 
 def info(node: Server, name: str) -> int:
@@ -87,9 +87,19 @@ def build_index(system: System, documents: int, *definition: object) -> Figures:
     yield "Growth of the resident memory, likewise", f"{resident:,.0f}"
 
 
+def cpu_ms(system: System, work: Work, seconds: float) -> float:
+    with contextlib.closing(Client(system.port)) as client:
+        work(client)
+        before, count, end = system.cpu_seconds(), 0, time.monotonic() + seconds
+        while time.monotonic() < end:
+            work(client)
+            count += 1
+    return (system.cpu_seconds() - before) / count * 1000
+
+
 def median_cpu_ms(lab: Lab, system: System, work: Work) -> float:
     system.drain()
-    return statistics.median(Side(system, work).cpu_ms(lab.options.seconds) for _ in range(lab.options.rounds))
+    return statistics.median(cpu_ms(system, work, lab.options.seconds) for _ in range(lab.options.rounds))
 
 
 def vector_field(dimensions: int) -> list[object]:
