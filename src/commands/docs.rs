@@ -114,7 +114,7 @@ fn write_class(command: &Command) -> String {
 fn description(spec: &CommandSpec) -> String {
     match spec.divergence {
         None => spec.summary.to_owned(),
-        Some(divergence) => format!("{} **Differs from Redis:** {divergence}", spec.summary),
+        Some(divergence) => format!("{} **Differs:** {divergence}", spec.summary),
     }
 }
 

@@ -28,7 +28,7 @@ const fn refused(name: &'static str, arity: i16) -> CommandSpec {
     CommandSpec {
         flags: &[Flag::Admin, Flag::NoAsyncLoading, Flag::Stale],
         tips: &[],
-        divergence: differs("Refused. The cluster manages its own slots; use RING."),
+        divergence: differs("Refused; use RING."),
         ..query(name, arity, "Administers a Redis Cluster.", unsupported)
     }
 }

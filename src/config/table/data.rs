@@ -140,8 +140,8 @@ pub(super) const ROWS: &[Setting] = &[
         name: "cluster.documents",
         default: "true",
         allowed: YES_NO,
-        doc: "Offer the JSON and search commands. A cluster or node from before 0.6.0 keeps this off until CONFIG SET turns it \
-              on, because Dapr changes its stored format when it sees them.",
+        doc: "Offer the JSON and search commands. Dapr changes its stored format when it sees them, so an \
+              upgrade never turns this on.",
         mutable: true,
         shared: true,
         get: |c| yes_no(c.cluster.documents),
