@@ -7,7 +7,7 @@
 
 A figure is the CPU time of all nodes per operation, less their idle use, so a busy machine changes it little. It leaves
 out the threads that flush the log and merge the tree, and is the lowest of the rounds. The rounds are short: trust the
-mean, but repeat a single row with more `--rounds` before you act on it. figures.py explains the report.
+geometric mean, but repeat a single row before you act on it. figures.py explains the report.
 
 - dynamo has `everysec`, and its peer an AOF that is fsynced as often.
 - All systems take turns, with the same pipelines of 16 operations.
@@ -172,6 +172,7 @@ class Stage:
 
     def begin(self, stack: contextlib.ExitStack, meter: Meter, row: Row) -> tuple[Trial, float]:
         self.load(meter, row)
+        meter.wait_for_frees()
         trial = stack.enter_context(Trial(meter, self.family.port, row, self.size))
         return trial, trial.visit(1)
 

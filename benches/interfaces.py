@@ -138,6 +138,7 @@ def load(meters: Iterable[Meter], source: str, size: int) -> None:
         meter.connections[0].call("FLUSHALL")
         meter.load(encoded)
         meter.settle()
+        meter.wait_for_frees()
 
 
 def opened(meter: Meter, stack: contextlib.ExitStack) -> Connection:

@@ -4,13 +4,14 @@ A round of those scripts takes a few milliseconds, which is less than a tick of 
 """
 
 import argparse
+import contextlib
 import os
 import pathlib
 import re
 import shutil
 import socket
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from cluster import Cluster
 from peers import EVERYSEC_ENGINE, Lab, System, wait_until, wait_until_seated
@@ -20,8 +21,10 @@ MARK = b"end-of-the-pipeline"
 END = Client.encode("PING", MARK)
 END_REPLY = b"$%d\r\n%s\r\n" % (len(MARK), MARK)
 ERROR = re.compile(rb"\r\n-([A-Z][A-Za-z]{2,} [^\r]*)")
-# These threads move data from the log to the LSM tree, and merge the tree, long after the write.
-FLUSH_THREADS = ("applier", "fjall:worker")
+# Long after a write, these threads flush the log, merge the LSM tree, and return files and memory to the system.
+FLUSH_THREADS = ("applier", "fjall:worker", "log-upkeep", "memory")
+# dynamo's and Valkey's threads that free deleted values.
+FREE_THREADS = ("free", "bio_lazy_free")
 PORT_SETTINGS = {"cluster": "client.cluster_port", "sentinel": "client.sentinel_port", "http": "http.port"}
 AOF = ("--appendonly", "yes", "--auto-aof-rewrite-percentage", "0")
 
@@ -76,8 +79,7 @@ class Meter:
         self.is_dynamo = bool(servers[0].drains)
         self.connections = [Connection.to(server.port) for server in servers]
         self.pids: list[int] = [server.process.pid for server in servers if server.process]
-        tasks = (task for pid in self.pids for task in pathlib.Path(f"/proc/{pid}/task").iterdir())
-        self.flushers = [os.open(task / "schedstat", os.O_RDONLY) for task in tasks if is_flusher(task)]
+        self.flushers = [os.open(f"{task}/schedstat", os.O_RDONLY) for task, _ in self.threads(FLUSH_THREADS)]
         if self.is_dynamo and len(self.flushers) < len(FLUSH_THREADS) * len(servers):
             raise RuntimeError(f"a node lacks one of the threads {FLUSH_THREADS}")
         for connection in self.connections:
@@ -91,6 +93,19 @@ class Meter:
     def load(self, requests: Iterable[bytes]) -> None:
         for pipeline in requests:
             self.connections[0].exchange(pipeline)
+
+    def threads(self, names: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+        """The directory and the state of each thread with one of these names."""
+        for task in (entry.path for pid in self.pids for entry in os.scandir(f"/proc/{pid}/task")):
+            with contextlib.suppress(OSError), open(f"{task}/stat", "rb", buffering=0) as file:  # It may have ended.
+                name, _, rest = file.read(100).decode().partition("(")[2].rpartition(") ")
+                if name in names:
+                    yield task, rest[0]
+
+    def wait_for_frees(self) -> None:
+        """Keeps what an earlier row has deleted out of the next one's time."""
+        while any(state != "S" for _, state in self.threads(FREE_THREADS)):
+            time.sleep(0.01)
 
     def total_seconds(self) -> float:
         """The ID of another process's CPU clock is that of clock_getcpuclockid(3), which Python lacks."""
@@ -130,13 +145,6 @@ class Meter:
         time.sleep(0.0003)  # The kernel adds a running thread's time only at the next tick.
         used = clock() - before
         return max(used - self.idle * (time.perf_counter() - began), used / 2, 1e-7)
-
-
-def is_flusher(task: pathlib.Path) -> bool:
-    try:
-        return (task / "comm").read_text().startswith(FLUSH_THREADS)
-    except OSError:  # The thread has ended.
-        return False
 
 
 def start_dynamo(lab: Lab, name: str, *settings: str, **more_ports: str) -> Meter:
