@@ -12,6 +12,7 @@ use super::dispatch::{Dispatch, Ended};
 use super::elsewhere::Alone;
 use crate::config::{Config, Engine};
 use crate::engine::keyspace::expiry::reap_due;
+use crate::engine::storage::wal::patches::Parts;
 use crate::engine::{Incoming, Locked, WriteBatch};
 use crate::env::Clock;
 use crate::node::Node;
@@ -59,12 +60,14 @@ impl Bench {
         super::enable_merge_functions(&node);
         let nowhere = "127.0.0.1:1".parse().expect("an address");
         let handle = ClientHandle::new(1, nowhere, nowhere, 0, 0);
+        let mut write_batch = WriteBatch::unlogged();
+        write_batch.parts = Parts::of(&node.keyspace.chains);
         Self {
             node,
             session: Session::new(Arc::new(handle), true),
             time,
             delay_ms: 0,
-            write_batch: WriteBatch::unlogged(),
+            write_batch,
             stats: Arc::new(WorkerStats::new(Registry::get().len())),
         }
     }

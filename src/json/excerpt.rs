@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use serde_json::Map;
 
-use super::outline::{Item, Outline};
+use super::outline::{Item, Outline, Scan};
 use super::path::Selector;
 use super::write::count_values;
 use super::{
@@ -61,6 +61,7 @@ struct Frame<'t> {
 impl<'t> Excerpt<'t> {
     pub fn open(
         text: &'t [u8],
+        scan: Scan<'_, 't>,
         path: &JsonPath,
         need: Need<'_>,
         budget: &mut Budget,
@@ -68,7 +69,7 @@ impl<'t> Excerpt<'t> {
         let depth = path.depth() + usize::from(!matches!(need, Need::Everything | Need::Shape));
         if path.is_static()
             && !(path.is_root() && matches!(need, Need::Everything))
-            && let Some(outline) = Outline::scan(text, depth, budget)
+            && let Some(outline) = scan(text, depth, budget)
         {
             let mut cutter = Cutter {
                 outline: &outline,
@@ -237,7 +238,7 @@ impl<'t> Cutter<'_, 't> {
             later: later.strip_prefix(b",").unwrap_or(later),
             tail: outline.slice(end..outline.root().range().end),
             nesting: self.path.depth() - usize::from(selector.is_some()),
-            values: outline.values,
+            values: outline.places.values,
         };
         Excerpt {
             value,

@@ -7,6 +7,7 @@ mod budget;
 pub mod edit;
 mod error;
 mod excerpt;
+mod kept;
 mod outline;
 mod path;
 mod pruned;
@@ -19,9 +20,10 @@ mod write;
 pub use budget::Budget;
 pub use error::JsonError;
 pub use excerpt::{Excerpt, Need};
+pub use kept::KeptOutline;
 pub use outline::Outline;
 pub use path::JsonPath;
-pub use pruned::parse_for;
+pub use pruned::{parse_for, parse_for_with};
 pub use read::{check, parse, parse_within};
 pub use serde_json::Value;
 pub use write::{Format, Writer, to_compact, to_stored};
@@ -33,7 +35,7 @@ pub const MARKER: &[u8; 8] = b"\t\r \n\n \r\t";
 /// What TYPE calls a document.
 pub const TYPE_NAME: &str = "ReJSON-RL";
 
-/// The longest text of a document. An edit reads all of it under the partition's lock.
+/// The longest text of a document. An edit copies all of it under the partition's lock.
 const TEXT_BYTES_MAX: usize = 16 << 20;
 
 /// The most values in a document. Each takes 72 bytes or more while a command runs, however short its text is.

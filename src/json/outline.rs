@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::path::Selector;
 use super::{Budget, JsonPath, NESTING_MAX, TEXT_BYTES_MAX, VALUES_MAX, check};
@@ -17,29 +18,38 @@ const ONES: u64 = u64::MAX / 255;
 
 /// The places of a document's values, down to some depth.
 pub struct Outline<'t> {
-    text: &'t [u8],
-    /// Each value comes before its children.
-    places: Vec<ValueSpan>,
-    /// The number of values at all depths.
-    pub(super) values: usize,
+    pub(super) text: &'t [u8],
+    pub(super) places: Arc<Places>,
 }
 
-#[derive(Clone, Copy, Default)]
-struct ValueSpan {
+/// [`Outline::scan`], or a function that finds an outline of at least that depth in a cheaper way.
+pub type Scan<'s, 't> = &'s dyn Fn(&'t [u8], usize, &mut Budget) -> Option<Outline<'t>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Places {
+    /// Each value comes before its children.
+    pub(super) spans: Vec<ValueSpan>,
+    /// The number of values at all depths.
+    pub(super) values: usize,
+    pub(super) depth: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ValueSpan {
     /// Where the name of a member starts. For any other value, this is `start`.
-    name: u32,
-    start: u32,
-    end: u32,
+    pub(super) name: u32,
+    pub(super) start: u32,
+    pub(super) end: u32,
     /// The position of the first place after the value's descendants.
-    next: u32,
+    pub(super) next: u32,
 }
 
 /// One value of an outline.
 #[derive(Clone, Copy)]
 pub(super) struct Item<'o, 't> {
     outline: &'o Outline<'t>,
-    position: usize,
-    place: ValueSpan,
+    pub(super) position: usize,
+    pub(super) place: ValueSpan,
 }
 
 impl<'t> Outline<'t> {
@@ -48,25 +58,25 @@ impl<'t> Outline<'t> {
         if text.len() > TEXT_BYTES_MAX || str::from_utf8(text).is_err() {
             return None;
         }
-        let mut scanner = Scanner {
-            text,
-            depth,
-            budget,
-            places: Vec::new(),
-            values: 0,
-        };
+        let mut scanner = Scanner::new(text, depth, budget);
         let end = scanner.noted_value(0, 0, 0)?;
-        (end == text.len() && scanner.values <= VALUES_MAX).then_some(Self {
-            text,
-            places: scanner.places,
-            values: scanner.values,
-        })
+        let places = Arc::new(scanner.places);
+        (end == text.len() && places.values <= VALUES_MAX).then_some(Self { text, places })
     }
 
-    /// The text of the match of a static path, which must not be deeper than the outline.
-    pub fn text_at(&self, path: &JsonPath) -> Option<&'t [u8]> {
-        let found = path.selectors().try_fold(self.root(), Item::child);
-        found.map(Item::text)
+    /// The texts of the matches of a [direct](JsonPath::is_direct) path, which must not be deeper than the outline.
+    pub fn texts_at(&self, path: &JsonPath) -> Vec<&'t [u8]> {
+        let mut matches = vec![self.root()];
+        for selector in path.selectors() {
+            for item in std::mem::take(&mut matches) {
+                if matches!(selector, Selector::Slice { .. }) && item.is_array() {
+                    matches.extend(selector.slice(item.children(), || item.children().count()));
+                } else {
+                    matches.extend(item.child(selector));
+                }
+            }
+        }
+        matches.into_iter().map(Item::text).collect()
     }
 
     pub(super) fn root(&self) -> Item<'_, 't> {
@@ -77,7 +87,7 @@ impl<'t> Outline<'t> {
         Some(Item {
             outline: self,
             position,
-            place: *self.places.get(position)?,
+            place: *self.places.spans.get(position)?,
         })
     }
 
@@ -137,7 +147,11 @@ impl<'t> Item<'_, 't> {
         match selector {
             Selector::Names(names) if self.is_object() => self.members(names.first()?).last(),
             Selector::Indexes(indexes) if self.is_array() => {
-                let position = Selector::position(*indexes.first()?, self.children().count());
+                let index = *indexes.first()?;
+                // Only an index from the end needs the length.
+                let position = usize::try_from(index).ok();
+                let position =
+                    position.or_else(|| Selector::position(index, self.children().count()));
                 self.children().nth(position?)
             }
             _ => None,
@@ -146,29 +160,59 @@ impl<'t> Item<'_, 't> {
 }
 
 /// Each method takes the offset at which something starts, and returns the offset after it.
-struct Scanner<'a> {
+pub(super) struct Scanner<'a> {
     text: &'a [u8],
-    depth: usize,
     budget: &'a mut Budget,
-    places: Vec<ValueSpan>,
-    values: usize,
+    places: Places,
 }
 
-impl Scanner<'_> {
+impl<'a> Scanner<'a> {
+    pub(super) fn new(text: &'a [u8], depth: usize, budget: &'a mut Budget) -> Self {
+        let (spans, values) = (Vec::new(), 0);
+        let places = Places {
+            spans,
+            values,
+            depth,
+        };
+        Self {
+            text,
+            budget,
+            places,
+        }
+    }
+
+    /// Scans children of one container, from `at` to the end of the text.
+    pub(super) fn children(
+        mut self,
+        mut at: usize,
+        is_object: bool,
+        nesting: usize,
+    ) -> Option<Places> {
+        str::from_utf8(self.text.split_at(at).1).ok()?;
+        loop {
+            at = self.child(at, is_object, nesting)?;
+            match self.text.get(at) {
+                None => return Some(self.places),
+                Some(b',') => at += 1,
+                Some(_) => return None,
+            }
+        }
+    }
+
     fn noted_value(&mut self, name: usize, start: usize, nesting: usize) -> Option<usize> {
-        let position = self.places.len();
-        if position == self.places.capacity() {
+        let position = self.places.spans.len();
+        if position == self.places.spans.capacity() {
             self.budget
                 .allocate(position * size_of::<ValueSpan>())
                 .ok()?;
         }
-        self.places.push(ValueSpan::default());
+        self.places.spans.push(ValueSpan::default());
         let end = self.value(start, nesting)?;
-        *self.places.get_mut(position)? = ValueSpan {
+        *self.places.spans.get_mut(position)? = ValueSpan {
             name: name as u32,
             start: start as u32,
             end: end as u32,
-            next: self.places.len() as u32,
+            next: self.places.spans.len() as u32,
         };
         Some(end)
     }
@@ -181,7 +225,7 @@ impl Scanner<'_> {
     fn value(&mut self, at: usize, nesting: usize) -> Option<usize> {
         let text = self.text;
         let literal = |word: &[u8]| text.get(at..)?.starts_with(word).then(|| at + word.len());
-        self.values += 1;
+        self.places.values += 1;
         match *text.get(at)? {
             b'"' => string_end(text, at),
             ..=b'9' => number_end(text, at),
@@ -190,6 +234,26 @@ impl Scanner<'_> {
             b't' => literal(b"true"),
             b'f' => literal(b"false"),
             _ => literal(b"null"),
+        }
+    }
+
+    #[expect(
+        clippy::inline_always,
+        reason = "a call costs as much as a short child"
+    )]
+    #[inline(always)]
+    fn child(&mut self, mut at: usize, has_name: bool, nesting: usize) -> Option<usize> {
+        let (text, name) = (self.text, at);
+        if has_name {
+            text.get(at).filter(|it| **it == b'"')?;
+            at = string_end(text, at)?;
+            text.get(at).filter(|it| **it == b':')?;
+            at += 1;
+        }
+        if nesting <= self.places.depth {
+            self.noted_value(name, at, nesting)
+        } else {
+            self.value(at, nesting)
         }
     }
 
@@ -203,19 +267,7 @@ impl Scanner<'_> {
             return Some(at + 2);
         }
         loop {
-            at += 1;
-            let name = at;
-            if CLOSE == b'}' {
-                text.get(at).filter(|it| **it == b'"')?;
-                at = string_end(text, at)?;
-                text.get(at).filter(|it| **it == b':')?;
-                at += 1;
-            }
-            at = if nesting <= self.depth {
-                self.noted_value(name, at, nesting)?
-            } else {
-                self.value(at, nesting)?
-            };
+            at = self.child(at + 1, CLOSE == b'}', nesting)?;
             match *text.get(at)? {
                 b',' => {}
                 byte => return (byte == CLOSE).then_some(at + 1),

@@ -143,12 +143,21 @@ impl JsonPath {
 
     /// Whether the path has at most one match in any document.
     pub fn is_static(&self) -> bool {
+        self.is_direct()
+            && !self
+                .selectors()
+                .any(|it| matches!(it, Selector::Slice { .. }))
+    }
+
+    /// Whether each of its steps is one name, one index or a slice.
+    pub fn is_direct(&self) -> bool {
         self.segments.iter().all(|segment| {
             !segment.is_recursive
                 && match &segment.selector {
                     Selector::Names(names) => names.len() == 1,
                     Selector::Indexes(indexes) => indexes.len() == 1,
-                    _ => false,
+                    Selector::Slice { .. } => true,
+                    Selector::All | Selector::Filter(_) => false,
                 }
         })
     }
@@ -168,6 +177,27 @@ impl JsonPath {
 }
 
 impl Selector {
+    /// The elements that a slice selects. It asks for their `count` only if a bound is negative.
+    pub(super) fn slice<T>(
+        &self,
+        elements: impl Iterator<Item = T>,
+        count: impl Fn() -> usize,
+    ) -> impl Iterator<Item = T> {
+        let Self::Slice { start, end, step } = *self else {
+            unreachable!("the caller has matched a slice");
+        };
+        let bound = |it: i64| {
+            (if it < 0 {
+                (it + count() as i64).max(0)
+            } else {
+                it
+            }) as usize
+        };
+        // A slice that ends before it starts selects nothing.
+        let before_end = elements.take(end.map_or(usize::MAX, bound));
+        before_end.skip(start.map_or(0, bound)).step_by(step)
+    }
+
     /// The position that an index names in an array of this length. A negative index counts from the end, and
     /// stops at the first element, as in Redis.
     pub(super) fn position(index: i64, length: usize) -> Option<usize> {

@@ -2,7 +2,7 @@
 
 use serde_json::Map;
 
-use super::outline::{Item, Outline};
+use super::outline::{Item, Outline, Scan};
 use super::{Budget, JsonError, JsonPath, Value, parse_within};
 
 /// A value in which these paths have the same matches as in the whole document.
@@ -11,11 +11,21 @@ pub fn parse_for<'p>(
     paths: impl Iterator<Item = &'p JsonPath>,
     budget: &mut Budget,
 ) -> Result<Value, JsonError> {
+    parse_for_with(text, &Outline::scan, paths, budget)
+}
+
+/// Like [`parse_for`], with the caller's source of outlines.
+pub fn parse_for_with<'p, 't>(
+    text: &'t [u8],
+    scan: Scan<'_, 't>,
+    paths: impl Iterator<Item = &'p JsonPath>,
+    budget: &mut Budget,
+) -> Result<Value, JsonError> {
     let mut routes: Vec<Vec<&str>> = paths.map(JsonPath::leading_names).collect();
     routes.sort_unstable();
     let depth = routes.iter().map(Vec::len).max().unwrap_or(0);
     if !routes.first().is_some_and(Vec::is_empty)
-        && let Some(outline) = Outline::scan(text, depth, budget)
+        && let Some(outline) = scan(text, depth, budget)
     {
         return prune(outline.root(), &routes, 0, budget);
     }

@@ -396,7 +396,7 @@ fn a_plain_path_parses_only_what_its_command_needs() {
         ("$.a.l", Need::Element(-2), "[[2]]"),
         ("$", Need::Member("b"), r#"{"b":5}"#),
     ] {
-        let excerpt = Excerpt::open(document, &path(source), need, budget).unwrap();
+        let excerpt = Excerpt::open(document, &Outline::scan, &path(source), need, budget).unwrap();
         assert_eq!(text(&excerpt.value), parsed);
     }
     let pruned = parse_for(document, [path("$.a.l[*]")].iter(), budget).unwrap();
@@ -406,7 +406,14 @@ fn a_plain_path_parses_only_what_its_command_needs() {
 #[test]
 fn a_delete_does_not_uncover_an_earlier_member_of_the_same_name() {
     let budget = &mut Budget::default();
-    let mut part = Excerpt::open(br#"{"a":1,"a":2}"#, &path("a"), Need::Shape, budget).unwrap();
+    let mut part = Excerpt::open(
+        br#"{"a":1,"a":2}"#,
+        &Outline::scan,
+        &path("a"),
+        Need::Shape,
+        budget,
+    )
+    .unwrap();
     assert_eq!(edit::delete(&mut part.value, &part.path, budget), Ok(1));
     assert_eq!(part.into_stored(budget), Ok(with_marker(b"{}")));
 }

@@ -198,6 +198,7 @@ impl Node {
             rebuild_state: RebuildState::new(has_disk.then(|| directory.to_owned())),
             monitors: Monitors::default(),
             users: super::clients::users::Users::new(config.client.disabled_commands.clone()),
+            outlines: super::outlines::Outlines::default(),
             auth_limiter: AuthLimiter::default(),
             trimmed_blocks: TrimmedBlocks::default(),
             functions: Functions::default(),

@@ -17,6 +17,7 @@
 //!
 //! - `bootstrap`, `identity`, `retire`, `configure`, `shutdown`: the node's start, its ID, its settings and its end.
 //! - `admission`, `headroom`: the checks that come before a write.
+//! - `outlines`: what the node remembers of long JSON documents.
 //! - `storage`, `flushdb`: commits and loads, and this node's part in FLUSHDB.
 
 pub mod admission;
@@ -29,6 +30,7 @@ pub mod eviction;
 mod flushdb;
 pub mod headroom;
 mod identity;
+pub mod outlines;
 pub mod repair;
 pub mod replication;
 pub mod retire;
@@ -104,6 +106,8 @@ pub struct Node {
     pub transactions: transaction::Transactions,
     /// The search indexes and their definitions.
     pub search: search::Search,
+    /// The outlines of long JSON documents.
+    pub outlines: outlines::Outlines,
     /// Partitions that are read for backups.
     pub backups: backup::Backups,
     /// Snapshots of the whole cluster.

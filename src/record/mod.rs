@@ -14,10 +14,12 @@
 pub mod codec;
 pub mod collection;
 pub mod counter;
+mod edit;
 mod flush;
 pub mod losers;
 mod merge;
 mod patch;
+mod siblings;
 mod sketches;
 pub mod stream;
 mod succession;
@@ -42,11 +44,11 @@ pub use codec::{
 pub use codec::{bare_dot, simple_expiry};
 pub use collection::Collection;
 pub use counter::Counts;
+pub use edit::{Edit, Move, Piece};
 pub use flush::unflushed;
 #[cfg(any(test, feature = "simulation"))]
 pub use merge::merge;
 pub use patch::Patch;
-pub use patch::{Piece, length_with, write_pieces};
 pub use superseded::{sole_dot, supersedes};
 pub use view::{SIBLINGS_MAX, SIBLINGS_WARN};
 pub use write::Payload;

@@ -4,18 +4,20 @@
 //! ```text
 //! | 3 | changed: actor 4, hlc 8 | made: actor 4, hlc 8 | head length | head | value length | at | bytes ... |
 //! | 4 | the same up to the value length | size of the pieces | piece: at, length, bytes ... | at | bytes ... |
+//! | 5 | the same up to the value length | size of the moves | move: from, to, length ... | the rest of form 4 |
 //! ```
 //!
 //! *Changed* is the dot of the version that the receiver must have, and *made* is the dot of the new version. The head
 //! is the new record up to its value, which comes last in a single-version record. The second form changes several
-//! ranges. `tests/fixtures/patch_v*.hex` freeze both.
-
-use smallvec::SmallVec;
+//! ranges. The third also moves some (`edit.rs`), and needs `Capability::ReleaseTen`. `tests/fixtures/patch_v*.hex`
+//! freeze all three.
 
 use super::codec::{CodecError, Plain};
+use super::{Edit, Move, Piece};
 use crate::datatypes::string::MAX_LENGTH;
 use crate::types::{ActorIndex, Hlc};
 use crate::version::Dot;
+use crate::version::wire::codec::Wire;
 use crate::version::wire::{Reader, put_varint};
 
 /// The first byte, which distinguishes a patch from a collection's delta.
@@ -24,34 +26,12 @@ const FORMAT: u8 = 3;
 /// The first byte of a patch with several pieces.
 const SEVERAL: u8 = 4;
 
+/// The first byte of a patch with moves.
+const MOVING: u8 = 5;
+
 /// The longest value that a patch may produce. A BITFIELD field must start within the maximum string length, but can
 /// end up to eight bytes past it.
 const VALUE_BYTES_MAX: usize = MAX_LENGTH + 8;
-
-/// An offset in a string, and the bytes to write there.
-pub type Piece<'a> = (usize, &'a [u8]);
-
-/// The length of a string after these pieces are written.
-pub fn length_with(length: usize, pieces: &[Piece<'_>]) -> usize {
-    pieces
-        .iter()
-        .map(|(at, bytes)| at + bytes.len())
-        .fold(length, usize::max)
-}
-
-/// Overwrites parts of a string, and extends it with zeroes if necessary.
-pub fn write_pieces(value: &mut Vec<u8>, pieces: &[Piece<'_>]) {
-    value.resize(length_with(value.len(), pieces), 0);
-    write_within(value, pieces);
-}
-
-fn write_within(value: &mut [u8], pieces: &[Piece<'_>]) {
-    for &(at, bytes) in pieces {
-        if let Some(place) = value.get_mut(at..at + bytes.len()) {
-            place.copy_from_slice(bytes);
-        }
-    }
-}
 
 fn take_piece<'a>(reader: &mut Reader<'a>) -> Result<Piece<'a>, CodecError> {
     let (at, length) = (reader.varint()?, reader.varint()?);
@@ -67,6 +47,8 @@ pub struct Patch<'a> {
     pub made: Dot,
     head: &'a [u8],
     value_len: usize,
+    /// The encoded moves.
+    moves: &'a [u8],
     /// The encoded pieces before the last.
     earlier: &'a [u8],
     at: usize,
@@ -76,18 +58,14 @@ pub struct Patch<'a> {
 impl<'a> Patch<'a> {
     /// Whether `bytes` hold a patch, rather than a collection's delta.
     pub fn is(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(&(FORMAT | SEVERAL)))
+        matches!(bytes.first(), Some(&(FORMAT | SEVERAL | MOVING)))
     }
 
     /// Encodes the patch that turns the version `changed` into the hollow record `new`.
-    pub fn between(
-        changed: Dot,
-        new: &Plain<'_>,
-        value_len: usize,
-        pieces: &[Piece<'_>],
-    ) -> Vec<u8> {
-        let (mut earlier, mut out) = (Vec::new(), Vec::new());
-        let mut pieces = pieces.iter().copied();
+    pub fn between(changed: Dot, new: &Plain<'_>, edit: &Edit<'_>) -> Vec<u8> {
+        let (mut moves, mut earlier, mut out) = (Vec::new(), Vec::new(), Vec::new());
+        edit.moves.iter().for_each(|it| it.put(&mut moves));
+        let mut pieces = edit.pieces.iter().copied();
         let (at, bytes) = pieces.next_back().unwrap_or_default();
         for (at, bytes) in pieces {
             put_varint(&mut earlier, at as u64);
@@ -97,8 +75,9 @@ impl<'a> Patch<'a> {
         let patch = Patch {
             changed,
             made: new.version.dot,
-            head: &new.head(value_len),
-            value_len,
+            head: &new.head(edit.length),
+            value_len: edit.length,
+            moves: &moves,
             earlier: &earlier,
             at,
             bytes,
@@ -110,11 +89,12 @@ impl<'a> Patch<'a> {
     /// Appends the encoded patch.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(64 + self.head.len() + self.bytes.len());
-        out.push(if self.earlier.is_empty() {
-            FORMAT
-        } else {
-            SEVERAL
-        });
+        let format = match (self.moves, self.earlier) {
+            ([], []) => FORMAT,
+            ([], _) => SEVERAL,
+            _ => MOVING,
+        };
+        out.push(format);
         for dot in [self.changed, self.made] {
             out.extend_from_slice(&dot.actor.0.to_le_bytes());
             out.extend_from_slice(&dot.hlc.0.to_le_bytes());
@@ -122,7 +102,11 @@ impl<'a> Patch<'a> {
         put_varint(out, self.head.len() as u64);
         out.extend_from_slice(self.head);
         put_varint(out, self.value_len as u64);
-        if !self.earlier.is_empty() {
+        if format == MOVING {
+            put_varint(out, self.moves.len() as u64);
+            out.extend_from_slice(self.moves);
+        }
+        if format != FORMAT {
             put_varint(out, self.earlier.len() as u64);
             out.extend_from_slice(self.earlier);
         }
@@ -146,12 +130,16 @@ impl<'a> Patch<'a> {
         let length = reader.varint()?;
         let head = reader.bytes(length)?;
         let value_len = reader.varint()?;
-        let size = if format == SEVERAL {
-            reader.varint()?
-        } else {
-            0
+        let mut section = |is_there: bool| -> Result<&'a [u8], CodecError> {
+            let size = if is_there { reader.varint()? } else { 0 };
+            Ok(reader.bytes(size)?)
         };
-        let (earlier, at) = (reader.bytes(size)?, reader.varint()?);
+        let (moves, earlier) = (section(format == MOVING)?, section(format != FORMAT)?);
+        let at = reader.varint()?;
+        let mut left = Reader::new(moves);
+        while !left.is_empty() {
+            Move::take(&mut left).map_err(|_| CodecError::Truncated)?;
+        }
         let mut pieces = Reader::new(earlier);
         while !pieces.is_empty() {
             let (at, bytes) = take_piece(&mut pieces)?;
@@ -162,7 +150,8 @@ impl<'a> Patch<'a> {
         let bytes = reader.rest();
         // An out-of-range length means corruption. Reject it before `apply` allocates that much.
         if value_len > VALUE_BYTES_MAX as u64
-            || format == SEVERAL && size == 0
+            || format == SEVERAL && earlier.is_empty()
+            || format == MOVING && moves.is_empty()
             || at > value_len
             || bytes.len() as u64 > value_len - at
         {
@@ -173,6 +162,7 @@ impl<'a> Patch<'a> {
             made,
             head,
             value_len: value_len as usize,
+            moves,
             earlier,
             at: at as usize,
             bytes,
@@ -184,11 +174,15 @@ impl<'a> Patch<'a> {
         Plain::from_head(self.head, self.value_len)
     }
 
-    /// All that the patch writes.
-    pub fn pieces(&self) -> SmallVec<Piece<'a>, 1> {
-        let mut reader = Reader::new(self.earlier);
-        let earlier = std::iter::from_fn(|| take_piece(&mut reader).ok());
-        earlier.chain([(self.at, self.bytes)]).collect()
+    /// What the patch does to the value.
+    pub fn edit(&self) -> Edit<'a> {
+        let (mut moves, mut pieces) = (Reader::new(self.moves), Reader::new(self.earlier));
+        let earlier = std::iter::from_fn(|| take_piece(&mut pieces).ok());
+        Edit {
+            length: self.value_len,
+            moves: std::iter::from_fn(|| Move::take(&mut moves).ok()).collect(),
+            pieces: earlier.chain([(self.at, self.bytes)]).collect(),
+        }
     }
 
     /// How long the new value is.
@@ -197,14 +191,16 @@ impl<'a> Patch<'a> {
     }
 
     /// Applies the patch to the old `value`, and returns the new encoded record.
-    pub fn apply(&self, value: &[u8]) -> Vec<u8> {
-        let mut record = Vec::with_capacity(self.head.len() + self.value_len);
+    pub fn apply(&self, value: &[u8]) -> Result<Vec<u8>, CodecError> {
+        let edit = self.edit();
+        if !edit.fits(value.len()) {
+            return Err(CodecError::NotCanonical);
+        }
+        let mut record = Vec::with_capacity(self.head.len() + self.value_len.max(value.len()));
         record.extend_from_slice(self.head);
-        let kept = value.len().min(self.value_len);
-        record.extend_from_slice(value.split_at(kept).0);
-        record.resize(self.head.len() + self.value_len, 0);
-        write_within(record.split_at_mut(self.head.len()).1, &self.pieces());
-        record
+        record.extend_from_slice(value);
+        edit.apply(&mut record, self.head.len());
+        Ok(record)
     }
 }
 
@@ -243,12 +239,8 @@ mod tests {
         let new = plain(whole).unwrap().expect("one version");
         let value = new.version.value.expect("a value");
         let changed = Dot::new(ActorIndex(1), Hlc(10));
-        Patch::between(
-            changed,
-            &new.hollow(),
-            value.len(),
-            &[(part.start, &value[part])],
-        )
+        let edit = Edit::overwriting(value.len(), [(part.start, &value[part])]);
+        Patch::between(changed, &new.hollow(), &edit)
     }
 
     proptest! {
@@ -270,16 +262,17 @@ mod tests {
             let mut again = Vec::new();
             read.encode(&mut again);
             prop_assert_eq!(&again, &encoded);
-            prop_assert_eq!(read.apply(&old), whole);
+            prop_assert_eq!(read.apply(&old), Ok(whole));
         }
 
         #[test]
         fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             let mut bytes = bytes;
             bytes.insert(0, FORMAT);
-            let _ = Patch::decode(&bytes);
-            bytes[0] = SEVERAL;
-            let _ = Patch::decode(&bytes);
+            for format in [FORMAT, SEVERAL, MOVING] {
+                bytes[0] = format;
+                let _ = Patch::decode(&bytes);
+            }
         }
     }
 
@@ -302,17 +295,39 @@ mod tests {
     }
 
     #[test]
+    fn version_3_still_opens() {
+        let whole = record(b"aXYcdf", 20, true);
+        let new = plain(&whole).unwrap().unwrap().hollow();
+        let (from, to, length) = (2, 3, 2);
+        let edit = Edit {
+            moves: vec![Move { from, to, length }],
+            ..Edit::overwriting(6, [(1, &b"XY"[..]), (5, &b"f"[..])])
+        };
+        let encoded = Patch::between(Dot::new(ActorIndex(1), Hlc(10)), &new, &edit);
+        assert_eq!(
+            hex(&encoded),
+            include_str!("../../tests/fixtures/patch_v3.hex").trim()
+        );
+        let patch = Patch::decode(&encoded).unwrap();
+        assert_eq!((patch.edit(), patch.apply(b"abcdefgh")), (edit, Ok(whole)));
+        assert_eq!(patch.apply(b"abc"), Err(CodecError::NotCanonical));
+    }
+
+    #[test]
     fn version_2_still_opens() {
         let whole = record(b"aXcdef\0YZ", 20, true);
         let new = plain(&whole).unwrap().unwrap().hollow();
-        let pieces = [(1, &b"X"[..]), (7, &b"YZ"[..])];
-        let encoded = Patch::between(Dot::new(ActorIndex(1), Hlc(10)), &new, 9, &pieces);
+        let edit = Edit::overwriting(6, [(1, &b"X"[..]), (7, &b"YZ"[..])]);
+        let encoded = Patch::between(Dot::new(ActorIndex(1), Hlc(10)), &new, &edit);
         assert_eq!(
             hex(&encoded),
             include_str!("../../tests/fixtures/patch_v2.hex").trim()
         );
         let patch = Patch::decode(&encoded).unwrap();
-        assert_eq!((patch.hollow(), patch.apply(b"abcdef")), (Ok(new), whole));
+        assert_eq!(
+            (patch.hollow(), patch.apply(b"abcdef")),
+            (Ok(new), Ok(whole))
+        );
     }
 
     #[test]

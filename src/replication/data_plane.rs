@@ -38,7 +38,7 @@ use crate::engine::{Policies, WriteBatch};
 use crate::node::Node;
 use crate::node::clients::lease::ClientLease;
 use crate::peer::{FrameKind, Header, Parsed};
-use crate::types::Actor;
+use crate::types::{Actor, KeyLocation};
 
 /// The round-trip time from which a link counts as *long*: a round trip then costs more than further messages.
 const LONG_MS: u64 = 10;
@@ -320,10 +320,12 @@ impl DataPlane {
                 Awaits::CommitAndFsync
             };
             let may_wait = !wants_disk && !self.pairing.is_hurried;
+            let in_flight = outbox.in_flight.take();
             for to in filled.drain(..) {
                 let batch = outbox.batch(to);
                 let repair_bytes = batch.repair_bytes;
-                let (count, ops) = batch.take_shared();
+                let (count, mut ops) = batch.take_shared();
+                ops.in_flight.clone_from(&in_flight);
                 batch.reuse(self.links.get_mut(to).take_spare());
                 // The stamps are this node's seat epochs that the peer has not accepted yet.
                 let stamps = stamps(&self.routing, to, &ops.buffer);
@@ -373,9 +375,9 @@ impl DataPlane {
             Some(outbox) => std::mem::take(&mut outbox.missed),
             None => Vec::new(),
         };
-        if !self.refused.is_empty() {
-            // A peer may now lack the last version of a long string, so the next write of each is sent whole.
-            write_batch.parts.forget();
+        for it in &self.refused {
+            let location = KeyLocation::new(it.partition, it.database, it.token);
+            self.node.keyspace.chains.note_refused(location);
         }
         // The lag of these first entries begins now. That of the following ones began on their links.
         let never_queued = missed.len();

@@ -5,6 +5,7 @@
 
 pub mod address;
 mod cold_sort;
+mod common_bytes;
 mod digits;
 pub mod event_classes;
 mod fetch;
@@ -24,6 +25,7 @@ pub mod words;
 mod writes;
 
 pub use cold_sort::{ColdCollect, ColdSort};
+pub use common_bytes::{common_prefix, common_suffix};
 pub use digits::hex;
 pub use event_classes::EventClasses;
 pub use fetch::{fetch, fetch_all};

@@ -40,6 +40,7 @@ thresholds! {
     ComparedLeaves [1, 2] "A batch of reads takes another request."
     FrameBytes [1, 128, 512] "A group of writes takes another frame."
     PatchedBytes [16, 256] "A change of a string is sent and logged as a patch."
+    OutlinedBytes [1, 64] "A node keeps the outline of a JSON document."
     AbandonedRanges [0, 1] "A link forgets which writes it has abandoned."
     RefusedWrites [0, 2] "A link forgets which writes its peer has refused."
     ReceiptReplyBytes [0, 4] "A receipt leaves its reply out."

@@ -14,6 +14,7 @@ mod mixed_keys;
 mod paths;
 mod rounds;
 mod scale;
+mod small_changes;
 mod split;
 mod strong_commits;
 mod strong_reads;

@@ -25,7 +25,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("resp", "types"),
     ("config", "types tls glob resp"),
     // Pure data types and their operations.
-    ("json", ""),
+    ("json", "types"),
     ("datatypes", "types resp"),
     ("rdb", "types datatypes resp json"),
     ("search", "types glob json datatypes resp"),

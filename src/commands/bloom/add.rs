@@ -7,6 +7,7 @@ use super::{NOT_FOUND, check_members, check_new, check_storable, create, find};
 use crate::commands::growth::Room;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::datatypes::bloom::{AddError, Edit, Filter, Item};
+use crate::engine::keyspace::write::patch::LongString;
 use crate::engine::memory::headroom::check_copy;
 use crate::engine::{Deadline, StringView};
 use crate::record::Piece;
@@ -91,7 +92,7 @@ fn add_items(
     match filter.into_edit() {
         Edit::Whole(stored) => {
             room.check_value(stored.len())?;
-            context.keys.set(key, &stored, Deadline::Keep)?;
+            LongString::at(&mut context.keys, key).rewrite(&stored, Deadline::Keep)?;
         }
         Edit::Pieces(pieces) => {
             let pieces = pieces.iter().map(|(at, bytes)| (*at, bytes.as_slice()));

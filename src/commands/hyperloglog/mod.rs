@@ -11,6 +11,7 @@ use super::collection::looked_up;
 use super::{CommandError, Context, Flow, Outcome};
 use crate::datatypes::hyperloglog::{HyperLogLog, Registers};
 use crate::engine::Deadline;
+use crate::engine::keyspace::write::patch::LongString;
 use crate::resp::Argv;
 
 fn text(error: impl std::fmt::Display) -> CommandError {
@@ -28,7 +29,7 @@ fn pfadd(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         changed |= sketch.add(element).map_err(text)?;
     }
     if changed {
-        context.keys.set(key, sketch.as_bytes(), Deadline::Keep)?;
+        LongString::at(&mut context.keys, key).rewrite(sketch.as_bytes(), Deadline::Keep)?;
         context.notify(('$', "pfadd"), key);
     }
     context.reply.integer(i64::from(changed));
@@ -62,7 +63,7 @@ fn pfmerge(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         None => HyperLogLog::default(),
     };
     registers.write(&mut onto).map_err(text)?;
-    context.keys.set(key, onto.as_bytes(), Deadline::Keep)?;
+    LongString::at(&mut context.keys, key).rewrite(onto.as_bytes(), Deadline::Keep)?;
     context.notify(('$', "pfadd"), key);
     context.reply.ok();
     Ok(Flow::Done)

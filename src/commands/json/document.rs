@@ -2,9 +2,12 @@
 
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context};
+use crate::engine::keyspace::write::patch::LongString;
 use crate::engine::memory::headroom::check_copy;
 use crate::engine::{Deadline, Locked, Refusal, StringType};
-use crate::json::{self, Budget, Excerpt, JsonError, JsonPath, Need, Value};
+use crate::json::{self, Budget, Excerpt, JsonError, JsonPath, Need, Outline, Value};
+use crate::node::Node;
+use crate::node::outlines::{DocumentId, Outlines};
 use crate::resp::{Argv, Reply};
 
 pub(super) const NO_KEY: CommandError =
@@ -63,10 +66,40 @@ pub(super) fn wrong_type(expected: &str, found: &Value) -> CommandError {
 }
 
 /// The unchecked text of a key's document.
-pub(super) fn text<'k>(keys: &'k mut Locked<'_>, key: &[u8]) -> Result<Option<&'k [u8]>, Refusal> {
-    let shown = keys.get(key)?;
-    let text = shown.map(|it| json::document_text(it.value).ok_or(Refusal::WrongType));
-    text.transpose()
+pub(super) struct Document<'k> {
+    pub(super) text: &'k [u8],
+    /// Set if the node keeps the outlines of such texts.
+    kept: Option<(&'k Outlines, DocumentId)>,
+}
+
+impl<'k> Document<'k> {
+    pub(super) fn of(
+        node: &'k Node,
+        keys: &'k mut Locked<'_>,
+        key: &[u8],
+    ) -> Result<Option<Self>, Refusal> {
+        // The dots of a transaction's copies are not those of the stored versions.
+        let is_stored = !keys.batch.runs_on_copies();
+        let outline = is_stored.then(|| LongString::at(keys, key).outline());
+        let (version, database) = (outline.flatten().map(|it| it.dot()), keys.database);
+        let Some(shown) = keys.get(key)? else {
+            return Ok(None);
+        };
+        let text = json::document_text(shown.value).ok_or(Refusal::WrongType)?;
+        let kept = Outlines::keeps(text.len()).then(|| {
+            let key = (node.keyspace.token_of(key), database);
+            (&node.outlines, DocumentId { key, version })
+        });
+        Ok(Some(Self { text, kept }))
+    }
+
+    /// Like [`Outline::scan`], for its text.
+    pub(super) fn scan(&self) -> impl Fn(&'k [u8], usize, &mut Budget) -> Option<Outline<'k>> {
+        |text, depth, budget| match self.kept {
+            Some((outlines, id)) => outlines.scan(id, text, depth, budget),
+            None => Outline::scan(text, depth, budget),
+        }
+    }
 }
 
 /// The error for a stored text that a string command or a merge function has left.
@@ -80,13 +113,15 @@ pub(super) fn unreadable(error: JsonError) -> CommandError {
 }
 
 pub(super) fn load<'k>(
+    node: &'k Node,
     keys: &'k mut Locked<'_>,
     key: &[u8],
     path: &JsonPath,
     need: Need<'_>,
     budget: &mut Budget,
 ) -> Result<Option<Excerpt<'k>>, CommandError> {
-    let parsed = text(keys, key)?.map(|text| Excerpt::open(text, path, need, budget));
+    let parsed = Document::of(node, keys, key)?
+        .map(|it| Excerpt::open(it.text, &it.scan(), path, need, budget));
     parsed.transpose().map_err(unreadable)
 }
 
@@ -116,7 +151,7 @@ pub(super) fn put(
     stored: &[u8],
     event: &'static str,
 ) -> Result<(), CommandError> {
-    context.keys.set(key, stored, Deadline::Keep)?;
+    LongString::at(&mut context.keys, key).rewrite(stored, Deadline::Keep)?;
     notify(context, key, event);
     Ok(())
 }

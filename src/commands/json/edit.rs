@@ -43,7 +43,15 @@ impl<'a> Edit<'a> {
         is_change: fn(&T) -> bool,
     ) -> Result<Vec<T>, CommandError> {
         let (path, budget) = (&self.path.path, &mut self.budget);
-        let mut part = load(&mut context.keys, self.key, path, self.need, budget)?.ok_or(NO_KEY)?;
+        let mut part = load(
+            context.node,
+            &mut context.keys,
+            self.key,
+            path,
+            self.need,
+            budget,
+        )?
+        .ok_or(NO_KEY)?;
         let results = edit::each(&mut part.value, &part.path, budget, |found, budget| {
             change(found, part.omitted, budget)
         })?;

@@ -5,17 +5,18 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::document::{
-    self, NO_KEY, PathArg, load, new_budget, reply_each, reply_length, reply_number, unreadable,
-    wrong_type,
+    Document, NO_KEY, PathArg, load, new_budget, reply_each, reply_length, reply_number,
+    unreadable, wrong_type,
 };
 use crate::commands::args::{Args, integer};
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::engine::memory::headroom::check_copy;
 use crate::engine::{Locked, Refusal};
-use crate::json::{self, Budget, Excerpt, Format, JsonError, Need, Outline, Value, Writer, values};
+use crate::json::{self, Budget, Excerpt, Format, JsonError, Need, Value, Writer, values};
+use crate::node::Node;
 use crate::resp::{Argv, Protocol, Reply};
 
-/// Each static path is looked up by a pass over its objects' members. Many paths share one parse instead.
+/// Each direct path is looked up by a pass over its objects' members. Many paths share one parse instead.
 const SLICED_PATHS_MAX: usize = 16;
 
 /// The options and the paths of JSON.GET.
@@ -66,11 +67,11 @@ fn get_arguments<'a>(
 pub(super) fn get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let (key, budget) = (argv.get(1).unwrap_or_default(), &mut new_budget());
     let selection = get_arguments(Args::new(argv, 2), budget)?;
-    let Some(text) = document::text(&mut context.keys, key)? else {
+    let Some(document) = Document::of(context.node, &mut context.keys, key)? else {
         context.reply.null();
         return Ok(Flow::Done);
     };
-    match render(text, &selection, budget)? {
+    match render(&document, &selection, budget)? {
         Ok(rendered) => context.reply.bulk(&rendered),
         Err(missing) => return Err(missing.missing()),
     }
@@ -102,8 +103,8 @@ pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
                 continue;
             }
         };
-        let rendered = match document::text(&mut context.keys, key) {
-            Ok(Some(text)) => render(text, &selection, budget)?.ok(),
+        let rendered = match Document::of(context.node, &mut context.keys, key) {
+            Ok(Some(document)) => render(&document, &selection, budget)?.ok(),
             Ok(None) | Err(Refusal::WrongType) => None,
             Err(refusal) => return Err(refusal.into()),
         };
@@ -119,19 +120,18 @@ pub(super) fn mget(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 
 /// The text that JSON.GET gives for a document, or a legacy path that has no match.
 fn render<'t, 'p>(
-    text: &'t [u8],
+    document: &Document<'t>,
     selection: &'p Selection<'p>,
     budget: &mut Budget,
 ) -> Result<Result<Cow<'t, [u8]>, &'p PathArg<'p>>, CommandError> {
+    let (text, scan) = (document.text, document.scan());
     let paths = || selection.paths.iter().map(|it| &it.path);
     let is_legacy = paths().all(json::JsonPath::is_legacy);
     let is_plain = selection.format == Format::default()
         && paths().len() <= SLICED_PATHS_MAX
-        && paths().all(json::JsonPath::is_static);
+        && paths().all(json::JsonPath::is_direct);
     let depth = paths().map(json::JsonPath::depth).max().unwrap_or(0);
-    let outline = is_plain
-        .then(|| Outline::scan(text, depth, budget))
-        .flatten();
+    let outline = is_plain.then(|| scan(text, depth, budget)).flatten();
     // The root can be read even if it exceeds the limits on size.
     if is_plain && depth == 0 && !selection.is_keyed {
         if outline.is_none() {
@@ -146,16 +146,15 @@ fn render<'t, 'p>(
     }
     let document = match outline {
         Some(_) => Value::Null,
-        None => json::parse_for(text, paths(), budget).map_err(unreadable)?,
+        None => json::parse_for_with(text, &scan, paths(), budget).map_err(unreadable)?,
     };
     let mut all = Vec::with_capacity(paths().len());
     for path in &selection.paths {
-        let matches = match outline.as_ref().map(|it| it.text_at(&path.path)) {
-            Some(Some(text)) => Matches::Text(text),
-            Some(None) => Matches::Parsed(Vec::new()),
+        let matches = match &outline {
+            Some(outline) => Matches::Texts(outline.texts_at(&path.path)),
             None => Matches::Parsed(path.path.select(&document, budget)?),
         };
-        if is_legacy && matches!(&matches, Matches::Parsed(it) if it.is_empty()) {
+        if is_legacy && matches.is_empty() {
             return Ok(Err(path));
         }
         all.push((path.text, matches));
@@ -170,18 +169,30 @@ fn render<'t, 'p>(
 
 /// What one path of JSON.GET has found.
 enum Matches<'a> {
-    /// One match, as it is stored.
-    Text(&'a [u8]),
+    /// As they are stored.
+    Texts(Vec<&'a [u8]>),
     Parsed(Vec<&'a Value>),
 }
 
 impl Matches<'_> {
+    fn is_empty(&self) -> bool {
+        match self {
+            Self::Texts(all) => all.is_empty(),
+            Self::Parsed(all) => all.is_empty(),
+        }
+    }
+
     fn write(self, writer: &mut Writer<'_>, is_legacy: bool) -> Result<(), JsonError> {
         match self {
-            Self::Text(text) if is_legacy => writer.text(text),
-            Self::Text(text) => [b"[", text, b"]"]
-                .into_iter()
-                .try_for_each(|it| writer.text(it)),
+            Self::Texts(all) if is_legacy => all.iter().take(1).try_for_each(|it| writer.text(it)),
+            Self::Texts(all) => {
+                let separated = all.into_iter().flat_map(|it| [b",", it]).skip(1);
+                let mut parts = [b"[".as_slice()]
+                    .into_iter()
+                    .chain(separated)
+                    .chain([b"]".as_slice()]);
+                parts.try_for_each(|it| writer.text(it))
+            }
             Self::Parsed(all) => match all.first() {
                 Some(first) if is_legacy => writer.value(first),
                 _ => writer.array(all),
@@ -198,10 +209,15 @@ struct Read<'a> {
 }
 
 impl<'a> Read<'a> {
-    fn new(keys: &'a mut Locked<'_>, argv: Argv<'a>, need: Need<'_>) -> Result<Self, CommandError> {
+    fn new(
+        node: &'a Node,
+        keys: &'a mut Locked<'_>,
+        argv: Argv<'a>,
+        need: Need<'_>,
+    ) -> Result<Self, CommandError> {
         let (path, mut budget) = (PathArg::last(argv, 2)?, new_budget());
         let key = argv.get(1).unwrap_or_default();
-        let document = load(keys, key, &path.path, need, &mut budget)?;
+        let document = load(node, keys, key, &path.path, need, &mut budget)?;
         Ok(Self {
             document,
             path,
@@ -248,7 +264,7 @@ impl<'a> Read<'a> {
 }
 
 pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(&mut context.keys, argv, Need::Shape)?.reply_lengths(
+    Read::new(context.node, &mut context.keys, argv, Need::Shape)?.reply_lengths(
         &mut context.reply,
         |found| found.as_str().map(str::len),
         |path, first| Some(first.map_or_else(|| path.missing(), |it| wrong_type("string", it))),
@@ -256,7 +272,7 @@ pub(super) fn strlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn arrlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(&mut context.keys, argv, Need::Gap(None))?.reply_lengths(
+    Read::new(context.node, &mut context.keys, argv, Need::Gap(None))?.reply_lengths(
         &mut context.reply,
         |found| found.as_array().map(Vec::len),
         |path, first| {
@@ -266,7 +282,7 @@ pub(super) fn arrlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn objlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    Read::new(&mut context.keys, argv, Need::Names)?.reply_lengths(
+    Read::new(context.node, &mut context.keys, argv, Need::Names)?.reply_lengths(
         &mut context.reply,
         |found| Some(found.as_object()?.len()),
         |_, first| first.map(|it| wrong_type("object", it)),
@@ -274,7 +290,7 @@ pub(super) fn objlen(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut read = Read::new(&mut context.keys, argv, Need::Names)?;
+    let mut read = Read::new(context.node, &mut context.keys, argv, Need::Names)?;
     let reply = &mut context.reply;
     let Some(document) = &read.document else {
         return read.reply_without_key(reply);
@@ -305,7 +321,7 @@ pub(super) fn objkeys(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut read = Read::new(&mut context.keys, argv, Need::Shape)?;
+    let mut read = Read::new(context.node, &mut context.keys, argv, Need::Shape)?;
     let reply = &mut context.reply;
     let matches = read
         .document
@@ -330,7 +346,7 @@ pub(super) fn type_of(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
 }
 
 pub(super) fn resp(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let mut read = Read::new(&mut context.keys, argv, Need::Everything)?;
+    let mut read = Read::new(context.node, &mut context.keys, argv, Need::Everything)?;
     let reply = &mut context.reply;
     let Some(document) = &read.document else {
         reply.null();
@@ -381,7 +397,14 @@ pub(super) fn arrindex(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let bound = |position| argv.get(position).map_or(Ok(0), integer);
     let (start, stop) = (bound(4)?, bound(5)?);
     Args::new(argv, 6).finish()?;
-    let document = load(&mut context.keys, key, &path.path, Need::Everything, budget)?;
+    let document = load(
+        context.node,
+        &mut context.keys,
+        key,
+        &path.path,
+        Need::Everything,
+        budget,
+    )?;
     let document = document.ok_or_else(|| path.missing())?;
     let mut matches = document.matches(budget)?;
     let reply = &mut context.reply;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::document::{self, PathArg, load, new_budget, store};
+use super::document::{self, Document, PathArg, load, new_budget, store};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome};
+use crate::engine::Deadline;
 use crate::json::edit::{self, Condition};
 use crate::json::{self, Excerpt, Need, Value};
 use crate::resp::Argv;
@@ -51,7 +52,14 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         };
         (condition != refusing).then(|| Excerpt::whole(value, &path))
     } else {
-        match load(&mut context.keys, key, &path, Need::Shape, budget)? {
+        match load(
+            context.node,
+            &mut context.keys,
+            key,
+            &path,
+            Need::Shape,
+            budget,
+        )? {
             Some(mut part) => {
                 edit::set(&mut part.value, &part.path, &value, condition, budget)?.then_some(part)
             }
@@ -62,7 +70,14 @@ pub(super) fn set(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let Some(stored) = written.map(|it| it.into_stored(budget)).transpose()? else {
         return ok_or_null(context, false);
     };
-    store(context, key, &stored, "json.set")?;
+    if path.is_root() {
+        // This write is always available, so it must not depend on the replicas' versions as a patch does.
+        context.room().check_value(stored.len())?;
+        context.keys.set(key, &stored, Deadline::Keep)?;
+        document::notify(context, key, "json.set");
+    } else {
+        store(context, key, &stored, "json.set")?;
+    }
     ok_or_null(context, true)
 }
 
@@ -90,11 +105,12 @@ pub(super) fn mset(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         } else {
             let mut part = match earlier {
                 Some(document) => Excerpt::whole(document, &path.path),
-                None if is_last => {
-                    load(keys, key, &path.path, Need::Shape, budget)?.ok_or(NOT_AT_ROOT)?
-                }
+                None if is_last => load(context.node, keys, key, &path.path, Need::Shape, budget)?
+                    .ok_or(NOT_AT_ROOT)?,
                 None => {
-                    let text = document::text(keys, key)?.ok_or(NOT_AT_ROOT)?;
+                    let text = Document::of(context.node, keys, key)?
+                        .ok_or(NOT_AT_ROOT)?
+                        .text;
                     let parsed = json::parse_within(text, budget).map_err(document::unreadable)?;
                     Excerpt::whole(parsed, &path.path)
                 }
@@ -133,7 +149,7 @@ pub(super) fn merge(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         Some(_) => Need::Everything,
         None => Need::Shape,
     };
-    let stored = match load(&mut context.keys, key, &path, need, budget)? {
+    let stored = match load(context.node, &mut context.keys, key, &path, need, budget)? {
         Some(mut part) => {
             if !edit::merge(&mut part.value, &part.path, &patch, budget)? {
                 return ok_or_null(context, false);
@@ -157,7 +173,14 @@ pub(super) fn del(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
             document::notify(context, key, "json.del");
             removed = 1;
         }
-    } else if let Some(mut part) = load(&mut context.keys, key, &path, Need::Shape, budget)? {
+    } else if let Some(mut part) = load(
+        context.node,
+        &mut context.keys,
+        key,
+        &path,
+        Need::Shape,
+        budget,
+    )? {
         removed = edit::delete(&mut part.value, &part.path, budget)?;
         if removed > 0 {
             let stored = part.into_stored(budget)?;

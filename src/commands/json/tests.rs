@@ -405,3 +405,61 @@ fn a_plain_path_gives_what_a_parse_of_the_whole_document_gives() {
     }
     assert!(changes > 200, "{changes}");
 }
+
+/// A copy under a new name has no kept outline, so it shows what a scan gives.
+#[test]
+fn a_kept_outline_follows_every_kind_of_change() {
+    let items = (0..300).map(|it| format!(r#"{{"id":{it},"tags":[]}}"#));
+    let items = items.collect::<Vec<_>>().join(",");
+    let set = format!(r#"JSON.SET k $ {{"n":8,"items":[{items}],"last":{{"s":"a"}}}}"#);
+    let (mut bench, mut rng) = (Bench::new(), SmallRng::seed_from_u64(1));
+    bench.check(&[(&set, "+OK")]);
+    let lines = [
+        "JSON.NUMINCRBY @ $.n #",
+        "JSON.NUMMULTBY @ $.items[#].id 3",
+        r#"JSON.ARRINSERT @ $.items # {"id":#,"tags":[1]}"#,
+        "JSON.ARRAPPEND @ $.items[#].tags [#]",
+        "JSON.ARRPOP @ $.items -#",
+        r#"JSON.STRAPPEND @ $.last.s "s#""#,
+        "JSON.SET @ $.last.m# [#]",
+        "JSON.DEL @ $.items[#].tags",
+        "JSON.NUMINCRBY @ $..id 1",
+        "JSON.GET @ $.items[#:].id $.items[-#::7] $.last",
+        "JSON.GET @ $.items[#].*",
+        "JSON.ARRLEN @ $.items",
+    ];
+    for step in 0..200 {
+        let line: &str = lines[rng.next_u32() as usize % lines.len()];
+        let line = line.replace('#', &(1 + rng.next_u32() % 200).to_string());
+        let copy = format!("copy{step}");
+        bench.run(&format!("COPY k {copy}"));
+        let [kept, scanned] = ["k", &copy]
+            .map(|key| [line.replace('@', key), format!("GET {key}")].map(|it| bench.run(&it)));
+        assert!(kept == scanned && !kept[0].starts_with("-ERR"), "{line}");
+    }
+    // A string command breaks the text far from the path.
+    let refused = "-ERR the stored document is not JSON";
+    bench.run("JSON.GET k $.n");
+    bench.run("SETRANGE k 3000 \"\"\"");
+    assert!(bench.run("JSON.GET k $.n").starts_with(refused));
+}
+
+#[test]
+fn a_slice_of_the_text_has_the_matches_of_the_parsed_document() {
+    let mut bench = Bench::new();
+    bench.run(r#"JSON.SET k $ {"l":[[0,1],2,{"a":3},[4],{"a":[5]}]}"#);
+    let bounds = ["", "0", "1", "4", "9", "-1", "-3", "-9"];
+    for (start, end) in bounds
+        .into_iter()
+        .flat_map(|start| bounds.map(|end| (start, end)))
+    {
+        for rest in ["]", ":2]", "].a", "][:1]"] {
+            // A format makes the command parse the document.
+            let path = format!("$.l[{start}:{end}{rest}");
+            let parsed = bench
+                .run(&format!("JSON.GET k SPACE _ {path}"))
+                .replace('_', "");
+            assert_eq!(bench.run(&format!("JSON.GET k {path}")), parsed, "{path}");
+        }
+    }
+}

@@ -44,6 +44,7 @@ use crate::engine::transaction::{
     Snapshot, Sources, TableSlot, Text, Want,
 };
 use crate::engine::{Keyspace, Locked, WriteBatch, is_as_it_was};
+use crate::membership::Capability;
 use crate::node::Node;
 use crate::node::clients::blocked_calls::BlockedCall;
 use crate::node::clients::message_order::PublishTurn;
@@ -370,7 +371,6 @@ impl Workspace {
         jobs: impl Iterator<Item = &'j Job> + Clone,
     ) -> Result<Trial, String> {
         let (arrivals, seed) = (node.observers.blocked.arrivals(), self.again.random_seed);
-        let may_touch = !is_injected(Bug::NetEffectHidesWrites);
         let mut run = Run::new(node, stats, &mut self.again, self.replica.as_ref());
         let draft = run.draft();
         draft.sources = Sources::new(&self.keys, self.replica.clone(), seed);
@@ -378,7 +378,8 @@ impl Workspace {
         draft.keys.begin_run();
         draft.sources.keeps_versions = self.needs_versions || jobs.clone().any(Job::must_run_alone);
         draft.audiences.clone_from(&self.audiences);
-        draft.may_touch = may_touch;
+        draft.allowed.touch = !is_injected(Bug::NetEffectHidesWrites);
+        draft.allowed.edit = node.routing().supports(Capability::ReleaseTen);
         draft.marks_removals = node.keyspace.eviction.policy().only_volatile();
         draft.has_queries = jobs.clone().any(|job| !job.answers.is_empty());
         draft.ready =

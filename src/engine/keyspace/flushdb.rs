@@ -186,9 +186,8 @@ fn marker_mut(markers: &mut Vec<Floor>, database: Database) -> &mut Floor {
 
 /// Raises the markers of these databases, and deletes all that they cover. The caller has locked all partitions.
 pub fn flush_below(locked: &mut Locked<'_>, markers: &[(Database, Floor)]) -> Survivors {
-    // Keys vanish here without a write. `resets` tells the code that logs string patches that their bases may be gone,
-    // and `publish_all` invalidates the clients' caches.
-    locked.keyspace.resets.fetch_add(1, Ordering::Release);
+    // Keys vanish here without a write, so the bases of string patches may be gone, and the clients' caches are stale.
+    locked.keyspace.chains.clear();
     locked.keyspace.tracking.publish_all();
     let mut flushed = locked.keyspace.flushed.load().as_ref().clone();
     for (database, floor) in markers {

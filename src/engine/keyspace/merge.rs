@@ -230,6 +230,8 @@ impl LocalReplica<'_, '_> {
         let is_collectable = |dead: &Record| {
             !dead.has_annotations() && self.locked.keyspace.floors.is_stable(place.partition, dead)
         };
+        let is_long_string = ours.is_only_string() && self.locked.is_long(place, key);
+        let seen = is_long_string.then(|| theirs.history().clone());
         if !ours.absorb_with(floor, theirs, self.locked.now, is_collectable) {
             return Ok(Absorbed::Known);
         }
@@ -240,7 +242,14 @@ impl LocalReplica<'_, '_> {
         Trimmer::at(self.locked, place).trim(&mut ours, &old_dots);
         // Increments add up, so no sibling can shadow one.
         let hidden = !is_increment && self.is_shadowed(&arrived, &ours);
+        if let Some(seen) = seen {
+            self.locked
+                .batch
+                .parts
+                .begin_siblings(&ours, &old_dots, seen);
+        }
         self.locked.put(place, key, &ours, ours.last(), author);
+        self.locked.batch.parts.end();
         if let Some(mut watched) = watched {
             if arrived.is_empty() && !old_dots.is_empty() {
                 watched.presume_collected(self.locked.keyspace, key);

@@ -61,6 +61,7 @@ use super::storage::wal::barrier::WriteBatches;
 use crate::engine::changes::tracking::Tracking;
 use crate::engine::repair::gc::NodeFloors;
 use crate::engine::repair::hints::Handoff;
+use crate::engine::storage::wal::chains::Chains;
 use crate::engine::transaction::LedgerKeys;
 use crate::types::{
     ActorIndex, Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs, hash_tag, slot_of,
@@ -146,9 +147,8 @@ pub struct Keyspace {
     pub write_batches: WriteBatches,
     /// The FLUSHDB marker of each database. Dots at or below it are dead.
     pub flushed: ArcSwap<Vec<Floor>>,
-    /// Counts the FLUSHDB markers and partition releases that have removed keys without writing them.
-    /// A write batch compares it, because the base version of a string patch may be gone after one.
-    pub resets: AtomicU64,
+    /// The versions of long strings on which a patch can be based.
+    pub chains: Arc<Chains>,
     /// The hybrid time that this node has last reported for a FLUSHDB marker.
     pub fixed_at: AtomicU64,
     /// Counts the routing tables that have taken a seat from this node.
@@ -210,7 +210,7 @@ impl Keyspace {
             floors,
             write_batches: WriteBatches::default(),
             flushed: ArcSwap::from_pointee(Vec::new()),
-            resets: AtomicU64::new(0),
+            chains: Arc::default(),
             fixed_at: AtomicU64::new(0),
             seat_losses: AtomicU64::new(0),
             strong_epochs: ArcSwap::default(),

@@ -9,8 +9,6 @@
 //! Its *floor* goes too. A floor claims that this replica has seen all writes up to some time, so with it the dropped
 //! keys would count as deleted.
 
-use std::sync::atomic::Ordering;
-
 use crate::engine::keyspace::Keyspace;
 use crate::engine::keyspace::flushdb::reclaim::Emptied;
 use crate::engine::keyspace::partition::Partition;
@@ -66,7 +64,7 @@ impl Keyspace {
             disk.log.append_release(id)?;
         }
         // The commit log can hold a string as a patch of an earlier version. This keeps it from patching a dropped one.
-        self.resets.fetch_add(1, Ordering::Release);
+        self.chains.clear();
         let mut emptied = Emptied::of(self);
         partition.empty(self.clock.last(), disk.is_some(), &mut emptied);
         // Tell tombstone GC that a floor is gone.
@@ -84,6 +82,8 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use super::*;
     use crate::engine::keyspace::fixture::Fixture;
 

@@ -21,6 +21,7 @@ use super::routing_table::{NodeIndex, RoutingTable};
 use super::shared_entries::{LargeEntry, SharedEntries};
 use crate::engine::AHEAD_BYTES;
 use crate::engine::keyspace::Place;
+use crate::engine::storage::wal::batch::Shape;
 use crate::store::log::{
     EntryKind, append_delta, append_delta_head, append_opaque, append_opaque_head, append_record,
     append_record_head,
@@ -133,6 +134,7 @@ impl Batch {
         let ops = SharedEntries {
             buffer: std::mem::replace(&mut self.ops, next),
             large: std::mem::take(&mut self.large),
+            in_flight: None,
         };
         self.repair_bytes = 0;
         (std::mem::take(&mut self.count), ops)
@@ -194,6 +196,8 @@ pub struct Outbox {
     pub touched: SmallVec<Touched, 2>,
     /// The writes that the worker has yet to add to the missed lists.
     pub missed: Vec<Missed>,
+    /// The links hold this for as long as they retain the queued operations, if those have a long string.
+    pub in_flight: Option<Arc<()>>,
 
     // The rest describes the current write. `WriteBatch` and the router set it beforehand, and `queue` follows it.
     /// Whether it is replicated. The writes of commands are. Merging, local expiry and tombstone GC are not.
@@ -237,6 +241,7 @@ impl Outbox {
             filled: Vec::new(),
             touched: SmallVec::new(),
             missed: Vec::new(),
+            in_flight: None,
             on: false,
             exact: false,
             defers: false,
@@ -289,17 +294,27 @@ impl Outbox {
         });
     }
 
-    /// Queues a *patch*, the changed part of a string, for the owners. A fallback lacks the version to apply it to, so
-    /// it gets the full record.
-    pub fn queue_patch(&mut self, key_ref: KeyRef<'_>, patch: &[u8], record: &[u8]) {
-        self.queue(
-            key_ref,
-            patch.len(),
-            |batch, flags, receiver| match receiver {
-                Receiver::Owner => append_delta(&mut batch.ops, flags, key_ref, patch),
-                Receiver::Fallback => append_record(&mut batch.ops, flags, key_ref, record),
-            },
-        );
+    /// Queues the changed part of a string for the owners. A fallback lacks the rest, so it gets the full record.
+    pub fn queue_part(&mut self, key_ref: KeyRef<'_>, part: Shape<'_>, record: &[u8]) {
+        let (Shape::Record(bytes) | Shape::Delta(bytes)) = part;
+        self.queue(key_ref, bytes.len(), |batch, flags, receiver| {
+            let ops = &mut batch.ops;
+            match (receiver, part) {
+                (Receiver::Owner, Shape::Delta(_)) => append_delta(ops, flags, key_ref, bytes),
+                (Receiver::Owner, Shape::Record(_)) => append_record(ops, flags, key_ref, bytes),
+                (Receiver::Fallback, _) => append_record(ops, flags, key_ref, record),
+            }
+        });
+    }
+
+    /// Whether a write in this partition also goes to a fallback.
+    pub fn uses_fallback(&self, partition: PartitionId) -> bool {
+        let mut targets = self
+            .routing
+            .route_for(self.writes, partition)
+            .targets
+            .iter();
+        targets.any(|it| it.stands_for.is_some())
     }
 
     /// Like [`Self::queue_record`], without copying the record.

@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -38,13 +39,18 @@ pub struct SharedEntries {
     pub buffer: Vec<u8>,
     /// In the order of their placeholders.
     pub(super) large: Vec<LargeEntry>,
+    /// Tells other workers that the entries may not have arrived yet (`wal/chains.rs`).
+    pub in_flight: Option<Arc<()>>,
 }
 
 impl From<Vec<u8>> for SharedEntries {
     #[inline]
     fn from(buffer: Vec<u8>) -> Self {
-        let large = Vec::new();
-        Self { buffer, large }
+        Self {
+            buffer,
+            large: Vec::new(),
+            in_flight: None,
+        }
     }
 }
 
@@ -126,6 +132,7 @@ impl SharedEntries {
         Self {
             large: large.collect(),
             buffer: self.slice(range).to_vec(),
+            in_flight: None,
         }
     }
 }

@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::{Ledger, LedgerView, lock_id, select};
-use crate::engine::keyspace::write::patch::{Outline, is_worth_patching};
+use crate::engine::keyspace::write::patch::Outline;
 use crate::engine::storage::DiskEngine;
 use crate::engine::{EngineRef, Keyspace, Locked, Place, Refusal, WriteBatch};
 use crate::env::Clock;
@@ -27,7 +27,7 @@ use crate::protocol::transaction::effect::Text;
 use crate::protocol::transaction::ledger::{Field, Intent};
 use crate::protocol::transaction::locks::Scope;
 use crate::protocol::transaction::{Branch, Key, TransactionId};
-use crate::record::{CodecError, Patch};
+use crate::record::{CodecError, Edit, Patch};
 use crate::types::injected::{Bug, is_injected};
 use crate::types::{Database, MonoMs, PartitionId, WallMs};
 use crate::version::Dot;
@@ -100,9 +100,7 @@ impl Locked<'_> {
     pub fn keep_base(&mut self, place: Place, key: &[u8], has_seen: impl Fn(Dot) -> bool) {
         // Two cheap tests spare most writes the search: a base needs an intent, and is a long string.
         if LedgerView::may_have_entries(self.locks.partition(place.partition))
-            && self
-                .record_bytes_at(place, key)
-                .is_some_and(|it| is_worth_patching(it.len()))
+            && self.is_long(place, key)
         {
             save_bases(self, place, key, &has_seen);
         }
@@ -194,7 +192,9 @@ pub fn require_holders(keys: &mut Locked<'_>, deltas: &Deltas) {
         let base = base.expect("the dry run has read the base under the same lock");
         let key_ref = place.in_database(key.database).with_key(name);
         if let Some(outbox) = &mut keys.batch.outbox {
-            let empty = Patch::between(base.dot(), &base.hollow, base.length, &[]);
+            keys.batch.parts.send_base(key_ref, base.dot(), outbox);
+            let no_change = Edit::overwriting(base.length, []);
+            let empty = Patch::between(base.dot(), &base.hollow, &no_change);
             outbox.queue_delta(key_ref, &empty);
         }
     }

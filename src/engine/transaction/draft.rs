@@ -197,6 +197,15 @@ pub(super) struct Tracked {
     pub(super) is_peeked: bool,
 }
 
+/// The optional operations that effects may have.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowed {
+    /// [`Operation::Touch`].
+    pub touch: bool,
+    /// [`Operation::Edit`].
+    pub edit: bool,
+}
+
 /// What one run on copies has done so far. It lives in that run's [`WriteBatch`].
 #[derive(Debug, Default)]
 pub struct Draft {
@@ -237,8 +246,7 @@ pub struct Draft {
     pub has_read_provisional: bool,
     /// A command has run that Redis refuses when memory is full.
     pub denyoom: bool,
-    /// All seats run a release that understands [`Operation::Touch`].
-    pub may_touch: bool,
+    pub allowed: Allowed,
     /// The tombstone of an ordinary key must show whether the key had a TTL (`eviction/marks.rs`).
     pub marks_removals: bool,
     /// TIME has run. With this and the next two fields, the executor decides whether a later clock reading could change
@@ -616,7 +624,7 @@ impl Copies<'_, '_> {
     pub fn flush(&mut self, key: &Key) {
         self.unrecorded(|draft, keys| {
             let slot = draft.keys.entry(key.database, &key.name);
-            draft.effects.extend(effect_of(keys, slot, draft.may_touch));
+            draft.effects.extend(effect_of(keys, slot, draft.allowed));
         });
     }
 
@@ -649,7 +657,7 @@ impl Copies<'_, '_> {
         effects.retain(|it| !it.operations.is_empty());
         for slot in draft.keys.slots_mut() {
             draft.sources.check_string(slot);
-            if let Some(effect) = effect_of(self.0, slot, draft.may_touch) {
+            if let Some(effect) = effect_of(self.0, slot, draft.allowed) {
                 effects.push(effect);
             } else if matches!(&slot.tracked, Some(it) if it.is_erased && !it.base.exists) {
                 effects.push(Effect {
@@ -683,7 +691,7 @@ fn kind_of(keys: &mut Locked<'_>, name: &[u8]) -> Option<Kind> {
 
 /// Turns the changes since `tracked.base` into an effect, then advances the base and clears the marks. `None`: the seat
 /// has nothing to do.
-fn effect_of(keys: &mut Locked<'_>, slot: &mut TableSlot, may_touch: bool) -> Option<Effect> {
+fn effect_of(keys: &mut Locked<'_>, slot: &mut TableSlot, allowed: Allowed) -> Option<Effect> {
     slot.select(keys);
     let (key, tracked) = (&slot.key, slot.tracked.as_mut()?);
     let (name, excerpt) = (&*key.name, slot.supply.string.as_deref());
@@ -699,6 +707,16 @@ fn effect_of(keys: &mut Locked<'_>, slot: &mut TableSlot, may_touch: bool) -> Op
         // The key has come and gone. The seat must see a TTL, or a full cache could not drop the tombstone.
         let (value, expiry) = (Text::default(), Some(WallMs(keys.now.0 + STAND_IN_TTL_MS)));
         vec![Operation::Set { value, expiry }, Operation::Delete]
+    } else if allowed.edit
+        && marks.is_replaced
+        && marks.bases.is_empty()
+        // The seat still has the value of the excerpt.
+        && (before.exists && before.fingerprint == tracked.loaded)
+        && let Some(excerpt) = excerpt
+        && let Ok(Some(shown)) = keys.peek(name)
+        && let Some(edit) = excerpt.edit_to(shown.value)
+    {
+        vec![Operation::of_edit(edit, state.expiry)]
     } else {
         net_operations(keys, name, before, state, marks, excerpt)
     };
@@ -706,7 +724,7 @@ fn effect_of(keys: &mut Locked<'_>, slot: &mut TableSlot, may_touch: bool) -> Op
     let is_visible =
         state.exists != before.exists || operations.iter().any(|it| is_surely_visible(it, has_put));
     let must_be_visible = state.fingerprint != tracked.unchanged;
-    if may_touch && must_be_visible && !is_visible {
+    if allowed.touch && must_be_visible && !is_visible {
         operations.push(Operation::Touch);
     }
     (!operations.is_empty()).then(|| Effect {
@@ -729,6 +747,7 @@ fn is_surely_visible(operation: &Operation, has_put: bool) -> bool {
         | Operation::Increment { .. }
         | Operation::Replay { .. }
         | Operation::Patch { .. }
+        | Operation::Edit { .. }
         | Operation::Touch => true,
     }
 }

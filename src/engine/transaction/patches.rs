@@ -17,35 +17,28 @@ use crate::engine::keyspace::write::patch::Outline;
 use crate::engine::{Locked, NotAbsorbed};
 use crate::protocol::transaction::Branch;
 use crate::protocol::transaction::deltas::Write;
-use crate::protocol::transaction::effect::{Effect, Operation, Pieces, Text};
+use crate::protocol::transaction::effect::{Effect, Operation};
 use crate::protocol::transaction::ledger::Field;
-use crate::record::{self, Patch, Piece, Record, length_with, write_pieces};
+use crate::record::{self, Patch, Record};
 use crate::version::Dot;
-
-/// Converts the pieces of an effect to the form that a patch takes.
-pub fn borrowed(pieces: &[(u64, Text)]) -> Vec<Piece<'_>> {
-    let converted = pieces.iter().map(|(at, bytes)| (*at as usize, &**bytes));
-    converted.collect()
-}
 
 /// What a dry run has left out of a long string and of its effect.
 #[derive(Debug)]
 pub(super) struct Hollowed {
     base: Outline,
     value: Bytes,
-    pieces: Pieces,
+    operation: Operation,
 }
 
 impl Hollowed {
     /// `None`: the effect is no patch, so the dry run needs an ordinary copy.
     pub(super) fn of(effect: &Effect, base: Outline, value: Bytes) -> Option<Self> {
-        let [Operation::Patch { pieces, .. }] = effect.operations.as_slice() else {
-            return None;
-        };
-        Some(Self {
+        let operation = effect.operations.first().filter(|_| effect.patches())?;
+        let fits = operation.edit(base.length).fits(base.length);
+        fits.then(|| Self {
             base,
             value,
-            pieces: pieces.clone(),
+            operation: operation.clone(),
         })
     }
 
@@ -57,20 +50,18 @@ impl Hollowed {
     /// Turns the hollow record that the dry run has written into a patch or a whole record.
     pub(super) fn complete(&self, keys: &mut Locked<'_>, write: &mut Write, is_seated: bool) {
         let name = select(keys, &write.key);
-        let pieces = borrowed(&self.pieces);
-        let base = self.base.dot();
-        let length = length_with(self.base.length, &pieces);
+        let (base, edit) = (self.base.dot(), self.operation.edit(self.base.length));
         // A patch replaces its base, so the new record must be a single version that supersedes the base. Only a seated
         // node whose replicas have that base uses one.
         let new = Outline::of(&write.bytes).filter(|new| {
             is_seated && new.hollow.history.covers(base) && replicas_have(keys, name, base)
         });
         if let Some(new) = new {
-            write.bytes = Patch::between(base, &new.hollow, length, &pieces).into();
+            write.bytes = Patch::between(base, &new.hollow, &edit).into();
             write.is_delta = true;
         } else {
             let mut value = self.value.to_vec();
-            write_pieces(&mut value, &pieces);
+            edit.apply(&mut value, 0);
             write.bytes = fill_hollow(&write.bytes, &value.into()).into();
         }
     }
@@ -89,16 +80,14 @@ fn fill_hollow(hollow: &[u8], value: &Bytes) -> Vec<u8> {
     out
 }
 
-/// Whether this worker's next write of the key goes only to owners to which it has sent this version. A single node has
-/// no fanout, and so no replica that could lack it.
+/// Whether this worker's next write of the key goes only to owners that will have this version. A single node has no
+/// fanout, and so no replica that could lack it.
 fn replicas_have(keys: &mut Locked<'_>, name: &[u8], version: Dot) -> bool {
     let place = keys.locks.place(name);
     keys.batch.outbox.as_ref().is_none_or(|outbox| {
         let location = place.in_database(keys.database);
-        let mut targets = outbox.routing.route(place.partition).targets.iter();
-        let uses_fallback = targets.any(|it| it.stands_for.is_some());
-        let parts = &keys.batch.parts;
-        !uses_fallback && parts.has_sent(location, version, outbox.routing.number)
+        !outbox.uses_fallback(place.partition)
+            && keys.batch.parts.unsent(location, version, outbox).is_some()
     })
 }
 
@@ -137,9 +126,9 @@ pub fn resolve(
     let ledger = LedgerView::of(keys.keyspace, at, keys.locks.partition(at));
     // The base may be a sibling here, or saved in the ledger.
     write.bytes = if let Some(value) = ours.version(base).and_then(|it| it.value.as_ref()) {
-        patch.apply(value).into()
+        patch.apply(value)?.into()
     } else if let Some(value) = ledger.saved_base(Field::base(branch.id, &patch))? {
-        patch.apply(&value).into()
+        patch.apply(&value)?.into()
     } else if is_obsolete {
         encoded.into()
     } else {

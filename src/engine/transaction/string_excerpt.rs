@@ -11,7 +11,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::datatypes::string::coalesced;
+use crate::engine::keyspace::write::patch::is_worth_patching;
 use crate::protocol::transaction::effect::Pieces;
+use crate::record::Edit;
 use crate::types::threshold::Threshold;
 
 /// Shorter strings are copied whole, which costs less than a second round.
@@ -40,6 +42,8 @@ pub struct StringExcerpt {
     whole: Option<Vec<u8>>,
     /// The ranges that the run has read and that were not at hand.
     pub(super) lacked: Vec<Range<usize>>,
+    /// A command has read the whole value.
+    is_read: bool,
     /// The run has overwritten or deleted the key.
     pub is_replaced: bool,
 }
@@ -82,6 +86,7 @@ impl StringExcerpt {
 
     /// The whole value with the run's writes. As with `read`, missing bytes are zeroes and are noted in `lacked`.
     pub fn whole(&mut self) -> &[u8] {
+        self.is_read = true;
         if self.written.is_empty() && self.is_complete() {
             return self.stored.get(&0).map_or_default(|it| &it[..]);
         }
@@ -93,7 +98,7 @@ impl StringExcerpt {
         let end = at + bytes.len();
         self.len = self.len.max(end);
         if let Some(whole) = &mut self.whole {
-            crate::record::write_pieces(whole, &[(at, bytes)]);
+            Edit::overwriting(whole.len(), [(at, bytes)]).apply(whole, 0);
         }
         // Overwrite the existing pieces, and add new ones only for the gaps between them.
         let first = first_near(&self.written, at);
@@ -110,6 +115,12 @@ impl StringExcerpt {
             copy_overlap(at, bytes, gap.start, &mut piece);
             self.written.insert(gap.start, piece);
         }
+    }
+
+    /// The edit from the value before the run to this one, if the run has read the former and changed little.
+    pub(super) fn edit_to<'v>(&self, value: &'v [u8]) -> Option<Edit<'v>> {
+        let may_patch = self.is_read && self.is_complete() && is_worth_patching(value.len());
+        Edit::between(self.stored.get(&0).filter(|_| may_patch)?, value)
     }
 
     /// All that the run has written.
@@ -172,7 +183,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::record::write_pieces;
+
+    fn write_piece(value: &mut Vec<u8>, at: usize, bytes: &[u8]) {
+        Edit::overwriting(value.len(), [(at, bytes)]).apply(value, 0);
+    }
 
     proptest! {
         #[test]
@@ -184,12 +198,12 @@ mod tests {
             let (mut model, mut patched) = (stored.clone(), stored);
             for (at, bytes) in writes {
                 excerpt.write(at, &bytes);
-                write_pieces(&mut model, &[(at, bytes.as_slice())]);
+                write_piece(&mut model, at, &bytes);
                 prop_assert_eq!(excerpt.read(at / 2..model.len()), &model[at / 2..]);
                 prop_assert_eq!(excerpt.whole(), model.as_slice());
             }
             for (at, bytes) in excerpt.pieces() {
-                write_pieces(&mut patched, &[(at as usize, &*bytes)]);
+                write_piece(&mut patched, at as usize, &bytes);
             }
             prop_assert_eq!(patched, model);
             prop_assert!(excerpt.lacked.is_empty());

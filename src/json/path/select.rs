@@ -96,13 +96,8 @@ impl<'v> Evaluator<'v, '_> {
                     self.add(element, out)?;
                 }
             }
-            (Selector::Slice { start, end, step }, Value::Array(elements)) => {
-                let length = elements.len() as i64;
-                let bound = |it: i64| (if it < 0 { it + length } else { it }).clamp(0, length);
-                let range = start.map_or(0, bound) as usize..end.map_or(length, bound) as usize;
-                // A slice that ends before it starts selects nothing.
-                let slice = elements.iter().take(range.end).skip(range.start);
-                for element in slice.step_by(*step) {
+            (Selector::Slice { .. }, Value::Array(elements)) => {
+                for element in selector.slice(elements.iter(), || elements.len()) {
                     self.add(element, out)?;
                 }
             }

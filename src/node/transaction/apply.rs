@@ -64,13 +64,19 @@ pub(super) fn apply(
     match operation {
         Operation::Delete => drop(keys.delete(key)?),
         Operation::Set { value, expiry } => {
-            keys.set(key, value, Deadline::exactly(*expiry))?;
+            let deadline = Deadline::exactly(*expiry);
+            // The executor has copied a shorter string whole. With replicas, a SET must not depend on their versions.
+            if keys.batch.is_alone() {
+                LongString::at(keys, key).rewrite(value, deadline)?;
+            } else {
+                keys.set(key, value, deadline)?;
+            }
         }
         // No byte of the long string was written, so only its TTL can have changed.
         Operation::Patch { pieces, expiry } if pieces.is_empty() => {
             keys.set_expiry(key, *expiry)?;
         }
-        Operation::Patch { pieces, expiry } => {
+        Operation::Patch { expiry, .. } | Operation::Edit { expiry, .. } => {
             let deadline = Deadline::exactly(*expiry);
             let captured = keys.batch.command.captured.as_ref();
             // A dry run's copy of a long string is hollow: it has no value. This write only makes the new version, and
@@ -78,10 +84,7 @@ pub(super) fn apply(
             if captured.is_some_and(|it| it.is_hollow(keys.database, key)) {
                 keys.set(key, b"", deadline)?;
             } else {
-                LongString::at(keys, key).put_pieces(
-                    &crate::engine::transaction::patches::borrowed(pieces),
-                    deadline,
-                )?;
+                LongString::at(keys, key).put_edit(|length| operation.edit(length), deadline)?;
             }
         }
         Operation::Remove { kind, names } => {

@@ -208,15 +208,20 @@ fn replicate(keys: &mut Locked<'_>, write: &Write, is_mine: bool) {
     };
     // Remember which version of a long string the replicas have, so that its next write can be a patch.
     let long_string = if write.is_delta {
+        let patch = Patch::decode(&write.bytes).ok();
+        if let Some(patch) = patch {
+            keys.batch.parts.send_base(key_ref, patch.changed, outbox);
+        }
         outbox.queue_delta(key_ref, &write.bytes);
-        Patch::decode(&write.bytes).ok().map(|patch| patch.made)
+        patch.map(|patch| patch.made)
     } else {
         outbox.queue_record(key_ref, &write.bytes);
         let long = Some(&*write.bytes).filter(|it| is_worth_patching(it.len()));
         long.and_then(Outline::of).map(|it| it.dot())
     };
     if let Some(version) = long_string {
-        let (location, sent_under) = (place.in_database(database), outbox.routing.number);
-        keys.batch.parts.note_sent(location, version, sent_under);
+        keys.batch
+            .parts
+            .note_sent(key_ref.location(), version, outbox);
     }
 }

@@ -4,7 +4,7 @@
 //! as the commands themselves would.
 
 use super::Key;
-use crate::record::Kind;
+use crate::record::{Edit, Kind, Move};
 use crate::types::WallMs;
 use crate::version::wire::codec::{wire_enum, wire_struct};
 
@@ -66,6 +66,43 @@ pub enum Operation {
     /// Gives the key a new version, because commands have changed it although the operations before this one may not.
     /// WATCH and tracking clients notice that version.
     Touch,
+    /// Like `Patch`, for a string that the transaction has read and then written whole. It needs
+    /// `Capability::ReleaseTen`.
+    Edit {
+        length: u64,
+        moves: Vec<Move>,
+        pieces: Pieces,
+        expiry: Option<WallMs>,
+    },
+}
+
+impl Operation {
+    pub fn of_edit(edit: Edit<'_>, expiry: Option<WallMs>) -> Self {
+        let pieces = edit
+            .pieces
+            .iter()
+            .map(|&(at, bytes)| (at as u64, bytes.into()));
+        Self::Edit {
+            length: edit.length as u64,
+            pieces: pieces.collect(),
+            moves: edit.moves,
+            expiry,
+        }
+    }
+
+    /// What `Patch` or `Edit` does to a string of this length. Any other operation gives an empty edit.
+    pub fn edit(&self, old_length: usize) -> Edit<'_> {
+        let (Self::Patch { pieces, .. } | Self::Edit { pieces, .. }) = self else {
+            return Edit::overwriting(old_length, []);
+        };
+        let pieces = pieces.iter().map(|(at, bytes)| (*at as usize, &**bytes));
+        let mut edit = Edit::overwriting(old_length, pieces);
+        if let Self::Edit { length, moves, .. } = self {
+            edit.length = *length as usize;
+            edit.moves.clone_from(moves);
+        }
+        edit
+    }
 }
 
 wire_enum!(Operation {
@@ -79,6 +116,7 @@ wire_enum!(Operation {
     7 => ExpireField { name, value, at },
     8 => Patch { pieces, expiry },
     9 => Touch {},
+    10 => Edit { length, moves, pieces, expiry },
 });
 
 /// All that a transaction did to one key.
@@ -111,7 +149,10 @@ impl Effect {
     }
 
     pub fn patches(&self) -> bool {
-        matches!(*self.operations, [Operation::Patch { .. }])
+        matches!(
+            *self.operations,
+            [Operation::Patch { .. } | Operation::Edit { .. }]
+        )
     }
 
     pub fn puts(&self) -> bool {
@@ -130,7 +171,7 @@ impl Effect {
         const ELEMENT_BYTES: usize = 32;
         let each = self.operations.iter().map(|operation| match operation {
             Operation::Set { value, .. } => value.len(),
-            Operation::Patch { pieces, .. } => pieces
+            Operation::Patch { pieces, .. } | Operation::Edit { pieces, .. } => pieces
                 .iter()
                 .map(|(_, bytes)| bytes.len() + ELEMENT_BYTES)
                 .sum(),

@@ -996,6 +996,19 @@ fn the_parts_of_long_strings_keep_their_encoding() {
 }
 
 #[test]
+fn an_edit_keeps_its_encoding() {
+    let (from, to, length) = (1, 2, 3);
+    let edit = Operation::Edit {
+        length: 6,
+        moves: vec![crate::record::Move { from, to, length }],
+        pieces: vec![(1, [7].into())],
+        expiry: Some(WallMs(5)),
+    };
+    assert_eq!(hex(&encode(&edit)), "010a0601010203010101070105");
+    assert_eq!(decode(&encode(&edit)), Ok(edit));
+}
+
+#[test]
 fn damaged_bytes_are_refused() {
     let bytes = encode(&request());
     let read = |bytes: &[u8]| decode::<(Terms, Steps)>(bytes);

@@ -636,7 +636,7 @@ impl Peer {
             has_copies: true,
         };
         let node = Node::open_as(&identity, config, Clock::System, part).expect("opens");
-        let mut write_batch = WriteBatch::unlogged();
+        let mut write_batch = node.keyspace.write_batch(false);
         write_batch.outbox = Some(Box::new(Outbox::new(node.shared_routing())));
         let mut indexes = NodeIndexes::new(node_id);
         for other in 0..3 {

@@ -36,9 +36,8 @@ fn rewritten_bytes(keys: &mut Locked<'_>, effect: &Effect) -> usize {
     let mut are_fields_cold = None;
     let each = effect.operations.iter().map(|operation| match operation {
         // The whole string is stored again, and a piece may extend it.
-        Operation::Patch { pieces, .. } => {
-            let ends = pieces.iter().map(|(at, bytes)| *at as usize + bytes.len());
-            ends.fold(keys.inspector().record_len(key), usize::max)
+        Operation::Patch { .. } | Operation::Edit { .. } => {
+            operation.edit(keys.inspector().record_len(key)).length
         }
         Operation::Expire { .. } | Operation::Touch => keys.inspector().record_len(key),
         // The effect does not carry the field's value, so the stored one is written again.

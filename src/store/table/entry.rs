@@ -66,34 +66,34 @@ pub enum Content<F> {
     Shared(Bytes),
 }
 
-/// Replaces the header of a record, and overwrites or extends the value that follows it.
-#[derive(Clone, Copy, Debug)]
+/// Replaces the header of a record, and edits the value that follows it.
+#[derive(Clone, Copy)]
 pub struct Splice<'a> {
     pub head: &'a [u8],
     pub old_value_len: usize,
     pub value_len: usize,
-    /// The new bytes, with their offsets in the value.
-    pub pieces: &'a [(usize, &'a [u8])],
+    /// Gets the old value, with zeroes up to the new length.
+    pub edit: &'a dyn Fn(&mut [u8]),
 }
 
 impl Splice<'_> {
-    /// Writes into a record that has its new length, and the old value in its new place.
+    /// Writes into a record that has room for both values, and the old one in its new place.
     fn write(&self, record: &mut [u8]) {
         let (head, value) = record.split_at_mut(self.head.len());
         head.copy_from_slice(self.head);
-        for &(at, bytes) in self.pieces {
-            if let Some(place) = value.get_mut(at..at + bytes.len()) {
-                place.copy_from_slice(bytes);
-            }
-        }
+        (self.edit)(value);
     }
 
     /// Returns a writable buffer that ends with the old value. Copies the value only if `buffer` has other references
-    /// or too little room.
+    /// or too little room, or if it has shrunk to less than half of the buffer.
     fn make_room(&self, buffer: Bytes) -> BytesMut {
         let start = buffer.len() - self.old_value_len;
         let old = match buffer.try_into_mut() {
-            Ok(own) if self.head.len() <= start && start + self.value_len <= own.capacity() => {
+            Ok(own)
+                if self.head.len() <= start
+                    && (own.capacity() / 2..=own.capacity())
+                        .contains(&(start + self.value_len)) =>
+            {
                 return own;
             }
             Ok(own) => own.freeze(),
@@ -262,8 +262,9 @@ impl Entry {
         let record = std::mem::take(&mut separate.record);
         let mut buffer = splice.make_room(separate.buffer.take().unwrap_or(record));
         let from = buffer.len() - splice.old_value_len - splice.head.len();
-        buffer.resize(from + len, 0);
+        buffer.resize(buffer.len().max(from + len), 0);
         splice.write(buffer.split_at_mut(from).1);
+        buffer.truncate(from + len);
         let buffer = buffer.freeze();
         separate.record = buffer.slice(from..);
         separate.buffer = Some(buffer);
@@ -370,7 +371,7 @@ mod tests {
                 head,
                 old_value_len: at,
                 value_len: at + 2,
-                pieces: &[(at + 1, &b"x"[..])],
+                edit: &|value| value[at + 1] = b'x',
             });
             assert!(entry.record().starts_with(&[head, &[b'v'; 800]].concat()));
             assert_eq!(&entry.record()[head.len() + at..], b"\0x");

@@ -60,8 +60,11 @@ impl ActorMap<'_> {
         let mut new = patch.hollow()?;
         new.history = self.history(&new.history)?;
         new.version.dot = self.dot(new.version.dot)?;
-        let (base, pieces) = (self.dot(patch.changed)?, patch.pieces());
-        Ok(Patch::between(base, &new, patch.value_len(), &pieces))
+        Ok(Patch::between(
+            self.dot(patch.changed)?,
+            &new,
+            &patch.edit(),
+        ))
     }
 }
 

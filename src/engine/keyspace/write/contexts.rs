@@ -100,6 +100,7 @@ impl CausalAccess<'_, '_> {
             return Ok(self.write_over_all(place, key, clock, context, new, kind));
         }
         let mut record = self.locked.record(key)?;
+        let is_long_string = record.is_only_string() && self.locked.is_long(place, key);
         // If the key is a counter with increments that the client has not seen, they must survive. So `settle` first
         // writes the total as a value with a new dot (`mint`), which stays as a sibling.
         if record.has_runs_beyond(context) {
@@ -127,7 +128,16 @@ impl CausalAccess<'_, '_> {
         record.backdate(mint.dot, stamp);
         self.locked.note_siblings(key, before, after);
         Trimmer::at(self.locked, place).trim(&mut record, &old_dots);
+        if is_long_string {
+            let mut seen = context.clone();
+            seen.insert(mint.dot.actor, mint.interval());
+            self.locked
+                .batch
+                .parts
+                .begin_siblings(&record, &old_dots, seen);
+        }
         self.put_exact(place, key, &record, mint.dot.hlc);
+        self.locked.batch.parts.end();
         Ok((record, mint.dot))
     }
 

@@ -1,10 +1,11 @@
-//! Partial writes of long strings: SETBIT, SETRANGE, APPEND, BITFIELD, BF.ADD and a new TTL.
+//! Partial writes of long strings: SETBIT, SETRANGE, APPEND, BITFIELD, BF.ADD and a new TTL. Commands that compute
+//! a whole value from the old one, such as PFADD and those of JSON, become such writes by a comparison (`rewrite`).
 //!
 //! They change the value in place. The write batch (`Locked::batch`) logs and sends them as a [`Patch`] where it can
 //! (`engine/storage/wal/patches.rs`).
 //!
-//! - A *piece* is an offset in the string, and the bytes to write there.
-//! - A *patch* has the pieces that turn the *base* version (`Patch::changed`) into a new one (`Patch::made`).
+//! - An *edit* has *pieces*, each an offset with the bytes to write there. It may also move ranges of the string.
+//! - A *patch* has the edit that turns the *base* version (`Patch::changed`) into a new one (`Patch::made`).
 //! - A *hollow* record is one whose value is left out. An `Outline` adds the value's length.
 //! - A record is *simple* if its history is just the writes of one actor, up to the record's dot.
 //!
@@ -12,10 +13,8 @@
 //!
 //! | Change | Entry point | In place | With the full value |
 //! |---|---|---|---|
-//! | A local write | `put_pieces` | `edit` | `Locked::set` |
+//! | A local write | `put_edit` | `edit` | `Locked::set` |
 //! | A peer's patch | `absorb_patch` | `merge_in_place` | `LocalReplica::absorb` |
-
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -26,7 +25,7 @@ use crate::engine::keyspace::locked::{Locked, Refusal};
 use crate::engine::keyspace::merge::{Absorbed, Incoming, NotAbsorbed};
 use crate::engine::keyspace::policy::Conflict;
 use crate::engine::transaction::holds_base;
-use crate::record::{self, Patch, Piece, Plain, length_with, write_pieces};
+use crate::record::{self, CodecError, Edit, Patch, Piece, Plain};
 use crate::store::table::entry::Splice;
 use crate::types::threshold::Threshold;
 use crate::version::Dot;
@@ -62,20 +61,26 @@ impl Outline {
     }
 
     /// The outline after the merge of a patch. `None` unless the patch is based on this version, supersedes it, is new
-    /// here and does not shorten the value.
+    /// here and fits the value.
     pub fn after(&self, patch: &Patch<'_>) -> Option<Self> {
         let (mut hollow, length) = (patch.hollow().ok()?, patch.value_len());
         let follows = self.dot() == patch.changed
             && hollow.version.dot == patch.made
             && hollow.history.covers(patch.changed)
             && !self.hollow.history.covers(patch.made)
-            && self.length <= length;
+            && patch.edit().fits(self.length);
         hollow.history.join(&self.hollow.history);
         follows.then_some(Self { hollow, length })
     }
 }
 
 impl Locked<'_> {
+    /// Whether a key's record is long enough for a write to leave a part of it out.
+    #[inline]
+    pub fn is_long(&self, place: Place, key: &[u8]) -> bool {
+        (self.record_bytes_at(place, key)).is_some_and(|it| is_worth_patching(it.len()))
+    }
+
     /// Overwrites part of a string, and extends it with zeroes if necessary.
     pub fn put_part(&mut self, key: &[u8], at: usize, part: &[u8]) -> Result<(), Refusal> {
         self.put_parts(key, &[(at, part)])
@@ -91,7 +96,8 @@ impl Locked<'_> {
             // A new version of the placeholder marks the key as written.
             return self.set_expiry(key, expiry).map(drop);
         }
-        LongString::at(self, key).put_pieces(pieces, Deadline::Keep)
+        let edit = |length| Edit::overwriting(length, pieces.iter().copied());
+        LongString::at(self, key).put_edit(edit, Deadline::Keep)
     }
 }
 
@@ -122,11 +128,12 @@ impl LocalReplica<'_, '_> {
         let base = match here.transpose()?.flatten() {
             Some(here) if here.version.dot == patch.changed => here.version.value,
             Some(here) if here.history.covers(patch.made) => return Ok(Absorbed::Known),
+            _ if self.locked.locks.floor_covers(place, patch.made) => return Ok(Absorbed::Known),
             _ => None,
         };
         // `absorb` converts the actors itself, so the full record is built from the patch as it was sent.
-        let whole = Patch::decode(incoming.record)?.apply(base.ok_or(NotAbsorbed::Unfounded)?);
-        LongString::at(self.locked, key).begin_part(patch.changed, &patch.pieces());
+        let whole = Patch::decode(incoming.record)?.apply(base.ok_or(NotAbsorbed::Unfounded)?)?;
+        self.locked.batch.parts.begin(patch.changed, &patch.edit());
         let absorbed = self.absorb(&Incoming {
             record: &whole,
             ..*incoming
@@ -148,33 +155,49 @@ impl<'l, 'a> LongString<'l, 'a> {
         Self { locked, key }
     }
 
-    /// Like [`Locked::put_parts`], for a stored string.
-    pub fn put_pieces(&mut self, pieces: &[Piece<'_>], deadline: Deadline) -> Result<(), Refusal> {
-        if self.edit(pieces, deadline) {
+    /// Like [`Locked::set`], for a value that is likely to differ little from the stored one.
+    pub fn rewrite(&mut self, value: &[u8], deadline: Deadline) -> Result<(), Refusal> {
+        if is_worth_patching(value.len())
+            && self.locked.batch.wants_edits()
+            && self.outline().is_some()
+            && let Some(old) = self.locked.peek(self.key)?
+            && let Some(edit) = Edit::between(old.value, value)
+        {
+            return self.put_edit(|_| edit.clone(), deadline);
+        }
+        self.locked.set(self.key, value, deadline)
+    }
+
+    /// Edits a stored string. `edit` gets its length.
+    pub fn put_edit<'e>(
+        &mut self,
+        edit: impl Fn(usize) -> Edit<'e>,
+        deadline: Deadline,
+    ) -> Result<(), Refusal> {
+        if self.edit(&edit, deadline) {
             return Ok(());
         }
         let shown = self.locked.get(self.key)?;
         let mut value = shown.map_or_else(Vec::new, |shown| shown.value.to_vec());
-        write_pieces(&mut value, pieces);
-        let key = self.key;
-        self.with_part(value.len(), pieces, |locked| {
-            locked.set(key, &value, deadline)
-        })
+        let (key, edit) = (self.key, edit(value.len()));
+        if !edit.fits(value.len()) {
+            return Err(CodecError::NotCanonical.into());
+        }
+        edit.apply(&mut value, 0);
+        self.with_part(&edit, |locked| locked.set(key, &value, deadline))
     }
 
-    /// Runs `write`, which changes only these pieces of a string of this length, so that it can be logged as a patch.
+    /// Runs `write`, which makes only this edit, so that it can be logged as a patch.
     pub(super) fn with_part<T>(
         &mut self,
-        length: usize,
-        pieces: &[Piece<'_>],
+        edit: &Edit<'_>,
         write: impl FnOnce(&mut Locked<'a>) -> T,
     ) -> T {
-        // A patch is used only if it is less than half of a long value.
-        if is_worth_patching(length)
-            && pieces.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < length / 2
+        if is_worth_patching(edit.length)
+            && edit.is_small()
             && let Some(old) = self.outline()
         {
-            self.begin_part(old.dot(), pieces);
+            self.locked.batch.parts.begin(old.dot(), edit);
         }
         let done = write(self.locked);
         self.locked.batch.parts.end();
@@ -182,10 +205,18 @@ impl<'l, 'a> LongString<'l, 'a> {
     }
 
     /// Writes a new version in place. Returns false, and changes nothing, if the caller must write the full value.
-    pub(super) fn edit(&mut self, pieces: &[Piece<'_>], deadline: Deadline) -> bool {
+    pub(super) fn edit<'e>(
+        &mut self,
+        edit: impl Fn(usize) -> Edit<'e>,
+        deadline: Deadline,
+    ) -> bool {
         let Some(old) = self.outline() else {
             return false;
         };
+        let edit = edit(old.length);
+        if !edit.fits(old.length) {
+            return false;
+        }
         let place = self.locked.locks.place(self.key);
         let mut hollow = old.hollow.clone();
         let mint = self.locked.mint_for(place, self.key, &hollow.history);
@@ -205,25 +236,23 @@ impl<'l, 'a> LongString<'l, 'a> {
         };
         // Without pieces only the TTL changes. The value then keeps its last-writer-wins timestamp, so that it cannot
         // outrank a later value.
-        if !pieces.is_empty() {
+        if !edit.pieces.is_empty() {
             hollow.version.stamp = self.locked.backdated.unwrap_or(mint.dot.hlc);
             if let Some(draft) = &mut self.locked.batch.command.draft {
                 draft.mark_replaced(self.locked.database, self.key);
             }
         }
-        let length = length_with(old.length, pieces);
-        let new = Outline { hollow, length };
-        self.splice(place, &old, new, pieces, Author::ThisNode);
+        self.splice(place, &old, hollow, &edit, Author::ThisNode);
         true
     }
 
-    /// Gives the stored record a new head and these pieces, without copying the rest of its value.
+    /// Gives the stored record a new head and this edit, without copying the rest of its value.
     fn splice(
         &mut self,
         place: Place,
         old: &Outline,
-        Outline { mut hollow, length }: Outline,
-        pieces: &[Piece<'_>],
+        mut hollow: Plain<'static>,
+        edit: &Edit<'_>,
         author: Author,
     ) {
         // If a prepared transaction holds a patch to the old value, save that value before it is replaced.
@@ -236,22 +265,14 @@ impl<'l, 'a> LongString<'l, 'a> {
             hollow.history = Trimmer::at(self.locked, place).trimmed(hollow.history);
         }
         let splice = Splice {
-            head: &hollow.head(length),
+            head: &hollow.head(edit.length),
             old_value_len: old.length,
-            value_len: length,
-            pieces,
+            value_len: edit.length,
+            edit: &|value| edit.write(value),
         };
-        self.begin_part(old.dot(), pieces);
+        self.locked.batch.parts.begin(old.dot(), edit);
         self.locked.install(&write, splice);
         self.locked.batch.parts.end();
-    }
-
-    /// Tells the write batch that the next record differs from the version `base` only in these pieces. The caller ends
-    /// this with `parts.end()` after the write.
-    fn begin_part(&mut self, base: Dot, pieces: &[Piece<'_>]) {
-        // This counts FLUSHDBs and partition releases, which remove base versions without a write.
-        let resets = self.locked.keyspace.resets.load(Ordering::Acquire);
-        self.locked.batch.parts.begin(base, pieces, resets);
     }
 
     /// A key's only version, if that is a long live string. `None` under the policy `siblings`, which always uses full
@@ -297,7 +318,7 @@ impl<'l, 'a> LongString<'l, 'a> {
         let me = self.locked.keyspace.actor();
         let [ours, theirs] = [&old, &new].map(|it| it.hollow.history.top(me));
         self.locked.detect_rollback(place, ours, theirs);
-        self.splice(place, &old, new, &patch.pieces(), author);
+        self.splice(place, &old, new.hollow, &patch.edit(), author);
         Some(())
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::patch::LongString;
 use super::{NewVersion, Trimmer, dots};
 use crate::engine::keyspace::locked::{Locked, Refusal};
-use crate::record::{Kind, Record};
+use crate::record::{Edit, Kind, Record};
 use crate::types::injected::{Bug, inject};
 use crate::types::{Database, WallMs};
 
@@ -42,7 +42,10 @@ impl Locked<'_> {
             }
         }
         // An edit without pieces changes only the expiry time.
-        if LongString::at(self, key).edit(&[], super::Deadline::exactly(expiry)) {
+        if LongString::at(self, key).edit(
+            |it| Edit::overwriting(it, []),
+            super::Deadline::exactly(expiry),
+        ) {
             return Ok(true);
         }
         // Any other type stores its expiry time apart from its elements.
@@ -67,7 +70,7 @@ impl Locked<'_> {
         inject!(Bug::ExpireIsAWrite, stamp = None);
         let length = value.as_ref().map_or(0, Bytes::len);
         // No byte of the value changes, so a long one can be logged as an empty patch.
-        LongString::at(self, key).with_part(length, &[], |locked| {
+        LongString::at(self, key).with_part(&Edit::overwriting(length, []), |locked| {
             let new = NewVersion::new(value.as_deref(), expiry);
             locked.overwrite(key, NewVersion { stamp, ..new })
         })?;

@@ -18,6 +18,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::batch::WriteBatch;
+use super::patches::Parts;
 use crate::engine::changes::tracking::Notices;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::keyspace::long_scripts::Busy;
@@ -47,6 +48,15 @@ impl Groups {
     pub fn begin(&self) {
         let number = self.0.number.load(Ordering::Relaxed);
         self.0.number.store(number | 1, Ordering::Relaxed);
+    }
+
+    /// Opens a group if none is open, and returns it. The caller must add an entry.
+    pub(super) fn open(&self) -> OpenGroup {
+        self.begin();
+        OpenGroup {
+            batch: Arc::downgrade(&self.0),
+            number: self.0.number.load(Ordering::Relaxed),
+        }
     }
 
     /// Marks the group as logged, by advancing to the next even number.
@@ -115,14 +125,14 @@ pub type FloorLimits = BTreeMap<PartitionId, Hlc>;
 
 /// A group that was open at some moment.
 #[derive(Debug)]
-struct OpenGroup {
+pub(super) struct OpenGroup {
     batch: Weak<BatchState>,
     /// The odd value that the batch's counter had.
     number: u64,
 }
 
 impl OpenGroup {
-    fn is_logged(&self) -> bool {
+    pub(super) fn is_logged(&self) -> bool {
         // `WriteBatches` keeps the state of a batch for as long as its group is open.
         let batch = self.batch.upgrade();
         batch.is_none_or(|it| it.number.load(Ordering::Acquire) != self.number)
@@ -196,6 +206,7 @@ impl Keyspace {
     pub fn write_batch(&self, logged: bool) -> WriteBatch {
         let mut write_batch = WriteBatch::unlogged();
         write_batch.notices = Notices::of(&self.tracking);
+        write_batch.parts = Parts::of(&self.chains);
         if logged {
             write_batch.log_as(self.write_batches.register());
         }

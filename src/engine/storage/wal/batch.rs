@@ -19,7 +19,7 @@
 use bytes::Bytes;
 
 use super::barrier::Groups;
-use super::patches::{Parts, Patched};
+use super::patches::{Form, Forms, Parts};
 use crate::engine::changes::tracking::Notices;
 use crate::engine::keyspace::command_state::CommandState;
 use crate::engine::keyspace::large_values::OmittedRecords;
@@ -28,6 +28,8 @@ use crate::engine::keyspace::write::patch::is_worth_patching;
 use crate::engine::replication::outbox::Outbox;
 use crate::engine::transaction::Draft;
 use crate::env::rng::Sampler;
+use crate::membership::Capability;
+use crate::record::collection::delta::Delta;
 use crate::record::{self, Record};
 use crate::store::log::{
     APPEARED, EntryKind, VANISHED, append_delta, append_opaque, append_record, append_record_head,
@@ -168,8 +170,8 @@ impl WriteBatch {
             return captured.push(key, Shape::Record(record), at);
         }
         self.note_write(key, at);
-        if is_worth_patching(record.len()) && self.try_add_patch(key, record, change, at) {
-            return;
+        if is_worth_patching(record.len()) {
+            return self.add_long(key, record, None, change, at);
         }
         if let Some(outbox) = &mut self.outbox {
             outbox.queue_record(key, record);
@@ -201,40 +203,68 @@ impl WriteBatch {
             return captured.push(key, Shape::Record(record), at);
         }
         self.note_write(key, at);
-        if self.try_add_patch(key, record, change, at) {
-            return;
-        }
-        if let Some(outbox) = &mut self.outbox {
-            outbox.queue_shared(key, record);
-        }
-        if self.logged {
-            append_record_head(&mut self.log, flags(change), key, record.len());
-            self.omitted.add(self.log.len(), record.clone());
-            self.count_write(key, change, at);
-        }
+        self.add_long(key, record, Some(record), change, at);
     }
 
-    /// Adds a long string as a patch of its previous version. Returns false if the full record is needed.
+    /// Logs and sends a long record, each in the shortest form that its receiver can merge. `shared` is the record too.
     #[cold]
-    fn try_add_patch(&mut self, key: KeyRef<'_>, record: &[u8], change: i8, at: Hlc) -> bool {
-        let outbox = self.outbox.as_mut().filter(|outbox| outbox.on);
-        // The number of the routing table under which the write is sent, if it is replicated.
-        let sent_under = outbox.as_ref().map(|outbox| outbox.routing.number);
-        let patched = self.parts.note(key.location(), record, sent_under);
-        let Some(Patched { bytes, is_sent }) = patched else {
-            return false;
-        };
-        match outbox {
-            Some(outbox) if is_sent => outbox.queue_patch(key, &bytes, record),
-            // The log has the patch's base version, but the other owners may not.
-            Some(outbox) => outbox.queue_record(key, record),
-            None => {}
+    fn add_long(
+        &mut self,
+        key: KeyRef<'_>,
+        record: &[u8],
+        shared: Option<&Bytes>,
+        change: i8,
+        at: Hlc,
+    ) {
+        if !self.logged && self.is_alone() {
+            return;
         }
-        if self.logged {
-            append_delta(&mut self.log, flags(change), key, &bytes);
-            self.count_write(key, change, at);
+        let (groups, outbox) = (
+            self.logged.then_some(&self.groups),
+            self.outbox.as_deref_mut(),
+        );
+        let Forms { logged, sent } = self.parts.note(key.location(), record, groups, outbox);
+        if let Some(outbox) = self.outbox.as_mut().filter(|it| it.on) {
+            match (sent, shared) {
+                (Form::Record, None) => outbox.queue_record(key, record),
+                (Form::Record, Some(record)) => outbox.queue_shared(key, record),
+                (Form::Patches(patches), _) => {
+                    for patch in &patches {
+                        outbox.queue_part(key, Shape::Delta(patch), record);
+                    }
+                }
+                (Form::Siblings(part), _) => {
+                    let mut bytes = Vec::new();
+                    record::encode(&part, &mut bytes);
+                    outbox.queue_part(key, Shape::Record(&bytes), record);
+                }
+            }
         }
-        true
+        if !self.logged {
+            return;
+        }
+        match (logged, shared) {
+            (Form::Record, None) => append_record(&mut self.log, flags(change), key, record),
+            (Form::Record, Some(record)) => {
+                append_record_head(&mut self.log, flags(change), key, record.len());
+                self.omitted.add(self.log.len(), record.clone());
+            }
+            (Form::Patches(patches), _) => {
+                let (own, repeated) = patches.split_last().expect("the write has a patch");
+                for patch in repeated {
+                    append_delta(&mut self.log, 0, key, patch);
+                    self.count_entry();
+                }
+                append_delta(&mut self.log, flags(change), key, own);
+            }
+            // Replay takes a record for the key's full state, and merges a delta with the stored one.
+            (Form::Siblings(part), _) => {
+                let ((history, cells), mut bytes) = (part.into_parts(), Vec::new());
+                Delta { history, cells }.encode(&mut bytes);
+                append_delta(&mut self.log, flags(change), key, &bytes);
+            }
+        }
+        self.count_write(key, change, at);
     }
 
     #[inline]
@@ -356,6 +386,17 @@ impl WriteBatch {
             || self.is_replicating()
             || self.command.draft.is_some()
             || self.command.captured.is_some()
+    }
+
+    /// Whether a command that writes a whole value should look for the part that it has changed. The seats of several
+    /// zones write a local key concurrently, so its replicas often lack the base of a patch.
+    pub fn wants_edits(&self) -> bool {
+        let takes_moves = |it: &Outbox| {
+            it.writes == Writes::Global && it.routing.supports(Capability::ReleaseTen)
+        };
+        !self.runs_on_copies()
+            && self.command.captured.is_none()
+            && self.outbox.as_deref().map_or(self.logged, takes_moves)
     }
 
     /// Whether changes are currently replicated.

@@ -9,6 +9,7 @@
 mod append;
 pub mod barrier;
 pub mod batch;
+pub mod chains;
 pub mod commit;
 mod floors;
 mod group;

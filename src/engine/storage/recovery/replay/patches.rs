@@ -45,18 +45,21 @@ impl Replay {
             && let Some(old) = Outline::of(found.record())
             && let Some(new) = old.after(&patch)
         {
+            let edit = patch.edit();
             found.splice(&Splice {
                 head: &new.hollow.head(new.length),
                 old_value_len: old.length,
                 value_len: new.length,
-                pieces: &patch.pieces(),
+                edit: &|value| edit.write(value),
             });
             self.counts.change(partition, database, i64::from(change));
             return;
         }
         if let Some(value) = self.value_of(location, key, patch.changed) {
-            let whole = patch.apply(&value);
-            self.apply_record(location, key, &whole, change);
+            match patch.apply(&value) {
+                Ok(whole) => self.apply_record(location, key, &whole, change),
+                Err(_) => self.has_later_format = true,
+            }
         }
     }
 
