@@ -5,7 +5,9 @@ use super::*;
 use crate::commands::testing::intents::Intents;
 use crate::engine::NotAbsorbed;
 use crate::engine::keyspace::expiry::reap_due;
+use crate::engine::replication::routing_table::RoutingTable;
 use crate::env::rng::Sampler;
+use crate::membership::Capabilities;
 use crate::node::transaction::Unmerged;
 
 const FILL: &str = "SETRANGE a 20000 end";
@@ -218,5 +220,31 @@ fn a_patch_that_extends_a_ttl_outlives_its_base() {
         holder.run(write);
         intents.merge(&mut holder);
         holder.check(&[("GETRANGE a -3 -1", "end"), ("TTL a", ":-1")]);
+    }
+}
+
+/// A member of 0.9.0 knows neither the operation nor the patch that moves bytes.
+#[test]
+fn a_string_that_is_read_and_written_whole_becomes_a_patch_unless_a_member_is_older() {
+    let script = "redis.call('SET','a','new'..redis.call('GET','a'):sub(2,-4)..'!end')";
+    for capabilities in [Capabilities::all(), Capabilities::default()] {
+        let [mut seat, mut holder] = replicas(&[FILL, "SETRANGE a 1 second"]);
+        let mut routing = RoutingTable::clone(&seat.node.routing());
+        routing.capabilities = capabilities;
+        seat.node.routing.store(Arc::new(routing));
+        seat.pass(50);
+        let executor = Arc::clone(&seat.node);
+        let intents = prepare(&mut seat, &executor, &[&format!("EVAL {script} 1 a")]);
+        let is_patch = intents.all[0].1.writes[0].is_patch();
+        assert_eq!(is_patch, capabilities == Capabilities::all());
+        intents.store(&mut holder);
+        holder.run("EXPIRE a 900");
+        for bench in [&mut seat, &mut holder] {
+            intents.merge(bench);
+            bench.check(&[
+                ("GETRANGE a 0 8", "newsecond"),
+                ("GETRANGE a 20002 -1", "!end"),
+            ]);
+        }
     }
 }
