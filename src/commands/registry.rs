@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use self::name::Head;
 use super::FAMILIES;
-use super::spec::{CommandSpec, Flag, KeySpec, Run, Trait};
+use super::spec::{CommandSpec, Flag, KeySpec, Plan, Run, Scan, Trait};
 use crate::node::Node;
 
 /// A registered command: its spec, and precomputed properties that dispatch needs on every call.
@@ -77,6 +77,14 @@ impl Command {
     #[inline]
     pub fn is_offered(&self, node: &Node) -> bool {
         !self.is(Trait::NeedsDocuments) || node.has_documents()
+    }
+
+    /// How it lists or counts the keys of a database, if it does.
+    pub fn scan(&self) -> Option<Scan> {
+        match self.spec.plan {
+            Plan::Scan(scan) => Some(scan),
+            _ => None,
+        }
     }
 
     /// A faster [`CommandSpec::has`].

@@ -36,6 +36,7 @@ thresholds! {
     ReplyBytes [1, 16, 64] "A pipeline writes its replies before it runs more commands."
     ForwardedReplyBytes [1, 16, 64] "A seat answers before it runs more forwarded commands."
     PassBytes [1, 128, 512] "A pipeline commits its writes before it runs more commands."
+    RegroupedBytes [96, 256] "A pipeline regroups its further writes after its next wait."
     SearchedReads [0, 1] "A write waits for all earlier reads of its pipeline."
     ComparedLeaves [1, 2] "A batch of reads takes another request."
     FrameBytes [1, 128, 512] "A group of writes takes another frame."

@@ -2,7 +2,7 @@
 
 use dynamo::testing::env::simulated_ms;
 use dynamo::testing::sim::{
-    Bug, Cluster, Connection, override_settings, script, with_one_partition,
+    Bug, Cluster, Connection, Lowered, Threshold, override_settings, script, with_one_partition,
 };
 use dynamo::testing::types::inject_bug;
 
@@ -210,6 +210,27 @@ fn regrouped_writes_change_no_reply() {
             );
         }
     });
+}
+
+/// The limit ends within a request. Under one hash tag, no write passes another.
+#[test]
+fn a_pipeline_beyond_the_limit_is_regrouped_in_parts() {
+    let lowered: Lowered = "RegroupedBytes=250".parse().unwrap();
+    let ((), crossed) = lowered.apply(|| {
+        script(3, async |cluster| {
+            let client = &mut cluster.connect(0);
+            let pattern = "INCRBY @n #; DEL @#; RPUSH @q #; RPUSH @# x y";
+            assert_eq!(
+                ask_expanded(client, &expand(pattern, "p:", 12)).await,
+                ask_expanded(client, &expand(pattern, "{p}", 12)).await,
+            );
+            let queues = client
+                .ask_all(&["LRANGE p:q 0 -1", "LRANGE {p}q 0 -1"])
+                .await;
+            assert_eq!(queues[0], queues[1]);
+        });
+    });
+    assert!(crossed.contains(&Threshold::RegroupedBytes));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::listing::Listing;
 use super::{Subrequests, With, cluster_scan, transaction};
 use crate::commands::generic::walks::UNREADABLE_KEYS;
-use crate::commands::{Job, Plan, Scan, resolve};
+use crate::commands::{Command, Job, Scan, resolve};
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol};
 use crate::server::transaction::execute;
 use crate::session::Quorum;
@@ -49,7 +49,7 @@ pub(super) async fn run_alone(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Opti
 
 fn is_later_page(argv: Argv<'_>) -> bool {
     let is_start = |cursor: &[u8]| cursor.iter().all(|digit| *digit == b'0');
-    scan_of(argv) == Some(Scan::Page) && !argv.get(1).is_some_and(is_start)
+    resolve(argv).and_then(Command::scan) == Some(Scan::Page) && !argv.get(1).is_some_and(is_start)
 }
 
 /// Has the executor run a job, and answers its questions meanwhile. `None`: the node is stopping.
@@ -74,13 +74,6 @@ pub(super) async fn run(
     finished.await
 }
 
-fn scan_of(argv: Argv<'_>) -> Option<Scan> {
-    match resolve(argv)?.spec.plan {
-        Plan::Scan(scan) => Some(scan),
-        _ => None,
-    }
-}
-
 /// The seat's reply in RESP2. `None`: the seat has not answered.
 async fn answer(sub: &mut Subrequests<'_>, question: &Question) -> Option<Vec<u8>> {
     let (database, words) = &question.query;
@@ -97,7 +90,8 @@ async fn answer(sub: &mut Subrequests<'_>, question: &Question) -> Option<Vec<u8
         With::Protocol(Protocol::Resp2),
         With::Reported(true),
     ]);
-    let reply = cluster_scan::list(scope, scan_of(words.argv())?, listing, words.argv()).await;
+    let scan = resolve(words.argv())?.scan()?;
+    let reply = cluster_scan::list(scope, scan, listing, words.argv()).await;
     let has_failed =
         scope.socket.is_gone || ErrorCode::of_reply(&reply) == Some(ErrorCode::NoReadQuorum);
     (!has_failed).then_some(reply)

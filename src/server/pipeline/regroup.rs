@@ -7,6 +7,7 @@ use super::Pipeline;
 use crate::commands::resolve;
 use crate::replication::regroup;
 use crate::session::{ReplyMode, ReplyOrder, Session};
+use crate::types::threshold::Threshold;
 
 /// The most input that is regrouped at once. It bounds the replies that are kept.
 const REGROUPED_BYTES_MAX: usize = 256 << 10;
@@ -20,7 +21,9 @@ impl Pipeline {
         debug_assert!(self.output.is_empty() && self.pending.is_empty());
         let policies = self.worker.node.keyspace.policies.load();
         let (mut spans, mut end) = (Vec::new(), self.executed);
-        let requests = self.upcoming(REGROUPED_BYTES_MAX);
+        let unexecuted = self.input.len() - self.executed;
+        let requests =
+            self.upcoming(Threshold::RegroupedBytes.limit(unexecuted, REGROUPED_BYTES_MAX));
         let order = regroup(requests.map_while(|(request, length)| {
             let argv = request.argv();
             let command = resolve(argv).filter(|it| it.spec.fits(argv.len()))?;

@@ -40,14 +40,8 @@ type Answers = BTreeMap<Query, Vec<u8>>;
 
 /// Whether the command with this name lists or counts the keys of a database.
 pub fn is_listing(name: &[u8]) -> bool {
-    scan_of(name).is_some_and(|it| it != Scan::Conflicts)
-}
-
-fn scan_of(name: &[u8]) -> Option<Scan> {
-    match Registry::get().find(name)?.spec.plan {
-        Plan::Scan(scan) => Some(scan),
-        _ => None,
-    }
+    let scan = Registry::get().find(name).and_then(Command::scan);
+    scan.is_some_and(|it| it != Scan::Conflicts)
 }
 
 /// The reply to a query. `None`: the connection has yet to run it.
@@ -60,7 +54,8 @@ pub(super) fn look_up<'a>(
     let answer = answers.get(&query).map(Vec::as_slice);
     if context.keys.batch.draft().flushed.contains(&query.0) {
         // The run has flushed all stored keys. The connection still checks the options of a scan.
-        match query.1.first().and_then(|name| scan_of(name)) {
+        let command = query.1.first().and_then(|name| Registry::get().find(name));
+        match command.and_then(Command::scan) {
             Some(Scan::Count) => return Some(b":0\r\n"),
             Some(Scan::Keys) => return Some(b"*0\r\n"),
             Some(Scan::Random) => return Some(b"$-1\r\n"),
