@@ -307,8 +307,8 @@ impl Cache<'_> {
     /// The least recently used clean entries of some pages.
     fn choose_victims(&self, partition: &Partition, sampler: &mut Sampler) -> Vec<Victim> {
         let epoch = self.flushes.epoch.load(Ordering::Acquire);
-        let now = self.keyspace.use_clock.load(Ordering::Relaxed);
-        // The candidates, each with its idle time first.
+        let now = self.keyspace.use_now();
+        // The candidates, each with its rank first.
         let mut clean: Vec<(u32, Database, &TokenEntry)> = Vec::new();
         for (database, space) in partition.spaces() {
             let first = sampler.below(space.table.sampled_pages());
@@ -320,7 +320,7 @@ impl Cache<'_> {
                 let must_stay =
                     || found.is(entry::COLLECTION) && space.standing_for(found).is_some_and(pins);
                 if is_evictable(found, epoch) && !must_stay() {
-                    clean.push((now.wrapping_sub(found.used()), database, slot));
+                    clean.push((now.idle_rank(found), database, slot));
                 }
             }
         }

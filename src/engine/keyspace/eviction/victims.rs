@@ -166,6 +166,17 @@ impl Use {
         !self.frequency && entry.used() == self.now
     }
 
+    /// Ranks an entry by the time since its last access, longest highest. LFU knows only the minute, so its frequency
+    /// decides within one.
+    pub fn idle_rank(self, entry: &Entry) -> u32 {
+        let used = entry.used();
+        if self.frequency {
+            idle_minutes(used, self.now) << 8 | (0xFF - (used & 0xFF))
+        } else {
+            self.now.wrapping_sub(used)
+        }
+    }
+
     /// Decays the frequency, and then increments it with a probability that falls as it grows. `chance` is random.
     fn count(self, entry: &mut Entry, chance: u32) {
         let count = decayed(entry.used(), self.now);
@@ -182,8 +193,12 @@ pub fn used_often(now: u32, count: u8) -> u32 {
 
 /// Decodes the frequency from the LFU value `used`, and applies its decay up to `now`.
 pub fn decayed(used: u32, now: u32) -> u32 {
-    let minutes = (now / 60).wrapping_sub(used >> 8) & 0xFFFF;
-    (used & 0xFF).saturating_sub(minutes / LFU_DECAY_MINUTES)
+    (used & 0xFF).saturating_sub(idle_minutes(used, now) / LFU_DECAY_MINUTES)
+}
+
+/// The minutes since the last access, from the LFU value `used`.
+fn idle_minutes(used: u32, now: u32) -> u32 {
+    (now / 60).wrapping_sub(used >> 8) & 0xFFFF
 }
 
 /// An entry's eviction priority. Higher values are evicted first.

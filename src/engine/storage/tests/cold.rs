@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::*;
 use crate::config::Config;
 use crate::engine::Wanted;
+use crate::engine::keyspace::eviction::victims::EvictionPolicy;
 use crate::env::rng::Sampler;
 use crate::node::Node;
 use crate::protocol::partition_sync::RecordRange;
@@ -67,6 +68,40 @@ impl DiskEngine {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
+}
+
+/// Regression: the cache took the access field of an LFU policy for a time, and evicted the latest keys first.
+#[test]
+fn under_lfu_the_cache_evicts_idle_and_rare_keys_first() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = Store::open(&config(directory.path()));
+    store.disk.await_warm_up();
+    store
+        .keyspace
+        .eviction
+        .set_policy(EvictionPolicy::AllKeysLfu);
+    let keys = [
+        ("{tag}idle", 0, 3),
+        ("{tag}rare", 600, 0),
+        ("{tag}frequent", 600, 3),
+    ];
+    for (key, now_s, reads) in keys {
+        store.keyspace.use_clock.store(now_s, Ordering::Relaxed);
+        store.set(key, "v");
+        (0..reads).for_each(|_| drop(store.get(key)));
+    }
+    store.drain();
+    let (place, mut sampler) = (store.keyspace.place(b"{tag}"), Sampler::seeded(1));
+    for (key, ..) in keys {
+        let mut partition = store.keyspace.lock(place.partition);
+        assert_eq!(
+            store.disk.cache().evict_from(&mut partition, &mut sampler),
+            1
+        );
+        drop(partition);
+        assert!(!store.is_resident(key), "{key}");
+    }
+    store.stop();
 }
 
 /// F15: a load under the lock would block the partition.
