@@ -160,11 +160,11 @@ impl Partial {
         for _ in 0..total.min(request.hits_per_node() as u64) {
             let mut hit = Hit::decode(&mut reader, request.query.vectors.len())?;
             if carries_values && reader.byte().filter(|it| *it <= 1)? == 1 {
-                hit.values = Some(
-                    (0..columns)
-                        .map(|_| read_sort_key(&mut reader))
-                        .collect::<Option<_>>()?,
-                );
+                let mut values = Vec::with_capacity(columns);
+                for _ in 0..columns {
+                    values.push(read_sort_key(&mut reader)?);
+                }
+                hit.values = Some(values.into());
             }
             let is_in_order = hits
                 .last()

@@ -190,7 +190,7 @@ impl Projection {
         admits: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Box<[SortKey<Brief>]>> {
         let cells = Cells(&content.cells);
-        let value = |column: &Column| {
+        let mut value = |column: &Column| {
             let (field, kind) = column.field.map(|id| (id, schema.field(id).kind))?;
             let key = cells.sort_key(field, kind);
             let length = if let SortKey::Text(text) = key {
@@ -204,7 +204,12 @@ impl Projection {
                 _ => cells.shown(field, kind),
             }
         };
-        self.columns().flatten().map(value).collect()
+        // With the exact capacity, the conversion to a box does not allocate again.
+        let mut values = Vec::with_capacity(self.columns().flatten().count());
+        for column in self.columns().flatten() {
+            values.push(value(column)?);
+        }
+        Some(values.into())
     }
 
     /// It counts each value at once, since many properties can copy one large value.

@@ -1,7 +1,6 @@
 //! GROUPBY. Groups keep the order in which they first occur.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use super::LOOK_UP_FACTOR;
 use super::reducer::Reducer;
@@ -33,26 +32,30 @@ impl Grouping {
         memory: &mut MemoryBudget,
         meter: &mut Meter<'_>,
     ) -> Result<Vec<Record>, SearchError> {
-        let mut positions = BTreeMap::new();
+        let mut positions: BTreeMap<Vec<&Value>, usize> = BTreeMap::new();
         let mut groups: Vec<(Vec<Value>, Vec<&Record>)> = Vec::new();
+        // Most records join an existing group, and allocate nothing.
+        let (mut lists, mut key) = (Vec::<&[Value]>::new(), Vec::<&Value>::new());
         for record in records {
-            let lists: Vec<&[Value]> = self.keys.iter().map(|it| record.get(*it).items()).collect();
+            lists.clear();
+            lists.extend(self.keys.iter().map(|it| record.get(*it).items()));
             let combinations = lists
                 .iter()
                 .fold(1_usize, |count, it| count.saturating_mul(it.len()));
             // Too many combinations fail before any is formed.
             meter.spend(combinations.saturating_mul(LOOK_UP_FACTOR))?;
             for combination in 0..combinations {
-                let key = group_key(&lists, combination);
-                meter
-                    .spend_on_bytes(LOOK_UP_FACTOR * key.iter().map(Value::bytes).sum::<usize>())?;
-                let position = match positions.entry(key) {
-                    Entry::Occupied(entry) => *entry.get(),
-                    Entry::Vacant(entry) => {
-                        memory.reserve(self.group_bytes())?;
-                        groups.push((entry.key().clone(), Vec::new()));
-                        *entry.insert(groups.len() - 1)
-                    }
+                key.clear();
+                key.extend(group_key(&lists, combination));
+                let bytes: usize = key.iter().map(|it| it.bytes()).sum();
+                meter.spend_on_bytes(LOOK_UP_FACTOR * bytes)?;
+                let position = if let Some(position) = positions.get(&key) {
+                    *position
+                } else {
+                    memory.reserve(self.group_bytes())?;
+                    positions.insert(key.clone(), groups.len());
+                    groups.push((key.iter().copied().cloned().collect(), Vec::new()));
+                    groups.len() - 1
                 };
                 let (_, members) = groups.get_mut(position).expect("each key has a group");
                 memory.reserve(size_of::<&Record>())?;
@@ -75,13 +78,10 @@ impl Grouping {
 }
 
 /// Takes one item of each list. Records without a property form a group whose key is null.
-fn group_key(lists: &[&[Value]], mut combination: usize) -> Vec<Value> {
-    let choose = |items: &&[Value]| {
+fn group_key<'v>(lists: &[&'v [Value]], mut combination: usize) -> impl Iterator<Item = &'v Value> {
+    lists.iter().map(move |items| {
         let item = items.get(combination % items.len());
         combination /= items.len();
-        item.filter(|it| it.is_present())
-            .cloned()
-            .unwrap_or(Value::Null)
-    };
-    lists.iter().map(choose).collect()
+        item.filter(|it| it.is_present()).unwrap_or(&Value::Null)
+    })
 }
