@@ -98,3 +98,11 @@ fn field<T: FromStr>(file: &File, place: usize) -> Option<T> {
     let text = std::str::from_utf8(text.get(..length)?).ok()?;
     text.split_ascii_whitespace().nth(place)?.parse().ok()
 }
+
+/// How often this thread has blocked, as for a disk. Being preempted does not count. Only Linux tells.
+pub fn thread_waits() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/thread-self/status").ok()?;
+    let mut lines = status.lines().rev();
+    let count = lines.find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+    count.trim().parse().ok()
+}

@@ -20,6 +20,7 @@
 //! - `route`: which path a command takes.
 //! - `pipeline`, `quorum`: what its reply waits for.
 //! - `read_repair`: replicas that differ.
+//! - `shared_loads`: cold keys, which all owners load at the same time.
 //! - `data_plane`, `links`, `link`, `wakeups`: the coordinator's side of peer links.
 //! - `replica`, `rpc`: the replica's side, and internal requests.
 //! - `pairing`, `early_replies`: a write between two nodes, in one round trip.
@@ -49,6 +50,7 @@ mod replica;
 mod route;
 pub mod rpc;
 pub mod search;
+mod shared_loads;
 mod shedding;
 mod stalls;
 pub mod transaction;
@@ -79,6 +81,7 @@ pub use replica::{Served, put_synced};
 pub use route::Router;
 pub use route::path::Split;
 pub use rpc::client::NodeRequest;
+pub use shared_loads::{ALL_OWNERS, load_ahead};
 
 #[cfg(test)]
 mod tests;

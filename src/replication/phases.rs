@@ -98,7 +98,7 @@ impl Holdup {
         let peer = match (&pending.reads, first.map(|it| &it.waits)) {
             (Some(reads), _) => owing(&mut reads.open()),
             (_, Some(Waits::Sent(sent))) => {
-                let witness = sent.needed_witness(plane).map(|it| it.0.0);
+                let witness = sent.needed_witness(plane).map(|it| it.request.0);
                 command = witness.is_none().then_some(sent.number);
                 witness.or(Some(sent.to))
             }

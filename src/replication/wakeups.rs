@@ -131,7 +131,7 @@ impl Waiting {
         }
         // A forwarded read may still need the digest of a second owner, its witness.
         let witness = match open {
-            Some(Waits::Sent(sent)) => sent.needed_witness(plane).map(|it| it.0),
+            Some(Waits::Sent(sent)) => sent.needed_witness(plane).map(|it| it.request),
             _ => None,
         };
         let awaited = match open {

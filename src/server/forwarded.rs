@@ -27,7 +27,7 @@ use std::time::Instant;
 
 use self::attempt::{Attempt, RunContext};
 use self::batch::Batch;
-use self::session::protocol_of;
+use self::session::{commands_of, protocol_of};
 use crate::commands::Wait;
 use crate::commands::dispatch::{Ended, Foreseen, add_cold_keys, foresee};
 use crate::engine::TOGETHER;
@@ -37,7 +37,7 @@ use crate::node::status::phases;
 use crate::repair::Repair;
 use crate::replication::rpc::Lane;
 use crate::replication::{ForwardedRequest, put_answers_with_digests};
-use crate::resp::{Reply, dropped_reply};
+use crate::resp::{Argv, Reply, dropped_reply};
 use crate::session::{ClientHandle, Session};
 use crate::types::NodeId;
 use crate::worker::Worker;
@@ -183,6 +183,7 @@ impl Forwarded {
                 Some(Ended::Load(database, key)) => {
                     let others =
                         self.collect_cold_keys(&left, (count - left.len()) as u64, &mut searches);
+                    self.worker.share_load(&others);
                     self.worker.node.load_with(database, &key, others).await;
                 }
                 None if left.is_empty() => return,
@@ -209,10 +210,7 @@ impl Forwarded {
         let mut requests = left.iter();
         let mut add_next = || {
             let request = requests.next().filter(|_| !batch.is_full())?;
-            if !request.inner {
-                let argv = request.words.argv();
-                add_cold_keys(&mut batch, request.database, argv, |_, _| true);
-            }
+            self.add_cold_keys(&mut batch, request);
             Some(())
         };
         add_next();
@@ -220,6 +218,26 @@ impl Forwarded {
             position + 1 + std::iter::from_fn(add_next).count() as u64
         });
         batch
+    }
+
+    fn add_cold_keys(&self, batch: &mut LoadBatch<'_>, request: &ForwardedRequest) {
+        if request.inner {
+            return;
+        }
+        let plane = self.worker.plane.borrow();
+        // On a read, `is_brief` says that the entry node has asked a witness.
+        let has_witness = request.is_brief && !request.unit;
+        let mut add = |argv: Argv<'_>| {
+            add_cold_keys(batch, request.database, argv, |command, key| {
+                let count = plane.loading_owners(command, key, request.quorum, has_witness);
+                Some(if request.local { 0 } else { count })
+            });
+        };
+        if request.unit {
+            commands_of(request).iter().for_each(|it| add(it.argv()));
+        } else {
+            add(request.words.argv());
+        }
     }
 
     /// Runs commands until one must wait or the batch is full.

@@ -236,6 +236,9 @@ impl Pipeline {
         let router = Router::new(plane, &mut pending);
         let mut router = router.allow_postponing().allow_batching();
         router.set_consulted(consulted);
+        if self.held.loads > 0 {
+            router.batch_single_keys();
+        }
         let step = if let Some(step) = self.apply_lease(session, &mut router) {
             step
         } else {
@@ -285,7 +288,7 @@ impl Pipeline {
                 let later = Some(rest.split_at(consumed).1).filter(|later| !later.is_empty());
                 let place = later.and_then(|later| {
                     if let Some(router) = &mut dispatch.elsewhere {
-                        router.note_pipelining();
+                        router.batch_single_keys();
                     }
                     let (router, database) = (dispatch.elsewhere.as_deref(), session.database);
                     lookahead.read(later, &limits);

@@ -122,6 +122,7 @@ pub(super) async fn settle(worker: &Worker, pipeline: &mut impl Retryable, deadl
             // Each round has a pause, so a long pipeline would time out if a round loaded only one key.
             let mut others = LoadBatch::new(&worker.node.keyspace);
             pipeline.add_cold_keys(&mut others);
+            worker.share_load(&others);
             worker.node.load_with(database, &key, others).await;
         }
         pipeline.commit().await;

@@ -175,6 +175,15 @@ impl Cluster {
         }
     }
 
+    /// Flushes a node's keys, and evicts them from its memory.
+    pub async fn make_cold(&self, node: Host) {
+        assert_eq!(self.ask(node, "SAVE").await, "OK");
+        let node = self.at(node, |machine| machine.node()).flatten();
+        if let Some(disk) = node.as_ref().and_then(|it| it.disk.as_ref()) {
+            disk.empty_cache();
+        }
+    }
+
     /// Makes one in this many steps of each flusher a flush to the tree. A step takes up to a second.
     pub fn set_steps_per_flush(&self, steps: u64) {
         flushes::set_steps_per_flush(steps);

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use super::Worker;
 use crate::engine::WriteBatch;
 use crate::engine::replication::routing_table::NodeIndex;
+use crate::engine::storage::LoadBatch;
 use crate::env::clock::sleep;
+use crate::replication::transaction::ColdKeys;
 use crate::types::NodeId;
 use crate::worker::net::shared_writer::SharedSocket;
 
@@ -44,6 +46,22 @@ impl Worker {
         if self.node.keyspace.events.is_on() && self.plane.borrow_mut().publish_events() {
             self.want_fan_out();
         }
+    }
+
+    /// Has the other owners load the keys of a batch that they will need, while this node does.
+    pub fn share_load(&self, batch: &LoadBatch<'_>) {
+        if self.plane.borrow_mut().share_load(batch) {
+            self.want_fan_out();
+        }
+    }
+
+    /// Like [`Self::share_load`], for keys that so many other owners will need.
+    pub fn share_load_of(&self, keys: &ColdKeys, other_owners: u8) {
+        let mut batch = LoadBatch::new(&self.node.keyspace);
+        for (database, key) in keys {
+            batch.add_shared(*database, key, [], other_owners);
+        }
+        self.share_load(&batch);
     }
 
     /// Sends the queued part of an unfinished group.

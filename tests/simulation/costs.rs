@@ -6,6 +6,7 @@
 //! [`scale`] varies the clients and the requests instead of the keys, and also counts the steps of searches.
 //! [`split`] has more nodes than copies, and varies the keys of a request and the size of its reply.
 
+mod cold_keys;
 mod five_nodes;
 mod idle_consumers;
 mod idle_workers;

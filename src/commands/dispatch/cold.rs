@@ -58,19 +58,22 @@ impl<'a> Earlier<'a> {
     }
 }
 
-/// Adds the keys of a request that has not run yet to a batch of disk reads. Skips the keys that fail `runs_here`.
+/// Adds the keys of a request that has not run yet to a batch of disk reads. `other_owners` says how many of those will
+/// need a key too, or `None` if the request does not run here.
 pub fn add_cold_keys(
     batch: &mut LoadBatch<'_>,
     database: Database,
     argv: Argv<'_>,
-    runs_here: impl Fn(&Command, &[u8]) -> bool,
+    other_owners: impl Fn(&Command, &[u8]) -> Option<u8>,
 ) {
     let command = lookup::look_up(argv).ok();
     let Some(command) = command.filter(|it| it.spec.fits(argv.len())) else {
         return;
     };
-    for key in command.keys(argv).filter(|key| runs_here(command, key)) {
-        batch.add(database, key, command.spec.cells.of(argv));
+    for key in command.keys(argv) {
+        if let Some(count) = other_owners(command, key) {
+            batch.add_shared(database, key, command.spec.cells.of(argv), count);
+        }
     }
 }
 

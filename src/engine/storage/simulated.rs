@@ -81,6 +81,15 @@ impl DiskEngine {
         self.loader.loads.slowness.slot(part).store(ms, Relaxed);
     }
 
+    /// Evicts every clean key from the memtable.
+    pub fn empty_cache(&self) {
+        let mut sampler = Sampler::from_system();
+        for id in self.keyspace.partition_ids() {
+            let mut partition = self.keyspace.lock(id);
+            while self.cache().evict_from(&mut partition, &mut sampler) > 0 {}
+        }
+    }
+
     /// Does what the sync thread does for a waiting caller. A node with real threads returns at once.
     pub(super) async fn simulate_requested_fsync(&self) {
         if !self.loader.loads.is_simulated.load(Relaxed) || self.log.is_fsynced() {

@@ -51,7 +51,7 @@ impl Sent {
     /// Returns the outcome, or `None` while an answer may still come. An EXEC goes to the seat even if it only reads.
     /// `is_lost` is set for a write of unknown outcome that may have a receipt.
     pub(super) fn advance(
-        &self,
+        &mut self,
         plane: &mut DataPlane,
         order: &Order,
         overtime: &mut Overtime,
@@ -63,8 +63,13 @@ impl Sent {
         // Nothing times out while a large frame is still arriving from the peer.
         let mut timed_out = timed_out && !plane.is_growing(self.to);
         // The seat's reply stays on the link until its witness has answered or is late.
-        let needed = self.needed_witness(plane);
-        if !timed_out && needed.is_some_and(|it| it.keep_waiting(plane)) {
+        let is_needed = !timed_out && self.needed_witness(plane).is_some();
+        if is_needed
+            && self
+                .witness
+                .as_mut()
+                .is_some_and(|it| it.keep_waiting(plane))
+        {
             return None;
         }
         let answer = plane.take_answer(self.to, self.number, timed_out);

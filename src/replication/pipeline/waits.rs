@@ -85,7 +85,10 @@ impl Waits {
             Self::Read(read) => read.hedging,
             Self::Votes(votes) => votes.hedging(),
             // Its only digest read is that of its witness.
-            Self::Sent(_) => Hedging::AT_ONCE,
+            Self::Sent(sent) => sent
+                .witness
+                .and_then(|it| it.hedging)
+                .unwrap_or(Hedging::AT_ONCE),
             _ => Hedging::NEVER,
         }
     }

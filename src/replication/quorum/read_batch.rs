@@ -5,9 +5,9 @@
 //!
 //! A batch can only confirm. Any other key falls back to [`Read`], which compares digests, repairs and hedges.
 //!
-//! This fast path applies to pipelined or multi-key reads with R = 2 on an owner (`route/read_batch.rs`). A key whose
-//! leaf is not confirmed is *doubted*. `replication/tests/read_batches.rs` checks that a batch shows the same writes
-//! and makes the same repairs as reads key by key.
+//! This fast path applies to pipelined, multi-key or cold reads with R = 2 on an owner (`route/read_batch.rs`). A key
+//! whose leaf is not confirmed is *doubted*. `replication/tests/read_batches.rs` checks that a batch shows the same
+//! writes and makes the same repairs as reads key by key.
 //!
 //! The life of a batch:
 //!

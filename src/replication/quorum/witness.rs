@@ -6,8 +6,9 @@
 //!
 //! So a batch of reads takes one round trip and one message each way for each peer, whichever owners its keys have.
 
-use super::counter::{Hedging, ReadRequest};
+use super::counter::{Hedging, ReadRequest, ReadTimes as _};
 use super::hedge::is_worth_waiting;
+use super::read::SEAT_HEDGE_DELAY_US;
 use crate::engine::Place;
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::replication::codec::{Malformed, Purpose, ReadItem};
@@ -18,7 +19,11 @@ use crate::version::wire::{Reader, put_varint};
 
 /// An open request for a digest.
 #[derive(Clone, Copy, Debug)]
-pub struct Witness(pub(in crate::replication) ReadRequest);
+pub struct Witness {
+    pub(in crate::replication) request: ReadRequest,
+    /// When it may be given up. It is set once the seat has answered.
+    pub(in crate::replication) hedging: Option<Hedging>,
+}
 
 impl Witness {
     pub(in crate::replication) fn ask(
@@ -35,17 +40,28 @@ impl Witness {
             key,
             digest: 0,
         });
-        Self((to, number))
+        Self {
+            request: (to, number),
+            hedging: None,
+        }
     }
 
-    /// Whether the answer is still worth waiting for. Later reads avoid a witness that is late.
-    pub(in crate::replication) fn keep_waiting(self, plane: &mut DataPlane) -> bool {
-        is_worth_waiting(plane, self.0, Hedging::AT_ONCE, 1)
+    /// Whether the answer is still worth waiting for, now that the seat has answered. It may take twice as long as the
+    /// seat's, since both may have had to load the key. Later reads avoid a witness that is late.
+    pub(in crate::replication) fn keep_waiting(&mut self, plane: &mut DataPlane) -> bool {
+        let hedging = *self.hedging.get_or_insert_with(|| {
+            let (times, now_us) = (plane.times(), plane.batch_us);
+            let sent = times.sent_at_and_backlog(self.request);
+            let waited_us = sent.map_or(0, |(at_us, _)| now_us.saturating_sub(at_us));
+            let from_us = now_us + waited_us.min(SEAT_HEDGE_DELAY_US);
+            Hedging { from_us }
+        });
+        is_worth_waiting(plane, self.request, hedging, 1)
     }
 
     /// Ends the request, and returns the digest if it has arrived and counts.
     pub(in crate::replication) fn finish(self, plane: &mut DataPlane) -> Option<u64> {
-        let (to, number) = self.0;
+        let (to, number) = self.request;
         // As after a timeout, a request without an answer is abandoned.
         match plane.links.take_read_answer(to, number, true) {
             Status::Answered(answer) => answer.digest,

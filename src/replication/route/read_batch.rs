@@ -35,29 +35,33 @@ fn choose_confirmer(plane: &DataPlane, batch: &ReadBatch, route: &Route) -> Opti
     batch.find_peer(fits).or_else(best)
 }
 
+impl DataPlane {
+    /// Whether reads may be confirmed in batches now.
+    #[inline]
+    pub fn may_batch_reads(&self) -> bool {
+        // Comparing an unconfirmed key in a second round trip would cost more time than the batch saves.
+        !self.has_long_links()
+            // The breaker is open after too many keys were not confirmed.
+            && !self.read_batches.breaker.is_open(self.batch_us)
+            // Eviction needs each owner to see which keys are read.
+            && !self.node.keyspace.eviction.has_policy()
+    }
+}
+
 impl Router<'_> {
     /// Lets reads be confirmed together. The caller must then call `PendingReplies::send_reads`.
     #[must_use]
     pub fn allow_batching(mut self) -> Self {
-        if is_injected(Bug::ReadsAskNobody) {
-            return self;
-        }
-        let plane = &*self.plane;
-        // Comparing an unconfirmed key in a second round trip would cost more time than the batch saves.
-        if !plane.has_long_links()
-            // The breaker is open after too many keys were not confirmed.
-            && !plane.read_batches.breaker.is_open(plane.batch_us)
-            // Eviction needs each owner to see which keys are read.
-            && !plane.node.keyspace.eviction.has_policy()
-        {
+        if self.plane.may_batch_reads() && !is_injected(Bug::ReadsAskNobody) {
             self.batch.batching = Batching::SeveralKeys;
         }
         self
     }
 
-    /// Records that the pipeline has more than one request.
+    /// Lets the reads of one key join too. That pays if the pipeline has more than one request, or if the key was cold,
+    /// since another owner would have to load it for its digest.
     #[inline]
-    pub fn note_pipelining(&mut self) {
+    pub fn batch_single_keys(&mut self) {
         if self.batch.batching == Batching::SeveralKeys {
             self.batch.batching = Batching::All;
         }
@@ -66,8 +70,8 @@ impl Router<'_> {
     /// Makes the reply of a read wait for the batch. Returns false if its keys must be compared one by one.
     #[inline]
     pub(super) fn join_batch(&mut self, keys: &mut Locked<'_>, names: &[&[u8]]) -> bool {
-        let is_pipelined = self.batch.batching == Batching::All;
-        let keys_min = if is_pipelined { 1 } else { 2 };
+        let takes_all = self.batch.batching == Batching::All;
+        let keys_min = if takes_all { 1 } else { 2 };
         let quorum = self.command.quorum.unwrap_or_default();
         let timeout_ms = quorum.timeout_ms;
         let timeout_ms = timeout_ms.unwrap_or(self.plane.routing.request_timeout_ms);

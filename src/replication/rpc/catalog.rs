@@ -11,6 +11,7 @@ use super::messages::{FloorsRequest, Level, Markers, PageOffer, WatchedKey};
 use super::receipts::Inquiry;
 use super::tracking::{FeedOwner, FeedPosition};
 use crate::engine::keyspace::flushdb::{Fixed, Marker};
+use crate::engine::keyspace::partition::CellsToLoad;
 use crate::membership::Capability;
 use crate::protocol::anti_entropy::{HashList, RowList};
 use crate::protocol::gc::retirement::Presence;
@@ -90,6 +91,8 @@ rpcs! {
     ReadOwned "read-owned": ((Database, bool), Vec<Box<[u8]>>) => Option<Box<[u8]>>, Task, ReleaseTen;
     /// Returns the latest stamp of these keys (`node/transaction/stamps.rs`).
     Stamp "stamp": Vec<Token> => Hlc, Batch, ReleaseTen;
+    /// Starts to load keys and elements from the disk (`shared_loads.rs`).
+    LoadAhead "load": Vec<(Key, CellsToLoad)> => (), Urgent, ReleaseTen;
     /// Lists the attempts of the receiver's executors that have not ended.
     Attempts "attempts": () => Vec<TransactionId>, Batch;
     /// Counts the subscribers of each channel.

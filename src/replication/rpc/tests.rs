@@ -64,6 +64,19 @@ fn check<R>(call: &Call<R>, expected: &[&[u8]]) -> Request {
 }
 
 #[test]
+fn the_request_to_load_is_frozen() {
+    let keys = vec![(
+        Key::new(Database(2), b"k"),
+        vec![(Kind::Hash, Box::from(*b"f"))],
+    )];
+    let request = check(
+        &LoadAhead::call(&keys),
+        &[b"load", &[1, 1, 2, 1, b'k', 1, 2, 1, b'f']],
+    );
+    assert!(matches!(request, Request::LoadAhead(it) if it == keys));
+}
+
+#[test]
 fn requests_have_the_bytes_of_earlier_releases() {
     let (node, keys) = (7_u128.to_le_bytes(), vec![Key::new(Database(2), b"k")]);
     check(&Count::call(&Raw(vec![5])), &[b"count", &[5]]);

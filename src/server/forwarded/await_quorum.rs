@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Forwarded;
 use super::batch::Batch;
-use crate::commands::dispatch::{Ended, add_cold_keys};
+use crate::commands::dispatch::Ended;
 use crate::engine::storage::LoadBatch;
 use crate::replication::{NOT_SEAT_REPLY, Partner, PendingReplies, RetryState, Span, travel_ms};
 use crate::resp::Protocol;
@@ -104,7 +104,7 @@ impl Retryable for Running<'_> {
     fn add_cold_keys(&self, keys: &mut LoadBatch<'_>) {
         for (span, _) in self.batch.pending.to_retry() {
             if let Some(request) = self.batch.requests.get(span.asked_from) {
-                add_cold_keys(keys, request.database, request.words.argv(), |_, _| true);
+                self.forwarded.add_cold_keys(keys, request);
             }
         }
     }

@@ -22,8 +22,8 @@ use crate::node::status::phases;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::partition_sync::superseded;
 use crate::repair::{RepairError, writers};
-use crate::replication::ForwardedRequest;
 use crate::replication::rpc::{self, Lane, Raw, Request, RpcError};
+use crate::replication::{ForwardedRequest, load_ahead};
 use crate::resp::{Protocol, Reply, too_long_error};
 use crate::search::Definition;
 use crate::server::multi_node::optimistic_read;
@@ -191,6 +191,10 @@ impl Forwarded {
             }
             Request::Turn((ticket, step)) => {
                 rpc::Turn::reply(&turns::answer(node, ticket, step), out);
+            }
+            Request::LoadAhead(keys) => {
+                load_ahead(node, &keys);
+                rpc::LoadAhead::reply(&(), out);
             }
             Request::Ping(()) => rpc::Ping::reply(&(), out),
             Request::FetchMarkers(()) => rpc::FetchMarkers::reply(&node.keyspace.markers(), out),

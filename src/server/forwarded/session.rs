@@ -34,6 +34,13 @@ pub(super) fn prepare(session: &mut Session, request: &ForwardedRequest) {
     }
 }
 
+/// The commands of a forwarded EXEC.
+pub(super) fn commands_of(exec: &ForwardedRequest) -> Vec<OwnedArgv> {
+    let mut words = exec.words.argv().iter();
+    take_watched(&mut words);
+    take_queue(&mut words).commands
+}
+
 fn take_number<'k>(words: &mut impl Iterator<Item = &'k [u8]>) -> Option<u64> {
     std::str::from_utf8(words.next()?).ok()?.parse().ok()
 }

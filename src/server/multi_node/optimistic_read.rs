@@ -144,6 +144,8 @@ async fn run_here(worker: &Worker, job: &mut Job) -> Option<Vec<Executed>> {
             let keys = job.keys(node).into_iter().chain([key]);
             let owned = keys.filter(|key| is_owned(node, &key.name));
             let owned: BTreeSet<_> = owned.map(|key| (key.database, key.name)).collect();
+            // One other owner confirms each key, and does not if it lacks it in memory.
+            worker.share_load_of(&owned, 1);
             node.load_each(&owned).await;
             job.run_optimistically(node, &worker.stats)
         }

@@ -5,7 +5,7 @@ use crate::commands::dispatch::add_cold_keys;
 use crate::commands::{Trait, resolve};
 use crate::engine::storage::LoadBatch;
 use crate::resp::{Argv, Progress, Request, RequestReader};
-use crate::session::Session;
+use crate::session::{Quorum, Session};
 use crate::types::Database;
 use crate::types::threshold::Threshold;
 
@@ -22,16 +22,22 @@ impl Pipeline {
         let mut batch = LoadBatch::new(&worker.node.keyspace);
         let (mut request, limits) = (Request::default(), self.limits(session));
         let (_, rest) = self.input.split_at(self.executed);
-        let mut length = 0;
+        let (mut length, quorum) = (0, session.quorum_once.unwrap_or(session.quorum));
         if let Ok(Progress::Complete { consumed }) =
             RequestReader::new().next(rest, &limits, &mut request)
         {
             length = consumed;
-            self.add_keys(session.database, &mut batch, request.argv(rest));
+            self.add_keys(
+                session.database,
+                &mut batch,
+                request.argv(rest),
+                quorum,
+                true,
+            );
         }
         // If the request is an EXEC, it needs the keys of the queued commands.
         for queued in session.queue.iter().flat_map(|queue| &queue.commands) {
-            self.add_keys(session.database, &mut batch, queued.argv());
+            self.add_keys(session.database, &mut batch, queued.argv(), quorum, false);
         }
         // The first batch counts as one load. Most requests need no other, and should not queue to pin the cache.
         self.held.loads += if self.held.loads == 0 {
@@ -49,6 +55,7 @@ impl Pipeline {
         {
             self.held.cache = worker.node.engine().hold_cache().await;
         }
+        worker.share_load(&batch);
         worker.node.load_with(database, key, batch).await;
         // A few large values fill the cache too, and would displace each other.
         if self.held.loads > 1 && worker.node.keyspace.has_large_record(database, key) {
@@ -74,7 +81,7 @@ impl Pipeline {
             if resolve(argv).is_some_and(|command| command.is(Trait::SelectsDatabase)) {
                 break;
             }
-            self.add_keys(session.database, batch, argv);
+            self.add_keys(session.database, batch, argv, session.quorum, true);
             offset += consumed;
         }
         offset
@@ -87,17 +94,34 @@ impl Pipeline {
                 && let Some(asked) = self.input.get(span.asked_from..span.asked_to)
                 && let Some((request, _)) = parse_first(asked)
             {
-                self.add_keys(database, batch, request.argv(asked));
+                self.add_keys(
+                    database,
+                    batch,
+                    request.argv(asked),
+                    Quorum::default(),
+                    false,
+                );
             }
         }
     }
 
-    fn add_keys(&self, database: Database, batch: &mut LoadBatch<'_>, argv: Argv<'_>) {
+    /// `may_batch`: if the request is a read, it will join the pipeline's batch of reads if it can.
+    fn add_keys(
+        &self,
+        database: Database,
+        batch: &mut LoadBatch<'_>,
+        argv: Argv<'_>,
+        quorum: Quorum,
+        may_batch: bool,
+    ) {
         let (plane, keyspace) = (self.worker.plane.borrow(), &self.worker.node.keyspace);
         add_cold_keys(batch, database, argv, |command, key| {
-            plane.routing.alone
-                || self.is_local
-                || plane.runs_here(command, keyspace.partition_of(key))
+            if plane.routing.alone || self.is_local {
+                return Some(0);
+            }
+            let has_shortcut = may_batch && plane.may_batch_reads();
+            let runs_here = plane.runs_here(command, keyspace.partition_of(key));
+            runs_here.then(|| plane.loading_owners(command, key, quorum, has_shortcut))
         });
     }
 }

@@ -15,7 +15,7 @@ use crate::node::transaction::Ticket;
 use crate::protocol::receipts::RequestId;
 use crate::protocol::transaction::message::{Answers, Steps, Terms};
 use crate::replication::transaction::Participant;
-use crate::replication::{GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
+use crate::replication::{ALL_OWNERS, GRACE_FROM_MS, OVERTIME_MAX, PendingReplies};
 use crate::worker::Worker;
 
 /// A step that waits for a lock asks again this often. That renews its place, and finds leases that have ended.
@@ -75,6 +75,7 @@ pub(super) async fn carry_out(
             return conclude(worker, terms, all);
         }
         if !cold.is_empty() {
+            worker.share_load_of(cold, ALL_OWNERS);
             loads.load(node, cold, turn_until).await;
         } else if waits {
             let mut tickets = all.iter().filter_map(Participant::ticket);

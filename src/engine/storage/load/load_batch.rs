@@ -35,12 +35,15 @@ pub(in crate::engine::storage) struct Need {
     pub(super) is_required: bool,
     /// The elements that later commands name, if it is a large collection.
     pub(in crate::engine::storage) cells: CellsToLoad,
+    /// How many other owners will load it too, once those commands have run here.
+    other_owners: u8,
 }
 
 impl Need {
     pub(super) const REQUIRED: Self = Self {
         is_required: true,
         cells: CellsToLoad::new(),
+        other_owners: 0,
     };
 }
 
@@ -107,6 +110,17 @@ impl<'k> LoadBatch<'k> {
         key: &[u8],
         cells: impl IntoIterator<Item = (Kind, &'c [u8])>,
     ) {
+        self.add_shared(database, key, cells, 0);
+    }
+
+    /// Like [`Self::add`], for a key that so many other owners need as well.
+    pub fn add_shared<'c>(
+        &mut self,
+        database: Database,
+        key: &[u8],
+        cells: impl IntoIterator<Item = (Kind, &'c [u8])>,
+        other_owners: u8,
+    ) {
         if self.is_full() {
             return;
         }
@@ -130,7 +144,15 @@ impl<'k> LoadBatch<'k> {
         drop(partition);
         // A key without named elements counts as one item.
         self.items += lacking.len().max(1);
-        self.need(key_ref).cells.append(&mut lacking);
+        let need = self.need(key_ref);
+        need.cells.append(&mut lacking);
+        need.other_owners = need.other_owners.max(other_owners);
+    }
+
+    /// The keys that other owners need as well, each with its elements and the number of those owners.
+    pub fn shared(&self) -> impl Iterator<Item = (KeyRef<'_>, &CellsToLoad, u8)> {
+        let shared = self.keys.iter().filter(|(_, need)| need.other_owners > 0);
+        shared.map(|(key, need)| (key.to_ref(), &need.cells, need.other_owners))
     }
 
     /// Adds a key that a command waits for.
@@ -209,6 +231,18 @@ impl EngineRef<'_> {
         if let Some(disk) = self.disk {
             disk.loader.begin(database, key);
         }
+    }
+
+    /// Like [`Self::load_soon`], for the keys of a batch.
+    pub fn load_batch_soon(self, batch: LoadBatch<'_>) {
+        if let Some(disk) = self.disk {
+            disk.loader.begin_batch(batch);
+        }
+    }
+
+    /// Whether loads wait for a device, as opposed to being served from the page cache.
+    pub fn has_slow_loads(self) -> bool {
+        self.disk.is_some_and(|disk| disk.loader.is_slow())
     }
 
     /// Suspends eviction, so that loaded keys stay in memory until their command has run.

@@ -31,7 +31,7 @@ use super::dense_read;
 use super::load_batch::{LoadBatch, Need};
 use super::partial_load::PartialTarget;
 use super::point_read::{PendingRead, take_placeholder, unreadable_marker};
-use super::readers::Readers;
+use super::readers::{Readers, Wake};
 use crate::engine::keyspace::Keyspace;
 use crate::engine::keyspace::collection::slab::serial;
 use crate::engine::keyspace::partition::{CellsToLoad, Partition, Residency, Space};
@@ -194,11 +194,45 @@ impl Loader {
         })
     }
 
-    /// Waits until the keys of a batch have been read. A dense batch, whose keys are neighbours in the tree, is one
-    /// job. Any other is split into jobs that run in parallel. Returns the bytes that those have read.
+    /// Waits until the keys of a batch have been read. Returns the bytes that its jobs have read.
     pub async fn load_batch(&self, batch: LoadBatch<'_>) -> usize {
-        let (mut receivers, mut reads) = (Vec::new(), Vec::new());
         let batch_bytes = Arc::default();
+        let (receivers, jobs) = self.join_batch(batch, &batch_bytes);
+        let later =
+            (!jobs.is_empty() && !self.is_slow()).then(|| self.readers.wake_later(jobs.len()));
+        let wake = later.as_ref().map_or(Wake::Now, |_| Wake::Later);
+        for job in jobs {
+            self.submit(job, wake).await;
+        }
+        if let Some(later) = later {
+            // The worker's other connections queue their loads first.
+            tokio::task::yield_now().await;
+            drop(later);
+        }
+        // Wait for the last key first, so that this task is not woken for each key.
+        for receiver in receivers.into_iter().rev() {
+            // This fails only if the reader threads have stopped with the node.
+            let _ = receiver.await;
+        }
+        batch_bytes.load(Relaxed)
+    }
+
+    /// Like [`Self::begin`], for the keys of a batch.
+    pub(super) fn begin_batch(&self, batch: LoadBatch<'_>) {
+        let (_, jobs) = self.join_batch(batch, &Arc::default());
+        for job in jobs {
+            let _ = self.try_submit(job, Wake::Now);
+        }
+    }
+
+    /// Adds a waiter for each key of a batch, and returns the jobs that the caller must submit. A dense batch, whose
+    /// keys are neighbours in the tree, is one job. Any other is split into jobs that run in parallel.
+    fn join_batch(
+        &self,
+        batch: LoadBatch<'_>,
+        batch_bytes: &Arc<AtomicUsize>,
+    ) -> (Vec<oneshot::Receiver<()>>, Vec<Job>) {
+        let (mut receivers, mut reads, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
         let is_dense = batch.is_dense();
         let keys = batch.into_keys();
         let job_keys = self.readers.job_keys(keys.len());
@@ -208,22 +242,25 @@ impl Loader {
                 reads.extend(read);
             }
             if reads.len() == job_keys && !is_dense {
-                let job = self.job(std::mem::take(&mut reads), Arc::clone(&batch_bytes));
-                self.submit(job).await;
+                jobs.push(self.job(std::mem::take(&mut reads), Arc::clone(batch_bytes)));
             }
         }
         // A dense batch can have too few reads left for a scan, because other loads have taken its keys.
         if is_dense && Threshold::DenseReadKeys.is_reached(reads.len(), dense_read::KEYS_MIN) {
-            self.submit(self.scanning_job(reads)).await;
+            jobs.push(self.scanning_job(reads));
         } else if !reads.is_empty() {
-            self.submit(self.job(reads, Arc::clone(&batch_bytes))).await;
+            jobs.push(self.job(reads, Arc::clone(batch_bytes)));
         }
-        // Wait for the last key first, so that this task is not woken for each key.
-        for receiver in receivers.into_iter().rev() {
-            // This fails only if the reader threads have stopped with the node.
-            let _ = receiver.await;
+        (receivers, jobs)
+    }
+
+    /// Whether reads wait for a device. Those of a simulated machine always do.
+    pub(super) fn is_slow(&self) -> bool {
+        #[cfg(feature = "simulation")]
+        if self.loads.is_simulated.load(Relaxed) {
+            return true;
         }
-        batch_bytes.load(Relaxed)
+        self.readers.is_slow()
     }
 
     /// Adds a waiter for a key. The first waiter also gets a job, which it must submit. Returns `None` if there is
@@ -277,7 +314,7 @@ impl Loader {
     pub fn begin(&self, database: Database, key: &[u8]) {
         if let Some((_, Some(job))) = self.join_or_begin(database, key) {
             // If the queue is full, dropping the job wakes its waiters.
-            let _ = self.try_submit(job);
+            let _ = self.try_submit(job, Wake::Now);
         }
     }
 
@@ -295,7 +332,7 @@ impl Loader {
         let read = self.register_read(&mut partition, key_ref, waiting, extent);
         drop(all_waiting);
         drop(partition);
-        read.run(self.tree_reader());
+        read.run(self.tree_reader(), &self.readers);
         true
     }
 
@@ -368,16 +405,16 @@ impl Loader {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
-        self.submit(Box::new(move || {
+        let job = Box::new(move || {
             // The caller may have stopped waiting.
             let _ = sender.send(job());
-        }))
-        .await;
+        });
+        self.submit(job, Wake::Now).await;
         receiver.await.ok()
     }
 
     /// Queues a job for the reader threads, or gives it back.
-    fn try_submit(&self, job: Job) -> Result<(), mpsc::TrySendError<Job>> {
+    fn try_submit(&self, job: Job, wake: Wake) -> Result<(), mpsc::TrySendError<Job>> {
         #[cfg(feature = "simulation")]
         if self.loads.is_simulated.load(Relaxed) {
             crate::engine::storage::simulated::run_later(
@@ -388,13 +425,13 @@ impl Loader {
             );
             return Ok(());
         }
-        self.readers.try_send(job)
+        self.readers.try_send(job, wake)
     }
 
     /// Queues a job, and waits while the queue is full.
-    async fn submit(&self, mut job: Job) {
+    async fn submit(&self, mut job: Job, wake: Wake) {
         loop {
-            match self.try_submit(job) {
+            match self.try_submit(job, wake) {
                 Ok(()) => return,
                 // Without reader threads, the caller runs the job.
                 Err(mpsc::TrySendError::Disconnected(unsent)) => return unsent(),
@@ -440,35 +477,37 @@ impl Loader {
                 tree: &*tree,
                 name_key: &name_key,
             };
-            readers.measure(reads.len(), || read_each(reads, reader, &batch_bytes));
+            read_each(reads, reader, &readers, &batch_bytes);
         })
     }
 
     /// A job that reads a whole batch of neighbouring keys.
     fn scanning_job(&self, reads: Vec<PendingRead>) -> Job {
         let (tree, name_key) = (Arc::clone(&self.tree), self.name_key);
+        let readers = Arc::clone(&self.readers);
         Box::new(move || {
             let reader = TreeReader {
                 tree: &*tree,
                 name_key: &name_key,
             };
             let scan = dense_read::scan(reads, reader, BATCH_BYTES);
-            read_each(scan.left, reader, &scan.bytes.into());
+            read_each(scan.left, reader, &readers, &scan.bytes.into());
         })
     }
 }
 
-/// Reads keys one by one, and returns their bytes. `batch_bytes` counts those of their batch. Blocks.
-fn read_each(reads: Vec<PendingRead>, reader: TreeReader<'_>, batch_bytes: &AtomicUsize) -> usize {
+/// Reads keys one by one. `batch_bytes` counts the bytes of their batch. Blocks.
+fn read_each(
+    reads: Vec<PendingRead>,
+    reader: TreeReader<'_>,
+    readers: &Readers,
+    batch_bytes: &AtomicUsize,
+) {
     let is_wanted = |it: &PendingRead| {
         it.is_required
             || !Threshold::LoadBatchBytes.is_reached(batch_bytes.load(Relaxed), BATCH_BYTES)
     };
-    let mut total = 0;
     for read in reads.into_iter().filter(is_wanted) {
-        let bytes = read.run(reader);
-        batch_bytes.fetch_add(bytes, Relaxed);
-        total += bytes;
+        batch_bytes.fetch_add(read.run(reader, readers), Relaxed);
     }
-    total
 }

@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 
 use super::loader::{Extent, Loads, READ_ERROR_PAUSE, TreeReader};
 use super::partial_load::{More, PartialTarget};
+use super::readers::Readers;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::keyspace::collection::slab::pack;
 use crate::engine::keyspace::partition::{Residency, Space};
@@ -48,20 +49,26 @@ pub(in crate::engine::storage) struct PendingRead {
 
 impl PendingRead {
     /// Reads the key and installs it. Returns its size if it was cold, and otherwise 0. Blocks.
-    pub(super) fn run(mut self, reader: TreeReader<'_>) -> usize {
+    pub(super) fn run(mut self, reader: TreeReader<'_>, readers: &Readers) -> usize {
         let Some(keyspace) = self.keyspace.upgrade() else {
             return 0;
         };
         // A field cannot be moved out of a type with `Drop`. The substitute is never read.
         let extent = std::mem::replace(&mut self.extent, Extent::Whole);
         let key_ref = self.target.to_ref();
-        let result = self.loads.read(&keyspace, reader, key_ref, extent);
+        // Only the read is measured, because a wait for the partition says nothing about the disk.
+        let (result, sample) =
+            readers.measure(|| self.loads.read(&keyspace, reader, key_ref, extent));
         if matches!(result, ReadResult::FailedPartial) {
             // The waiters retry as soon as they are woken, so slow them down.
             std::thread::sleep(READ_ERROR_PAUSE);
             return 0;
         }
-        self.finish(&keyspace, result)
+        let bytes = self.finish(&keyspace, result);
+        if let Some(waited) = sample {
+            readers.record(waited, bytes);
+        }
+        bytes
     }
 
     /// Like [`Self::run`], with the record from a scan that began after this read had its placeholder.

@@ -1,12 +1,13 @@
 //! The threads that read the LSM tree.
 //!
 //! Reads from the page cache need a thread per core, and long jobs to amortize the wake-ups. A disk needs many reads in
-//! flight. So the pool measures its reads, and starts more threads while they are slow.
+//! flight. So the pool measures its reads, and starts more threads while they are slow. A read that has only
+//! waited for a core is not slow, because more threads would make that wait longer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::TrySendError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -31,11 +32,17 @@ const QUEUE: usize = 4_096;
 /// The keys of one job while reads are fast.
 const JOB_KEYS: usize = 16;
 
+/// So many jobs are worth a wake-up, and an idle core should not wait for more.
+const UNWOKEN_JOBS_MAX: usize = 16;
+
 /// Reads that take longer on average wait for a device.
 const SLOW: Duration = Duration::from_micros(100);
 
-/// A sample counts as this long at most, so that one preempted thread does not make reads look slow.
+/// A sample counts as this long at most, so that one long wait does not make reads look slow.
 const SAMPLE_MAX: Duration = Duration::from_micros(500);
+
+/// The least time between two samples. Each asks the kernel, which costs about as much as a read from the page cache.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(4);
 
 /// The number of samples in the moving average.
 const SAMPLES: u32 = 16;
@@ -49,8 +56,9 @@ struct State {
     threads: usize,
     /// The threads that are in a job.
     running: usize,
-    /// The moving average of the time to read one key.
+    /// The moving average of the time for which the read of a key waits for the disk.
     latency: Duration,
+    sampled_at: Option<Instant>,
     is_closed: bool,
 }
 
@@ -58,6 +66,27 @@ pub(super) struct Readers {
     state: Mutex<State>,
     signal: Condvar,
     cores: usize,
+}
+
+/// When a thread is woken for a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wake {
+    Now,
+    /// When a [`LaterWake`] is dropped, or once many jobs wait. A wake-up costs about as much as a read from the page
+    /// cache, so several such reads should share one.
+    Later,
+}
+
+/// See [`Readers::wake_later`].
+pub(super) struct LaterWake<'r> {
+    readers: &'r Arc<Readers>,
+    jobs: usize,
+}
+
+impl Drop for LaterWake<'_> {
+    fn drop(&mut self) {
+        self.readers.wake(self.readers.state.lock(), self.jobs);
+    }
 }
 
 impl Readers {
@@ -94,20 +123,51 @@ impl Readers {
         }
     }
 
-    /// Runs and measures the reads of some `keys`. `read` returns their bytes.
-    pub(super) fn measure(&self, keys: usize, read: impl FnOnce() -> usize) {
-        let began = Clock::System.now();
-        let sample = if read() >= keys * LARGE_BYTES {
+    pub(super) fn is_slow(&self) -> bool {
+        self.state.lock().latency > SLOW
+    }
+
+    /// Runs the read of one key. If a sample is due, also returns how long it has waited, for [`Self::record`].
+    pub(super) fn measure<T>(&self, read: impl FnOnce() -> T) -> (T, Option<Duration>) {
+        let now = Clock::System.now();
+        let mut state = self.state.lock();
+        // A pool without threads has no use for samples.
+        let is_due = state.threads > 0
+            && state
+                .sampled_at
+                .is_none_or(|at| now >= at + SAMPLE_INTERVAL);
+        if is_due {
+            state.sampled_at = Some(now);
+        }
+        drop(state);
+        if !is_due {
+            return (read(), None);
+        }
+        let (waits, began) = (task::thread_waits(), Clock::System.now());
+        let result = read();
+        let took = Clock::System.now().duration_since(began);
+        // Where the kernel does not count a thread's waits, the time alone decides.
+        let has_waited = took > SLOW && (waits.is_none() || task::thread_waits() != waits);
+        (result, Some(if has_waited { took } else { Duration::ZERO }))
+    }
+
+    /// Takes the sample of a read that has found so many bytes.
+    pub(super) fn record(&self, waited: Duration, bytes: usize) {
+        let sample = if bytes >= LARGE_BYTES {
             Duration::ZERO
         } else {
-            Clock::System.now().duration_since(began) / keys as u32
+            waited.min(SAMPLE_MAX)
         };
         let mut state = self.state.lock();
-        state.latency = (state.latency * (SAMPLES - 1) + sample.min(SAMPLE_MAX)) / SAMPLES;
+        state.latency = (state.latency * (SAMPLES - 1) + sample) / SAMPLES;
     }
 
     /// Queues a job. A pool without threads is disconnected.
-    pub(super) fn try_send(self: &Arc<Self>, job: Job) -> Result<(), TrySendError<Job>> {
+    pub(super) fn try_send(
+        self: &Arc<Self>,
+        job: Job,
+        wake: Wake,
+    ) -> Result<(), TrySendError<Job>> {
         let mut state = self.state.lock();
         if state.threads == 0 {
             return Err(TrySendError::Disconnected(job));
@@ -116,19 +176,35 @@ impl Readers {
             return Err(TrySendError::Full(job));
         }
         state.jobs.push_back(job);
-        // The number of jobs that should be running now.
-        let wanted = self.limit(&state).min(state.running + state.jobs.len());
-        if state.threads < wanted
-            && let Err(error) = self.add_thread(&mut state)
-        {
-            tracing::debug!(%error, "failed to start another reader thread");
-        }
-        let can_start = state.running < wanted;
-        drop(state);
-        if can_start {
-            self.signal.notify_one();
+        if wake == Wake::Now || state.jobs.len().is_multiple_of(UNWOKEN_JOBS_MAX) {
+            self.wake(state, 1);
         }
         Ok(())
+    }
+
+    /// Wakes the threads for so many jobs when it is dropped. Take it before they are queued with [`Wake::Later`].
+    pub(super) fn wake_later(self: &Arc<Self>, jobs: usize) -> LaterWake<'_> {
+        LaterWake {
+            readers: self,
+            jobs,
+        }
+    }
+
+    /// Wakes or starts a thread for each of so many queued jobs, within the limit.
+    fn wake(self: &Arc<Self>, mut state: MutexGuard<'_, State>, jobs: usize) {
+        // The number of jobs that should be running now.
+        let wanted = self.limit(&state).min(state.running + state.jobs.len());
+        while state.threads < wanted {
+            if let Err(error) = self.add_thread(&mut state) {
+                tracing::debug!(%error, "failed to start another reader thread");
+                break;
+            }
+        }
+        let count = wanted.saturating_sub(state.running).min(jobs);
+        drop(state);
+        for _ in 0..count {
+            self.signal.notify_one();
+        }
     }
 
     /// The number of jobs that may run at once.
@@ -175,15 +251,33 @@ mod tests {
 
     use super::*;
 
-    fn after_slow_reads(bytes: usize) -> Arc<Readers> {
+    fn after_reads(bytes: usize, read: impl Fn()) -> Arc<Readers> {
         let readers = Readers::start(true).expect("starts");
         for _ in 0..SAMPLES {
-            readers.measure(1, || {
-                std::thread::sleep(SAMPLE_MAX);
-                bytes
-            });
+            readers.state.lock().sampled_at = None;
+            let ((), sample) = readers.measure(&read);
+            readers.record(sample.expect("it is due"), bytes);
         }
         readers
+    }
+
+    fn after_slow_reads(bytes: usize) -> Arc<Readers> {
+        after_reads(bytes, || std::thread::sleep(SAMPLE_MAX))
+    }
+
+    /// Regression: on two busy cores, reads from the page cache started 46 threads.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn reads_that_only_lack_a_core_get_no_more_threads() {
+        let readers = after_reads(400, || {
+            let until = Clock::System.now() + 2 * SAMPLE_MAX;
+            while Clock::System.now() < until {
+                std::thread::yield_now();
+            }
+        });
+        assert!(!readers.is_slow());
+        assert_eq!(readers.limit(&readers.state.lock()), readers.cores);
+        readers.close();
     }
 
     /// Regression: two threads read 2,000 keys a second from a disk that takes a millisecond.
@@ -197,7 +291,9 @@ mod tests {
         for _ in 0..2 * THREADS_MAX {
             let (all, sender) = (Arc::clone(&all), sender.clone());
             let job = move || sender.send(all.wait()).expect("the test waits");
-            readers.try_send(Box::new(job)).expect("has room");
+            readers
+                .try_send(Box::new(job), Wake::Now)
+                .expect("has room");
         }
         for _ in 0..2 * THREADS_MAX {
             ended
@@ -205,6 +301,29 @@ mod tests {
                 .expect("all run at once");
         }
         assert!(readers.state.lock().threads <= THREADS_MAX);
+        readers.close();
+    }
+
+    #[test]
+    fn jobs_that_share_a_wake_up_all_run() {
+        let readers = Readers::start(true).expect("starts");
+        let (sender, ended) = mpsc::channel();
+        for (count, is_dropped) in [(1, true), (UNWOKEN_JOBS_MAX, false)] {
+            // A thread that is about to wait would take the jobs by itself.
+            std::thread::sleep(Duration::from_millis(20));
+            let mut later = Some(readers.wake_later(count));
+            for sender in std::iter::repeat_n(sender.clone(), count) {
+                let job = move || sender.send(()).expect("the test waits");
+                readers
+                    .try_send(Box::new(job), Wake::Later)
+                    .expect("has room");
+            }
+            drop(later.take_if(|_| is_dropped));
+            // Without a wake-up, a thread would look only after `IDLE`.
+            ended.recv_timeout(IDLE / 2).expect("a thread is woken");
+            drop(later);
+            assert_eq!(ended.iter().take(count - 1).count(), count - 1);
+        }
         readers.close();
     }
 
