@@ -34,10 +34,14 @@ const DATA: usize = 5;
 
 static PEAK: AtomicU64 = AtomicU64::new(0);
 
+/// The logical size of the memtables.
+pub fn table_bytes(keyspace: &Keyspace) -> u64 {
+    keyspace.sums.table_bytes.load(Ordering::Relaxed).max(0) as u64
+}
+
 /// Reads the current figures.
 pub fn figures(keyspace: &Keyspace) -> MemoryFigures {
-    let sums = &keyspace.sums;
-    let table = sums.table_bytes.load(Ordering::Relaxed).max(0) as u64;
+    let table = table_bytes(keyspace);
     let rss = resident_set();
     // Without the allocator's statistics, the memtables and the resident set serve as estimates.
     let (allocated, active, resident) = allocator().unwrap_or((table, table, rss));

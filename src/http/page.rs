@@ -17,7 +17,7 @@ use crate::node::status::doctor::{RecentFindings, write_metric};
 use crate::node::status::jobs::JobReport;
 use crate::node::status::obstacles::{OBSTACLES, StorageUse};
 use crate::node::status::stats::CommandStats;
-use crate::session::Account;
+use crate::session::{Account, Gauge};
 
 /// The label of the sum of all series whose names are hidden.
 const HIDDEN: &str = "*";
@@ -230,7 +230,6 @@ fn cluster(node: &Node, page: &mut Page) {
         owned,
         seated,
         without_seat,
-        below_quorum,
         lacking,
         hints,
         missed,
@@ -249,7 +248,7 @@ fn cluster(node: &Node, page: &mut Page) {
             (catalog::OWNED, owned),
             (catalog::SEATED, seated),
             (catalog::WITHOUT_SEAT, without_seat),
-            (catalog::BELOW_QUORUM, below_quorum),
+            (catalog::BELOW_QUORUM, service.failing() as u64),
             (catalog::AT_RISK, service.at_risk() as u64),
             (
                 catalog::REFUSED_DECISIONS,
@@ -339,14 +338,13 @@ fn zone_lag(node: &Node, page: &mut Page) {
 
 fn traffic(node: &Node, page: &mut Page) {
     let stats = &node.stats;
-    let clients = node.clients.all();
-    let blocked = clients.iter().filter(|client| client.blocked.load(Relaxed));
+    let [channels, _] = node.pubsub.channel_counts();
     let max_clients = node.config.load().client.max_clients;
     all(
         page,
         &[
-            (catalog::CONNECTED_CLIENTS, clients.len() as u64),
-            (catalog::BLOCKED_CLIENTS, blocked.count() as u64),
+            (catalog::CONNECTED_CLIENTS, node.clients.len() as u64),
+            (catalog::BLOCKED_CLIENTS, node.clients.total(Gauge::Blocked)),
             (
                 catalog::SERVING_WORKERS,
                 stats.serving_workers.load(Relaxed),
@@ -362,10 +360,7 @@ fn traffic(node: &Node, page: &mut Page) {
             (catalog::COMMANDS, stats.sum(|w| &w.total_commands)),
             (catalog::HITS, stats.sum(|w| &w.hits)),
             (catalog::MISSES, stats.sum(|w| &w.misses)),
-            (
-                catalog::PUBSUB_CHANNELS,
-                node.pubsub.channels(None).len() as u64,
-            ),
+            (catalog::PUBSUB_CHANNELS, channels as u64),
             (catalog::PUBSUB_PATTERNS, node.pubsub.patterns() as u64),
             (
                 catalog::PUBSUB_GAP_DISCONNECTIONS,

@@ -9,7 +9,7 @@ use tokio::task::yield_now;
 use crate::config::ClientConfig;
 use crate::env::clock::sleep;
 use crate::node::clients::isolation::is_of_admin_tool;
-use crate::session::{ClientHandle, ClientKind};
+use crate::session::{ClientHandle, ClientKind, Gauge};
 use crate::types::WallMs;
 use crate::worker::Worker;
 
@@ -48,7 +48,7 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     } else {
         normal
     };
-    let reply_bytes = handle.output_bytes.load(Ordering::Relaxed);
+    let reply_bytes = handle.gauges.get(Gauge::OutputBytes);
     handle
         .mailbox
         .enforce(pubsub, replies, reply_bytes, WallMs(now));
@@ -56,7 +56,7 @@ fn judge(handle: &ClientHandle, now: u64, config: &ClientConfig) {
     let listens = handle.kind() == ClientKind::Pubsub
         || handle.monitor.load(Ordering::Relaxed)
         || handle.is_delayed.load(Ordering::Relaxed)
-        || handle.blocked.load(Ordering::Relaxed);
+        || handle.is_blocked();
     let needs_login =
         !(config.sentinel_without_password && handle.is_anonymous.load(Ordering::Relaxed));
     if (needs_login && is_auth_overdue(handle, now))
@@ -134,7 +134,7 @@ mod tests {
             (51, 2, 0, false),
         ] {
             let handle = ClientHandle::new(1, nowhere, nowhere, 0, 1);
-            handle.output_bytes.store(replies, Ordering::Relaxed);
+            handle.gauges.set(Gauge::OutputBytes, replies);
             for second in 0..=seconds {
                 judge(&handle, second * 1_000, &config.client);
             }

@@ -55,7 +55,7 @@ pub use startup::{check_identity, enter_or_rejoin};
 
 use crate::node::Node;
 use crate::node::clients::tracking::stop_tracking;
-use crate::session::{ClientHandle, Session};
+use crate::session::{ClientHandle, Gauge, Session};
 use crate::types::WallMs;
 
 /// Creates the session of a new client.
@@ -119,6 +119,6 @@ fn publish_state(session: &Session, query_bytes: usize, now: WallMs) {
         .map_or(-1, |queue| queue.commands.len() as i64);
     handle.queued.store(queued, Ordering::Relaxed);
     handle
-        .watched
-        .store(session.watched.len() as u32, Ordering::Relaxed);
+        .gauges
+        .set(Gauge::Watching, (!session.watched.is_empty()).into());
 }

@@ -21,7 +21,7 @@ use crate::node::clients::departures::Departure;
 use crate::node::clients::fence::{Fence, FenceVerdict};
 use crate::node::clients::lease::ClientLease;
 use crate::resp::MAX_REQUEST_BYTES;
-use crate::session::{Confirmation, Session, Turn};
+use crate::session::{Confirmation, Gauge, Session, Turn};
 use crate::worker::Worker;
 use crate::worker::backlog::{AHEAD_BYTES_MAX, Ahead};
 
@@ -284,7 +284,7 @@ impl Socket {
                     ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
                 ) && !session.handle.killed.load(Ordering::Acquire) =>
             {
-                session.handle.output_bytes.store(0, Ordering::Relaxed);
+                session.handle.gauges.set(Gauge::OutputBytes, 0);
                 output.clear();
                 release_invalidations(session);
                 Ok(())
@@ -307,14 +307,14 @@ impl Socket {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     let waiting = rest.len() as u64;
                     let handle = &session.handle;
-                    handle.output_bytes.store(waiting, Ordering::Relaxed);
+                    handle.gauges.set(Gauge::OutputBytes, waiting);
                     self.await_writable(session).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
         let handle = &session.handle;
-        handle.output_bytes.store(0, Ordering::Relaxed);
+        handle.gauges.set(Gauge::OutputBytes, 0);
         self.worker.stats.output_bytes.add(length as u64);
         output.clear();
         release_invalidations(session);
@@ -422,7 +422,7 @@ impl Socket {
         due: Option<Duration>,
     ) -> Woken {
         if !session.handle.is_delayed.load(Ordering::Relaxed) {
-            session.handle.blocked.store(true, Ordering::Release);
+            session.handle.set_blocked(true);
         }
         let clock = self.worker.node.clock.clone();
         let left = deadline.map(|at| at.saturating_duration_since(clock.now()));

@@ -8,6 +8,7 @@ use std::sync::atomic::{
 
 use parking_lot::Mutex;
 
+use super::gauges::{Gauge, Gauges};
 use super::login::Account;
 use super::mailbox::Mailbox;
 use super::tracker::Tracker;
@@ -84,14 +85,10 @@ pub struct ClientHandle {
     pub shard_channels: AtomicU32,
     /// The number of commands queued by MULTI, or −1 outside MULTI.
     pub queued: AtomicI64,
-    /// `WATCHed` keys.
-    pub watched: AtomicU32,
     /// Bytes read and not yet executed.
     pub query_bytes: AtomicU64,
-    /// Bytes of reply not yet written.
-    pub output_bytes: AtomicU64,
-    /// Waits inside a command (WAIT, WAITAOF, CLIENT PAUSE).
-    pub blocked: AtomicBool,
+    /// The figures that reports sum over all connections.
+    pub gauges: Gauges,
     /// Its command waits where Redis would have run it. It is not idle, but clients must not see it as blocked.
     pub is_delayed: AtomicBool,
     /// CLIENT NO-EVICT.
@@ -145,10 +142,8 @@ impl ClientHandle {
             patterns: AtomicU32::new(0),
             shard_channels: AtomicU32::new(0),
             queued: AtomicI64::new(-1),
-            watched: AtomicU32::new(0),
             query_bytes: AtomicU64::new(0),
-            output_bytes: AtomicU64::new(0),
-            blocked: AtomicBool::new(false),
+            gauges: Gauges::default(),
             is_delayed: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
@@ -207,7 +202,8 @@ impl ClientHandle {
         self.address_text(self.local)
     }
 
-    fn address_text(&self, address: SocketAddr) -> String {
+    /// One of its addresses, as CLIENT LIST shows it.
+    pub fn address_text(&self, address: SocketAddr) -> String {
         let path = self.unix_socket.as_ref();
         path.map_or_else(|| address.to_string(), |path| format!("{path}:0"))
     }
@@ -225,12 +221,33 @@ impl ClientHandle {
 
     /// See [`ClientKind`].
     pub fn kind(&self) -> ClientKind {
-        let counts = [&self.channels, &self.patterns, &self.shard_channels];
-        if counts.iter().any(|it| it.load(Ordering::Relaxed) > 0) {
+        if self.gauges.get(Gauge::Subscribed) > 0 {
             ClientKind::Pubsub
         } else {
             ClientKind::Normal
         }
+    }
+
+    /// Publishes the numbers of its channels, patterns and shard channels.
+    pub fn set_subscriptions(&self, counts: [usize; 3]) {
+        let fields = [&self.channels, &self.patterns, &self.shard_channels];
+        for (field, count) in fields.into_iter().zip(counts) {
+            field.store(count as u32, Ordering::Relaxed);
+        }
+        self.gauges
+            .set(Gauge::Subscribed, (counts != [0; 3]).into());
+    }
+
+    /// See [`Gauge::Blocked`].
+    #[inline]
+    pub fn is_blocked(&self) -> bool {
+        self.gauges.get(Gauge::Blocked) > 0
+    }
+
+    /// Begins or ends such a wait.
+    #[inline]
+    pub fn set_blocked(&self, is_blocked: bool) {
+        self.gauges.set(Gauge::Blocked, is_blocked.into());
     }
 
     /// Marks the client as blocked on a key.
@@ -238,7 +255,7 @@ impl ClientHandle {
         *self.invitation.lock() = Invitation::Awaited;
     }
 
-    /// Whether the client waits for a key. Unlike `blocked`, this excludes backups, exports and WAIT.
+    /// Whether the client waits for a key. Unlike [`Self::is_blocked`], this excludes backups, exports and WAIT.
     pub fn is_blocked_on_key(&self) -> bool {
         !matches!(*self.invitation.lock(), Invitation::None)
     }

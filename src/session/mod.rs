@@ -2,6 +2,7 @@
 //! subscriptions ([`PubSub`]).
 
 mod audit;
+mod gauges;
 mod handle;
 mod login;
 mod mailbox;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use audit::{AuditEntry, BulkEntry};
+pub use gauges::Gauge;
 pub use handle::{ClientHandle, ClientKind};
 pub use login::{Account, Denials, Login};
 pub use pubsub::PubSub;

@@ -235,6 +235,11 @@ impl PubSub {
         matching(&self.channels.read(), pattern)
     }
 
+    /// The numbers of channels and of shard channels with listeners.
+    pub fn channel_counts(&self) -> [usize; 2] {
+        [&self.channels, &self.shard_channels].map(|it| it.read().len())
+    }
+
     /// Listeners of one channel.
     pub fn listeners(&self, channel: &[u8]) -> usize {
         self.channels.read().get(channel).map_or(0, BTreeMap::len)

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 
+use super::gauges::{Gauge, Totals};
 use super::handle::ClientHandle;
 use super::turn::Turn;
 use crate::types::ColdSort as _;
+use crate::types::steps::visit;
 
 /// The registry of client connections.
 #[derive(Debug, Default)]
@@ -15,6 +17,7 @@ pub struct Clients {
     by_id: DashMap<u64, Arc<ClientHandle>>,
     last_id: AtomicU64,
     reserved: AtomicUsize,
+    totals: Arc<Totals>,
     /// Wait queues have moved, and the blocked clients have not been woken yet.
     lines_moved: AtomicBool,
 }
@@ -29,6 +32,7 @@ impl Clients {
     pub fn add(&self, handle: Arc<ClientHandle>) {
         self.reserved
             .fetch_add(handle.is_reserved.into(), Ordering::Relaxed);
+        handle.gauges.register(&self.totals);
         self.by_id.insert(handle.id, handle);
     }
 
@@ -37,6 +41,7 @@ impl Clients {
         if let Some((_, handle)) = self.by_id.remove(&id) {
             self.reserved
                 .fetch_sub(handle.is_reserved.into(), Ordering::Relaxed);
+            handle.gauges.clear();
             handle.log_off();
         }
     }
@@ -62,9 +67,21 @@ impl Clients {
 
     /// All connections, oldest first.
     pub fn all(&self) -> Vec<Arc<ClientHandle>> {
-        let mut all: Vec<_> = self.by_id.iter().map(|found| Arc::clone(&found)).collect();
-        all.cold_sort_by_key(|handle| handle.id);
-        all
+        self.matching(&|_| true)
+    }
+
+    /// The connections that pass a test, oldest first. The test must not use this registry.
+    pub fn matching(&self, test: &dyn Fn(&ClientHandle) -> bool) -> Vec<Arc<ClientHandle>> {
+        let passed = self.by_id.iter().inspect(visit).filter(|found| test(found));
+        let mut all: Vec<_> = passed.map(|it| (*it.key(), Arc::clone(&it))).collect();
+        // With the ID beside it, the sort reads no handle.
+        all.cold_sort_by_key(|(id, _)| *id);
+        all.into_iter().map(|(_, handle)| handle).collect()
+    }
+
+    /// The sum of a gauge over all connections.
+    pub fn total(&self, gauge: Gauge) -> u64 {
+        self.totals.get(gauge)
     }
 
     /// All connection IDs in order, for callers that work in chunks.
@@ -93,6 +110,33 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn totals_follow_the_registered_connections() {
+        let nowhere = "127.0.0.1:1".parse().expect("an address");
+        let [one, other, peer] =
+            [1, 2, 0].map(|id| Arc::new(ClientHandle::new(id, nowhere, nowhere, 0, 0)));
+        let clients = Clients::default();
+        let totals =
+            || [Gauge::Blocked, Gauge::Subscribed, Gauge::OutputBytes].map(|it| clients.total(it));
+        clients.add(Arc::clone(&one));
+        clients.add(Arc::clone(&other));
+        for handle in [&one, &one, &other, &peer] {
+            handle.set_blocked(true);
+            handle.set_subscriptions([0, 2, 1]);
+            handle.gauges.set(Gauge::OutputBytes, 100);
+        }
+        assert_eq!(totals(), [2, 2, 200]);
+        one.set_subscriptions([0; 3]);
+        one.gauges.set(Gauge::OutputBytes, 30);
+        assert_eq!(totals(), [2, 1, 130]);
+        clients.remove(other.id);
+        assert_eq!(totals(), [1, 0, 30]);
+        // A command can outlive its connection.
+        other.set_blocked(true);
+        drop(other);
+        assert_eq!(totals(), [1, 0, 30]);
+    }
 
     /// Regression: every move of a wait queue woke all blocked clients.
     #[test]

@@ -28,6 +28,11 @@ impl<'a> Printable<'a> {
         }
     }
 
+    /// Whether a text has only visible ASCII characters and spaces, which need no escapes.
+    pub fn is_plain(text: &[u8]) -> bool {
+        text.iter().all(|byte| (b' '..=b'~').contains(byte))
+    }
+
     /// Tests whether a character can end a line, command a terminal or reverse the text around it.
     pub fn escapes(character: char) -> bool {
         character.is_control()

@@ -13,6 +13,7 @@ mod idle_workers;
 mod listings;
 mod mixed_keys;
 mod paths;
+mod reports;
 mod rounds;
 mod scale;
 mod small_changes;

@@ -5,14 +5,15 @@
 //! A node that is down is shown as a failed replica. go-redis and Lettuce would send their listings to a failed primary
 //! even if it has no slots, libvalkey rejects a node without a role, and Lettuce follows no MOVED to an unlisted node.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::require_cluster_port;
 use crate::commands::{CommandError, Context, Flow, Outcome};
 use crate::engine::replication::routing_table::{NodeIndex, NodeInfo, RoutingTable};
 use crate::node::clients::slot_history::GivenMap;
-use crate::node::clients::slot_map::{SlotMap, host_and_port, redis_id};
-use crate::resp::{Argv, Reply};
+use crate::node::clients::slot_map::{SlotMap, SlotRange, host_and_port, redis_id};
+use crate::resp::{Argv, Protocol, Reply};
 use crate::types::{NodeId, PartitionId, SLOTS};
 
 /// Fails if this node is starting or cut off, because its map would claim all slots. The client then asks another node.
@@ -24,10 +25,14 @@ fn require_map(routing: &RoutingTable) -> Result<(), CommandError> {
 }
 
 /// The primary of each range.
-fn primaries(routing: &RoutingTable) -> Vec<NodeId> {
-    let ranges = SlotMap(routing).ranges().into_iter();
-    let nodes = ranges.filter_map(|it| routing.node(it.primary));
+fn primaries(routing: &RoutingTable, ranges: &[SlotRange]) -> Vec<NodeId> {
+    let nodes = ranges.iter().filter_map(|it| routing.node(it.primary));
     nodes.map(|known| known.id).collect()
+}
+
+/// The ranges of one primary.
+fn ranges_of(ranges: &[SlotRange], primary: NodeIndex) -> impl Iterator<Item = &SlotRange> {
+    ranges.iter().filter(move |it| it.primary == primary)
 }
 
 /// Records that the client will ask these nodes for their keys.
@@ -39,35 +44,49 @@ fn note_map(context: &mut Context<'_>, primaries: Vec<NodeId>) {
 }
 
 /// SHARDS and NODES also show the primaries without slots. Some listings of some libraries include those.
-fn note_all_nodes(context: &mut Context<'_>, routing: &RoutingTable) {
+fn note_all_nodes(context: &mut Context<'_>, routing: &RoutingTable, ranges: &[SlotRange]) {
     let all = SlotMap(routing).up().map(|(_, known)| known.id);
     note_map(context, all.collect());
-    note_map(context, primaries(routing));
+    note_map(context, primaries(routing, ranges));
 }
 
 pub(super) fn slots(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let routing = context.node.routing();
     require_map(&routing)?;
-    note_map(context, primaries(&routing));
-    let (ranges, reply) = (SlotMap(&routing).ranges(), &mut context.reply);
+    let ranges = SlotMap(&routing).ranges();
+    note_map(context, primaries(&routing, &ranges));
+    let (reply, mut encoded) = (&mut context.reply, BTreeMap::new());
+    let protocol = reply.protocol();
     reply.array(ranges.len());
     for range in ranges {
-        let known = routing.node(range.primary).expect("a primary is known");
-        let (host, port) = host_and_port(&known.cluster_address);
+        let primary = encoded.entry(range.primary).or_insert_with(|| {
+            encode_address(
+                routing.node(range.primary).expect("a primary is known"),
+                protocol,
+            )
+        });
         reply.array(4);
         reply.integer(range.first.into());
         reply.integer(range.last.into());
         // The primary is its own replica. Without any, phpredis fails its reads if it is set to read from replicas.
-        for _ in 0..2 {
-            reply.array(4);
-            reply.bulk(host.as_bytes());
-            reply.integer(port.into());
-            reply.bulk(redis_id(known).as_bytes());
-            reply.map(0);
-        }
+        reply.raw(primary);
+        reply.raw(primary);
     }
     Ok(Flow::Done)
+}
+
+/// A node as SLOTS shows it, for each of its ranges.
+fn encode_address(known: &NodeInfo, protocol: Protocol) -> Vec<u8> {
+    let ((host, port), mut bytes) = (host_and_port(&known.cluster_address), Vec::new());
+    let mut reply = Reply::new(&mut bytes, protocol);
+    reply.array(4);
+    reply.bulk(host.as_bytes());
+    reply.integer(port.into());
+    reply.bulk(redis_id(known).as_bytes());
+    reply.map(0);
+    drop(reply);
+    bytes
 }
 
 pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
@@ -75,17 +94,17 @@ pub(super) fn shards(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     let has_tls = context.node.config.load().client.tls_port != 0;
     let routing = context.node.routing();
     require_map(&routing)?;
-    note_all_nodes(context, &routing);
+    let ranges = SlotMap(&routing).ranges();
+    note_all_nodes(context, &routing, &ranges);
     let (map, reply) = (SlotMap(&routing), &mut context.reply);
     reply.array(map.up().count());
     for (index, known) in map.up() {
-        let slots = map.slots_of(index);
         reply.map(2);
         reply.bulk(b"slots");
-        reply.array(2 * slots.len());
-        for (first, last) in slots {
-            reply.integer(first.into());
-            reply.integer(last.into());
+        reply.array(2 * ranges_of(&ranges, index).count());
+        for range in ranges_of(&ranges, index) {
+            reply.integer(range.first.into());
+            reply.integer(range.last.into());
         }
         reply.bulk(b"nodes");
         reply.array(1 + replicas_of(&routing, index).count());
@@ -133,7 +152,12 @@ fn replicas_of(
 }
 
 /// A node's line in NODES and REPLICAS.
-fn line(routing: &RoutingTable, index: NodeIndex, known: &NodeInfo) -> String {
+fn line(
+    routing: &RoutingTable,
+    ranges: &[SlotRange],
+    index: NodeIndex,
+    known: &NodeInfo,
+) -> String {
     let (host, port) = host_and_port(&known.cluster_address);
     let (id, peer_port) = (redis_id(known), host_and_port(&known.peer_address).1);
     let (flags, primary, link) = match index {
@@ -146,7 +170,7 @@ fn line(routing: &RoutingTable, index: NodeIndex, known: &NodeInfo) -> String {
     };
     let (primary, epoch) = (primary.as_deref().unwrap_or("-"), routing.layout);
     let mut text = format!("{id} {host}:{port}@{peer_port} {flags} {primary} 0 0 {epoch} {link}");
-    for (first, last) in SlotMap(routing).slots_of(index) {
+    for SlotRange { first, last, .. } in ranges_of(ranges, index) {
         // Writing to a string does not fail.
         let _ = write!(text, " {first}-{last}");
     }
@@ -157,10 +181,11 @@ pub(super) fn nodes(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
     require_cluster_port(context)?;
     let routing = context.node.routing();
     require_map(&routing)?;
-    note_all_nodes(context, &routing);
+    let ranges = SlotMap(&routing).ranges();
+    note_all_nodes(context, &routing, &ranges);
     let nodes = SlotMap(&routing).nodes();
     let text: String = nodes
-        .map(|(index, known)| line(&routing, index, known) + "\n")
+        .map(|(index, known)| line(&routing, &ranges, index, known) + "\n")
         .collect();
     context.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Done)
@@ -180,7 +205,10 @@ pub(super) fn replicas(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     context.reply.array(replicas_of(&routing, asked).count());
     for (index, known) in replicas_of(&routing, asked) {
-        context.reply.bulk(line(&routing, index, known).as_bytes());
+        // A node that is down has no slots.
+        context
+            .reply
+            .bulk(line(&routing, &[], index, known).as_bytes());
     }
     Ok(Flow::Done)
 }
@@ -195,7 +223,9 @@ pub(super) fn info(context: &mut Context<'_>, _: Argv<'_>) -> Outcome {
         ("fail", 0, SLOTS)
     };
     let (known, own_epoch) = (map.nodes().count(), context.node.steering.slots.epoch());
-    let has_slots = |(index, _): &(NodeIndex, &NodeInfo)| !map.slots_of(*index).is_empty();
+    let ranges = map.ranges();
+    let has_slots =
+        |(index, _): &(NodeIndex, &NodeInfo)| ranges_of(&ranges, *index).next().is_some();
     let size = map.nodes().filter(has_slots).count();
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\n\

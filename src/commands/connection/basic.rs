@@ -82,9 +82,7 @@ pub(super) fn reset(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     session.monitor = false;
     let handle = &session.handle;
     handle.is_anonymous.store(false, Relaxed);
-    handle.channels.store(0, Relaxed);
-    handle.patterns.store(0, Relaxed);
-    handle.shard_channels.store(0, Relaxed);
+    handle.set_subscriptions([0; 3]);
     handle.monitor.store(false, Relaxed);
     handle.no_evict.store(false, Relaxed);
     handle.no_touch.store(false, Relaxed);

@@ -1,13 +1,16 @@
 //! The filters of CLIENT LIST and CLIENT KILL. A client must pass all of them. `NOT-` before a name inverts it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::list::{flags, kind_of};
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context};
 use crate::resp::number::parse_i64;
-use crate::session::ClientHandle;
+use crate::session::{ClientHandle, Clients};
+use crate::types::address::port_of;
 
 /// The letters of Valkey's client flags.
 const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
@@ -21,8 +24,13 @@ pub(super) enum Purpose {
     Kill,
 }
 
-/// The tests by name, each with the result that it must have. A repeated filter replaces the earlier one.
-pub(super) struct Filter<'a>(BTreeMap<String, (Test<'a>, bool)>);
+/// A repeated filter replaces the earlier one.
+pub(super) struct Filter<'a> {
+    /// The tests by name, each with the result that it must have.
+    tests: BTreeMap<String, (Test<'a>, bool)>,
+    /// The only clients that can pass, if the filter `ID` names them.
+    ids: Option<BTreeSet<u64>>,
+}
 
 impl<'a> Filter<'a> {
     pub(super) fn parse(
@@ -30,7 +38,7 @@ impl<'a> Filter<'a> {
         mut args: Args<'a>,
         purpose: Purpose,
     ) -> Result<Self, CommandError> {
-        let mut tests = BTreeMap::new();
+        let (mut tests, mut only_ids) = (BTreeMap::new(), None);
         if purpose == Purpose::Kill {
             tests.insert(
                 "SKIPME".to_owned(),
@@ -44,37 +52,57 @@ impl<'a> Filter<'a> {
                 .strip_prefix("NOT-")
                 .filter(|it| !matches!(*it, "SKIPME" | "MAXAGE" | "IDLE"));
             let wanted = inverted.is_none();
-            let test = match inverted.unwrap_or(&name) {
-                "ID" => ids(value, &mut args, purpose)?,
+            let test: Test<'a> = match inverted.unwrap_or(&name) {
+                "ID" if wanted => {
+                    only_ids = Some(ids(value, &mut args, purpose)?);
+                    continue;
+                }
+                "ID" => {
+                    let ids = ids(value, &mut args, purpose)?;
+                    Box::new(move |client| ids.contains(&client.id))
+                }
                 other => test(context, other, value)?,
             };
             tests.insert(name, (test, wanted));
         }
-        Ok(Self(tests))
+        Ok(Self {
+            tests,
+            ids: only_ids,
+        })
     }
 
-    pub(super) fn fits(&self, client: &ClientHandle) -> bool {
-        self.0
-            .values()
-            .all(|(test, wanted)| test(client) == *wanted)
+    /// The clients that pass, oldest first.
+    pub(super) fn select(&self, clients: &Clients) -> Vec<Arc<ClientHandle>> {
+        let fits = |client: &ClientHandle| {
+            self.tests
+                .values()
+                .all(|(test, wanted)| test(client) == *wanted)
+        };
+        let Some(ids) = &self.ids else {
+            return clients.matching(&fits);
+        };
+        let named = ids.iter().filter_map(|id| clients.get(*id));
+        named.filter(|client| fits(client)).collect()
     }
 }
 
 /// The IDs end at the first argument that is not a number.
-fn ids<'a>(first: &[u8], args: &mut Args<'a>, purpose: Purpose) -> Result<Test<'a>, CommandError> {
+fn ids(first: &[u8], args: &mut Args<'_>, purpose: Purpose) -> Result<BTreeSet<u64>, CommandError> {
     let checked = |id: Option<i64>| match purpose {
         Purpose::List => id.ok_or(CommandError::text("ERR Invalid client ID")),
         Purpose::Kill => id
             .filter(|id| *id > 0)
             .ok_or(CommandError::text("ERR client-id should be greater than 0")),
     };
-    let mut ids = vec![checked(parse_i64(first))?];
+    // No client has a negative ID, nor the huge one that it becomes.
+    let mut ids = BTreeSet::new();
+    ids.insert(checked(parse_i64(first))?.cast_unsigned());
     // A last argument cannot begin another filter.
     while args.peek().and_then(parse_i64).is_some() || purpose == Purpose::List && args.left() == 1
     {
-        ids.push(checked(args.integer().ok())?);
+        ids.insert(checked(args.integer().ok())?.cast_unsigned());
     }
-    Ok(Box::new(move |client| ids.contains(&(client.id as i64))))
+    Ok(ids)
 }
 
 fn number(name: &str, text: &[u8]) -> Result<i64, CommandError> {
@@ -93,6 +121,18 @@ fn ago_ms(context: &Context<'_>, name: &str, seconds: &[u8]) -> Result<u64, Comm
     }
 }
 
+/// Tests whether CLIENT LIST shows this text for an address. It formats only the addresses that can match.
+pub(super) fn has_address(
+    text: String,
+    of: fn(&ClientHandle) -> SocketAddr,
+) -> impl Fn(&ClientHandle) -> bool {
+    let port = port_of(&text);
+    move |client| {
+        let may_match = client.unix_socket.is_some() || port == Some(of(client).port());
+        may_match && client.address_text(of(client)) == text
+    }
+}
+
 fn test<'a>(
     context: &Context<'_>,
     filter: &str,
@@ -101,8 +141,8 @@ fn test<'a>(
     let text = String::from_utf8_lossy(value).into_owned();
     let me = context.session.handle.id;
     let test: Test<'a> = match filter {
-        "ADDR" => Box::new(move |client| client.peer_text() == text),
-        "LADDR" => Box::new(move |client| client.local_text() == text),
+        "ADDR" => Box::new(has_address(text, |client| client.peer)),
+        "LADDR" => Box::new(has_address(text, |client| client.local)),
         "IP" => Box::new(move |client| {
             client.unix_socket.is_none() && client.peer.ip().to_string() == text
         }),

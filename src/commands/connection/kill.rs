@@ -1,8 +1,6 @@
 //! CLIENT KILL, PAUSE, UNPAUSE and UNBLOCK, which act on other clients.
 
-use std::sync::atomic::Ordering;
-
-use super::filter::{Filter, Purpose};
+use super::filter::{Filter, Purpose, has_address};
 use super::list::publish_database;
 use crate::commands::args::{Args, integer};
 use crate::commands::blocking::timeout_ms;
@@ -17,10 +15,8 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
         let found = context
             .node
             .clients
-            .all()
-            .into_iter()
-            .find(|handle| handle.peer_text() == address);
-        let Some(handle) = found else {
+            .matching(&has_address(address, |it| it.peer));
+        let Some(handle) = found.first() else {
             return Err(CommandError::text("ERR No such client"));
         };
         context.reply.ok();
@@ -33,10 +29,7 @@ pub(super) fn client_kill(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome 
     publish_database(context);
     let filter = Filter::parse(context, Args::new(argv, 2), Purpose::Kill)?;
     let (mut killed, mut myself) = (0, false);
-    for handle in context.node.clients.all() {
-        if !filter.fits(&handle) {
-            continue;
-        }
+    for handle in filter.select(&context.node.clients) {
         killed += 1;
         if handle.id == me {
             myself = true;
@@ -98,7 +91,7 @@ pub(super) fn client_unblock(context: &mut Context<'_>, argv: Argv<'_>) -> Outco
     let blocked = u64::try_from(id)
         .ok()
         .and_then(|id| context.node.clients.get(id))
-        .filter(|handle| handle.blocked.load(Ordering::Acquire));
+        .filter(|handle| handle.is_blocked());
     if let Some(handle) = &blocked {
         handle.unblock(how);
     }

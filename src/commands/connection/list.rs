@@ -8,7 +8,7 @@ use super::tracking::redirect_of;
 use crate::commands::args::Args;
 use crate::commands::{CommandError, Context, Flow, Outcome, Registry};
 use crate::resp::Argv;
-use crate::session::{ClientHandle, ClientKind, NAME_BYTES_SHOWN, TrackingMode};
+use crate::session::{ClientHandle, ClientKind, Gauge, NAME_BYTES_SHOWN, TrackingMode};
 use crate::types::{Printable, WallMs};
 
 pub(super) fn flags(handle: &ClientHandle) -> String {
@@ -21,7 +21,7 @@ pub(super) fn flags(handle: &ClientHandle) -> String {
     flag(handle.monitor.load(Relaxed), 'O');
     flag(handle.kind() == ClientKind::Pubsub, 'P');
     flag(handle.queued.load(Relaxed) >= 0, 'x');
-    flag(handle.blocked.load(Relaxed), 'b');
+    flag(handle.is_blocked(), 'b');
     handle.with_tracker(|tracker| {
         flag(true, 't');
         flag(tracker.is_redirect_broken, 'R');
@@ -44,7 +44,7 @@ pub(in crate::commands) fn line(handle: &ClientHandle, now: WallMs) -> String {
         .by_number(handle.last_command.load(Relaxed))
         .map_or("NULL", |command| command.full_name.as_str());
     let query = handle.query_bytes.load(Relaxed);
-    let output = handle.output_bytes.load(Relaxed);
+    let output = handle.gauges.get(Gauge::OutputBytes);
     let mut line = String::new();
     // Writing to a string does not fail.
     let _ = write!(
@@ -92,8 +92,7 @@ pub(super) fn client_info(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome
 pub(super) fn client_list(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     publish_database(context);
     let filter = Filter::parse(context, Args::new(argv, 2), Purpose::List)?;
-    let mut clients = context.node.clients.all();
-    clients.retain(|handle| filter.fits(handle));
+    let clients = filter.select(&context.node.clients);
     let now = context.keys.now;
     let lines: String = clients
         .iter()

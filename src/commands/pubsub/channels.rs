@@ -1,7 +1,6 @@
 //! SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE PUBLISH, and their sharded forms. One reply for each channel named.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
@@ -63,17 +62,14 @@ pub(in crate::commands) fn write_pending_pushes(context: &mut Context<'_>) {
     }
 }
 
-fn publish_counts(context: &Context<'_>) {
-    let handle = &context.session.handle;
-    handle
-        .channels
-        .store(context.session.channels.len() as u32, Relaxed);
-    handle
-        .patterns
-        .store(context.session.patterns.len() as u32, Relaxed);
-    handle
-        .shard_channels
-        .store(context.session.shard_channels.len() as u32, Relaxed);
+fn publish_counts(session: &Session) {
+    let counts = [
+        &session.channels,
+        &session.patterns,
+        &session.shard_channels,
+    ]
+    .map(BTreeSet::len);
+    session.handle.set_subscriptions(counts);
 }
 
 fn names_of(session: &mut Session, what: What) -> &mut BTreeSet<Bytes> {
@@ -165,7 +161,7 @@ fn listen(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
         }
     }
     Bus(context.node).subscribed(what.topics(argv));
-    publish_counts(context);
+    publish_counts(context.session);
     Ok(Flow::Done)
 }
 
@@ -196,7 +192,7 @@ fn leave(context: &mut Context<'_>, argv: Argv<'_>, what: What) -> Outcome {
         write_pending_pushes(context);
         confirm(context, what, word, Some(&name));
     }
-    publish_counts(context);
+    publish_counts(context.session);
     Ok(Flow::Done)
 }
 
@@ -223,7 +219,7 @@ pub fn end_shard_subscriptions(node: &Node, session: &mut Session) {
         drop(reply);
         session.handle.mailbox.push(frame.into());
     }
-    session.handle.shard_channels.store(0, Relaxed);
+    publish_counts(session);
 }
 
 pub(super) fn subscribe(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

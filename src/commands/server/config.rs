@@ -40,11 +40,20 @@ fn fixed(
     engine.chain(CONSTANTS.iter().copied())
 }
 
-/// The rows of CONFIG GET: our settings, their Redis aliases, the no-op settings and the constants.
-fn rows(context: &Context<'_>, shows_secrets: bool) -> Vec<(&'static str, String)> {
+/// The rows of CONFIG GET: our settings, their Redis aliases, the no-op settings and the constants. Only the values of
+/// wanted names are formatted.
+fn rows(
+    context: &Context<'_>,
+    shows_secrets: bool,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<(&'static str, String)> {
     let config = context.node.config.load();
     let mut rows = Vec::new();
-    for setting in SETTINGS {
+    let has_wanted = |names: &[&str]| names.iter().any(|name| is_wanted(name));
+    for setting in SETTINGS
+        .iter()
+        .filter(|it| is_wanted(it.name) || has_wanted(it.aliases))
+    {
         let mut value = setting.get(&config);
         // An empty value would suggest that no password is needed.
         if setting.name == "client.password" && context.node.users.overrides_password(&value) {
@@ -70,12 +79,13 @@ fn rows(context: &Context<'_>, shows_secrets: bool) -> Vec<(&'static str, String
         );
         rows.push((setting.name, value));
     }
-    for idle in config::IDLE {
+    for idle in config::IDLE.iter().filter(|it| has_wanted(it.names)) {
         let value = idle.get(&config);
         rows.extend(idle.names.iter().map(|name| (*name, value.to_owned())));
     }
     let fixed = fixed(context);
     rows.extend(fixed.map(|(name, value)| (name, value.to_owned())));
+    rows.retain(|(name, _)| is_wanted(name));
     rows.cold_sort();
     rows
 }
@@ -83,8 +93,7 @@ fn rows(context: &Context<'_>, shows_secrets: bool) -> Vec<(&'static str, String
 pub(super) fn config_get(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let patterns = argv.from(2);
     let shows_secrets = is_administrator(context.node, context.session);
-    let mut found = rows(context, shows_secrets);
-    found.retain(|(name, _)| {
+    let found = rows(context, shows_secrets, |name| {
         patterns
             .iter()
             .any(|pattern| glob::matches_ignoring_case(pattern, name.as_bytes()))

@@ -2,6 +2,8 @@
 //! own section `# Dynamo`.
 
 use std::fmt::{Display, Write as _};
+use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::acl::Reason;
@@ -9,12 +11,11 @@ use crate::commands::spec::announced_modules;
 use crate::commands::{Context, Flow, Outcome, Registry};
 use crate::config::machine_memory;
 use crate::engine::changes::tracking::Counts;
-use crate::engine::memory;
 use crate::env::service;
 use crate::node::clients::sentinel::reported_master;
 use crate::node::status::cluster_stats::Report;
 use crate::resp::Argv;
-use crate::session::ClientKind;
+use crate::session::Gauge;
 use crate::types::Printable;
 
 type Section = (&'static str, fn(&mut Context<'_>, &mut String));
@@ -33,7 +34,7 @@ const SECTIONS: &[Section] = &[
     ("cluster", |context, out| {
         out.push_str("# Cluster\r\n");
         let is_enabled = context.session.handle.is_cluster_client;
-        line(out, "cluster_enabled", &u8::from(is_enabled));
+        line(out, "cluster_enabled:", &u8::from(is_enabled));
     }),
     ("keyspace", keyspace),
     ("dynamo", dynamo),
@@ -42,6 +43,9 @@ const SECTIONS: &[Section] = &[
 ];
 
 const NOT_BY_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
+
+/// Room for the default sections.
+const USUAL_BYTES: usize = 8 << 10;
 
 pub(super) fn info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let wanted: Vec<String> = argv
@@ -53,7 +57,7 @@ pub(super) fn info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         .iter()
         .any(|name| name == "all" || name == "everything");
     let default = wanted.is_empty() || wanted.iter().any(|name| name == "default");
-    let mut out = String::new();
+    let mut out = String::with_capacity(USUAL_BYTES);
     for (name, write) in SECTIONS {
         let by_default = default && !NOT_BY_DEFAULT.contains(name);
         if all || by_default || wanted.iter().any(|wanted| wanted == name) {
@@ -67,10 +71,18 @@ pub(super) fn info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     Ok(Flow::Done)
 }
 
-/// Appends a field. A value such as a path or a system's error cannot start another line.
-fn line(out: &mut String, name: &str, value: &dyn Display) {
+/// Appends a field. `label` is its name and a colon. A value such as a path or a system's error cannot start another
+/// line.
+fn line(out: &mut String, label: &str, value: &dyn Display) {
+    out.push_str(label);
+    let start = out.len();
     // Writing to a string does not fail.
-    let _ = write!(out, "{name}:{}\r\n", Printable::new(&value.to_string()));
+    let _ = write!(out, "{value}");
+    if !Printable::is_plain(out.as_bytes().split_at(start).1) {
+        let text = out.split_off(start);
+        let _ = write!(out, "{}", Printable::new(&text));
+    }
+    out.push_str("\r\n");
 }
 
 /// Appends `name:value` lines.
@@ -84,7 +96,7 @@ macro_rules! fields {
 /// Like `fields!`, without a section title.
 macro_rules! lines {
     ($out:expr, $($name:literal => $value:expr),* $(,)?) => {{
-        $($crate::commands::server::info::line($out, $name, &$value);)*
+        $($crate::commands::server::info::line($out, concat!($name, ":"), &$value);)*
     }};
 }
 
@@ -96,6 +108,8 @@ fn uptime(context: &Context<'_>) -> u64 {
 }
 
 fn server(context: &mut Context<'_>, out: &mut String) {
+    static EXECUTABLE: LazyLock<PathBuf> =
+        LazyLock::new(|| std::env::current_exe().unwrap_or_default());
     let config = context.node.config.load();
     let up = uptime(context);
     fields!(out, "Server",
@@ -118,48 +132,36 @@ fn server(context: &mut Context<'_>, out: &mut String) {
         "uptime_in_days" => up / 86_400,
         "hz" => 10,
         "configured_hz" => 10,
-        "executable" => std::env::current_exe().unwrap_or_default().display(),
+        "executable" => EXECUTABLE.display(),
         "config_file" => config.file.as_deref().map_or(String::new(), |f| f.display().to_string()),
         "io_threads_active" => u8::from(context.node.stats.serving_workers.load(Relaxed) > 1),
     );
 }
 
 fn clients(context: &mut Context<'_>, out: &mut String) {
-    let all = context.node.clients.all();
-    let blocked = all
-        .iter()
-        .filter(|handle| handle.blocked.load(Relaxed))
-        .count();
-    let pubsub = all
-        .iter()
-        .filter(|handle| handle.kind() == ClientKind::Pubsub)
-        .count();
+    let clients = &context.node.clients;
     fields!(out, "Clients",
-        "connected_clients" => all.len(),
+        "connected_clients" => clients.len(),
         "cluster_connections" => 0,
         "maxclients" => context.node.config.load().client.max_clients,
         "client_recent_max_input_buffer" => 0,
         "client_recent_max_output_buffer" => 0,
-        "blocked_clients" => blocked,
+        "blocked_clients" => clients.total(Gauge::Blocked),
         "tracking_clients" => context.node.keyspace.tracking.counts().clients,
-        "pubsub_clients" => pubsub,
-        "watching_clients" => all.iter().filter(|it| it.watched.load(Relaxed) > 0).count(),
+        "pubsub_clients" => clients.total(Gauge::Subscribed),
+        "watching_clients" => clients.total(Gauge::Watching),
         "clients_in_timeout_table" => 0,
     );
 }
 
 fn memory_section(context: &mut Context<'_>, out: &mut String) {
-    let figures = memory::figures(&context.node.keyspace);
+    let node = context.node;
+    let figures = node.stats.process.memory(&node.keyspace, node.mono_ms());
     let config = context.node.config.load();
     let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
     let ratio = |bytes: u64, to: u64| format!("{:.2}", bytes as f64 / to.max(1) as f64);
     let percent = |part: u64, of: u64| format!("{:.2}%", 100.0 * part as f64 / of.max(1) as f64);
     let excess = |bytes: u64, over: u64| i128::from(bytes) - i128::from(over);
-    let buffers = context.node.clients.all();
-    let buffers: u64 = buffers
-        .iter()
-        .map(|handle| handle.output_bytes.load(Relaxed))
-        .sum();
     let (scripts, script_bytes) = context.node.scripts.size();
     let libraries = context.node.functions.libraries();
     let library_bytes: usize = libraries.values().map(|it| it.code.len()).sum();
@@ -201,7 +203,7 @@ fn memory_section(context: &mut Context<'_>, out: &mut String) {
         "mem_fragmentation_bytes" => excess(figures.rss, figures.allocated),
         "active_defrag_running" => 0,
         "mem_allocator" => if cfg!(feature = "jemalloc") { "jemalloc" } else { "libc" },
-        "mem_clients_normal" => buffers,
+        "mem_clients_normal" => context.node.clients.total(Gauge::OutputBytes),
         "lazyfree_pending_objects" => 0,
         "lazyfreed_objects" => 0,
     );
@@ -254,6 +256,7 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         prefixes,
         ..
     } = context.node.keyspace.tracking.counts();
+    let [channels, shard_channels] = context.node.pubsub.channel_counts();
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1_024.0);
     fields!(out, "Stats",
         "total_connections_received" => stats.connections.load(Relaxed),
@@ -272,9 +275,9 @@ fn stats(context: &mut Context<'_>, out: &mut String) {
         "evicted_keys" => sums.evicted_keys.load(Relaxed),
         "keyspace_hits" => stats.sum(|worker| &worker.hits),
         "keyspace_misses" => stats.sum(|worker| &worker.misses),
-        "pubsub_channels" => context.node.pubsub.channels(None).len(),
+        "pubsub_channels" => channels,
         "pubsub_patterns" => context.node.pubsub.patterns(),
-        "pubsubshard_channels" => context.node.pubsub.shard_channels(None).len(),
+        "pubsubshard_channels" => shard_channels,
         "pubsub_gap_disconnections" => context.node.messages.closed_subscribers.load(Relaxed),
         "latest_fork_usec" => 0,
         "total_forks" => 0,
@@ -318,8 +321,9 @@ fn replication(context: &mut Context<'_>, out: &mut String) {
     );
 }
 
-fn cpu(_context: &mut Context<'_>, out: &mut String) {
-    let (system, user) = memory::cpu_seconds();
+fn cpu(context: &mut Context<'_>, out: &mut String) {
+    let node = context.node;
+    let (system, user) = node.stats.process.cpu_seconds(node.mono_ms());
     fields!(out, "CPU",
         "used_cpu_sys" => format!("{system:.6}"),
         "used_cpu_user" => format!("{user:.6}"),

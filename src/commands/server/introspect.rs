@@ -1,5 +1,7 @@
 //! COMMAND and its subcommands, all from the table.
 
+use std::sync::{LazyLock, OnceLock};
+
 use super::keys::{key_specs, routing_keys};
 use crate::commands::args::Args;
 use crate::commands::registry::{Command, Registry};
@@ -7,7 +9,45 @@ use crate::commands::spec::{Acl, Arg, ArgKind, Flag, KeySpec, MODULES};
 use crate::commands::{CommandError, Context, Flow, Outcome, help, is_script};
 use crate::glob;
 use crate::node::Node;
-use crate::resp::{Argv, Reply};
+use crate::resp::{Argv, Protocol, Reply};
+
+/// The entries of COMMAND and of COMMAND DOCS. Many libraries ask for all of them when they connect.
+static DESCRIPTIONS: LazyLock<Encoded> = LazyLock::new(|| Encoded::new(describe));
+static DOCUMENTS: LazyLock<Encoded> = LazyLock::new(|| Encoded::new(document));
+
+/// A part of a reply that depends only on a command's row. It is encoded at its first use.
+struct Encoded {
+    encode: fn(&Command, &mut Reply<'_>),
+    /// By the command's number, in RESP2 and in RESP3.
+    parts: Vec<[OnceLock<Box<[u8]>>; 2]>,
+}
+
+impl Encoded {
+    fn new(encode: fn(&Command, &mut Reply<'_>)) -> Self {
+        let parts = Registry::get()
+            .all()
+            .iter()
+            .map(|_| [OnceLock::new(), OnceLock::new()])
+            .collect();
+        Self { encode, parts }
+    }
+
+    fn write(&self, command: &Command, reply: &mut Reply<'_>) {
+        let parts = self.parts.get(usize::from(command.number));
+        let [resp2, resp3] = parts.expect("each command has its parts");
+        let protocol = reply.protocol();
+        let part = if protocol == Protocol::Resp2 {
+            resp2
+        } else {
+            resp3
+        };
+        reply.raw(part.get_or_init(|| {
+            let mut bytes = Vec::new();
+            (self.encode)(command, &mut Reply::new(&mut bytes, protocol));
+            bytes.into()
+        }));
+    }
+}
 
 /// The names of the categories, as Redis derives them: from the flags, then those of the table and of a module.
 pub(in crate::commands) fn categories(command: &Command) -> Vec<&'static str> {
@@ -101,7 +141,7 @@ pub(super) fn command(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let all = top_level(context.node);
     context.reply.array(all.len());
     all.iter()
-        .for_each(|command| describe(command, &mut context.reply));
+        .for_each(|command| DESCRIPTIONS.write(command, &mut context.reply));
     Ok(Flow::Done)
 }
 
@@ -132,7 +172,7 @@ pub(super) fn command_info(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
         reply.array(names.len());
         for name in names.iter() {
             match by_full_name(context.node, name) {
-                Some(command) => describe(command, reply),
+                Some(command) => DESCRIPTIONS.write(command, reply),
                 None => reply.null(),
             }
         }
@@ -185,7 +225,9 @@ pub(super) fn command_docs(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
     };
     context.reply.measured(|reply| {
         reply.map(found.len());
-        found.iter().for_each(|command| document(command, reply));
+        found
+            .iter()
+            .for_each(|command| DOCUMENTS.write(command, reply));
     });
     Ok(Flow::Done)
 }

@@ -37,7 +37,7 @@ pub(super) fn memory_usage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome
 }
 
 pub(super) fn memory_doctor(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
-    let used = crate::engine::memory::figures(&context.node.keyspace).table;
+    let used = crate::engine::memory::table_bytes(&context.node.keyspace);
     let storage = &context.node.config.load().storage;
     let cache_bytes = context
         .node

@@ -201,7 +201,10 @@ pub(super) fn delete_consumer(context: &mut Context<'_>, argv: Argv<'_>) -> Outc
     let [key, name, consumer] = names(argv);
     let mut change = change(context, key)?.ok_or(NO_KEY)?;
     let mut group = OpenGroup::open(&mut change, name)?.ok_or_else(|| no_group(key, name))?;
-    let own = change.stream().assigned(name, &group.state, consumer);
+    let own = change
+        .stream()
+        .assigned(name, &group.state, consumer, Id::ZERO);
+    let own: Vec<_> = own.collect();
     for (key, pending) in &own {
         group.remove_pending(&mut change, *key, pending);
     }

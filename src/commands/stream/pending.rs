@@ -10,6 +10,7 @@ use crate::engine::Change;
 use crate::record::collection::Reach;
 use crate::record::stream::{EntryKey, Group, Neighbours, Pending, Read, Run, Stream, name};
 use crate::resp::{Argv, Reply};
+use crate::types::steps::visit;
 
 /// A group whose pending entries a command changes.
 pub(super) struct OpenGroup<'n> {
@@ -193,15 +194,15 @@ pub(super) fn xpending(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         write_summary(reply, stream, name, &group);
         return Ok(Flow::Done);
     };
-    let all = stream.pending(name, &group, filter.range.0);
+    let (first, last) = filter.range;
+    let all: &mut dyn Iterator<Item = (EntryKey, Pending)> = match filter.consumer {
+        Some(consumer) => &mut stream.assigned(name, &group, consumer, first),
+        None => &mut stream.pending(name, &group, first),
+    };
     let wanted = all
-        .take_while(|(key, _)| key.id <= filter.range.1)
-        .filter(|(_, one)| {
-            one.is_idle(now_ms, filter.idle_ms)
-                && filter
-                    .consumer
-                    .is_none_or(|consumer| one.belongs_to(consumer))
-        });
+        .inspect(visit)
+        .take_while(|(key, _)| key.id <= last)
+        .filter(|(_, one)| one.is_idle(now_ms, filter.idle_ms));
     let wanted: Vec<_> = wanted.take(filter.count).collect();
     reply.array(wanted.len());
     for (key, one) in wanted {

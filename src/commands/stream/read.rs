@@ -308,11 +308,8 @@ fn history(
     id: Id,
     count: usize,
 ) -> Read<Vec<Delivery>> {
-    let all = stream.pending(name, group, id.next().unwrap_or(id));
-    let own: Vec<_> = all
-        .filter(|(_, one)| one.belongs_to(consumer))
-        .take(count)
-        .collect();
+    let own = stream.assigned(name, group, consumer, id.next().unwrap_or(id));
+    let own: Vec<_> = own.take(count).collect();
     let entries = stream.find(own.iter().map(|(key, _)| *key))?;
     Ok(own.into_iter().zip(entries).collect())
 }

@@ -415,8 +415,7 @@ impl BlockedCalls {
     pub fn needs_attempt(&self, call: &BlockedCall) -> bool {
         let client = &call.client;
         let is_blocked = |other: &Arc<BlockedCall>| {
-            other.client.handle.blocked.load(SeqCst)
-                && matches!(other.state.lock().stage, Stage::Waiting)
+            other.client.handle.is_blocked() && matches!(other.state.lock().stage, Stage::Waiting)
         };
         let queues = self.queues.lock();
         let is_behind = |key: &Text| {
@@ -513,7 +512,7 @@ mod tests {
     fn a_call_that_a_run_may_miss_makes_an_attempt() {
         let calls = BlockedCalls::default();
         let (first, second) = (add(&calls), add(&calls));
-        first.client.handle.blocked.store(true, SeqCst);
+        first.client.handle.set_blocked(true);
         calls.set_access(&second, Access::Offered);
         let cutoff = calls.begin_cutoff();
         assert!(calls.needs_attempt(&second));

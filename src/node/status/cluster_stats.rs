@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use crate::engine::replication::routing_table::{NodeIndex, Route, RoutingTable};
 use crate::node::Node;
-use crate::node::replication::service::Service;
 use crate::protocol::hints::HintMetrics;
 use crate::protocol::missed_keys::MissedMetrics;
 use crate::protocol::transaction::error::TransactionError;
@@ -83,8 +82,6 @@ pub struct Report {
     pub seated: u64,
     /// Partitions without a reachable coordinator.
     pub without_seat: u64,
-    /// Partitions in which some requests fail for want of reachable nodes.
-    pub below_quorum: u64,
     /// Partitions in which this node has lost data.
     pub lacking: u64,
     /// The writes that this node keeps for unreachable owners.
@@ -102,7 +99,6 @@ impl Report {
         let members = || routing.nodes.iter().filter(|known| known.member);
         let routes =
             |of: fn(&Route) -> bool| routing.routes.iter().filter(|route| of(route)).count() as u64;
-        let service = Service::of(&routing, &node.keyspace.policies.load());
         let (hints, missed) = node.keyspace.handoff.metrics(node.keyspace.clock.last());
         Self {
             layout: routing.layout,
@@ -112,7 +108,6 @@ impl Report {
             owned: routes(|route| route.mine),
             seated: routes(|route| route.seat == Some(NodeIndex::ME)),
             without_seat: routes(|route| route.seat.is_none()),
-            below_quorum: service.failing() as u64,
             lacking: node.rebuild_state.lacking(&routing).len() as u64,
             hints,
             missed,

@@ -31,6 +31,7 @@ pub mod obstacles;
 pub mod peers;
 pub mod phases;
 pub mod policy_advice;
+pub mod process;
 mod readiness;
 pub mod redis_files;
 pub mod second_cluster;

@@ -173,6 +173,7 @@ pub struct Stats {
     pub(super) policy_advice: super::policy_advice::PolicyAdvice,
     pub(super) split_risks: super::split_risks::SplitRisks,
     pub(super) recent_findings: super::doctor::RecentFindings,
+    pub process: super::process::ProcessReadings,
     pub hot_keys: super::hot_keys::HotKeys,
     pub events: Mutex<super::events::Events>,
     pub audit: super::audit_log::AuditLog,

@@ -292,15 +292,25 @@ impl<'c> Stream<'c> {
         }
     }
 
-    /// The pending entries of a consumer.
-    pub fn assigned(self, name: &[u8], group: &Group, consumer: &[u8]) -> Vec<(EntryKey, Pending)> {
-        let names = self.assigned_names(&name::consumer(name, consumer));
-        let stored = names.iter().map(|it| {
-            let value = self.value(it).expect("the index has only stored entries");
-            (EntryKey::of(it), Pending::decode(value))
-        });
-        stored
-            .filter(|(key, _)| !group.has_acknowledged(*key))
-            .collect()
+    /// The pending entries of a consumer from an ID on, as far as they are in memory.
+    pub fn assigned<'g>(
+        self,
+        name: &'g [u8],
+        group: &'g Group,
+        consumer: &[u8],
+        first: Id,
+    ) -> impl Iterator<Item = (EntryKey, Pending)> + use<'c, 'g> {
+        let keys = self.assignments().keys.get(&name::consumer(name, consumer));
+        let keys = keys
+            .into_iter()
+            .flat_map(move |it| it.range(EntryKey::first(first)..));
+        keys.filter(|key| !group.has_acknowledged(**key))
+            .map(move |key| {
+                let value = self.value(&name::pending(name, *key));
+                (
+                    *key,
+                    Pending::decode(value.expect("the index has only stored entries")),
+                )
+            })
     }
 }

@@ -203,7 +203,12 @@ fn a_held_client_is_not_shown_as_blocked() {
         let (mut connection, _client) = holding_the_cache(directory.path()).await;
         let node = Arc::clone(&connection.worker.node);
         let handle = Arc::clone(&connection.session.handle);
-        let flags = || [&handle.blocked, &handle.is_delayed].map(|it| it.load(Ordering::Relaxed));
+        let flags = || {
+            [
+                handle.is_blocked(),
+                handle.is_delayed.load(Ordering::Relaxed),
+            ]
+        };
         let mut held = pin!(connection.wait(Ended::Hold));
         let mut context = std::task::Context::from_waker(Waker::noop());
         assert!(held.as_mut().poll(&mut context).is_pending());

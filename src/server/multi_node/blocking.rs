@@ -94,7 +94,7 @@ pub(super) async fn run(
     sub.socket.awaits_element = false;
     wait_for_scripts(sub, &awaited).await;
     leave(sub, &awaited);
-    handle.blocked.store(false, Ordering::Release);
+    handle.set_blocked(false);
     handle.is_delayed.store(false, Ordering::Relaxed);
     reply
 }
@@ -265,7 +265,7 @@ async fn time_out(
         let reply = offer.attempt(sub, argv).await;
         // Only a client that has been blocked outlasts a key of another type.
         let was_replaced = ErrorCode::of_reply(&reply) == Some(ErrorCode::WrongType)
-            && sub.session.handle.blocked.load(Ordering::Relaxed);
+            && sub.session.handle.is_blocked();
         if !is_null(&reply) && !was_replaced {
             return reply;
         }

@@ -48,7 +48,7 @@ struct Snapshot {
 
 /// Sends the file. The connection ends with it, as in Redis. Returns the result for the audit log.
 pub async fn send(sub: &mut Subrequests<'_>) -> Result<(), String> {
-    sub.session.handle.blocked.store(true, Ordering::Relaxed);
+    sub.session.handle.set_blocked(true);
     let mut sub = sub.with_default_timeout(TIMEOUT_MS);
     let sub = &mut sub.with([With::Reported(true), With::ReplyMode(ReplyMode::On)]);
     // A node that does not know all members takes no snapshot, and scans instead.

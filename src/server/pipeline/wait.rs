@@ -29,7 +29,7 @@ impl Pipeline {
     /// multi-node command finishes here, and its reply is appended to the output.
     pub async fn wait(&mut self, session: &mut Session, socket: &mut Socket, ended: Ended) {
         let handle = Arc::clone(&session.handle);
-        let blocked = handle.blocked.load(Ordering::Relaxed);
+        let blocked = handle.is_blocked();
         let was_delayed = handle.is_delayed.load(Ordering::Relaxed);
         let audited = session.audit.waiting.take();
         let is_delay = matches!(ended, Ended::Load(..) | Ended::Hold);
@@ -49,7 +49,7 @@ impl Pipeline {
             Ended::Hold => {
                 // Outside CLIENT PAUSE, a blocked BLPOP would tell other clients that its keys are empty.
                 if self.worker.node.admission().is_paused() {
-                    handle.blocked.store(true, Ordering::Relaxed);
+                    handle.set_blocked(true);
                 }
                 handle.is_delayed.store(true, Ordering::Relaxed);
                 self.hold(session, socket).await;
@@ -75,7 +75,7 @@ impl Pipeline {
             }
             Ended::Wait(Wait::ClusterBackup(ask)) => {
                 self.read_at = None;
-                handle.blocked.store(true, Ordering::Relaxed);
+                handle.set_blocked(true);
                 let reply = crate::server::snapshot::reply(&self.worker, handle.id, ask);
                 let (reply, start) = (Box::pin(reply).await, self.output.len());
                 reply.write(&mut Reply::new(&mut self.output, session.protocol));
@@ -83,7 +83,7 @@ impl Pipeline {
             }
             Ended::Wait(wait) => {
                 handle.unblock.store(0, Ordering::Relaxed);
-                handle.blocked.store(true, Ordering::Relaxed);
+                handle.set_blocked(true);
                 let copies =
                     wait_command::copies(&mut Subrequests::new(self, session, socket), &wait).await;
                 let start = self.output.len();
@@ -107,7 +107,7 @@ impl Pipeline {
         if is_answered && !session.is_reported {
             phases::restart();
         }
-        handle.blocked.store(blocked, Ordering::Relaxed);
+        handle.set_blocked(blocked);
         handle.is_delayed.store(was_delayed, Ordering::Relaxed);
     }
 

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
@@ -168,7 +167,7 @@ impl Offer {
             return super::attempt(sub, argv).await;
         };
         let (node, client) = (&sub.worker.node, &call.client);
-        if self.sharing != Sharing::Never && !client.handle.blocked.load(Relaxed) {
+        if self.sharing != Sharing::Never && !client.handle.is_blocked() {
             let keys = client.keys.iter();
             let locks = keys.map(|key| lock_id(&node.keyspace, client.database, key));
             let guessed_writes = &node.observers.blocked.guessed_writes;
