@@ -12,8 +12,9 @@
 //! ```
 //!
 //! A union takes the maximum of each register. It is commutative, associative and idempotent, as replication requires
-//! ([`united`]). This module neither writes nor trusts the cached estimate.
+//! ([`united`]). A read changes no value here, so only a value that comes from Redis has a cached estimate.
 
+mod dense;
 mod sparse;
 
 /// The low bits of a hash select the register. The trailing zeros of the other bits determine its value.
@@ -34,6 +35,9 @@ const SPARSE: u8 = 1;
 
 /// The offset of the byte whose top bit marks the cached estimate as stale.
 const STALE: usize = HEADER - 1;
+
+/// How many registers have each value.
+type Histogram = [u32; 1 << REGISTER_BITS];
 
 /// Why a value is refused. The text is the whole error reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -115,16 +119,7 @@ impl HyperLogLog {
 
     fn raise_dense(&mut self, index: usize, value: u8) -> bool {
         let registers = self.bytes.get_mut(HEADER..).expect("a sketch has a header");
-        let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
-        let both = word(registers, byte);
-        if (both >> shift & 0x3f) as u8 >= value {
-            return false;
-        }
-        let changed = both & !(0x3f << shift) | u16::from(value) << shift;
-        for (to, from) in registers.iter_mut().skip(byte).zip(changed.to_le_bytes()) {
-            *to = from;
-        }
-        true
+        dense::raise(registers, index, value)
     }
 
     fn make_dense(&mut self) -> Result<(), SketchError> {
@@ -140,12 +135,9 @@ impl HyperLogLog {
     /// Replaces the contents with `registers`, in the dense form.
     fn write_dense(&mut self, registers: &Registers) {
         self.bytes.truncate(HEADER);
-        self.bytes.resize(DENSE_BYTES, 0);
+        dense::write(&registers.values, &mut self.bytes);
         if let Some(form) = self.bytes.get_mut(FORM) {
             *form = DENSE;
-        }
-        for (index, value) in registers.values.iter().enumerate() {
-            self.raise_dense(index, *value);
         }
     }
 
@@ -155,12 +147,6 @@ impl HyperLogLog {
             *byte |= 0x80;
         }
     }
-}
-
-/// The little-endian `u16` at offset `byte`.
-fn word(registers: &[u8], byte: usize) -> u16 {
-    let at = |byte: usize| registers.get(byte).copied().unwrap_or(0);
-    u16::from_le_bytes([at(byte), at(byte + 1)])
 }
 
 /// The registers of one `HyperLogLog`, or of the union of several.
@@ -188,34 +174,15 @@ impl Registers {
             return sparse::unite(packed, &mut self.values);
         }
         self.is_any_dense = true;
-        for (index, register) in self.values.iter_mut().enumerate() {
-            let (byte, shift) = (index * REGISTER_BITS / 8, index * REGISTER_BITS % 8);
-            let value = (word(packed, byte) >> shift & 0x3f) as u8;
-            *register = value.max(*register);
-        }
+        dense::unite(packed, &mut self.values);
         Ok(())
     }
 
-    /// How many distinct elements were added: Otmar Ertl's estimator, "New cardinality estimation
-    /// algorithms for `HyperLogLog` sketches" (2017), section 4.
+    /// How many distinct elements were added.
     pub fn estimate(&self) -> u64 {
-        /// 1 / (2 ln 2).
-        const ALPHA: f64 = 0.721_347_520_444_481_7;
-        let mut counts = [0_u32; 64];
-        for value in &self.values {
-            if let Some(count) = counts.get_mut(usize::from(*value)) {
-                *count += 1;
-            }
-        }
-        let of = |value: usize| f64::from(counts.get(value).copied().unwrap_or(0));
-        let all = REGISTERS as f64;
-        let mut sum = all * tau((all - of(GREATEST)) / all);
-        for value in (1..GREATEST).rev() {
-            sum += of(value);
-            sum *= 0.5;
-        }
-        sum += all * sigma(of(0) / all);
-        (ALPHA * all * all / sum).round() as u64
+        let mut packed = Vec::new();
+        dense::write(&self.values, &mut packed);
+        estimate_from(&dense::histogram(&packed))
     }
 
     /// Encodes the registers deterministically.
@@ -231,14 +198,45 @@ impl Registers {
     /// Writes the union into `onto`, which must be empty or one of the merged values.
     pub fn write(&self, onto: &mut HyperLogLog) -> Result<(), SketchError> {
         if self.is_any_dense {
-            onto.make_dense()?;
-        }
-        for (index, value) in self.values.iter().enumerate().filter(|one| *one.1 > 0) {
-            onto.raise(index, *value)?;
+            onto.write_dense(self);
+        } else {
+            // The bytes of the sparse form depend on the order of its changes.
+            for (index, value) in self.values.iter().enumerate().filter(|one| *one.1 > 0) {
+                onto.raise(index, *value)?;
+            }
         }
         onto.mark_stale();
         Ok(())
     }
+}
+
+/// How many distinct elements were added to an encoded `HyperLogLog`.
+pub fn estimate(value: &[u8]) -> Result<u64, SketchError> {
+    let form = form(value)?;
+    let (header, packed) = value.split_at(HEADER);
+    let cached = header.last_chunk().map(|it| u64::from_le_bytes(*it));
+    if let Some(cached) = cached.filter(|it| it >> 63 == 0) {
+        return Ok(cached);
+    }
+    Ok(estimate_from(&match form {
+        DENSE => dense::histogram(packed),
+        _ => sparse::histogram(packed)?,
+    }))
+}
+
+/// Otmar Ertl's estimator, "New cardinality estimation algorithms for `HyperLogLog` sketches" (2017), section 4.
+fn estimate_from(counts: &Histogram) -> u64 {
+    /// 1 / (2 ln 2).
+    const ALPHA: f64 = 0.721_347_520_444_481_7;
+    let of = |value: usize| f64::from(counts.get(value).copied().unwrap_or(0));
+    let all = REGISTERS as f64;
+    let mut sum = all * tau((all - of(GREATEST)) / all);
+    for value in (1..GREATEST).rev() {
+        sum += of(value);
+        sum *= 0.5;
+    }
+    sum += all * sigma(of(0) / all);
+    (ALPHA * all * all / sum).round() as u64
 }
 
 /// The correction for registers that are still zero.

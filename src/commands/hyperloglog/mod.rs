@@ -9,7 +9,7 @@ pub(super) use table::COMMANDS;
 
 use super::collection::looked_up;
 use super::{CommandError, Context, Flow, Outcome};
-use crate::datatypes::hyperloglog::{HyperLogLog, Registers};
+use crate::datatypes::hyperloglog::{self, HyperLogLog, Registers};
 use crate::engine::Deadline;
 use crate::engine::keyspace::write::patch::LongString;
 use crate::resp::Argv;
@@ -50,7 +50,14 @@ fn union(context: &mut Context<'_>, argv: Argv<'_>) -> Result<Registers, Command
 }
 
 fn pfcount(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
-    let estimate = union(context, argv)?.estimate();
+    let estimate = if argv.len() > 2 {
+        union(context, argv)?.estimate()
+    } else {
+        let shown = context.keys.get(argv.get(1).unwrap_or_default())?;
+        looked_up(context.stats, shown.is_some());
+        let estimate = shown.map_or(Ok(0), |it| hyperloglog::estimate(it.value));
+        estimate.map_err(text)?
+    };
     context.reply.integer(estimate as i64);
     Ok(Flow::Done)
 }

@@ -345,7 +345,9 @@ pub(super) fn zintercard(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if let Some((first, others)) = sources.split_first() {
         let mut from = 0;
         while from < first.len && count < limit {
-            let to = from.saturating_add(CARD_STEP).min(first.len);
+            // Steps begin with what the limit still needs, and double.
+            let step = (limit - count).max(from).min(CARD_STEP);
+            let to = (from + step).min(first.len);
             let mut found = first.gather(&mut context.keys, from..to)?;
             for other in others {
                 other.retain(&mut context.keys, &mut found, |_, score| score.is_some())?;

@@ -1,7 +1,7 @@
 //! The sparse form: a run-length encoding of the registers. The same registers have several encodings, depending on the
 //! order of updates. This code updates runs as Redis does, so the bytes are identical.
 
-use super::{HEADER, REGISTERS, SketchError};
+use super::{HEADER, Histogram, REGISTER_BITS, REGISTERS, SketchError};
 
 /// The longest run of zeros that one byte encodes.
 const SHORT_ZEROS: usize = 64;
@@ -23,6 +23,7 @@ struct Run {
     bytes: usize,
 }
 
+#[inline]
 fn run(packed: &[u8], at: usize) -> Option<Run> {
     let first = *packed.get(at)?;
     let low = usize::from(first & 0x3f);
@@ -63,22 +64,42 @@ pub(super) fn write(mut registers: &[u8], out: &mut Vec<u8>) -> bool {
     out.len() <= BYTES_MAX
 }
 
+/// Calls `take` with each run of registers that are not zero, and the index of its first. Returns the number of zeros.
+#[inline]
+fn visit(packed: &[u8], mut take: impl FnMut(usize, Run)) -> Result<usize, SketchError> {
+    let (mut at, mut index, mut zeros) = (0, 0, 0);
+    while at < packed.len() {
+        let run = run(packed, at).filter(|it| index + it.len <= REGISTERS);
+        let (run, first) = (run.ok_or(SketchError::Corrupt)?, index);
+        (at, index) = (at + run.bytes, index + run.len);
+        match run.value {
+            0 => zeros += run.len,
+            _ => take(first, run),
+        }
+    }
+    (index == REGISTERS)
+        .then_some(zeros)
+        .ok_or(SketchError::Corrupt)
+}
+
 /// Merges the runs into `registers`, keeping the maximum of each.
 pub(super) fn unite(packed: &[u8], registers: &mut [u8]) -> Result<(), SketchError> {
-    let (mut at, mut index) = (0, 0);
-    while at < packed.len() {
-        let run = run(packed, at).ok_or(SketchError::Corrupt)?;
-        let end = index + run.len;
-        let covered = registers.get_mut(index..end).ok_or(SketchError::Corrupt)?;
-        for register in covered {
+    let raise = |first, run: Run| {
+        for register in registers.iter_mut().skip(first).take(run.len) {
             *register = run.value.max(*register);
         }
-        (at, index) = (at + run.bytes, end);
-    }
-    if index != REGISTERS {
-        return Err(SketchError::Corrupt);
-    }
-    Ok(())
+    };
+    visit(packed, raise).map(drop)
+}
+
+pub(super) fn histogram(packed: &[u8]) -> Result<Histogram, SketchError> {
+    let mut counts = [0; 1 << REGISTER_BITS];
+    let zeros = visit(packed, |_, run| {
+        let count = counts.get_mut(usize::from(run.value));
+        *count.expect("a run's value has five bits") += run.len as u32;
+    })?;
+    counts[0] = zeros as u32;
+    Ok(counts)
 }
 
 pub(super) enum Raised {

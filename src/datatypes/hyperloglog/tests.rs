@@ -16,6 +16,7 @@ fn of(names: impl Iterator<Item = String>) -> HyperLogLog {
 fn estimate(sketch: &HyperLogLog) -> u64 {
     let mut registers = Registers::default();
     registers.unite(sketch.as_bytes()).expect("a valid value");
+    assert_eq!(super::estimate(sketch.as_bytes()), Ok(registers.estimate()));
     registers.estimate()
 }
 
@@ -50,6 +51,33 @@ fn bytes_and_estimates_match_redis() {
         assert_eq!((bytes.len(), checksum(bytes)), (*length, *sum), "{count}");
         assert_eq!(estimate(&sketch), *estimated, "{count}");
     }
+}
+
+#[test]
+fn an_estimate_that_redis_has_cached_counts_until_a_change() {
+    let mut sketch = of(["a".to_owned()].into_iter());
+    sketch.bytes[HEADER - 8..HEADER].copy_from_slice(&77_u64.to_le_bytes());
+    assert_eq!(sketch.add(b"a"), Ok(false));
+    assert_eq!(super::estimate(sketch.as_bytes()), Ok(77));
+    assert_eq!(sketch.add(b"b"), Ok(true));
+    assert_eq!(super::estimate(sketch.as_bytes()), Ok(2));
+}
+
+#[test]
+fn the_dense_form_holds_every_value_in_every_register_of_a_group() {
+    let values: Vec<u8> = (0..REGISTERS)
+        .map(|it| ((it + it / 64) % 64) as u8)
+        .collect();
+    let (mut written, mut raised) = (Vec::new(), vec![0; DENSE_BYTES - HEADER]);
+    dense::write(&values, &mut written);
+    for (index, value) in values.iter().enumerate() {
+        dense::raise(&mut raised, index, value / 2);
+        assert_eq!(dense::raise(&mut raised, index, *value), *value > 0);
+    }
+    let mut read = vec![0; REGISTERS];
+    dense::unite(&written, &mut read);
+    assert!(written == raised && read == values);
+    assert_eq!(dense::histogram(&written), [256; 64]);
 }
 
 #[test]
@@ -123,6 +151,7 @@ proptest! {
         if let Ok(mut sketch) = HyperLogLog::read(&bytes) {
             let _ = sketch.add(&element.to_le_bytes());
             let _ = Registers::default().unite(&bytes);
+            let _ = super::estimate(&bytes);
         }
     }
 }
