@@ -11,10 +11,6 @@ use crate::types::fetch_all;
 /// The longest string that is stored inline.
 const INLINE_MAX: usize = 22;
 
-/// The longest string that `unshared` stores without reference counts. Up to this length, a copy is cheap and the two
-/// counts would be a large overhead.
-const UNSHARED_MAX: usize = 256;
-
 /// An immutable byte string of three words.
 #[derive(Clone)]
 pub struct Brief(Form);
@@ -25,20 +21,9 @@ enum Form {
     Inline(u8, [u8; INLINE_MAX]),
     /// Shared between clones.
     Shared(Arc<[u8]>),
-    /// Copied by each clone.
-    Unshared(Box<[u8]>),
 }
 
 impl Brief {
-    /// Creates a string that is stored for long and cloned only briefly. It takes 16 bytes less, unless it is long.
-    pub fn unshared(bytes: &[u8]) -> Self {
-        if (INLINE_MAX + 1..=UNSHARED_MAX).contains(&bytes.len()) {
-            Self(Form::Unshared(bytes.into()))
-        } else {
-            bytes.into()
-        }
-    }
-
     /// Builds an inline string from the first `len` bytes of big-endian words. `len` must be at most 22, and the
     /// remaining bytes must be zero.
     #[inline]
@@ -62,7 +47,6 @@ impl Brief {
             Form::Inline(..) => 0,
             // Two reference counts precede the bytes.
             Form::Shared(bytes) => bytes.len() + 2 * size_of::<usize>(),
-            Form::Unshared(bytes) => bytes.len(),
         }
     }
 }
@@ -95,7 +79,6 @@ impl Deref for Brief {
         match &self.0 {
             Form::Inline(len, bytes) => bytes.split_at(usize::from(*len)).0,
             Form::Shared(bytes) => bytes,
-            Form::Unshared(bytes) => bytes,
         }
     }
 }
@@ -143,21 +126,6 @@ mod tests {
         }
         assert!(Brief::from(&b"b"[..]) > Brief::from(&long[..]));
         assert_eq!(Brief::default(), Brief::from(&b""[..]));
-    }
-
-    #[test]
-    fn an_unshared_string_has_the_same_bytes_in_less_memory() {
-        for (len, saved) in [
-            (INLINE_MAX, 0),
-            (INLINE_MAX + 1, 16),
-            (UNSHARED_MAX, 16),
-            (UNSHARED_MAX + 1, 0),
-        ] {
-            let bytes = vec![7; len];
-            let (shared, unshared) = (Brief::from(&*bytes), Brief::unshared(&bytes));
-            assert_eq!(unshared, shared);
-            assert_eq!(shared.apart_bytes() - unshared.apart_bytes(), saved);
-        }
     }
 
     #[test]

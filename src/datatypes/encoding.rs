@@ -1,5 +1,5 @@
 //! The encodings that Redis 7.2 uses with its default limits. Here they depend only on a value's current content. DUMP
-//! writes these encodings, and the same limits decide which collections this node packs.
+//! writes these encodings, and the same numbers of elements limit which collections this node packs.
 
 use crate::resp::number::parse_i64;
 
@@ -33,10 +33,10 @@ pub const PACKED_FIELDS_MAX: usize = 512;
 pub const PACKED_MEMBERS_MAX: usize = 128;
 
 /// `list-max-listpack-size` at its default of -2.
-pub const PACKED_LIST_BYTES_MAX: usize = 8 * 1024;
+const PACKED_LIST_BYTES_MAX: usize = 8 * 1024;
 
 /// `hash-max-listpack-value`, and `set-` and `zset-`.
-pub const PACKED_BYTES_MAX: usize = 64;
+const PACKED_BYTES_MAX: usize = 64;
 
 /// `set-max-intset-entries`.
 pub const INTEGERS_MAX: usize = 512;

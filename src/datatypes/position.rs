@@ -125,8 +125,9 @@ pub fn is_one(bytes: &[u8]) -> bool {
         && separator_at.and_then(|at| bytes.get(at)) == Some(&0)
 }
 
+/// Ends a position with its dot.
 #[inline]
-fn finished(mut digits: Position, dot: (u64, u64)) -> Position {
+pub fn finished(mut digits: Position, dot: (u64, u64)) -> Position {
     let (hlc, actor) = dot;
     let mut end = [0; SUFFIX_BYTES];
     let [_, dot @ ..] = &mut end;

@@ -127,9 +127,9 @@ fn shown(record: &Record, now: WallMs, actors: &ActorTable) -> String {
             let elements: Vec<_> = visible
                 .elements(kind, 0..visible.count(kind))
                 .filter(|it| {
-                    kind != Kind::Hash || !visible.field_ttls().is_expired(it.element(), now)
+                    kind != Kind::Hash || !visible.field_ttls().is_expired(it.member(), now)
                 })
-                .map(|it| (it.element(), it.value()))
+                .map(|it| (it.shared_name(), it.value()))
                 .collect();
             let expiry = collection.ttl().shown_deadline(now, table);
             format!("{kind:?} {elements:?} until {expiry:?}")
@@ -175,7 +175,7 @@ impl Replicas {
         let indexes: Vec<ActorIndex> = names.iter().map(|it| self.actors.intern(*it).0).collect();
         let renamed = |record: &Record| {
             ActorMap(&indexes)
-                .record(record)
+                .record(record.clone())
                 .expect("a node knows its records' actors")
         };
         for dead in collected {

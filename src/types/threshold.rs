@@ -89,6 +89,8 @@ thresholds! {
     // Storage
     PageKeys [2, 4, 16] "A page of the memtable splits."
     PackedListCells [1, 2, 4] "A list becomes a tree."
+    PackedBytes [32, 256] "A collection of any type becomes a tree."
+    LeafBytes [1, 64, 256] "A leaf of a collection's tree splits."
     PartialCells [2, 8, 129] "A collection on disk is loaded in part."
     LogGroupBytes [0, 256] "A group is logged in pieces."
     LogPieceBytes [32, 128] "Such a group takes another piece."

@@ -137,7 +137,7 @@ fn replicas_of_different_forms_converge() {
 }
 
 #[test]
-fn a_small_collection_takes_little_memory_until_it_grows() {
+fn a_collection_takes_little_memory_in_both_forms() {
     let mut bench = Bench::new();
     let usage = |bench: &mut Bench, key: &str| -> usize {
         let reply = bench.run(&format!("MEMORY USAGE {key}"));
@@ -153,7 +153,7 @@ fn a_small_collection_takes_little_memory_until_it_grows() {
         }
     }
     bench.check(&[("RPUSH l 1", ":129"), ("OBJECT ENCODING l", "quicklist")]);
-    assert!(usage(&mut bench, "l") > 10_000);
+    assert!((1_400..2_500).contains(&usage(&mut bench, "l")));
     bench.check(&[("RPOP l", "1"), ("OBJECT ENCODING l", "listpack")]);
     assert!(usage(&mut bench, "l") < 2_000);
 }

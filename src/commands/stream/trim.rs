@@ -12,7 +12,7 @@ use super::runs::drop_runs_before;
 use crate::datatypes::stream::Id;
 use crate::engine::Change;
 use crate::node::Node;
-use crate::record::stream::{Entry, Read, Stream, name};
+use crate::record::stream::{Entry, Read, Stream};
 
 /// Without LIMIT, an approximate trim removes at most this many entries, so that what it must load does not depend on
 /// the settings.
@@ -146,9 +146,7 @@ impl Trim {
         if removed.is_empty() {
             return Ok(removed);
         }
-        for entry in &removed {
-            change.remove(&name::entry(entry.key));
-        }
+        change.remove_entries(&removed);
         self.references
             .clear(change, removed.iter().map(|entry| entry.key.id))?;
         Ok(removed)

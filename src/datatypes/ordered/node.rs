@@ -1,41 +1,31 @@
 //! The nodes of an ordered set: how they are searched, split and joined.
 
-use super::Item;
+use super::Packing;
 use super::cow_box::CowBox;
-use super::leaf::{self, LEAF_MAX, Leaf};
-use super::search::Search;
+use super::leaf::{LEAF_BYTES, Leaf, Slot};
+use super::search::Spot;
 use super::separators::{Separator, Separators};
 
-/// The most children of an inner node. A million items need four levels.
-pub(super) const CHILDREN_MAX: usize = 64;
-
-/// A node that has shrunk below a quarter looks for a neighbour to join.
-const fn is_small(len: usize, max: usize) -> bool {
-    len < max / 4
-}
+/// The most children of an inner node. A million short items need four levels. The first write after a snapshot copies
+/// this many leaves.
+pub(super) const CHILDREN_MAX: usize = 32;
 
 /// A leaf with items, or an inner node.
 #[derive(Clone, Debug)]
-pub(super) enum Node<T> {
-    Leaf(Leaf<T>),
-    Inner(CowBox<Inner<T>>),
-}
-
-impl<T> Default for Node<T> {
-    fn default() -> Self {
-        Self::Leaf(Leaf::new())
-    }
+pub(super) enum Node<P: Packing> {
+    Leaf(Leaf<P>),
+    Inner(CowBox<Inner<P>>),
 }
 
 /// An inner node: children, with a separator between each pair.
 #[derive(Clone, Debug)]
-pub(super) struct Inner<T> {
-    pub(super) len: usize,
+pub(super) struct Inner<P: Packing> {
+    len: usize,
     pub(super) separators: Separators,
-    pub(super) children: Vec<Node<T>>,
+    pub(super) children: Vec<Node<P>>,
 }
 
-impl<T> Default for Inner<T> {
+impl<P: Packing> Default for Inner<P> {
     fn default() -> Self {
         Self {
             len: 0,
@@ -45,7 +35,9 @@ impl<T> Default for Inner<T> {
     }
 }
 
-impl<T: Clone> Node<T> {
+const ON_PATH: &str = "a path has the index of a child for each level";
+
+impl<P: Packing> Node<P> {
     /// Makes every inner node copy-on-write. All inner nodes below a shared one are shared already.
     pub(super) fn share(&mut self) {
         if let Self::Inner(inner) = self {
@@ -55,149 +47,71 @@ impl<T: Clone> Node<T> {
             inner.share();
         }
     }
-}
 
-fn separator<T: Item>(item: &T) -> Separator {
-    Separator {
-        prefix: item.prefix(),
-        name: item.shared_name(),
-    }
-}
-
-impl<T> Inner<T> {
-    /// The index of the child that holds `rank`, and the rank within that child. A rank past the end maps to the last
-    /// child. Searches from the nearer end.
-    pub(super) fn child_at(&self, mut rank: usize) -> Option<(usize, usize)> {
-        let mut children = self.children.iter().enumerate();
-        if rank < self.len / 2 {
-            return children.find_map(|(place, child)| {
-                let Some(left) = rank.checked_sub(child.len()) else {
-                    return Some((place, rank));
-                };
-                rank = left;
-                None
-            });
-        }
-        let mut before = self.len;
-        children.rev().find_map(|(place, child)| {
-            before -= child.len();
-            Some((place, rank.checked_sub(before)?))
-        })
-    }
-}
-
-impl<T> Node<T> {
     /// The number of items in the subtree.
+    #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Leaf(items) => items.len(),
+            Self::Leaf(leaf) => leaf.len(),
             Self::Inner(inner) => inner.len,
         }
     }
 
-    /// Whether the node should be merged with a neighbour.
-    fn is_small(&self) -> bool {
+    /// How full the node is, and its capacity.
+    fn fill(&self) -> (usize, usize) {
         match self {
-            Self::Leaf(items) => is_small(items.len(), LEAF_MAX),
-            Self::Inner(inner) => is_small(inner.children.len(), CHILDREN_MAX),
-        }
-    }
-}
-
-impl<T: Item> Node<T> {
-    /// Returns the leaf at the end of `path`, and adds `more` to the counts along the way.
-    #[inline]
-    pub(super) fn leaf_mut(&mut self, path: &[u8], more: usize) -> Option<&mut Leaf<T>> {
-        let (mut node, mut path) = (self, path.iter());
-        loop {
-            match node {
-                Self::Leaf(items) => return Some(items),
-                Self::Inner(inner) => {
-                    inner.len += more;
-                    node = inner.children.get_mut(usize::from(*path.next()?))?;
-                }
-            }
+            Self::Leaf(leaf) => (leaf.weight(), LEAF_BYTES),
+            Self::Inner(inner) => (inner.children.len(), CHILDREN_MAX),
         }
     }
 
-    /// Returns the last or first leaf, and counts one more item along the way. Returns `None` and changes nothing if
-    /// the leaf is full.
-    #[inline]
-    pub(super) fn end_with_room(&mut self, is_last: bool) -> Option<&mut Leaf<T>> {
-        let end = |children: &[Self]| if is_last { children.len() - 1 } else { 0 };
-        let mut looked = &*self;
-        while let Self::Inner(inner) = looked {
-            looked = inner.children.get(end(&inner.children))?;
-        }
-        if looked.len() == LEAF_MAX {
-            return None;
-        }
-        let mut node = self;
-        loop {
-            match node {
-                Self::Leaf(items) => return Some(items),
-                Self::Inner(inner) => {
-                    inner.len += 1;
-                    let at = end(&inner.children);
-                    node = inner.children.get_mut(at)?;
-                }
-            }
-        }
-    }
-
-    /// Inserts an item into the full leaf at the end of `path`. If this node splits, returns the separator and the new
-    /// right neighbour.
-    pub(super) fn split(&mut self, path: &[u8], at: usize, item: T) -> Option<(Separator, Self)> {
+    /// Puts an item into the leaf at the end of `path`. If this node splits, returns the separator and the new right
+    /// neighbour.
+    pub(super) fn put(
+        &mut self,
+        path: &[u8],
+        spot: &Spot,
+        item: P::Owned,
+        total: &mut usize,
+    ) -> Option<(Separator, Self)> {
         match self {
-            Self::Leaf(items) => {
-                let right = leaf::split(items, at, item);
-                Some((separator(right.front()?), Self::Leaf(right)))
+            Self::Leaf(leaf) => {
+                let right = leaf.put(spot.at, spot.is_edge, item, total)?;
+                let first = right.get(Slot::default()).expect("neither half is empty");
+                let (prefix, name) = (P::key(first).0, P::shared_name(first));
+                Some((Separator { prefix, name }, Self::Leaf(right)))
             }
             Self::Inner(inner) => {
-                let (child, path) = path.split_first()?;
-                let child = usize::from(*child);
-                inner.len += 1;
-                let (between, right) = inner.children.get_mut(child)?.split(path, at, item)?;
-                inner.adopt(child, between, right)
+                inner.len += usize::from(spot.at.is_err());
+                let (at, child, path) = inner.follow(path);
+                let (between, right) = child.put(path, spot, item, total)?;
+                inner.adopt(at, between, right)
             }
         }
     }
 
     /// Adds a new root above a root that has split.
     pub(super) fn grow(&mut self, separator: Separator, right: Self) {
-        let (left, mut separators) = (std::mem::take(self), Separators::default());
-        separators.insert(0, separator);
-        *self = Self::Inner(CowBox::new(Inner {
-            len: left.len() + right.len(),
-            separators,
-            children: vec![left, right],
-        }));
-    }
-
-    pub(super) fn remove(&mut self, mut target: Search<'_>) -> Option<T> {
-        match self {
-            Self::Leaf(items) => {
-                let at = target.find_in_leaf(items).ok()?;
-                leaf::take(items, at)
-            }
-            Self::Inner(inner) => {
-                let at = target.enter(&inner.separators);
-                let removed = inner.children.get_mut(at)?.remove(target)?;
-                inner.shrunk(at);
-                Some(removed)
-            }
+        let left = std::mem::replace(self, Self::Inner(CowBox::new(Inner::default())));
+        if let Self::Inner(root) = self {
+            root.len = left.len() + right.len();
+            root.separators.insert(0, separator);
+            root.children = vec![left, right];
         }
     }
 
-    /// Removes the item at `rank`.
-    pub(super) fn remove_at(&mut self, rank: usize) -> Option<T> {
+    /// Removes `count` items from the leaf at the end of `path`.
+    pub(super) fn remove(&mut self, path: &[u8], from: Slot, count: usize, total: &mut usize) {
         match self {
-            Self::Leaf(items) => leaf::take(items, rank),
+            Self::Leaf(leaf) => leaf.remove(from, count, total),
             Self::Inner(inner) => {
-                let (place, rank) = inner.child_at(rank)?;
-                let removed = inner.children.get_mut(place)?.remove_at(rank)?;
-                inner.shrunk(place);
-                Some(removed)
+                inner.len -= count;
+                let (at, child, path) = inner.follow(path);
+                child.remove(path, from, count, total);
+                let (fill, capacity) = child.fill();
+                if fill < capacity / 4 {
+                    inner.join_around(at, total);
+                }
             }
         }
     }
@@ -213,15 +127,64 @@ impl<T: Item> Node<T> {
     }
 }
 
-impl<T: Item> Inner<T> {
-    /// Inserts the right half of a child that has split. The result is as for [`Node::split`].
+impl<P: Packing> Inner<P> {
+    #[inline]
+    pub(super) fn child(&self, at: usize) -> &Node<P> {
+        let child = self.children.get(at);
+        child.expect("there is a child on either side of each separator")
+    }
+
+    /// The first step of a path: the child's index, the child, and the rest of the path.
+    #[inline]
+    fn follow<'p>(&mut self, path: &'p [u8]) -> (usize, &mut Node<P>, &'p [u8]) {
+        let (at, rest) = path.split_first().expect(ON_PATH);
+        let at = usize::from(*at);
+        (at, self.children.get_mut(at).expect(ON_PATH), rest)
+    }
+
+    /// The index of the child that holds `rank`, and the rank within that child. The rank behind all items maps to the
+    /// last child. Searches from the nearer end.
+    #[inline]
+    pub(super) fn child_at(&self, mut rank: usize) -> (usize, usize) {
+        let mut children = self.children.iter().enumerate();
+        let found = if 2 * rank < self.len {
+            children.find_map(|(place, child)| {
+                let Some(left) = rank.checked_sub(child.len()) else {
+                    return Some((place, rank));
+                };
+                rank = left;
+                None
+            })
+        } else {
+            let mut before = self.len;
+            children.rev().find_map(|(place, child)| {
+                before -= child.len();
+                Some((place, rank.checked_sub(before)?))
+            })
+        };
+        found.expect("the children have all items")
+    }
+
+    /// The number of items in the children before this one. Counts from the nearer end.
+    #[inline]
+    pub(super) fn items_before(&self, at: usize) -> usize {
+        let (before, rest) = self.children.split_at(at);
+        if before.len() < rest.len() {
+            before.iter().map(Node::len).sum()
+        } else {
+            self.len - rest.iter().map(Node::len).sum::<usize>()
+        }
+    }
+
+    /// Inserts the right half of a child that has split. The result is as for [`Node::put`].
     fn adopt(
         &mut self,
         at: usize,
         between: Separator,
-        right: Node<T>,
-    ) -> Option<(Separator, Node<T>)> {
+        right: Node<P>,
+    ) -> Option<(Separator, Node<P>)> {
         self.separators.insert(at, between);
+        self.children.reserve_exact(1);
         self.children.insert(at + 1, right);
         if self.children.len() <= CHILDREN_MAX {
             return None;
@@ -232,6 +195,7 @@ impl<T: Item> Inner<T> {
             _ => CHILDREN_MAX / 2,
         };
         let children = self.children.split_off(middle);
+        self.children.shrink_to_fit();
         let (between, separators) = self.separators.split(middle - 1);
         let right = Self {
             len: children.iter().map(Node::len).sum(),
@@ -242,50 +206,31 @@ impl<T: Item> Inner<T> {
         Some((between, Node::Inner(CowBox::new(right))))
     }
 
-    /// Updates the count and rebalances, after a child has lost an item.
-    fn shrunk(&mut self, at: usize) {
-        self.len -= 1;
-        if self.children.get(at).is_some_and(Node::is_small) {
-            self.join_around(at);
-        }
-    }
-
     /// Joins a small child with a neighbour if both fit into one; drops it when it is empty.
-    fn join_around(&mut self, at: usize) {
-        if self.children.get(at).is_some_and(|child| child.len() == 0) {
+    fn join_around(&mut self, at: usize, total: &mut usize) {
+        if self.child(at).len() == 0 {
             self.children.remove(at);
             if !self.separators.is_empty() {
                 self.separators.remove(at.saturating_sub(1));
             }
-            return;
-        }
-        for left in [at.wrapping_sub(1), at] {
-            if self.join(left) {
-                return;
-            }
+        } else if !self.join(at.wrapping_sub(1), total) {
+            self.join(at, total);
         }
     }
 
     /// Joins a child with its right neighbour, if they fit.
-    fn join(&mut self, left: usize) -> bool {
+    fn join(&mut self, left: usize, total: &mut usize) -> bool {
         let Some([one, other]) = self.children.get(left..left.wrapping_add(2)) else {
             return false;
         };
-        let fits = match (one, other) {
-            (Node::Leaf(a), Node::Leaf(b)) => a.len() + b.len() <= LEAF_MAX,
-            (Node::Inner(a), Node::Inner(b)) => a.children.len() + b.children.len() <= CHILDREN_MAX,
-            _ => false,
-        };
-        if !fits {
+        let (fill, capacity) = one.fill();
+        if fill + other.fill().0 > capacity {
             return false;
         }
         let right = self.children.remove(left + 1);
         let between = self.separators.remove(left);
         match (self.children.get_mut(left), right) {
-            (Some(Node::Leaf(items)), Node::Leaf(mut more)) => {
-                items.reserve_exact(more.len());
-                items.append(&mut more);
-            }
+            (Some(Node::Leaf(leaf)), Node::Leaf(more)) => leaf.join(more, total),
             (Some(Node::Inner(inner)), Node::Inner(mut more)) => {
                 inner.len += more.len;
                 inner
@@ -293,7 +238,7 @@ impl<T: Item> Inner<T> {
                     .join(between, std::mem::take(&mut more.separators));
                 inner.children.append(&mut more.children);
             }
-            _ => {}
+            _ => unreachable!("all leaves have the same depth"),
         }
         true
     }

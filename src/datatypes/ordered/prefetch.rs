@@ -1,22 +1,19 @@
 //! Batched prefetching. Descends towards several items together, one level at a time, and prefetches what the next step
 //! reads. The cache misses of all items then overlap.
 
-use std::ops::Range;
-
 use smallvec::SmallVec;
 
-use super::Item;
-use super::leaf::Leaf;
+use super::Packing;
 use super::node::Node;
 use super::search::Search;
-use crate::types::{fetch, fetch_all};
+use crate::types::fetch_all;
 
 /// See [`Ordered::prefetch`](super::Ordered::prefetch).
-pub(super) fn prefetch<T: Item>(
-    root: &Node<T>,
+pub(super) fn prefetch<'a, P: Packing>(
+    root: &'a Node<P>,
     prefixes: impl Iterator<Item = u64>,
     will_remove: bool,
-    mut found: impl FnMut(&T),
+    mut found: impl FnMut(P::Item<'a>),
 ) {
     let all = prefixes.map(|prefix| (Search::new(prefix, b""), root));
     let mut all: SmallVec<_, 32> = all.collect();
@@ -27,35 +24,34 @@ pub(super) fn prefetch<T: Item>(
         }
         for (target, node) in &mut all {
             if let Node::Inner(inner) = node {
-                let child = inner
-                    .children
-                    .get(target.enter_by_prefix(&inner.separators));
-                *node = child.unwrap_or(node);
-                fetch(*node);
+                // This is the last child that may have the prefix.
+                let at = inner.separators.with(target.prefix);
+                target.enter(&inner.separators, at);
+                *node = inner.child(at);
+                fetch_all(std::slice::from_ref(*node));
             }
         }
     }
-    let leaves = all.iter().filter_map(|(target, node)| match node {
-        Node::Leaf(items) => Some((target, items)),
+    let leaves = all.iter().filter_map(|&(target, node)| match node {
+        Node::Leaf(leaf) => Some((target.prefix, target.share(), leaf)),
         Node::Inner(_) => None,
     });
-    for (target, items) in leaves.clone() {
-        fetch_places(items, target.nearby(items.len()));
+    for (_, share, leaf) in leaves.clone() {
+        leaf.fetch_near(share);
     }
-    for (target, items) in leaves {
-        let place = target.by_prefix(items);
-        if let Some(item) = place.ok().and_then(|at| items.get(at)) {
+    for (wanted, share, leaf) in leaves {
+        let at = leaf.search(Some(share), |prefix, _| prefix.cmp(&wanted));
+        if let Some(item) = at.ok().and_then(|slot| leaf.get(slot)) {
             found(item);
         }
-        let (Ok(at) | Err(at)) = place;
-        if will_remove || place.is_err() {
-            let len = items.len();
-            fetch_places(items, if at < len / 2 { 0..at } else { at..len });
+        let (Ok(slot) | Err(slot)) = at;
+        if will_remove || at.is_err() {
+            leaf.fetch_behind(slot);
         }
     }
 }
 
-fn fetch_inner<T>(all: &[(Search<'_>, &Node<T>)]) {
+fn fetch_inner<P: Packing>(all: &[(Search<'_>, &Node<P>)]) {
     let inner = all.iter().filter_map(|(_, node)| match node {
         Node::Inner(inner) => Some(&**inner),
         Node::Leaf(_) => None,
@@ -64,17 +60,4 @@ fn fetch_inner<T>(all: &[(Search<'_>, &Node<T>)]) {
         fetch_all(std::slice::from_ref(inner));
     }
     inner.for_each(|inner| inner.separators.fetch());
-}
-
-#[inline]
-fn fetch_places<T>(items: &Leaf<T>, places: Range<usize>) {
-    let (front, back) = items.as_slices();
-    let split = front.len();
-    let before = front.get(places.start..places.end.min(split));
-    let behind = back.get(places.start.saturating_sub(split)..places.end.saturating_sub(split));
-    for part in [before, behind].into_iter().flatten() {
-        if !part.is_empty() {
-            fetch_all(part);
-        }
-    }
 }

@@ -1,128 +1,63 @@
 //! Double-ended iteration over an ordered set.
 
-use smallvec::SmallVec;
+use super::Packing;
+use super::leaf::{Leaf, Slot};
+use super::node::Node;
+use super::search::Spot;
 
-use super::leaf::Leaf;
-use super::node::{Inner, Node};
-
-/// A position between two items, with the path from the root to its leaf.
+/// Items of a range of ranks. Each end descends from the root once for each leaf.
 #[derive(Clone, Debug)]
-struct Cursor<'a, T> {
-    path: SmallVec<(&'a Inner<T>, usize), 4>,
-    leaf: &'a Leaf<T>,
-    at: usize,
-}
-
-impl<'a, T> Cursor<'a, T> {
-    /// A cursor just before the item at `rank`.
-    fn seek(root: &'a Node<T>, mut rank: usize) -> Option<Self> {
-        let mut path = SmallVec::new();
-        let mut node = root;
-        loop {
-            match node {
-                Node::Leaf(items) => {
-                    return Some(Self {
-                        path,
-                        leaf: items,
-                        at: rank.min(items.len()),
-                    });
-                }
-                Node::Inner(inner) => {
-                    let (at, left) = inner.child_at(rank).unwrap_or_default();
-                    rank = left;
-                    path.push((&**inner, at));
-                    node = inner.children.get(at)?;
-                }
-            }
-        }
-    }
-
-    fn next(&mut self) -> Option<&'a T> {
-        if self.at == self.leaf.len() && !self.turn(true) {
-            return None;
-        }
-        let item = self.leaf.get(self.at);
-        self.at += 1;
-        item
-    }
-
-    fn previous(&mut self) -> Option<&'a T> {
-        if self.at == 0 && !self.turn(false) {
-            return None;
-        }
-        self.at -= 1;
-        self.leaf.get(self.at)
-    }
-
-    /// Moves to the next or previous leaf. Returns false if there is none.
-    fn turn(&mut self, forward: bool) -> bool {
-        while let Some((inner, at)) = self.path.pop() {
-            let next = if forward {
-                at.checked_add(1)
-            } else {
-                at.checked_sub(1)
-            };
-            let Some((next, mut node)) = next.and_then(|n| Some((n, inner.children.get(n)?)))
-            else {
-                continue;
-            };
-            self.path.push((inner, next));
-            loop {
-                match node {
-                    Node::Leaf(items) => {
-                        self.leaf = items;
-                        self.at = if forward { 0 } else { items.len() };
-                        return true;
-                    }
-                    Node::Inner(inner) => {
-                        let at = if forward { 0 } else { inner.children.len() - 1 };
-                        self.path.push((&**inner, at));
-                        match inner.children.get(at) {
-                            Some(child) => node = child,
-                            None => return false,
-                        }
-                    }
-                }
-            }
-        }
-        false
-    }
-}
-
-/// Items of a range of ranks.
-#[derive(Clone, Debug)]
-pub struct Range<'a, T> {
-    root: &'a Node<T>,
-    front: Option<Cursor<'a, T>>,
-    back: Option<Cursor<'a, T>>,
+pub struct Range<'a, P: Packing> {
+    root: Option<&'a Node<P>>,
+    /// The slot before the next item.
+    front: Option<(&'a Leaf<P>, Slot)>,
+    /// The slot behind the last item.
+    back: Option<(&'a Leaf<P>, Slot)>,
     from: usize,
     to: usize,
 }
 
-impl<'a, T> Range<'a, T> {
-    pub(super) fn new(root: &'a Node<T>, from: usize, to: usize) -> Self {
+impl<P: Packing> Default for Range<'_, P> {
+    fn default() -> Self {
         Self {
-            root,
+            root: None,
             front: None,
             back: None,
-            from,
-            to: to.max(from),
+            from: 0,
+            to: 0,
         }
     }
 }
 
-impl<'a, T> Iterator for Range<'a, T> {
-    type Item = &'a T;
+impl<'a, P: Packing> Range<'a, P> {
+    pub(super) fn new(root: &'a Node<P>, from: usize, to: usize) -> Self {
+        Self {
+            root: Some(root),
+            from,
+            to: to.max(from),
+            ..Self::default()
+        }
+    }
 
-    fn next(&mut self) -> Option<&'a T> {
+    #[inline(never)]
+    fn seek(&self, rank: usize) -> Option<(&'a Leaf<P>, Slot)> {
+        let (spot, leaf) = Spot::of_rank(self.root?, rank)?;
+        Some((leaf, spot.slot()))
+    }
+}
+
+impl<'a, P: Packing> Iterator for Range<'a, P> {
+    type Item = P::Item<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
         if self.from == self.to {
             return None;
         }
-        if self.front.is_none() {
-            self.front = Cursor::seek(self.root, self.from);
-        }
-        self.from += 1;
-        self.front.as_mut()?.next()
+        let here = self.front.filter(|(leaf, slot)| slot.index < leaf.len());
+        let (leaf, slot) = here.or_else(|| self.seek(self.from))?;
+        (self.front, self.from) = (Some((leaf, leaf.after(slot)?)), self.from + 1);
+        leaf.get(slot)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -130,17 +65,18 @@ impl<'a, T> Iterator for Range<'a, T> {
     }
 }
 
-impl<T> DoubleEndedIterator for Range<'_, T> {
+impl<P: Packing> DoubleEndedIterator for Range<'_, P> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         if self.from == self.to {
             return None;
         }
-        if self.back.is_none() {
-            self.back = Cursor::seek(self.root, self.to);
-        }
         self.to -= 1;
-        self.back.as_mut()?.previous()
+        let here = (self.back).and_then(|(leaf, slot)| Some((leaf, leaf.before(slot)?)));
+        let (leaf, slot) = here.or_else(|| self.seek(self.to))?;
+        self.back = Some((leaf, slot));
+        leaf.get(slot)
     }
 }
 
-impl<T> ExactSizeIterator for Range<'_, T> {}
+impl<P: Packing> ExactSizeIterator for Range<'_, P> {}

@@ -1,191 +1,133 @@
-//! Interpolation search. Most prefixes are uniformly distributed hashes, so a prefix predicts its index in a leaf. The
-//! search reads a few items around that index together. It thus waits for memory once per leaf, where a binary search
-//! would wait five times.
-
-use std::cmp::Ordering;
-use std::ops::Range;
+//! Finds where an item is or belongs. Most prefixes are uniformly distributed hashes, so a prefix predicts its position
+//! in a leaf. The search thus waits for memory once per leaf, where a binary search would wait five times.
 
 use smallvec::SmallVec;
 
-use super::Item;
-use super::leaf::{LEAF_MAX, Leaf};
+use super::Packing;
+use super::leaf::{Leaf, Slot, WHOLE};
 use super::node::Node;
 use super::separators::Separators;
-
-/// The number of items to read around the predicted index. They include the target about 80 % of the time.
-const NEAR: usize = 6;
-
-/// The number of items with equal prefixes to scan linearly before using binary search.
-const SHARED: usize = 4;
 
 /// The position of an item, or where to insert it.
 #[derive(Debug)]
 pub struct Spot {
     /// The child index at each level, from the root down.
     pub(super) path: SmallVec<u8, 8>,
-    /// The index in the leaf: `Ok` if the item exists, and `Err` for an insertion point.
-    pub(super) at: Result<usize, usize>,
-    /// The leaf is not full.
-    pub(super) has_room: bool,
+    /// `Ok` if the item exists, and `Err` for an insertion point.
+    pub(super) at: Result<Slot, Slot>,
+    /// An item inserted here precedes or follows all others.
+    pub(super) is_edge: bool,
 }
 
-/// A search target, with the prefix bounds of the subtree being searched.
+impl Spot {
+    /// The spot of the item at `rank`, and its leaf.
+    #[inline]
+    pub(super) fn of_rank<P: Packing>(root: &Node<P>, rank: usize) -> Option<(Self, &Leaf<P>)> {
+        (rank < root.len()).then(|| Self::before_rank(root, rank))
+    }
+
+    /// The insertion point behind all items, or before them.
+    #[inline]
+    pub(super) fn beyond<P: Packing>(root: &Node<P>, is_last: bool) -> Self {
+        let (spot, _) = Self::before_rank(root, if is_last { root.len() } else { 0 });
+        Self {
+            at: Err(spot.slot()),
+            is_edge: true,
+            ..spot
+        }
+    }
+
+    #[inline]
+    fn before_rank<P: Packing>(mut node: &Node<P>, mut rank: usize) -> (Self, &Leaf<P>) {
+        let mut path = SmallVec::new();
+        loop {
+            match node {
+                Node::Leaf(leaf) => {
+                    let (at, is_edge) = (Ok(leaf.slot(rank)), false);
+                    return (Self { path, at, is_edge }, leaf);
+                }
+                Node::Inner(inner) => {
+                    let (at, left) = inner.child_at(rank);
+                    path.push(at as u8);
+                    (node, rank) = (inner.child(at), left);
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn slot(&self) -> Slot {
+        let (Ok(slot) | Err(slot)) = self.at;
+        slot
+    }
+}
+
+/// A search target, with the prefix bounds of the subtree being searched. The first and the last subtree lack one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Search<'n> {
-    prefix: u64,
+    pub(super) prefix: u64,
     name: &'n [u8],
-    from: u64,
-    to: u64,
-    /// The target probably sorts first or last.
-    at_end: bool,
+    from: Option<u64>,
+    to: Option<u64>,
 }
 
 impl<'n> Search<'n> {
     /// Starts a search of an entire set.
+    #[inline]
     pub(super) fn new(prefix: u64, name: &'n [u8]) -> Self {
         Self {
             prefix,
             name,
-            from: 0,
-            to: u64::MAX,
-            at_end: false,
+            from: None,
+            to: None,
         }
     }
 
-    /// Starts a search that checks both ends first, for a push.
-    pub(super) fn at_end(prefix: u64, name: &'n [u8]) -> Self {
-        Self {
-            at_end: true,
-            ..Self::new(prefix, name)
-        }
-    }
-
-    /// Finds the target's position in the subtree of `node`.
-    pub(super) fn spot<T: Item>(mut self, mut node: &Node<T>) -> Spot {
+    /// Finds the target's position in the subtree of `node`, and its leaf.
+    pub(super) fn spot<P: Packing>(mut self, mut node: &Node<P>) -> (Spot, &Leaf<P>) {
         let mut path = SmallVec::new();
         loop {
             match node {
-                Node::Leaf(items) => {
-                    let (at, has_room) = (self.find_in_leaf(items), items.len() < LEAF_MAX);
-                    return Spot { path, at, has_room };
+                Node::Leaf(leaf) => {
+                    let (share, target) = (self.share(), (self.prefix, self.name));
+                    leaf.fetch_near(share);
+                    let at = leaf.search(Some(share), |prefix, name| (prefix, name).cmp(&target));
+                    let is_edge = at.is_err_and(|slot| {
+                        slot.index == 0 && self.from.is_none()
+                            || slot.index == leaf.len() && self.to.is_none()
+                    });
+                    return (Spot { path, at, is_edge }, leaf);
                 }
                 Node::Inner(inner) => {
-                    let at = self.enter(&inner.separators);
+                    let at = inner.separators.up_to(self.prefix, self.name);
+                    self.enter(&inner.separators, at);
                     path.push(at as u8);
-                    let child = inner.children.get(at);
-                    node = child.expect("there is a child on either side of each separator");
+                    node = inner.child(at);
                 }
             }
         }
     }
 
-    /// The indexes in a leaf that the search reads first.
+    /// Narrows the bounds to the child with this index.
     #[inline]
-    pub(super) fn nearby(&self, len: usize) -> Range<usize> {
-        let from = self.near(len);
-        from..len.min(from + NEAR)
+    pub(super) fn enter(&mut self, separators: &Separators, at: usize) {
+        self.from = separators.prefix(at.wrapping_sub(1)).or(self.from);
+        self.to = separators.prefix(at).or(self.to);
     }
 
-    /// Searches a leaf by prefix only.
+    /// Predicts the target's position in its leaf, as a fraction of [`WHOLE`], by linear interpolation. In the first and
+    /// the last of several leaves it is the outer end, because lists and streams change there.
     #[inline]
-    pub(super) fn by_prefix<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
-        match items.get(at) {
-            Some(item) if item.prefix() == self.prefix => Ok(at),
-            _ => Err(at),
-        }
-    }
-
-    /// Searches a leaf by prefix and name.
-    #[inline]
-    pub(super) fn find_in_leaf<T: Item>(&self, items: &Leaf<T>) -> Result<usize, usize> {
-        let at = self.first(items.len(), |at| items.get(at).map(Item::prefix));
-        match items.get(at).filter(|item| item.prefix() == self.prefix) {
-            Some(item) if item.name() == self.name => Ok(at),
-            Some(_) => self.by_name(items, at),
-            None => Err(at),
-        }
-    }
-
-    /// Continues a search by name, among the equal prefixes that start at `first`. These are usually few, and the rest
-    /// of the leaf is not cached.
-    #[inline(never)]
-    fn by_name<T: Item>(&self, items: &Leaf<T>, first: usize) -> Result<usize, usize> {
-        let order = |item: &T| (item.prefix(), item.name()).cmp(&(self.prefix, self.name));
-        for (at, item) in (first..).zip(items.range(first..)).take(SHARED) {
-            match order(item) {
-                Ordering::Less => {}
-                Ordering::Equal => return Ok(at),
-                Ordering::Greater => return Err(at),
-            }
-        }
-        items.binary_search_by(order)
-    }
-
-    /// Returns the index of the child that covers the target, and narrows the bounds to that child.
-    #[inline]
-    pub(super) fn enter(&mut self, separators: &Separators) -> usize {
-        self.enter_at(separators, separators.up_to(self.prefix, self.name))
-    }
-
-    /// Like [`Self::enter`], by prefix only. Chooses the last child that may have the prefix.
-    #[inline]
-    pub(super) fn enter_by_prefix(&mut self, separators: &Separators) -> usize {
-        self.enter_at(separators, separators.with(self.prefix))
-    }
-
-    #[inline]
-    fn enter_at(&mut self, separators: &Separators, at: usize) -> usize {
-        self.from = separators.prefix(at.wrapping_sub(1)).unwrap_or(self.from);
-        self.to = separators.prefix(at).unwrap_or(self.to);
-        at
-    }
-
-    /// The first index below `len` whose prefix is at least the target's, or `len`.
-    #[inline]
-    fn first(&self, len: usize, prefix: impl Fn(usize) -> Option<u64>) -> usize {
-        let is_before = |at: usize| prefix(at).is_some_and(|prefix| prefix < self.prefix);
-        if self.at_end {
-            if len > 0 && is_before(len - 1) {
-                return len;
-            }
-            if !is_before(0) {
-                return 0;
-            }
-        }
-        let from = self.near(len);
-        // Count instead of searching, so that no load depends on the previous one.
-        let before = (0..NEAR).filter(|near| is_before(from + near)).count();
-        let (mut low, mut high) = match before {
-            0 => (0, from),
-            all if all == NEAR => (from + NEAR, len),
-            some => return from + some,
+    pub(super) fn share(&self) -> usize {
+        let (from, to) = match (self.from, self.to) {
+            (None, None) => (0, u64::MAX),
+            (None, Some(_)) => return 0,
+            (Some(_), None) => return WHOLE - 1,
+            (Some(from), Some(to)) => (from, to),
         };
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if is_before(middle) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
-    }
-
-    /// The start of the window around the predicted index.
-    #[inline]
-    fn near(&self, len: usize) -> usize {
-        let from = self.guess(len).saturating_sub(NEAR / 2);
-        from.min(len.saturating_sub(NEAR))
-    }
-
-    /// Predicts the index by linear interpolation, using the top 32 bits of the bounds' range.
-    #[inline]
-    fn guess(&self, places: usize) -> usize {
-        let width = self.to.saturating_sub(self.from);
-        let before = self.prefix.saturating_sub(self.from).min(width);
+        let width = to.saturating_sub(from);
+        let before = self.prefix.saturating_sub(from).min(width);
         let shift = 32_u32.saturating_sub(width.leading_zeros());
-        let share = (before >> shift) * places as u64 / (width >> shift).max(1);
-        (share as usize).min(places.saturating_sub(1))
+        ((before >> shift) * WHOLE as u64 / ((width >> shift) + 1)) as usize
     }
 }

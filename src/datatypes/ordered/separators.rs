@@ -92,7 +92,10 @@ impl Separators {
             prefixes: self.prefixes.split_off(at + 1),
             names: self.names.split_off(at + 1),
         };
-        (self.remove(at), behind)
+        let between = self.remove(at);
+        self.prefixes.shrink_to_fit();
+        self.names.shrink_to_fit();
+        (between, behind)
     }
 
     /// The inverse of [`Self::split`].

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use crate::engine::keyspace::merge::{ActorMap, translated_record};
+use crate::engine::keyspace::merge::ActorMap;
 use crate::record::{self, Kind, Payload, Peek, Record, Simple};
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint};
@@ -18,7 +18,7 @@ use crate::version::{ActorTable, Dot, History, mint};
 const VERSION: u8 = 1;
 
 /// A parsed portable record.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Portable<'a> {
     pub actors: Vec<Actor>,
     /// The encoded record, whose actor indexes refer to `actors`.
@@ -35,18 +35,23 @@ pub enum NotPortable {
 
 /// Appends the portable form of a local record. Returns `None` if the record does not decode.
 pub fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<u8>) -> Option<()> {
-    out.push(VERSION);
     // A single version names one actor, so it needs no decoding and no table of indexes.
     if let Ok(Peek::Simple(simple)) = record::peek(record)
         && simple.counted.is_none()
     {
-        put_varint(out, 1);
+        out.extend_from_slice(&[VERSION, 1]);
         out.extend_from_slice(&actors.actor(simple.dot.actor)?.0.to_le_bytes());
         let dot = Dot::new(ActorIndex(0), simple.dot.hlc);
         record::encode_simple(&Simple { dot, ..simple }, out);
         return Some(());
     }
-    let named = actors_in(&record::decode(record).ok()?);
+    encode_decoded(record::decode(record).ok()?, actors, out)
+}
+
+/// Like [`encode`]. Returns `None` if the record names an unknown actor.
+pub fn encode_decoded(record: Record, actors: &ActorTable, out: &mut Vec<u8>) -> Option<()> {
+    let named = actors_in(&record);
+    out.push(VERSION);
     put_varint(out, named.len() as u64);
     // `places` maps each local index to the new one. Renumber in index order, so that lists sorted by actor stay
     // sorted.
@@ -55,7 +60,7 @@ pub fn encode(record: &[u8], actors: &ActorTable, out: &mut Vec<u8>) -> Option<(
         out.extend_from_slice(&actors.actor(*index)?.0.to_le_bytes());
         *places.get_mut(index.0 as usize)? = ActorIndex(place as u32);
     }
-    out.extend_from_slice(&translated_record(record, &places).ok()?);
+    record::encode(&ActorMap(&places).record(record).ok()?, out);
     Some(())
 }
 
@@ -83,9 +88,8 @@ pub fn split(bytes: &[u8]) -> Result<(Vec<Actor>, &[u8]), NotPortable> {
 
 /// Encodes a history without versions, which represents deleted versions or a floor.
 pub fn encode_bare_history(past: History, actors: &ActorTable) -> Option<Vec<u8>> {
-    let (mut bytes, mut out) = (Vec::new(), Vec::new());
-    record::encode(&Record::from_parts(past, Vec::new()), &mut bytes);
-    encode(&bytes, actors, &mut out)?;
+    let mut out = Vec::new();
+    encode_decoded(Record::from_parts(past, Vec::new()), actors, &mut out)?;
     Some(out)
 }
 
@@ -140,10 +144,10 @@ impl<'a> Portable<'a> {
     }
 
     /// The record with the indexes of `table`, to which its actors are added.
-    pub fn in_table(&self, table: &mut ActorTable) -> Result<Record, NotPortable> {
+    pub fn in_table(self, table: &mut ActorTable) -> Result<Record, NotPortable> {
         let indexes: Vec<ActorIndex> = self.actors.iter().map(|it| table.intern(*it).0).collect();
         ActorMap(&indexes)
-            .record(&self.decoded)
+            .record(self.decoded)
             .map_err(|_| NotPortable::Damaged)
     }
 

@@ -169,7 +169,7 @@ impl<'p> LedgerView<'p> {
         };
         let all = collection.into_iter();
         let all = all.flat_map(|hash| hash.elements(Kind::Hash, 0..hash.count(Kind::Hash)));
-        all.map(|one| Ok((codec::decode(one.element())?, one.value().bytes())))
+        all.map(|one| Ok((codec::decode(one.member())?, one.bytes())))
     }
 
     /// Whether an entry may lock any key of the partition, if no intent is exempt.

@@ -312,6 +312,7 @@ fn divisible_kind(collection: &Collection) -> Option<Kind> {
             && count == collection.len()
             && collection.has_elements_alone()
             && !collection.keeps_order(*kind)
+            && !collection.is_packed()
             && !collection.is_small()
     })
 }
@@ -351,5 +352,5 @@ fn encode_whole(keys: &mut Locked<'_>, name: &[u8]) -> Result<Text, CopyError> {
 pub fn decode(bytes: &[u8], intern: impl FnMut(Actor) -> Option<ActorIndex>) -> Option<Record> {
     let portable = Portable::parse(bytes).ok()?;
     let actors: Option<Vec<ActorIndex>> = portable.actors.iter().copied().map(intern).collect();
-    ActorMap(&actors?).record(&portable.decoded).ok()
+    ActorMap(&actors?).record(portable.decoded).ok()
 }

@@ -124,7 +124,7 @@ impl Elements {
                 self.rank += 1;
                 return Some(Cell {
                     kind,
-                    element: Bytes::copy_from_slice(element.element()),
+                    element: Bytes::copy_from_slice(&element.name()),
                     versions: element.versions(),
                 });
             }

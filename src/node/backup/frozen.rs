@@ -172,8 +172,9 @@ impl Frozen {
                     self.collection = Some((position.clone(), elements));
                 }
                 let mut bytes = Vec::new();
-                record::encode(&part, &mut bytes);
-                return Ok(piece(position, self.context.encode(&bytes)?, is_last));
+                portable::encode_decoded(part, &self.context.actors, &mut bytes)
+                    .ok_or(UNDECODABLE)?;
+                return Ok(piece(position, bytes, is_last));
             }
             space.refill(keyspace, self.id);
             // Writers stop saving images once the budget is exceeded, so the rest would not show one instant.

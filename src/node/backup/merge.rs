@@ -157,6 +157,7 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
     fn localize(&self, portable: &Portable<'_>) -> Result<Saved, String> {
         let mut actors = self.keys.keyspace.actors.lock().clone();
         let record = portable
+            .clone()
             .in_table(&mut actors)
             .map_err(|error| format!("ERR {error}"))?;
         let is_live = is_live(&record, self.keys.now, &actors);

@@ -110,10 +110,10 @@ impl<'n> Restorer<'n> {
             .change(key, kind)
             .map_err(|refusal| refusal.to_string())?;
         for element in elements {
-            let (name, value) = (element.element(), element.value());
+            let (name, value) = (&*element.name(), element.value());
             // Only a hash field can have a TTL of its own. One that has expired is left out.
             if kind != Kind::Hash {
-                change.put(name, value.clone());
+                change.put(name, value);
             } else if element.deadline().is_none_or(|at| at > now) {
                 change.put_expiring(name, value.bytes(), element.deadline());
             }

@@ -13,7 +13,7 @@ use crate::engine::keyspace::portable;
 use crate::engine::keyspace::portable::{NotPortable, Portable};
 use crate::protocol::snapshot::{Piece, Position};
 use crate::record::collection::is_single;
-use crate::record::{self, Cell, Kind, Record, Version, WriteKind};
+use crate::record::{Cell, Kind, Record, Version, WriteKind};
 use crate::types::{Hlc, WallMs};
 use crate::version::{ActorTable, Floor, History, Interval};
 
@@ -57,11 +57,11 @@ impl SavedKey {
         let mut history = History::default();
         let mut cells = Vec::new();
         for piece in records {
-            let (seen, more) = Portable::parse(&piece)?.in_table(&mut actors)?.into_parts();
+            let (seen, mut more) = Portable::parse(&piece)?.in_table(&mut actors)?.into_parts();
             history.join(&seen);
-            cells.extend(more);
+            cells.append(&mut more);
         }
-        encode(&Record::from_parts(history, cells), &actors)
+        encode(Record::from_parts(history, cells), &actors)
     }
 
     fn history(&self, actors: &mut ActorTable) -> Result<History, NotPortable> {
@@ -80,7 +80,7 @@ impl SavedKey {
         // The history goes into an extra piece without cells. A deleted key has no piece yet, and always gets one.
         if self.records.is_empty() || !self.history(&mut actors)?.includes(&past) {
             let past = Record::from_parts(past, Vec::new());
-            self.records.push(encode(&past, &actors)?.into());
+            self.records.push(encode(past, &actors)?.into());
         }
         Ok(())
     }
@@ -105,10 +105,9 @@ pub fn piece_digest(record: &[u8]) -> Result<(u64, bool), NotPortable> {
     Ok((digest, piece.decoded.has_value()))
 }
 
-fn encode(record: &Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> {
-    let (mut bytes, mut out) = (Vec::new(), Vec::new());
-    record::encode(record, &mut bytes);
-    portable::encode(&bytes, actors, &mut out).ok_or(NotPortable::Damaged)?;
+fn encode(record: Record, actors: &ActorTable) -> Result<Vec<u8>, NotPortable> {
+    let mut out = Vec::new();
+    portable::encode_decoded(record, actors, &mut out).ok_or(NotPortable::Damaged)?;
     Ok(out)
 }
 
@@ -209,7 +208,7 @@ impl SavedValue {
         });
         let kept = cells().filter(|cell| is_single(cell.kind)).chain(element);
         encode(
-            &record_of(self.record.history().clone(), kept.cloned().collect()),
+            record_of(self.record.history().clone(), kept.cloned().collect()),
             &self.actors,
         )
     }
@@ -242,7 +241,7 @@ impl SavedValue {
         }
         let slices = chunks(&cells, limit)
             .map(|cells| Record::from_parts(History::default(), cells.to_vec()));
-        slices.map(|slice| encode(&slice, &self.actors)).collect()
+        slices.map(|slice| encode(slice, &self.actors)).collect()
     }
 
     /// Splits the record into slices of about `limit` bytes that merge back into it. Each has the versions and the
@@ -268,12 +267,12 @@ impl SavedValue {
             let next_cell = periods.peek().and_then(|next| next.first());
             let end = next_cell.map_or(Hlc(u64::MAX), time_of);
             let period = history_between(&history, from, end);
-            slices.push(encode(&record_of(period, cells.to_vec()), &self.actors)?);
+            slices.push(encode(record_of(period, cells.to_vec()), &self.actors)?);
             from = end;
         }
         if !singletons.is_empty() {
             let last = Record::from_parts(singleton_dots, singletons);
-            slices.push(encode(&last, &self.actors)?);
+            slices.push(encode(last, &self.actors)?);
         }
         Ok(slices)
     }

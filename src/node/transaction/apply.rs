@@ -16,7 +16,7 @@ use crate::engine::transaction::select;
 use crate::engine::{BeforeWrite, Change, Deadline, Locked, Refusal};
 use crate::protocol::transaction::effect::{Effect, Operation, Text};
 use crate::record::Kind;
-use crate::record::collection::{Element, ElementValue};
+use crate::record::collection::{ElementRef, ElementValue};
 use crate::record::counter::IntentTag;
 use crate::types::Hlc;
 
@@ -126,8 +126,11 @@ pub(super) fn apply(
             to,
         } => {
             let mut change = keys.change(key, *kind)?;
-            let current = change.collection().element(*kind, name).map(Element::value);
-            let total = element_sum(*kind, current, from, to)?;
+            let current = change
+                .collection()
+                .element(*kind, name)
+                .map(ElementRef::value);
+            let total = element_sum(*kind, current.as_ref(), from, to)?;
             change.increment(name, &total, tag);
         }
         Operation::Expire { at, is_changed } => {
@@ -182,7 +185,7 @@ pub(super) fn put_with(
     let mut change = keys.change(key, kind)?;
     let is_there = |(name, value): &(Text, Text)| {
         let element = change.collection().element(kind, name);
-        element.is_some_and(|it| *it.value() == ElementValue::from_bytes(kind, value))
+        element.is_some_and(|it| it.value() == ElementValue::from_bytes(kind, value))
     };
     let is_same = matches!(kind, Kind::Set | Kind::SortedSet) && elements.iter().all(is_there);
     put(&mut change);
@@ -249,7 +252,7 @@ pub fn renew(keys: &mut Locked<'_>, effect: &Effect) -> Result<(), Refusal> {
             Err(refusal) => return Err(refusal),
         };
         let element = change.collection().element(kind, name);
-        if let Some(value) = element.map(|it| it.value().clone()) {
+        if let Some(value) = element.map(ElementRef::value) {
             change.put(name, value);
         }
     }

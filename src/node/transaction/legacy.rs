@@ -21,7 +21,7 @@ use crate::engine::{Change, Locked, Refusal};
 use crate::node::Node;
 use crate::protocol::transaction::Key;
 use crate::protocol::transaction::effect::{Operation, Text};
-use crate::record::collection::{Brief, Element, ElementValue};
+use crate::record::collection::{Brief, ElementRef, ElementValue};
 use crate::record::counter::IntentTag;
 use crate::record::{CodecError, Kind, Version, stream};
 use crate::types::injected::{Bug, is_injected};
@@ -214,7 +214,7 @@ impl LegacyApplier {
     }
 
     /// Whether this element was written after the prepare.
-    fn is_newer(&self, element: Option<&Element>) -> bool {
+    fn is_newer(&self, element: Option<ElementRef<'_>>) -> bool {
         let is_later = |version: &Version| self.is_intervening(version, version.stamp);
         element.is_some_and(|element| element.versions().iter().any(is_later))
     }
@@ -223,7 +223,7 @@ impl LegacyApplier {
 /// Merges a write to a stream's state with the stored state, as a concurrent write would be merged. `None`: there is
 /// nothing to merge.
 fn join_stream_state(change: &Change<'_, '_>, name: &[u8], value: &[u8]) -> Option<Brief> {
-    let current = change.collection().element(Kind::Stream, name)?.value();
+    let current = change.collection().element(Kind::Stream, name)?;
     stream::join(name, [current.bytes(), value].into_iter())
 }
 

@@ -251,7 +251,7 @@ impl Sender {
                     lacking.push(Lacking {
                         dot: *dot,
                         kind,
-                        name: name.clone(),
+                        name: name.into(),
                     });
                 }
             });

@@ -32,7 +32,7 @@ impl Collection {
                 .elements
                 .iter()
                 .filter(|element| element.has_siblings());
-            divided.map(|element| self.cell(part.kind, element.element()))
+            divided.map(|element| self.cell(part.kind, &element.name()))
         })
     }
 }

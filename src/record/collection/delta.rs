@@ -16,8 +16,11 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::memory::packed::Stamps;
+use super::memory::packed::leaf::Elements;
+use super::memory::part::sorted_by;
 use super::sync::puts::PutElement;
-use super::{Collection, Element, ElementValue, FILL_MIN, is_single};
+use super::{Collection, ElementRef, ElementValue, FILL_MIN, is_single};
 use crate::record::codec::{self, CodecError, general};
 use crate::record::merge::{Side, merge_versions};
 use crate::record::{Cell, Kind, Record, Version};
@@ -32,8 +35,8 @@ pub const FORMAT: u8 = 1;
 /// The first byte of a delta with counter state.
 const COUNTING: u8 = 2;
 
-/// About what a cell takes beside its name and value, including a score.
-const CELL_BYTES: usize = 24;
+/// About how much more a cell takes in a delta than in a leaf, which omits most of a position or an entry's name.
+const CELL_BYTES: usize = 32;
 
 /// The changes that a write makes to a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -188,20 +191,23 @@ pub fn encode_changed<'n>(
                 continue;
             }
             unpacked = item.map(|item| item.element(&collection.element_key));
-            unpacked.as_ref()
+            unpacked.as_ref().map(ElementRef::from)
         } else if is_single(kind) {
             None
         } else {
             collection.element(kind, name)
         };
-        if element.is_some_and(Element::is_counted)
+        if element.is_some_and(ElementRef::is_counted)
             && let Some(format) = out.get_mut(start)
         {
             *format = COUNTING;
         }
         match element {
             Some(element) => cell(kind, element, out),
-            None => versions_of(kind, name, &collection.versions(kind, name), out),
+            None if is_single(kind) => {
+                versions_of(kind, name, &collection.versions(kind, name), out);
+            }
+            None => cell_head(kind, name, 0, out),
         }
     }
 }
@@ -276,7 +282,9 @@ impl Collection {
             return codec::encode(&self.record(), out);
         };
         let is_counted = self.single.iter().any(Cell::is_counted)
-            || self.elements(kind, 0..usize::MAX).any(Element::is_counted);
+            || self
+                .elements(kind, 0..usize::MAX)
+                .any(ElementRef::is_counted);
         let format = if is_counted {
             codec::COUNTING
         } else {
@@ -300,57 +308,51 @@ fn all_cells(collection: &Collection, kind: Kind, single: &[Kind], out: &mut Vec
         }
     };
     singles(before, out);
-    // A large buffer that grows is copied.
-    let each = collection.elements(kind, 0..usize::MAX).map(Element::pair);
-    out.reserve(
-        each.map(|(name, value)| name.len() + value.len() + CELL_BYTES)
-            .sum(),
-    );
-    for element in by_name(collection, kind) {
-        cell(kind, element, out);
+    if let Some(part) = collection.part(kind) {
+        // A large buffer that grows is copied.
+        out.reserve(part.elements.bytes() + CELL_BYTES * part.elements.len());
+        if matches!(kind, Kind::List | Kind::Stream) {
+            part.elements.iter().for_each(|it| cell(kind, it, out));
+        } else {
+            by_name(&part.elements).for_each(|it| cell(kind, it, out));
+        }
     }
     singles(after, out);
 }
 
-/// The elements in the order of their names. The sort compares the eight bytes behind what all names have in common,
-/// and so seldom reads an element.
-fn by_name(collection: &Collection, kind: Kind) -> impl Iterator<Item = &Element> {
-    let all = || collection.elements(kind, 0..usize::MAX);
-    let first = all().next().map_or_default(Element::element);
-    let common = all().fold(first.len(), |common, element| {
-        let pairs = first.iter().zip(element.element()).take(common);
+/// Fields or members in the order of their names. The sort compares the eight bytes behind what all names have in
+/// common, and so seldom reads an element.
+fn by_name(all: &Elements) -> impl Iterator<Item = ElementRef<'_>> {
+    let first = all.first().map_or_default(ElementRef::member);
+    let common = all.iter().fold(first.len(), |common, element| {
+        let pairs = first.iter().zip(element.member()).take(common);
         pairs.take_while(|(one, other)| one == other).count()
     });
-    let sort_key = |element: &Element| {
-        let (rest, mut bytes) = (element.element().iter().skip(common), [0; 8]);
+    let sort_key = |element: ElementRef<'_>| {
+        let (rest, mut bytes) = (element.member().iter().skip(common), [0; 8]);
         bytes
             .iter_mut()
             .zip(rest)
             .for_each(|(to, from)| *to = *from);
         u64::from_be_bytes(bytes)
     };
-    let mut keyed: Vec<(u64, &Element)> = all().map(|it| (sort_key(it), it)).collect();
-    keyed.sort_unstable_by(|one, other| {
-        let by_name = || one.1.element().cmp(other.1.element());
-        one.0.cmp(&other.0).then_with(by_name)
-    });
-    keyed.into_iter().map(|(_, element)| element)
+    sorted_by(all, sort_key).into_iter().map(|(_, it)| it)
 }
 
-fn cell(kind: Kind, element: &Element, out: &mut Vec<u8>) {
-    if element.is_plain() {
-        element.value().with_bytes(|value| {
-            let put = PutElement {
-                name: element.element(),
-                dot: element.dot(),
-                created: element.created(),
-                value,
-            };
-            put.encode(kind, out);
-        });
-    } else {
-        versions_of(kind, element.element(), &element.versions(), out);
-    }
+fn cell(kind: Kind, element: ElementRef<'_>, out: &mut Vec<u8>) {
+    let name = &*element.name();
+    let Some(Stamps { dot, created }) = element.as_put() else {
+        return versions_of(kind, name, &element.versions(), out);
+    };
+    element.with_value(|value| {
+        let put = PutElement {
+            name,
+            dot,
+            created,
+            value,
+        };
+        put.encode(kind, out);
+    });
 }
 
 fn versions_of(kind: Kind, name: &[u8], versions: &[Version], out: &mut Vec<u8>) {

@@ -27,8 +27,7 @@ use super::loading::pending::{Counted, StreamExcerpt};
 use super::loading::ranks::Landmarks;
 use super::loading::reach::{Lack, Lacking};
 use super::stored::{Head, encode_versions};
-use super::{Changed, Collection, Element, ElementKey, ElementValue, Mark, Span, is_single};
-use crate::datatypes::ordered::Item as _;
+use super::{Changed, Collection, ElementKey, ElementRef, ElementValue, Mark, Span, is_single};
 use crate::datatypes::position;
 use crate::record::collection::views::{Excerpts, Loading};
 use crate::record::stream::{Stream, UnloadedAssignments};
@@ -181,10 +180,10 @@ impl Excerpts<'_> {
         let ranks = |places| self.0.ranges().ranks(kind, places);
         let last = last_of(ranks(lacking.places(None)), lacking.is_back, lacking.cells);
         let last = last.and_then(|rank| self.0.element_at(kind, rank));
-        let places = lacking.places(last.map(Element::prefix));
+        let places = lacking.places(last.map(ElementRef::prefix));
         let (from, to) = counted.limit(lacking, places);
         for element in self.0.elements(kind, ranks((from, to))) {
-            put_element(out, element.element(), Some(element));
+            put_element(out, &element.name(), Some(element));
         }
         out.push(PLACES);
         out.extend([from, to].into_iter().flat_map(u64::to_le_bytes));
@@ -224,7 +223,7 @@ impl Excerpts<'_> {
                 Kind::Stream,
                 self.0.split_stream().pending_between(&from, &to),
             ) {
-                put_element(out, element.element(), Some(element));
+                put_element(out, &element.name(), Some(element));
             }
             out.push(MARKS);
             from.encode(out);
@@ -348,10 +347,10 @@ pub fn decode_excerpt(
 /// Takes and encodes the changes to a collection that was built from an excerpt.
 pub fn take_changes(collection: &mut Collection) -> Option<Vec<u8>> {
     let mut out = [&BEGINNING[..], &[collection.kinds().next()? as u8]].concat();
-    for changed in collection.unflushed().take_cells() {
+    for changed in collection.unflushed().take_cells().flatten() {
         match &changed {
             Changed::Here(_, element) => {
-                put_element(&mut out, element.element(), Some(element));
+                put_element(&mut out, element.name(), Some(element.into()));
             }
             Changed::Gone(_, _, name) => put_element(&mut out, name, None),
         }
@@ -403,15 +402,15 @@ fn begin(bytes: &[u8]) -> Result<(Kind, Reader<'_>), CodecError> {
     Ok((take_kind(&mut reader)?, reader))
 }
 
-fn put_element(out: &mut Vec<u8>, name: &[u8], element: Option<&Element>) {
-    let deadline = element.and_then(Element::deadline);
+fn put_element(out: &mut Vec<u8>, name: &[u8], element: Option<ElementRef<'_>>) {
+    let deadline = element.and_then(ElementRef::deadline);
     out.push(element.map_or(NAME, |_| deadline.map_or(ELEMENT, |_| EXPIRING)));
     put_bytes(out, name);
     if let Some(at) = deadline {
         put_varint(out, at.0);
     }
     if let Some(element) = element {
-        element.value().with_bytes(|value| put_bytes(out, value));
+        element.with_value(|value| put_bytes(out, value));
     }
 }
 

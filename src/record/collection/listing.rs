@@ -4,8 +4,7 @@
 use std::ops::Range;
 
 use super::memory::packed::{Item, Packed};
-use super::{Brief, Collection, Element, score_prefix};
-use crate::datatypes::ordered::Item as _;
+use super::{Brief, Collection, ElementRef, score_prefix};
 use crate::record::Kind;
 use crate::record::collection::views::FieldTtls;
 use crate::types::WallMs;
@@ -24,7 +23,7 @@ impl Collection {
     pub fn value(&self, kind: Kind, name: &[u8]) -> Option<&[u8]> {
         match self.packed(kind) {
             Some(packed) => Some(packed.find(name)?.value),
-            None => Some(self.element(kind, name)?.value().bytes()),
+            None => Some(self.element(kind, name)?.bytes()),
         }
     }
 
@@ -33,7 +32,7 @@ impl Collection {
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self.packed(Kind::SortedSet) {
             Some(packed) => Some(packed.find(member)?.score()),
-            None => Some(self.element(Kind::SortedSet, member)?.value().score()),
+            None => Some(self.element(Kind::SortedSet, member)?.score()),
         }
     }
 
@@ -45,17 +44,17 @@ impl Collection {
             return collected(packed, all, |item| (item.name, item.value));
         }
         let Some(part) = self.part(kind).filter(|_| self.keeps_order(kind)) else {
-            return Either::Tree(self.elements(kind, all).map(Element::pair));
+            return Either::Tree(self.elements(kind, all).map(ElementRef::pair));
         };
-        let pairs: Vec<_> = part.by_creation().into_iter().map(Element::pair).collect();
-        Either::Collected(pairs.into_iter())
+        let pairs = part.in_small_order().into_iter().map(ElementRef::pair);
+        Either::Collected(pairs.collect::<Vec<_>>().into_iter())
     }
 
     /// The members of a set that have these ranks by hash.
     pub fn members(&self, ranks: Range<usize>) -> impl Listing<Item = &[u8]> {
         match self.packed(Kind::Set) {
             Some(packed) => collected(packed, ranks, |item| item.name),
-            None => Either::Tree(self.elements(Kind::Set, ranks).map(Element::element)),
+            None => Either::Tree(self.elements(Kind::Set, ranks).map(ElementRef::member)),
         }
     }
 
@@ -65,7 +64,7 @@ impl Collection {
             return collected(packed, ranks, |item| item.value);
         }
         let elements = self.elements(Kind::List, ranks);
-        Either::Tree(elements.map(|element| element.value().bytes()))
+        Either::Tree(elements.map(ElementRef::bytes))
     }
 
     /// The members of a sorted set that have these ranks by score, with their scores.
@@ -81,7 +80,8 @@ impl Collection {
     pub fn bytes_at(&self, kind: Kind, rank: usize) -> Option<&[u8]> {
         let (name, value) = match self.packed(kind) {
             Some(packed) => packed.iter().nth(rank).map(|one| (one.name, one.value))?,
-            None => self.element_at(kind, rank)?.pair(),
+            None if kind == Kind::Set => return Some(self.element_at(kind, rank)?.member()),
+            None => return Some(self.element_at(kind, rank)?.bytes()),
         };
         Some(if kind == Kind::Set { name } else { value })
     }
@@ -93,13 +93,8 @@ impl Collection {
             let position = packed.iter().nth(rank)?.full_name();
             return Some((self.prefix(Kind::List, &position), (*position).into()));
         }
-        let elements = &self.part(Kind::List)?.elements;
-        let element = match rank {
-            0 => elements.first(),
-            _ if rank + 1 == elements.len() => elements.last(),
-            _ => elements.at(rank),
-        }?;
-        Some((element.prefix(), element.shared_name()))
+        let (place, position) = self.element_at(Kind::List, rank)?.key();
+        Some((place, (*position).into()))
     }
 
     /// Like [`Self::position_at`], for the first or last element in memory.
@@ -115,7 +110,8 @@ impl Collection {
             let before = |item: &Item<'_>| before(score_prefix(item.score()), item.name);
             return packed.partition_point(before).0;
         }
-        self.scores().map_or(0, |scores| scores.rank_where(before))
+        let part = self.part(Kind::SortedSet);
+        part.map_or(0, |part| part.scores.rank_where(before))
     }
 }
 

@@ -4,7 +4,7 @@
 //! - A *part* holds the cells of one kind, ordered by a 64-bit *place* (or *prefix*): the hash of a field or member, or
 //!   the start of a list position. A sorted set also has a score index. A kind that has only one cell (the expiry time,
 //!   or a concurrently written string or `HyperLogLog`) is stored separately, as a *singleton* [`Cell`].
-//! - A small collection has its elements packed into one byte string instead (`form`).
+//! - A part is a tree whose leaves are byte strings of packed elements. A small collection is one such string (`form`).
 //! - An element shows the `lww` winner of its cell, and keeps the other siblings.
 //! - Loading, expiry, merging and the other jobs each borrow the collection through one of its [`views`].
 //!
@@ -49,6 +49,7 @@ use memory::digest::Digest;
 pub use memory::element::Element;
 pub use memory::element::prefix as place_of;
 use memory::form::Small;
+pub use memory::packed::leaf::ElementRef;
 pub use memory::packed::local_put::{LocalPut, PutEffect};
 pub use memory::packed::record::{
     Summary, deadline as packed_deadline, digest as packed_digest,
@@ -65,7 +66,7 @@ pub use sync::range::Places;
 pub use write::change::Stood;
 pub use write::counter::RunRules;
 use write::dirty::Notes;
-pub use write::dirty::{Changed, Unkept};
+pub use write::dirty::{Changed, Changes, Unkept};
 pub use write::fill::{FILL_MIN, Fill};
 
 /// The cluster-wide key of the hash function that orders elements.
@@ -90,7 +91,7 @@ pub struct Collection {
     single: Vec<Cell>,
     digest: Digest,
     element_key: ElementKey,
-    /// Logical bytes, without packed elements.
+    /// Logical bytes, without the elements and their indexes.
     bytes: usize,
     notes: Notes,
     /// The state of a sorted set's score index on disk.
@@ -238,9 +239,11 @@ impl Collection {
         self.generation
     }
 
-    /// Logical bytes.
+    /// Logical bytes, without the elements of a small collection.
+    #[inline]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        let deadlines = self.field_index.as_deref().map_or(0, FieldIndex::bytes);
+        self.bytes + deadlines + self.parts.iter().map(|part| part.bytes()).sum::<usize>()
     }
 
     /// Whether any cell has a value, even an expired one. The key is counted until that value is dropped.
@@ -319,7 +322,7 @@ impl Collection {
     }
 
     /// The element of this name.
-    pub fn element(&self, kind: Kind, name: &[u8]) -> Option<&Element> {
+    pub fn element(&self, kind: Kind, name: &[u8]) -> Option<ElementRef<'_>> {
         let part = self.part(kind)?;
         part.elements.get(self.prefix(kind, name), name)
     }
@@ -331,10 +334,8 @@ impl Collection {
             return found.map_or_default(|cell| cell.versions.clone());
         }
         let versions = match self.packed(kind) {
-            Some(packed) => packed
-                .find(name)
-                .map(|item| item.element(&self.element_key).versions()),
-            None => self.element(kind, name).map(Element::versions),
+            Some(packed) => packed.find(name).map(|item| item.versions()),
+            None => self.element(kind, name).map(ElementRef::versions),
         };
         versions.unwrap_or_default()
     }
@@ -359,7 +360,7 @@ impl Collection {
         let prefix = self.prefix(kind, name);
         match Element::from_versions(kind, prefix, name, versions, actors) {
             Some(element) => {
-                self.place(kind, false, element, |_| {});
+                self.place(kind, element, |_| {});
             }
             None => {
                 self.take(kind, name, |_| {});

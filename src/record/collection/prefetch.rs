@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Collection, ElementValue, score_prefix};
+use super::{Collection, score_prefix};
 use crate::record::Kind;
 
 impl Collection {
@@ -28,13 +28,8 @@ impl Collection {
         let is_scored = !scores.is_empty();
         let names = names.map(|name| self.prefix(kind, name));
         part.elements.prefetch(names, false, |element| {
-            element.shared().fetch();
-            match element.value() {
-                ElementValue::Bytes(bytes) => bytes.fetch(),
-                ElementValue::Score(score) => {
-                    scores.extend(is_scored.then(|| score_prefix(*score)));
-                }
-            }
+            element.fetch();
+            scores.extend(is_scored.then(|| score_prefix(element.score())));
         });
         part.scores.prefetch(scores.into_iter(), true, |_| {});
     }

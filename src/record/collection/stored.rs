@@ -27,7 +27,7 @@ use super::memory::order::encode_created;
 use super::memory::packed::Packed;
 use super::memory::packed::record::Opened;
 use super::memory::singleton::{decode_single, encode_single};
-use super::{Collection, Element, ElementKey, Index, Unkept};
+use super::{Collection, Element, ElementKey, ElementRef, Index, Unkept};
 use crate::record::codec::{CodecError, PACKED, general};
 use crate::record::collection::views::Loading;
 use crate::record::{Cell, Kind, Version};
@@ -339,7 +339,7 @@ impl Collection {
         let parts = self.trees().iter().flat_map(|part| part.elements.iter());
         let single = self.single.iter().flat_map(|cell| &cell.versions);
         parts
-            .flat_map(Element::dots)
+            .flat_map(ElementRef::dots)
             .chain(single.map(|version| version.dot))
     }
 

@@ -4,6 +4,7 @@
 mod excerpts;
 mod field_expiry;
 mod incremental_delete;
+mod leaves;
 mod overwrites;
 mod packed;
 mod scores;
@@ -81,8 +82,9 @@ fn element(collection: &Collection, kind: Kind, hlc: u64, actor: u32, rng: &mut 
     }
     let count = collection.count(kind) as u64;
     let rank = rng.below(count + 1) as usize;
-    let at = |rank| collection.element_at(kind, rank).map(Element::element);
+    let at = |rank| collection.element_at(kind, rank).map(ElementRef::name);
     let (left, right) = (rank.checked_sub(1).and_then(at), at(rank));
+    let (left, right) = (left.as_deref(), right.as_deref());
     if let (Some(there), true) = (right, count > 3 || rng.below(2) == 0) {
         return there.to_vec();
     }
@@ -211,8 +213,8 @@ impl Run {
     ) {
         let mint = self.mint(at);
         let collection = &mut self.replicas[at].collection;
-        let before = collection.element(kind, name).map(Element::value);
-        let to = match (kind, before) {
+        let before = collection.element(kind, name).map(ElementRef::value);
+        let to = match (kind, before.as_ref()) {
             (Kind::SortedSet, before) => {
                 let by = rng.below(7) as f64 / 2.0;
                 ElementValue::Score(before.map_or(0.0, ElementValue::score) + by)
@@ -241,8 +243,8 @@ impl Run {
         done.superseded.extend(gone.map(|old| old.dot));
         done.minted.extend(after.iter().map(|version| version.dot));
         assert_eq!(
-            collection.element(kind, name).map(Element::value),
-            Some(&to)
+            collection.element(kind, name).map(ElementRef::value),
+            Some(to)
         );
     }
 
@@ -304,7 +306,7 @@ impl Run {
             }
         }
         let list = replica.collection.elements(Kind::List, 0..usize::MAX);
-        let list = list.map(Element::element);
+        let list = list.map(|it| it.name().to_vec());
         let cells = replica.record.cells().iter();
         let positions = cells.filter(|cell| cell.kind == Kind::List);
         if !list.eq(positions.map(|cell| cell.element.as_ref())) {
@@ -449,7 +451,7 @@ fn a_collection_is_restored_from_its_header_and_cells() {
     assert_eq!(decoded, collection.head());
     let counts = decoded.counts.to_vec();
     let mut cells = Vec::new();
-    for changed in collection.unflushed().take_cells() {
+    for changed in collection.unflushed().take_cells().flatten() {
         let cell = changed.stored();
         cells.push((cell.kind, cell.element.to_vec(), cell.bytes));
     }
@@ -536,7 +538,7 @@ fn both_encoders_give_the_same_delta_for_a_new_collection() {
     delta::encode_new(&collection, &history, Kind::SortedSet, &single, &mut new);
     let mut names: Vec<_> = collection
         .elements(Kind::SortedSet, 0..300)
-        .map(|element| (Kind::SortedSet, element.element()))
+        .map(|element| (Kind::SortedSet, element.member()))
         .collect();
     names.extend(single.map(|kind| (kind, &[][..])));
     names.sort_unstable();
@@ -609,7 +611,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
         .expect("the fixture decodes");
     let element = collection.element(Kind::Hash, b"f").expect("is there");
     assert_eq!(
-        (element.dot(), element.value().bytes()),
+        (element.dot(), element.bytes()),
         (Dot::new(ActorIndex(0), Hlc(9)), &b"v"[..])
     );
     let bytes = fixture(include_str!(
@@ -620,11 +622,14 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
         .restore(Kind::SortedSet, b"m", &bytes, &actors())
         .expect("the fixture decodes");
     let element = collection.element(Kind::SortedSet, b"m");
-    assert_eq!(element.map(Element::value), Some(&ElementValue::Score(2.5)));
+    assert_eq!(
+        element.map(ElementRef::value),
+        Some(ElementValue::Score(2.5))
+    );
     collection.set_cell(Kind::Hash, b"f", SmallVec::new(), &actors());
     collection.notes.unkept = Unkept::All;
     let again = collection.unflushed().take_cells();
-    let again = again.iter().filter_map(|changed| changed.stored().bytes);
+    let again = again.flatten().filter_map(|changed| changed.stored().bytes);
     assert_eq!(again.collect::<Vec<_>>(), [bytes]);
 }
 
@@ -681,6 +686,7 @@ fn adding_a_member_frees_its_absence_marker() {
     let head = Head::decode(&bytes).expect("the fixture decodes");
     let alone = head.into_partial(Floor::NONE, 1, KEY);
     let mut set = alone.expect("nothing is flushed");
+    let elements_before = set.part(Kind::Set).map_or(0, Part::bytes);
     let before = set.bytes();
     let member = (Kind::Set, &b"y"[..]);
     set.loading()
@@ -696,15 +702,8 @@ fn adding_a_member_frees_its_absence_marker() {
         Floor::default,
         |_| {},
     );
-    let element = set.element(Kind::Set, b"y").expect("it was put");
-    assert_eq!(set.bytes(), before + element.bytes());
+    let part = set.part(Kind::Set).expect("it was put");
+    assert_eq!(set.bytes() - part.bytes(), before - elements_before);
     assert!(set.take(Kind::Set, b"y", |_| {}).is_some());
     assert!(set.loaded().knows(Kind::Set, b"y") && set.bytes() > before);
-}
-
-/// The size matters because a node holds millions of elements.
-#[test]
-fn an_element_takes_eighty_bytes() {
-    assert_eq!(size_of::<Element>(), 80);
-    assert_eq!(size_of::<ElementValue>(), 24);
 }

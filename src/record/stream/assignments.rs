@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use super::name::{self, CONSUMER, GROUP, Name, PENDING};
 use super::{EntryKey, Group, Pending, Read, Stream};
 use crate::datatypes::stream::Id;
-use crate::record::collection::{Element, Lack, MARK_BYTES, Mark, Span};
+use crate::record::collection::{ElementRef, Lack, MARK_BYTES, Mark, Span};
 use crate::record::{CodecError, Kind};
 use crate::version::wire::codec::put_bytes;
 use crate::version::wire::{Reader, put_varint};
@@ -18,9 +18,10 @@ use crate::version::wire::{Reader, put_varint};
 pub const ASSIGNEE_PLACE: u64 = name::CONSUMER_PLACE;
 
 /// The assignee and the value of an element, if it is a pending entry.
-fn assignee_of(element: &Element) -> Option<(Name, Pending)> {
-    let group = name::group_of(PENDING, element.element())?;
-    let pending = Pending::decode(element.value().bytes());
+fn assignee_of(element: ElementRef<'_>) -> Option<(Name, Pending)> {
+    let name = element.name();
+    let group = name::group_of(PENDING, &name)?;
+    let pending = Pending::decode(element.bytes());
     let assignee = if pending.is_released() {
         name::group(group)
     } else {
@@ -48,21 +49,21 @@ struct Assignments {
 }
 
 impl Assignments {
-    fn add(&mut self, element: &Element) {
+    fn add(&mut self, element: ElementRef<'_>) {
         if let Some((assignee, pending)) = assignee_of(element) {
             if pending.is_released() {
                 self.last_turn = self.last_turn.max(pending.delivered_ms);
             }
-            let key = EntryKey::of(element.element());
+            let key = EntryKey::of(&element.name());
             self.keys.entry(assignee).or_default().insert(key);
         }
     }
 
-    fn remove(&mut self, element: &Element) {
+    fn remove(&mut self, element: ElementRef<'_>) {
         if let Some((assignee, _)) = assignee_of(element) {
             let keys = self.keys.get_mut(&assignee);
             let keys = keys.expect("the index has every pending entry");
-            keys.remove(&EntryKey::of(element.element()));
+            keys.remove(&EntryKey::of(&element.name()));
             if keys.is_empty() {
                 self.keys.remove(&assignee);
             }
@@ -76,19 +77,14 @@ pub struct AssignmentIndex(OnceLock<Box<Assignments>>);
 
 impl AssignmentIndex {
     #[inline]
-    pub(in crate::record) fn is_built(&mut self) -> bool {
-        self.0.get_mut().is_some()
-    }
-
-    #[inline]
-    pub(in crate::record) fn add(&mut self, element: &Element) {
+    pub(in crate::record) fn add(&mut self, element: ElementRef<'_>) {
         if let Some(built) = self.0.get_mut() {
             built.add(element);
         }
     }
 
     #[inline]
-    pub(in crate::record) fn remove(&mut self, element: &Element) {
+    pub(in crate::record) fn remove(&mut self, element: ElementRef<'_>) {
         if let Some(built) = self.0.get_mut() {
             built.remove(element);
         }
@@ -126,7 +122,7 @@ impl UnloadedAssignments {
     }
 
     /// The excerpt has received this element.
-    pub(in crate::record) fn learn(&mut self, element: &Element) {
+    pub(in crate::record) fn learn(&mut self, element: ElementRef<'_>) {
         if let Some(count) = assignee_of(element).and_then(|(it, _)| self.counts.get_mut(&it)) {
             *count = count.saturating_sub(1);
         }
@@ -203,12 +199,12 @@ impl<'c> Stream<'c> {
         for span in group.acknowledged.as_slice() {
             let first = name::pending(name, EntryKey::first(span.first));
             for element in self.starting(first, shared) {
-                let key = EntryKey::of(element.element());
+                let key = EntryKey::of(&element.name());
                 if key.id > span.last {
                     break;
                 }
                 if key.run == span.run && group.has_acknowledged(key) {
-                    stale.push((key, Pending::decode(element.value().bytes())));
+                    stale.push((key, Pending::decode(element.bytes())));
                 }
             }
         }
@@ -252,7 +248,7 @@ impl<'c> Stream<'c> {
         let ranks = self.rank(&name::within(PENDING, name))..self.rank(&behind);
         let keys = || {
             let stored = self.0.elements(Kind::Stream, ranks.clone());
-            stored.map(|it| EntryKey::of(it.element()))
+            stored.map(|it| EntryKey::of(&it.name()))
         };
         let counts = |key: &EntryKey| !group.has_acknowledged(*key);
         [keys().find(counts), keys().rfind(counts)].map(|key| Some(key?.id))

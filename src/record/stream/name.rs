@@ -121,6 +121,27 @@ pub fn entry(key: EntryKey) -> Name {
     key.append_to(Name::from(&[ENTRY]))
 }
 
+/// Splits the name of an entry into the first number of its ID, the second without leading zero bytes, and its run.
+#[inline]
+pub(in crate::record) fn split_entry(name: &[u8]) -> Option<(u64, &[u8], u64)> {
+    let key: &[u8; KEY_BYTES] = name.strip_prefix(&[ENTRY])?.try_into().ok()?;
+    let (ms, rest) = key.split_first_chunk()?;
+    let sequence: &[u8; 8] = rest.first_chunk()?;
+    let zeros = u64::from_be_bytes(*sequence).leading_zeros() as usize / 8;
+    Some((u64::from_be_bytes(*ms), sequence.get(zeros..)?, run_of(key)))
+}
+
+/// The inverse of [`split_entry`].
+#[inline]
+pub(in crate::record) fn join_entry(ms: u64, sequence: &[u8], run: u64) -> [u8; 1 + KEY_BYTES] {
+    let sequence = sequence.iter().fold(0, |all, it| all << 8 | u64::from(*it));
+    let mut name = [ENTRY; 1 + KEY_BYTES];
+    // The run goes first, because the ID overwrites its unused high bytes.
+    name[1 + KEY_BYTES - 8..].copy_from_slice(&run.to_be_bytes());
+    name[1..=16].copy_from_slice(&Id::new(ms, sequence).0.to_be_bytes());
+    name
+}
+
 /// Whether the element is a run or a group, whose value implies that certain other elements exist. A write gives it a
 /// later dot than those elements, so a replica that has it without them sees a gap in its causal history.
 pub fn is_summary(name: &[u8]) -> bool {

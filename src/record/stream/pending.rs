@@ -43,7 +43,7 @@ impl Stream<'_> {
         let within = name::within(PENDING, group);
         // Commands skip the entries that were acknowledged on another node, and so read further.
         let has_stale = self.0.elements(Kind::Stream, ranks).any(|it| {
-            it.element().starts_with(&within) && state.has_acknowledged(EntryKey::of(it.element()))
+            it.name().starts_with(&within) && state.has_acknowledged(EntryKey::of(&it.name()))
         });
         if has_stale {
             self.require_all_pending()

@@ -177,7 +177,7 @@ impl<'c> Producers<'c> {
         let found = self
             .0
             .starting(first, shared)
-            .filter_map(|it| numbers(it.element()));
+            .filter_map(|it| numbers(&it.name()));
         found
             .map(|[_, _, id]| Id(id))
             .find(|id| window.covers(*id, now_ms))
@@ -192,7 +192,7 @@ impl<'c> Producers<'c> {
     }
 
     fn at(self, rank: usize) -> Option<(Message, Id)> {
-        let [producer, id, name] = numbers(self.0.0.element_at(Kind::Stream, rank)?.element())?;
+        let [producer, id, name] = numbers(&self.0.0.element_at(Kind::Stream, rank)?.name())?;
         Some((Message { producer, name }, Id(id)))
     }
 

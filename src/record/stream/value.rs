@@ -75,7 +75,7 @@ impl Encoder {
     }
 
     fn finish(self) -> Brief {
-        Brief::unshared(&self.0)
+        (*self.0).into()
     }
 }
 

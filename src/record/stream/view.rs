@@ -8,10 +8,9 @@ use std::ops::Range;
 
 use super::name::{self, CONSUMER, EntryKey, GROUP, HEADER, PENDING, RUN};
 use super::value::{Consumer, Entry, Group, Header, Pending, Run};
-use crate::datatypes::ordered::Item as _;
 use crate::datatypes::stream::Id;
 use crate::record::collection::{
-    Element, ElementValue, LEAST_CELLS, Lack, Lacking, MOST_CELLS, STEP_BITS,
+    ElementRef, ElementValue, LEAST_CELLS, Lack, Lacking, MOST_CELLS, STEP_BITS,
 };
 use crate::record::{Collection, Kind};
 use crate::types::injected::{Bug, is_injected};
@@ -38,12 +37,12 @@ fn range(place: u64, is_back: bool, cells: usize) -> Lack {
     })
 }
 
-fn entry_of(element: &Element) -> Entry {
+fn entry_of(element: ElementRef<'_>) -> Entry {
     let value = match element.value() {
-        ElementValue::Bytes(bytes) => bytes.clone(),
+        ElementValue::Bytes(bytes) => bytes,
         ElementValue::Score(_) => (&[][..]).into(),
     };
-    let key = EntryKey::of(element.element());
+    let key = EntryKey::of(&element.name());
     Entry { key, value }
 }
 
@@ -94,22 +93,27 @@ impl<'c> Stream<'c> {
             .elements_before(KIND, |at, other| (at, other) < bound)
     }
 
+    /// The ranks of the loaded entries from `first` to `last`.
+    pub fn ranks(self, first: EntryKey, last: EntryKey) -> Range<usize> {
+        self.rank(&name::entry(first))..self.rank(&name::entry(last)) + 1
+    }
+
     /// Iterates from the name `first`, for as long as names share its first `shared` bytes.
     pub(super) fn starting(
         self,
         first: name::Name,
         shared: usize,
-    ) -> impl Iterator<Item = &'c Element> {
+    ) -> impl Iterator<Item = ElementRef<'c>> {
         let all = self.0.elements(KIND, self.rank(&first)..usize::MAX);
-        all.take_while(move |element| element.element().get(..shared) == first.get(..shared))
+        all.take_while(move |element| element.name().get(..shared) == first.get(..shared))
     }
 
-    pub(super) fn tagged(self, tag: u8) -> impl Iterator<Item = &'c Element> {
+    pub(super) fn tagged(self, tag: u8) -> impl Iterator<Item = ElementRef<'c>> {
         self.starting(name::Name::from(&[tag]), 1)
     }
 
     pub(super) fn value(self, name: &[u8]) -> Option<&'c [u8]> {
-        Some(self.0.element(KIND, name)?.value().bytes())
+        Some(self.0.element(KIND, name)?.bytes())
     }
 
     /// The stored header. Unlike `totals`, it excludes the last IDs and counts of the runs.
@@ -121,12 +125,7 @@ impl<'c> Stream<'c> {
     /// Each run with its number.
     pub fn runs(self) -> Read<impl Iterator<Item = (u64, Run)> + use<'c>> {
         self.require(RUN)?;
-        let run = |one: &Element| {
-            (
-                name::run_of(one.element()),
-                Run::decode(one.value().bytes()),
-            )
-        };
+        let run = |one: ElementRef<'_>| (name::run_of(&one.name()), Run::decode(one.bytes()));
         Ok(self.tagged(RUN).map(run))
     }
 
@@ -135,8 +134,8 @@ impl<'c> Stream<'c> {
         self.require(RUN)?;
         let mut totals = Header::default();
         for element in self.0.elements(KIND, 0..usize::MAX) {
-            let value = element.value().bytes();
-            match element.element().first() {
+            let value = element.bytes();
+            match element.name().first() {
                 Some(&HEADER) => totals = Header::decode(value),
                 Some(&RUN) => {
                     let run = Run::decode(value);
@@ -196,8 +195,8 @@ impl<'c> Stream<'c> {
         }
         let elements = self.0.elements(KIND, ranks);
         if is_injected(Bug::EntriesGoByLocalActor) {
-            let mut all: Vec<&Element> = elements.take(count).collect();
-            all.sort_by_key(|one| (EntryKey::of(one.element()).id, one.dot().actor));
+            let mut all: Vec<ElementRef<'_>> = elements.take(count).collect();
+            all.sort_by_key(|one| (EntryKey::of(&one.name()).id, one.dot().actor));
             return Ok(all.into_iter().map(entry_of).collect());
         }
         Ok(if is_back {
@@ -211,7 +210,7 @@ impl<'c> Stream<'c> {
     pub(super) fn entries_of(self, run: u64, ids: (Id, Id), count: usize) -> Read<Vec<Entry>> {
         let (ranks, gap) = self.loaded(ids.0, ids.1, false);
         let elements = self.0.elements(KIND, ranks.clone());
-        let of_run = elements.filter(|element| name::run_of(element.element()) == run);
+        let of_run = elements.filter(|element| name::run_of(&element.name()) == run);
         let entries: Vec<Entry> = of_run.take(count).map(entry_of).collect();
         match gap.filter(|_| entries.len() < count) {
             Some(place) => Err(range(place, false, 4 * ranks.len())),
@@ -280,12 +279,7 @@ impl<'c> Stream<'c> {
     pub fn groups(self) -> Read<Vec<(&'c [u8], Group)>> {
         self.require_others()?;
         self.require(GROUP)?;
-        let named = |one: &'c Element| {
-            (
-                one.element().split_at(1).1,
-                Group::decode(one.value().bytes()),
-            )
-        };
+        let named = |one: ElementRef<'c>| (one.member().split_at(1).1, Group::decode(one.bytes()));
         Ok(self.tagged(GROUP).map(named).collect())
     }
 
@@ -309,8 +303,8 @@ impl<'c> Stream<'c> {
         let shared = first.len();
         self.starting(first, shared).map(move |one| {
             (
-                one.element().split_at(shared).1,
-                Consumer::decode(one.value().bytes()),
+                one.member().split_at(shared).1,
+                Consumer::decode(one.bytes()),
             )
         })
     }
@@ -332,12 +326,7 @@ impl<'c> Stream<'c> {
         );
         let shared = name::within(PENDING, group).len();
         let all = self.starting(name::pending(group, EntryKey::first(first)), shared);
-        all.map(|one| {
-            (
-                EntryKey::of(one.element()),
-                Pending::decode(one.value().bytes()),
-            )
-        })
+        all.map(|one| (EntryKey::of(&one.name()), Pending::decode(one.bytes())))
     }
 
     /// The pending entries of a group, from an ID on.
@@ -356,7 +345,7 @@ impl<'c> Stream<'c> {
         let within = name::within(PENDING, group);
         let rank = self.rank(&name::pending(group, key));
         [rank.checked_sub(1), Some(rank)].map(|rank| {
-            let name = self.0.element_at(KIND, rank?)?.element();
+            let name = &*self.0.element_at(KIND, rank?)?.name();
             name.starts_with(&within).then(|| EntryKey::of(name))
         })
     }
@@ -367,7 +356,7 @@ impl<'c> Stream<'c> {
         let mut hasher = siphasher::sip::SipHasher13::new();
         let all = self.0.elements(KIND, 0..usize::MAX);
         for element in all.take_while(|one| one.prefix() <= name::place_of_tag(GROUP)) {
-            let (name, value) = (element.element(), element.value().bytes());
+            let (name, value) = element.pair();
             hasher.write(name);
             match name.first() {
                 Some(&GROUP) => hasher.write(&Group::decode(value).resets.to_le_bytes()),

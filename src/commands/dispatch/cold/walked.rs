@@ -53,7 +53,7 @@ pub(super) fn first_unwalked<'a>(
             .any_members(walked)?
             .0
             .elements(kind, 0..if is_all { all } else { far });
-        let members: Members = members.map(|member| member.element().into()).collect();
+        let members: Members = members.map(|member| member.member().into()).collect();
         let mut asked = sources.iter().copied().filter(|key| *key != walked);
         let cold = asked.find(|key| {
             keys.loads()

@@ -27,7 +27,7 @@ use crate::engine::keyspace::locked::views::Watermarks;
 use crate::engine::keyspace::partition::Space;
 use crate::engine::repair::gc::NodeFloors;
 use crate::record::collection::delta::Delta;
-use crate::record::collection::{Arrival, Element};
+use crate::record::collection::{Arrival, ElementRef};
 use crate::record::counter::RemovedCount;
 use crate::record::{self, Cell, CodecError, Collection, Kind, Record, Version};
 use crate::types::injected::{Bug, is_injected};
@@ -110,25 +110,33 @@ impl Selection {
         self.own.is_none_or(|(me, since)| actor != me || at < since)
     }
 
-    fn count_of(self, kind: Kind, element: &Element) -> Option<((Kind, Bytes), RemovedCount)> {
+    fn count_of(
+        self,
+        kind: Kind,
+        element: ElementRef<'_>,
+    ) -> Option<((Kind, Bytes), RemovedCount)> {
         let is_wanted = (element.is_counted() || self.complete_at > Hlc(0))
             && element.dots().any(|it| self.is_inherited(it.actor, it.hlc));
         is_wanted.then(|| {
             let mut count = RemovedCount::of(kind, &element.versions());
             count.complete_at = self.complete_at;
-            ((kind, Bytes::copy_from_slice(element.element())), count)
+            ((kind, Bytes::copy_from_slice(element.member())), count)
         })
     }
 
     /// The counters in memory that `is_removed` accepts. The time of a complete removal stands for all other elements.
-    fn counts_of(self, ours: &Collection, is_removed: impl Fn(Kind, &Element) -> bool) -> Counts {
+    fn counts_of(
+        self,
+        ours: &Collection,
+        is_removed: impl Fn(Kind, ElementRef<'_>) -> bool,
+    ) -> Counts {
         let mut writers = ours.clock().iter();
         if ours.count(Kind::Hash) + ours.count(Kind::SortedSet) == 0
             || !writers.any(|(actor, span)| self.is_inherited(actor, span.to))
         {
             return Counts::new();
         }
-        let removed = ours.counters().filter(|(kind, it)| is_removed(*kind, it));
+        let removed = ours.counters().filter(|(kind, it)| is_removed(*kind, *it));
         let removed = removed.filter_map(|(kind, it)| self.count_of(kind, it));
         let mut counts: Counts = removed.take(self.counters_max).collect();
         if self.complete_at > Hlc(0) {
@@ -182,7 +190,7 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
 
     /// Remembers a field or a member that a command has removed.
     #[inline]
-    pub fn note(mut self, kind: Kind, element: &Element) {
+    pub fn note(mut self, kind: Kind, element: ElementRef<'_>) {
         if let Some(selection) = self.select(removal_time) {
             self.remember(selection.count_of(kind, element).into_iter().collect());
         }
@@ -203,7 +211,7 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
         if let Some(selection) = self.select(|_| Hlc(0)) {
             let cells = record.cells();
             self.note_elements(selection, |kind, it| {
-                let order = |cell: &Cell| (cell.kind, &*cell.element).cmp(&(kind, it.element()));
+                let order = |cell: &Cell| (cell.kind, &*cell.element).cmp(&(kind, it.member()));
                 cells.binary_search_by(order).is_err()
                     && it.dots().all(|dot| record.history().covers(dot))
             });
@@ -256,7 +264,11 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
     }
 
     #[cold]
-    fn note_elements(self, selection: Selection, is_removed: impl Fn(Kind, &Element) -> bool) {
+    fn note_elements(
+        self,
+        selection: Selection,
+        is_removed: impl Fn(Kind, ElementRef<'_>) -> bool,
+    ) {
         let ours = self.locked.collection_at(self.place, self.key);
         let counts = ours.map(|it| selection.counts_of(&it, is_removed));
         self.remember(counts.unwrap_or_default());

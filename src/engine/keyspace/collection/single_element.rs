@@ -201,7 +201,7 @@ mod tests {
             } else {
                 let collection = locked.collection(b"k", kind).unwrap();
                 let expected = match collection.and_then(|it| it.element(kind, name)) {
-                    Some(old) if *old.value() == value => PutEffect::Same,
+                    Some(old) if old.value() == value => PutEffect::Same,
                     Some(_) => PutEffect::Changed,
                     None => PutEffect::Added,
                 };

@@ -28,7 +28,7 @@ use smallvec::SmallVec;
 
 use crate::engine::keyspace::Place;
 use crate::engine::keyspace::locked::{Locked, Refusal};
-use crate::record::collection::{Reach, STEP_BITS};
+use crate::record::collection::{ElementRef, Reach, STEP_BITS};
 use crate::record::{self, Collection, Kind, Peek};
 use crate::types::WallMs;
 
@@ -63,7 +63,6 @@ fn scan(collection: &Collection, kind: Kind, cursor: u64, count: usize) -> Scan 
     let from = collection.elements_before(kind, |prefix, _| prefix < start);
     let mut to = from.saturating_add(count.max(1)).min(loaded_end);
     let top_bits_at = |rank: usize| {
-        use crate::datatypes::ordered::Item as _;
         let element = collection.element_at(kind, rank)?;
         Some(element.prefix() >> CURSOR_SHIFT)
     };
@@ -214,7 +213,7 @@ impl<'v> HashView<'v> {
     ) -> impl DoubleEndedIterator<Item = (&'v [u8], &'v [u8])> + ExactSizeIterator + Clone + use<'v>
     {
         let elements = self.0.elements(Kind::Hash, ranks);
-        let fields = elements.map(|element| (element.element(), element.value().bytes()));
+        let fields = elements.map(ElementRef::pair);
         self.0.field_ttls().unexpired(fields, self.1)
     }
 
@@ -226,7 +225,7 @@ impl<'v> HashView<'v> {
         self.0.field_ttls().unexpired(self.0.fields(), self.1)
     }
 
-    /// Whether it is small enough to be packed. A new HSCAN then returns all of it in one step, as in Redis.
+    /// Whether Redis would pack it. A new HSCAN then returns all of it in one step, as in Redis.
     pub fn is_small(self) -> bool {
         self.0.is_small()
     }
@@ -235,7 +234,7 @@ impl<'v> HashView<'v> {
     pub fn at(&self, rank: usize) -> Option<(&'v [u8], &'v [u8])> {
         let element = self.0.element_at(Kind::Hash, rank)?;
         let is_live = element.deadline().is_none_or(|at| at > self.1);
-        is_live.then(|| (element.element(), element.value().bytes()))
+        is_live.then(|| element.pair())
     }
 
     /// One step of HSCAN: about `count` fields.
@@ -254,7 +253,7 @@ impl<'v> SetView<'v> {
         self.0.is_partial()
     }
 
-    /// Whether it is small enough to be packed. A new SSCAN then returns all of it in one step, as in Redis.
+    /// Whether Redis would pack it. A new SSCAN then returns all of it in one step, as in Redis.
     pub fn is_small(self) -> bool {
         self.0.is_small()
     }

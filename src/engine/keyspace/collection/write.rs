@@ -26,6 +26,8 @@ mod fields;
 mod fill;
 mod stream;
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
 
 use super::finish::CollectionWrite;
@@ -37,7 +39,7 @@ use crate::engine::keyspace::partition::Space;
 use crate::engine::keyspace::write::Author;
 use crate::engine::storage::wal::batch::Shape;
 use crate::record::collection::delta::Written;
-use crate::record::collection::{Brief, Element, ElementValue, RunRules, Stood};
+use crate::record::collection::{Brief, Element, ElementRef, ElementValue, RunRules, Stood};
 use crate::record::counter::{IntentTag, IntentTags, RemovedCount};
 use crate::record::{Collection, Kind};
 use crate::types::Hlc;
@@ -48,6 +50,8 @@ const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the en
 
 /// A write of up to this many elements keeps their versions for its delta. More would need an allocation.
 const WRITTEN_MAX: usize = 8;
+
+type Superseded = SmallVec<Dot, 4>;
 
 /// A handle for writing one collection. Dropping it stores the collection and adds the delta to the write batch.
 pub struct Change<'c, 'a> {
@@ -66,6 +70,9 @@ pub struct Change<'c, 'a> {
     extend: bool,
     /// What the delta adds to the key's clock.
     history: History,
+    /// The dots of replaced and removed elements. They enter `history` at the end, sorted, because each insertion before
+    /// other intervals would move those.
+    superseded: Superseded,
     /// The log, a replica or a transaction needs the changes. Otherwise they are not tracked, and no delta is built.
     has_consumer: bool,
     /// Elements that changed, some perhaps twice.
@@ -161,9 +168,9 @@ impl Change<'_, '_> {
 
     #[inline]
     fn note_removed(&mut self, removed: &Element) {
-        self.note(removed.element());
+        self.note(removed.name());
         if matches!(self.kind, Kind::Hash | Kind::SortedSet) {
-            KeyRemovals::of(self.locked, self.place, self.key).note(self.kind, removed);
+            KeyRemovals::of(self.locked, self.place, self.key).note(self.kind, removed.into());
         }
     }
 
@@ -208,7 +215,7 @@ impl Change<'_, '_> {
             let floor = locked.watermarks().settled(partition);
             floor.as_deref().cloned().unwrap_or_default()
         };
-        let note_superseded = note_superseded(self.has_consumer, &mut self.history);
+        let note_superseded = note_superseded(self.has_consumer, &mut self.superseded);
         let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         // `written` must line up with `changed`, so the caching stops at the first change that it lacks.
         let count = self.changed.len();
@@ -240,7 +247,10 @@ impl Change<'_, '_> {
     pub fn increment(&mut self, element: &[u8], to: &ElementValue, tag: Option<IntentTag>) {
         if let Some(draft) = &mut self.locked.batch.command.draft {
             let collection = self.collection.as_deref().expect(OPENED_FOR_WRITE);
-            let before = collection.element(self.kind, element).map(Element::value);
+            let before = collection
+                .element(self.kind, element)
+                .map(ElementRef::value);
+            let before = before.as_ref();
             draft.mark_incremented(self.locked.database, self.key, self.kind, element, before);
         }
         let mint = self.mint();
@@ -311,9 +321,12 @@ impl Change<'_, '_> {
 
     /// Removes an element, and returns its value.
     pub fn remove(&mut self, element: &[u8]) -> Option<ElementValue> {
-        let (kind, has_consumer) = (self.kind, self.has_consumer);
-        let (collection, history) = self.parts();
-        let removed = collection.take(kind, element, note_superseded(has_consumer, history))?;
+        let (kind, gone) = (
+            self.kind,
+            note_superseded(self.has_consumer, &mut self.superseded),
+        );
+        let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
+        let removed = collection.take(kind, element, gone)?;
         self.note_removed(&removed);
         if kind == Kind::Hash {
             // If a transaction puts the field again, it comes last in the insertion order.
@@ -344,17 +357,28 @@ impl Change<'_, '_> {
         rank: usize,
         scored: bool,
     ) -> Option<(Brief, ElementValue)> {
-        let (kind, has_consumer) = (self.kind, self.has_consumer);
-        let (collection, history) = self.parts();
-        let note_superseded = note_superseded(has_consumer, history);
+        let gone = note_superseded(self.has_consumer, &mut self.superseded);
+        let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
         let removed = if scored {
-            collection.take_scored(rank, note_superseded)?
+            collection.take_scored(rank, gone)?
         } else {
-            collection.take_at(kind, rank, note_superseded)?
+            collection.take_at(self.kind, rank, gone)?
         };
         self.note_removed(&removed);
         self.touch();
         Some(removed.into_parts())
+    }
+
+    /// Removes the elements of a list or a stream that have these ranks among the loaded ones.
+    pub(super) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        let (len, has_consumer, changed) = (self.len(), self.has_consumer, &mut self.changed);
+        let removed = |name| changed.extend(has_consumer.then_some(name));
+        let gone = note_superseded(has_consumer, &mut self.superseded);
+        let collection = self.collection.as_deref_mut().expect(OPENED_FOR_WRITE);
+        collection.take_range(self.kind, ranks, removed, gone);
+        if self.len() < len {
+            self.touch();
+        }
     }
 
     /// Stores the collection and adds the delta to the write batch.
@@ -380,6 +404,10 @@ impl Change<'_, '_> {
         if !self.touched {
             let number = self.number;
             return self.space().collections.restore(number, collection);
+        }
+        self.superseded.sort_unstable();
+        for dot in &self.superseded {
+            self.history.insert_dot(*dot);
         }
         let delta = self.draft_or_encode(&collection, has_put);
         let (locked, place) = (&mut *self.locked, self.place);
@@ -414,12 +442,12 @@ impl Drop for Change<'_, '_> {
     }
 }
 
-/// A callback that adds superseded dots to the delta's history, if a delta is needed.
+/// A callback that collects superseded dots, if a delta is needed.
 #[inline]
-fn note_superseded(has_consumer: bool, history: &mut History) -> impl FnMut(Dot) {
+fn note_superseded(has_consumer: bool, dots: &mut Superseded) -> impl FnMut(Dot) {
     move |dot| {
         if has_consumer {
-            history.insert_dot(dot);
+            dots.push(dot);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::engine::keyspace::events::{DELETED, FIELD_EXPIRED};
 use crate::engine::keyspace::locked::views::Reaper;
 use crate::engine::keyspace::partition::Space;
 use crate::engine::transaction::Operation;
-use crate::record::collection::{Brief, Element, Lack, Reach, Span};
+use crate::record::collection::{Brief, ElementRef, Lack, Reach, Span};
 use crate::record::{Collection, Kind};
 use crate::types::{Hlc, Token, WallMs};
 
@@ -225,12 +225,12 @@ impl Reaper<'_, '_> {
             events.note(DELETED, database, key);
             return Some(1);
         }
-        let is_due = |field: &&Brief| {
+        let is_due = |field: &Brief| {
             let counter = hash.element(Kind::Hash, field).and_then(counted_since);
             counter.is_none_or(|written| hash.field_ttls().is_expired(field, before_grace(written)))
         };
         let expired = hash.field_ttls().expired_fields(now).take(limit);
-        let fields: Vec<Brief> = expired.filter(is_due).cloned().collect();
+        let fields: Vec<Brief> = expired.filter(is_due).collect();
         if fields.is_empty() {
             return Some(0);
         }
@@ -247,7 +247,7 @@ impl Reaper<'_, '_> {
 }
 
 /// The time of a counter's oldest version. `None`: the field has no increments.
-fn counted_since(field: &Element) -> Option<Hlc> {
+fn counted_since(field: ElementRef<'_>) -> Option<Hlc> {
     let versions = field.is_counted().then(|| field.versions())?;
     let has_runs = versions.iter().any(|it| it.counts.run.is_some());
     let oldest = versions.iter().map(|it| it.dot.hlc).min();

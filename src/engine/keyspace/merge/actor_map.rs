@@ -3,8 +3,6 @@
 //! A dot names its actor by a short index into its node's actor table, and each node numbers the actors in the order
 //! in which it has met them. So whatever arrives from a peer, a backup or an intent is translated before it is merged.
 
-use bytes::Bytes;
-
 use super::NotAbsorbed;
 use crate::record::collection::delta::Delta;
 use crate::record::{self, Patch, Record};
@@ -37,20 +35,16 @@ impl ActorMap<'_> {
         Ok(ours)
     }
 
-    pub fn record(self, record: &Record) -> Result<Record, NotAbsorbed> {
-        let history = self.history(record.history())?;
-        let mut cells = record.cells().to_vec();
-        for cell in &mut cells {
-            cell.element = Bytes::copy_from_slice(&cell.element);
-            for version in &mut cell.versions {
-                version.rename(&mut |actor| self.index(actor))?;
-            }
+    pub fn record(self, record: Record) -> Result<Record, NotAbsorbed> {
+        let (history, mut cells) = record.into_parts();
+        for version in cells.iter_mut().flat_map(|cell| &mut cell.versions) {
+            version.rename(&mut |actor| self.index(actor))?;
         }
-        Ok(Record::from_parts(history, cells))
+        Ok(Record::from_parts(self.history(&history)?, cells))
     }
 
     pub(super) fn decode(self, record: &[u8]) -> Result<Record, NotAbsorbed> {
-        self.record(&record::decode(record)?)
+        self.record(record::decode(record)?)
     }
 
     /// Translates a patch, which is a partial write of a string. It has actors in the dot of the version that it

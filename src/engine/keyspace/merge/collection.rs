@@ -39,7 +39,7 @@ use crate::engine::keyspace::write::Author;
 use crate::engine::sim_hooks::observer;
 use crate::engine::storage::wal::batch::Shape;
 use crate::record::collection::delta::Delta;
-use crate::record::collection::{Arrival, Element, Fill, Filling, Puts};
+use crate::record::collection::{Arrival, ElementRef, Fill, Filling, Puts};
 use crate::record::{self, Collection, Peek, Record};
 use crate::store::log::EntryKind;
 use crate::store::table::Entry;
@@ -110,7 +110,7 @@ impl LocalReplica<'_, '_> {
         let elements = filling.elements;
         let floor = self.locked.locks.floor_at(place.partition);
         let are_new = self.locked.flushed_by(|marker| {
-            let mut dots = elements.iter().map(Element::dot);
+            let mut dots = elements.iter().map(ElementRef::dot);
             !dots.any(|dot| ours.history().covers(dot) || floor.covers(dot) || marker.covers(dot))
         });
         // The rest of the delta, without the elements, takes the general merge.

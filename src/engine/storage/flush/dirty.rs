@@ -30,7 +30,7 @@ use super::flusher::Flusher;
 use crate::engine::keyspace::partition::Space;
 use crate::engine::storage::LARGE_GROUP_BYTES;
 use crate::engine::storage::cells::{cell_change, head_change, index_change, sort_cells};
-use crate::record::collection::{Changed, Indexed};
+use crate::record::collection::{Changes, Indexed};
 use crate::record::{self, Peek};
 use crate::store::key::{append_record_value, record_key};
 use crate::store::table::{Content, entry};
@@ -122,7 +122,7 @@ pub(in crate::engine::storage) struct Taken {
 struct TakenCells {
     name: Vec<u8>,
     generation: u64,
-    changed: Vec<Changed>,
+    changed: Changes,
     /// The changes to its indexes of scores and of field expiry times.
     indexed: Vec<Indexed>,
 }
@@ -167,7 +167,7 @@ impl Flusher<'_> {
             .into_iter()
             .map(|(name, large)| (name, self.share(id, large, &mut collected.wait_left)));
         let mut shared: BTreeMap<Vec<u8>, TreeValue> = shared.collect();
-        let cell_count: usize = taken.cells.iter().map(|it| it.changed.len()).sum();
+        let cell_count: usize = taken.cells.iter().map(|it| it.changed.cell_count()).sum();
         let (mut changes, mut cells) = taken.into_changes(self.engine.name_key);
         if cursor.release.is_some() {
             // This leaves `cells` empty for the merge below.
@@ -322,7 +322,7 @@ impl Flusher<'_> {
                 taken.changes.push(head_change(collection, &name, key));
                 let generation = collection.generation();
                 let changed = collection.unflushed().take_cells();
-                taken.work += changed.len();
+                taken.work += changed.cell_count();
                 taken.cells.push(TakenCells {
                     name,
                     generation,
@@ -369,10 +369,12 @@ impl Taken {
             let indexed = std::mem::take(&mut taken.indexed).into_iter();
             changes.extend(indexed.map(change));
         }
-        let cells = cells.into_iter().flat_map(move |mut taken| {
-            sort_cells(&mut taken.changed, &name_key);
+        let cells = cells.into_iter().flat_map(move |taken| {
             let (name, generation) = (taken.name, taken.generation);
-            let changed = taken.changed.into_iter();
+            let changed = taken.changed.flat_map(move |mut batch| {
+                sort_cells(&mut batch, &name_key);
+                batch
+            });
             changed.map(move |cell| cell_change(&name, generation, &cell, &name_key))
         });
         (changes, cells)

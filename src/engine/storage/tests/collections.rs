@@ -522,7 +522,7 @@ fn a_small_collection_of_cells_is_packed_by_its_next_write() {
     let name_key = store.disk.name_key();
     let name = record_key(location.with_key(b"s"), name_key);
     let mut changes = vec![head_change(&set, &name, b"s")];
-    let cells = set.unflushed().take_cells().into_iter();
+    let cells = set.unflushed().take_cells().flatten();
     changes.extend(cells.map(|cell| cell_change(&name, 7, &cell, name_key)));
     changes.sort();
     let ingested = store

@@ -22,10 +22,10 @@
 use std::collections::BTreeMap;
 
 use super::field_order::{FieldOrder, Write};
-use super::{Marks, encoded, zero};
+use super::{Marks, zero};
 use crate::engine::Locked;
 use crate::protocol::transaction::effect::{Operation, Text};
-use crate::record::collection::Element;
+use crate::record::collection::ElementRef;
 use crate::record::{Collection, Kind, stream};
 use crate::types::{Hlc, WallMs};
 
@@ -48,8 +48,8 @@ pub(super) fn element_operations(
         {
             return vec![put_of_all(all, kind)];
         }
-        let names = all.elements(kind, 0..usize::MAX).map(Element::element);
-        let touched = names.map(|name| ((kind, Text::from(name)), None));
+        let names = all.elements(kind, 0..usize::MAX).map(ElementRef::name);
+        let touched = names.map(|name| ((kind, Text::from(&*name)), None));
         marks.elements.extend(touched);
     }
     let hash = collection.filter(|all| all.count(Kind::Hash) > 0);
@@ -120,7 +120,7 @@ impl FinalCopy<'_> {
             Kind::String => self.string.map(Text::from),
             kind => {
                 let element = self.collection?.element(kind, &write.name)?;
-                Some(encoded(element.value()))
+                Some(element.with_value(|value| Text::from(value)))
             }
         }
     }
@@ -232,7 +232,10 @@ fn put_of_all(collection: &Collection, kind: Kind) -> Operation {
     let mut elements = Vec::with_capacity(collection.count(kind));
     let mut summaries = Vec::new();
     for element in collection.elements(kind, 0..usize::MAX) {
-        let put = (Text::from(element.element()), encoded(element.value()));
+        let put = (
+            Text::from(&*element.name()),
+            element.with_value(|value| Text::from(value)),
+        );
         if kind == Kind::Stream && stream::name::is_summary(&put.0) {
             summaries.push(put);
         } else {

@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use crate::datatypes::ordered::{Item, Ordered};
+use crate::datatypes::ordered::{Key, Keys, Ordered};
 use crate::record::collection::loading::reach::{LEAST_CELLS, Lack, MOST_CELLS};
 use crate::record::collection::views::{FieldTtls, FieldTtlsMut, Unflushed};
 use crate::record::collection::{Brief, Indexed, Mark, Span, marked};
@@ -18,9 +18,6 @@ use crate::version::wire::{Reader, put_varint};
 
 /// The latest deadline of a field, as in Redis.
 pub const FIELD_DEADLINE_MAX: WallMs = WallMs((1 << 46) - 1);
-
-/// Logical bytes of an entry.
-pub(in crate::record::collection) const ENTRY_BYTES: usize = size_of::<Entry>() * 4 / 3;
 
 /// The kind of element that an entry of the score index refers to: a hash field if the score is a deadline, and
 /// otherwise a sorted set member.
@@ -46,26 +43,6 @@ impl Span {
     /// Whether the span selects hash fields by deadline, rather than sorted set members by score.
     pub(in crate::record::collection) fn is_of_deadlines(&self) -> bool {
         self.to <= after(FIELD_DEADLINE_MAX)
-    }
-}
-
-#[derive(Clone, Debug)]
-struct Entry {
-    at: WallMs,
-    field: Brief,
-}
-
-impl Item for Entry {
-    fn prefix(&self) -> u64 {
-        self.at.0
-    }
-
-    fn name(&self) -> &[u8] {
-        &self.field
-    }
-
-    fn shared_name(&self) -> Brief {
-        self.field.clone()
     }
 }
 
@@ -130,7 +107,8 @@ impl Unread {
 /// The deadline index of one hash.
 #[derive(Clone, Debug, Default)]
 pub(in crate::record::collection) struct FieldIndex {
-    loaded: Ordered<Entry>,
+    /// The prefix of an entry is its deadline.
+    loaded: Ordered<Keys>,
     unread: Option<Unread>,
     /// Entries that were added or removed since the last flush, in that order.
     moves: Vec<Indexed>,
@@ -152,9 +130,14 @@ impl FieldIndex {
         })
     }
 
+    /// The logical size.
+    pub(in crate::record::collection) fn bytes(&self) -> usize {
+        self.loaded.bytes()
+    }
+
     /// Adds a field that was read from disk.
     pub(in crate::record::collection) fn learn(&mut self, field: Brief, at: WallMs) {
-        self.loaded.insert(Entry { at, field });
+        self.loaded.insert((at.0, field));
         if let Some(unread) = &mut self.unread {
             unread.count -= 1;
         }
@@ -217,8 +200,7 @@ impl<'c> FieldTtlsMut<'c> {
             index.moves.extend(is_kept.then(|| entry(at, false)));
         }
         if let Some(at) = to {
-            let field = field.clone();
-            index.loaded.insert(Entry { at, field });
+            index.loaded.insert((at.0, field.clone()));
             index.moves.extend(is_kept.then(|| entry(at, true)));
         }
     }
@@ -239,8 +221,8 @@ impl Unflushed<'_> {
         };
         if !is_kept {
             let all = index.loaded.iter().map(|entry| Indexed {
-                score: entry.at.0,
-                member: entry.field.clone(),
+                score: entry.prefix,
+                member: entry.shared_name(),
                 is_here: true,
             });
             return all.collect();
@@ -262,8 +244,8 @@ impl<'c> FieldTtls<'c> {
         let ends = index.loaded.first().zip(index.loaded.last());
         let loaded = ends.map(|(first, last)| Summary {
             count: index.loaded.len() as u64,
-            first: first.at,
-            last: last.at,
+            first: WallMs(first.prefix),
+            last: WallMs(last.prefix),
         });
         let unread = index.unread.as_ref().map(Unread::summary);
         loaded.into_iter().chain(unread).reduce(Summary::join)
@@ -278,10 +260,10 @@ impl<'c> FieldTtls<'c> {
 
     /// The fields in memory that have expired, earliest first.
     #[inline]
-    pub fn expired_fields(self, now: WallMs) -> impl Iterator<Item = &'c Brief> {
+    pub fn expired_fields(self, now: WallMs) -> impl Iterator<Item = Brief> + use<'c> {
         let count = self.expired_count(now);
         let all = self.0.field_index.iter();
-        all.flat_map(move |index| index.loaded.range(0..count).map(|entry| &entry.field))
+        all.flat_map(move |index| index.loaded.range(0..count).map(Key::shared_name))
     }
 
     /// The number of expired fields in memory.
@@ -300,7 +282,7 @@ impl<'c> FieldTtls<'c> {
         let index = self.0.field_index.as_deref();
         let entries = index.map(|index| index.loaded.range(index.ranks(from, to)));
         let entries = entries.into_iter().flatten();
-        entries.map(|entry| (entry.at.0, &*entry.field))
+        entries.map(|entry| (entry.prefix, entry.name))
     }
 
     /// What must be read before the fields of a span are in memory.

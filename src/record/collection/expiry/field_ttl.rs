@@ -4,7 +4,7 @@
 //! keep the value's stamp, so they lose to a concurrent HSET. See `docs/internals/decisions.md#32-ttls-of-hash-fields`.
 
 use super::field_index::FIELD_DEADLINE_MAX;
-use crate::record::collection::Element;
+use crate::record::collection::ElementRef;
 use crate::record::collection::memory::order;
 use crate::record::collection::views::{FieldTtls, FieldTtlsMut};
 use crate::record::counter::{Versions, retimed_base};
@@ -41,7 +41,7 @@ impl FieldTtls<'_> {
         self.0.field_index.as_ref()?;
         self.0
             .element(Kind::Hash, field)
-            .and_then(Element::deadline)
+            .and_then(ElementRef::deadline)
     }
 
     /// Has this field expired?

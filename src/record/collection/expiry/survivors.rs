@@ -79,9 +79,9 @@ impl<'c> KeyTtl<'c> {
             let elements = part.elements.iter();
             for element in elements.filter(|it| it.dots().any(|dot| !covered.covers(dot))) {
                 // A field that has expired before its key ends whole, as if the seat had removed it in time.
-                let has_ended = |at| self.0.field_ttls().is_expired(element.element(), at);
+                let has_ended = |at| self.0.field_ttls().is_expired(&element.name(), at);
                 if part.kind != Kind::Hash || !deadline.is_some_and(has_ended) {
-                    let mut cell = self.0.cell(part.kind, element.element());
+                    let mut cell = self.0.cell(part.kind, &element.name());
                     cell.versions.retain(|version| !covered.covers(version.dot));
                     cells.push(cell);
                 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 
 use super::ranks::Landmarks;
-use super::reach::{LEAST_CELLS, LoadedRanges};
+use super::reach::LoadedRanges;
 use super::sampling::Deck;
 use super::scores::LoadedScores;
 use crate::record::Kind;
@@ -17,7 +17,9 @@ use crate::record::codec::CodecError;
 use crate::record::collection::expiry::field_index::FieldIndex;
 use crate::record::collection::stored::{Head, decode_versions, loads_in_part};
 use crate::record::collection::views::{LoadedCells, Loading};
-use crate::record::collection::{Collection, Element, ElementKey, is_single, marked, score_prefix};
+use crate::record::collection::{
+    Brief, Collection, Element, ElementKey, is_single, marked, score_prefix,
+};
 use crate::record::stream::UnloadedAssignments;
 use crate::record::stream::name::{GROUP_PLACE, PENDING_PLACE};
 use crate::version::{ActorTable, Floor, History};
@@ -140,7 +142,7 @@ impl Collection {
         }
         for (kind, name) in names {
             if let Some(element) = self.element(*kind, name) {
-                copy.place(*kind, false, element.clone(), |_| {});
+                copy.place(*kind, element.to_element(), |_| {});
             }
         }
         let left_out = |kind| (kind, (self.count(kind) - copy.count(kind)) as u64);
@@ -195,13 +197,9 @@ impl LoadedCells<'_> {
 
     /// Estimates the logical size of the entire collection from the loaded elements.
     pub fn bytes_of_all(self) -> usize {
-        if !self.0.is_partial() {
-            return self.0.bytes;
-        }
-        let here = self.0.parts.iter().flat_map(|part| part.elements.iter());
-        let sample = here.take(LEAST_CELLS).map(Element::bytes).sum::<usize>();
-        let each = sample / self.cell_count().clamp(1, LEAST_CELLS);
-        self.0.bytes + each * (self.0.len() - self.cell_count())
+        let here: usize = self.0.parts.iter().map(|part| part.bytes()).sum();
+        let loaded = self.cell_count();
+        self.0.bytes() + here / loaded.max(1) * (self.0.len() - loaded)
     }
 
     /// See `Loading::doubt`.
@@ -266,7 +264,7 @@ impl Loading<'_> {
         }
         if let Some(count) = rest.pending.as_mut().filter(|_| prefix == PENDING_PLACE) {
             *count = count.saturating_sub(1);
-            rest.assignments.learn(&element);
+            rest.assignments.learn((&element).into());
         }
         if let Some(count) = &mut rest.members
             && (GROUP_PLACE..PENDING_PLACE).contains(&prefix)
@@ -282,8 +280,7 @@ impl Loading<'_> {
         {
             index.learn(element.shared().clone(), at);
         }
-        self.0.bytes += element.bytes();
-        self.0.part_mut(kind).insert(element, false);
+        self.0.part_mut(kind).insert(element);
         Ok(())
     }
 
@@ -306,7 +303,7 @@ impl Loading<'_> {
             let mut gone = Vec::new();
             whole.ranges().visit(kind, places, |name, _| {
                 if self.0.element(kind, name).is_none() {
-                    gone.push(name.clone());
+                    gone.push(Brief::from(name));
                 }
             });
             for name in gone {
@@ -315,8 +312,7 @@ impl Loading<'_> {
         }
         for part in &self.0.parts {
             for element in &part.elements {
-                let (name, versions) = (element.element(), element.versions());
-                whole.set_cell(part.kind, name, versions, actors);
+                whole.set_cell(part.kind, &element.name(), element.versions(), actors);
             }
         }
         let kinds = (0..).map_while(Kind::from_code);

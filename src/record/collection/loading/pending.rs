@@ -151,7 +151,7 @@ impl<'c> SplitStream<'c> {
             let element = self
                 .0
                 .element_at(Kind::Stream, rank.filter(|it| all.contains(it))?)?;
-            Some(Mark::before(PENDING_PLACE, element.element()))
+            Some(Mark::before(PENDING_PLACE, element.member()))
         };
         (
             before(first.checked_sub(1)).unwrap_or(FIRST),

@@ -15,7 +15,6 @@
 use std::ops::Range;
 
 use super::reach::{Lack, STEP_BITS};
-use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::record::codec::CodecError;
 use crate::record::collection::{Collection, Mark, Span, marked};

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use super::reach::{Lack, STEP_BITS};
-use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::record::collection::Collection;
 use crate::record::collection::views::LoadPlanner;

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::reach::{LEAST_CELLS, Lack, MOST_CELLS};
-use crate::datatypes::ordered::Item as _;
 use crate::record::collection::stored::loads_in_part;
 use crate::record::collection::views::{LoadPlanner, Loading, Unflushed};
 use crate::record::collection::{Brief, score_prefix};
@@ -193,7 +192,7 @@ impl Unflushed<'_> {
             }
             self.0.index = Index::Kept(Vec::new());
             let all = self.0.scored(0..count);
-            let all = all.map(|one| entry(one.prefix(), &one.shared_name(), true));
+            let all = all.map(|one| entry(one.prefix(), &one.0.shared_name(), true));
             return all.collect();
         };
         let mut moved = std::mem::take(moved);
@@ -203,7 +202,7 @@ impl Unflushed<'_> {
         let mut entries = Vec::with_capacity(moved.len());
         for (member, before) in &moved {
             let element = self.0.element(Kind::SortedSet, member);
-            let now = element.map(|element| score_prefix(element.value().score()));
+            let now = element.map(|element| score_prefix(element.score()));
             if now != *before {
                 entries.extend(before.map(|score| entry(score, member, false)));
                 entries.extend(now.map(|score| entry(score, member, true)));

@@ -37,7 +37,7 @@ impl Accounted {
 impl Collection {
     /// Records the current logical size as accounted for, and returns it.
     pub fn settle_bytes(&mut self) -> usize {
-        self.accounted.bytes = self.bytes;
-        self.bytes
+        self.accounted.bytes = self.bytes();
+        self.accounted.bytes
     }
 }

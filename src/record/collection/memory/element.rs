@@ -1,4 +1,5 @@
-//! One element of a collection: the value that readers see, and the versions from which it is derived.
+//! One element of a collection, decoded: the value that readers see, and the versions from which it is derived. A
+//! collection packs the elements that it is given, unless they are long.
 //!
 //! Most elements have one plain version, and store only its dot and value. `Extra` holds anything more.
 //! [`Element::from_versions`] and [`Element::versions`] convert from and to the replicated form, [`Version`].
@@ -13,9 +14,8 @@ use smallvec::SmallVec;
 use super::order;
 use super::packed::{New, Stamps};
 use crate::datatypes::brief::Brief;
-use crate::datatypes::ordered::Item;
 use crate::record::codec::general;
-use crate::record::collection::expiry::{field_index, field_ttl};
+use crate::record::collection::expiry::field_ttl;
 use crate::record::collection::{ElementKey, ElementValue};
 use crate::record::counter::{Run, summed_values, winner};
 use crate::record::{Counts, Kind, Version, stream};
@@ -64,29 +64,21 @@ pub struct Element {
     extra: Option<Box<Extra>>,
 }
 
-impl Item for Element {
-    fn prefix(&self) -> u64 {
-        self.prefix
-    }
-
-    fn name(&self) -> &[u8] {
-        &self.name
-    }
-
-    fn shared_name(&self) -> Brief {
-        self.name.clone()
-    }
-}
-
 /// The place of an element. It derives from the position in a list, the name in a stream, and otherwise the name's
 /// hash.
 #[inline]
 pub fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
+    match kind {
+        Kind::List | Kind::Stream => ordinal_place(kind, name),
+        _ => SipHasher13::new_with_key(key).hash(name),
+    }
+}
+
+/// The place of an element of a list or a stream, which follows the order of the names.
+#[inline]
+pub(super) fn ordinal_place(kind: Kind, name: &[u8]) -> u64 {
     if kind == Kind::Stream {
         return stream::name::place(name);
-    }
-    if kind != Kind::List {
-        return SipHasher13::new_with_key(key).hash(name);
     }
     if let Some(first) = name.first_chunk() {
         return u64::from_be_bytes(*first);
@@ -117,31 +109,9 @@ impl Element {
     /// Sets the creation time of a plain hash field.
     #[inline]
     pub(in crate::record::collection) fn created_at(mut self, created: Hlc) -> Self {
-        self.set_created(created);
-        self
-    }
-
-    #[inline]
-    fn set_created(&mut self, created: Hlc) {
         let is_earlier = order::is_carried(created, self.dot.hlc);
-        match (&mut self.extra, is_earlier) {
-            (Some(extra), true) => **extra = Extra::Created(created),
-            (extra, _) => *extra = is_earlier.then(|| Box::new(Extra::Created(created))),
-        }
-    }
-
-    /// Overwrites a plain element, and returns the dot that it had.
-    #[inline]
-    pub(in crate::record::collection) fn renew(
-        &mut self,
-        dot: Dot,
-        created: Hlc,
-        value: ElementValue,
-    ) -> Dot {
-        self.value = value;
-        let old = std::mem::replace(&mut self.dot, dot);
-        self.set_created(created);
-        old
+        self.extra = is_earlier.then(|| Box::new(Extra::Created(created)));
+        self
     }
 
     /// Builds an element that shows the winner or the sum of `versions`. Returns `None` if they are empty.
@@ -226,18 +196,6 @@ impl Element {
                 order::created(&self.versions()).unwrap_or(self.dot.hlc)
             }
         }
-    }
-
-    /// When a hash field last got a value other than by an increment, or 0 if it never did.
-    pub fn value_time(&self) -> Hlc {
-        if self.is_plain() {
-            return self.dot.hlc;
-        }
-        let values = self
-            .versions()
-            .into_iter()
-            .filter(|it| it.counts.run.is_none());
-        values.map(|it| it.stamp).max().unwrap_or_default()
     }
 
     /// When a hash field expires.
@@ -339,14 +297,14 @@ impl Element {
         versions
     }
 
-    /// The name: field, member or position.
-    pub fn element(&self) -> &[u8] {
-        &self.name
+    /// Its place.
+    pub fn prefix(&self) -> u64 {
+        self.prefix
     }
 
-    /// The name, and the bytes of the value that is shown.
-    pub(in crate::record::collection) fn pair(&self) -> (&[u8], &[u8]) {
-        (&self.name, self.value.bytes())
+    /// The name: field, member or position.
+    pub fn name(&self) -> &[u8] {
+        &self.name
     }
 
     pub(in crate::record::collection) fn shared(&self) -> &Brief {
@@ -387,11 +345,9 @@ impl Element {
         shown.into_iter().chain(others)
     }
 
-    /// The logical size: the element, its share of the leaf's unused space, and its heap allocations with their
-    /// overhead.
+    /// The size of its heap allocations, with their overhead.
     #[inline]
-    pub(in crate::record::collection) fn bytes(&self) -> usize {
-        const SLOT: usize = size_of::<Element>() * 4 / 3;
+    pub(in crate::record::collection) fn heap_bytes(&self) -> usize {
         let value = match &self.value {
             ElementValue::Bytes(bytes) => bytes.apart_bytes(),
             ElementValue::Score(_) => 0,
@@ -402,8 +358,7 @@ impl Element {
         };
         let extra = match self.extra.as_deref() {
             None => 0,
-            Some(Extra::Created(_) | Extra::Run(_)) => size_of::<Extra>(),
-            Some(Extra::Expiring { .. }) => size_of::<Extra>() + field_index::ENTRY_BYTES,
+            Some(Extra::Created(_) | Extra::Run(_) | Extra::Expiring { .. }) => size_of::<Extra>(),
             Some(Extra::Siblings(siblings)) => {
                 let others = siblings.others.iter().map(of).sum::<usize>();
                 size_of::<Extra>() + size_of::<Siblings>() + others
@@ -412,6 +367,6 @@ impl Element {
                 size_of::<Extra>() + all.iter().map(of).sum::<usize>()
             }
         };
-        SLOT + self.name.apart_bytes() + value + extra
+        self.name.apart_bytes() + value + extra
     }
 }

@@ -1,23 +1,22 @@
 //! The two forms of a collection, and the conversion between them.
 //!
-//! A small collection of one type is [packed](super::packed); any other keeps its elements in trees. The limits are
-//! those of Redis's listpacks and intsets, except that a packed list also has at most [`LIST_ELEMENTS_MAX`] elements.
+//! A small collection of one type is one string of [packed](super::packed) elements. Any other has a tree of such
+//! strings. The limits are the string's size, and the numbers of elements that Redis's listpacks and intsets allow.
+//! Clients cannot tell the forms apart: they see only whether Redis would call it [small](Collection::is_small).
 //!
-//! Every method of [`Collection`] works on both forms. Those that return an
-//! [`Element`] read a tree that is built from the packed elements on first use. The
-//! next write then continues with that tree.
+//! Every method of [`Collection`] works on both forms. Those that return an [`ElementRef`] read a tree that is built
+//! from the packed elements on first use. The next write then continues with that tree.
 
 use std::sync::OnceLock;
 
 use super::packed::record::{Header, Opened};
-use super::packed::{Packed, is_position};
+use super::packed::{Item, Packed, is_position};
 use super::singleton::single_bytes;
 use crate::datatypes::encoding::{
-    Encoding, INTEGERS_MAX, PACKED_BYTES_MAX, PACKED_FIELDS_MAX, PACKED_LIST_BYTES_MAX,
-    PACKED_MEMBERS_MAX, is_integer,
+    Encoding, INTEGERS_MAX, PACKED_FIELDS_MAX, PACKED_MEMBERS_MAX, is_integer,
 };
 use crate::record::collection::views::Unflushed;
-use crate::record::collection::{Collection, Element, ElementKey, Part};
+use crate::record::collection::{Collection, ElementKey, ElementRef, Part};
 use crate::record::{CodecError, Kind};
 use crate::types::WallMs;
 use crate::types::threshold::Threshold;
@@ -25,8 +24,35 @@ use crate::types::threshold::Threshold;
 /// The end of a packed list is found by a scan, so a longer list is faster as a tree.
 const LIST_ELEMENTS_MAX: usize = 128;
 
-/// An upper bound on a listpack's header plus the overhead of one element.
-const LISTPACK_OVERHEAD: usize = 16;
+#[inline]
+fn is_long_list(len: usize) -> bool {
+    Threshold::PackedListCells.is_exceeded(len, LIST_ELEMENTS_MAX)
+}
+
+/// The size that the elements of a packed collection may have together. Each command copies them, and each flush writes
+/// them all.
+const BYTES_MAX: usize = 8 * 1024;
+
+/// Each element raises that limit by this, because a command scans the elements, and a step costs as much as the copy.
+const ELEMENT_BYTES: usize = 128;
+
+/// Whether so many elements of this size can be packed. `are_integers` is only asked about a set.
+#[inline]
+pub(super) fn is_within_limits(
+    kind: Kind,
+    len: usize,
+    bytes: usize,
+    are_integers: impl FnOnce() -> bool,
+) -> bool {
+    let are_few = match kind {
+        Kind::Stream => false,
+        Kind::List => !is_long_list(len),
+        Kind::Hash => len <= PACKED_FIELDS_MAX,
+        Kind::Set if len > PACKED_MEMBERS_MAX => len <= INTEGERS_MAX && are_integers(),
+        _ => len <= PACKED_MEMBERS_MAX,
+    };
+    are_few && !Threshold::PackedBytes.is_exceeded(bytes, BYTES_MAX + len * ELEMENT_BYTES)
+}
 
 /// The elements of a packed collection. `tree` caches them as a tree once a reader has needed one.
 #[derive(Clone, Debug)]
@@ -51,27 +77,21 @@ impl Packed {
         &self,
         name: &[u8],
         value: &[u8],
-        is_new: bool,
+        replaced: Option<&Item<'_>>,
     ) -> bool {
-        let len = self.len() + usize::from(is_new);
-        let is_short = name.len().max(value.len()) <= PACKED_BYTES_MAX;
-        match self.kind() {
-            Kind::List => {
-                !Threshold::PackedListCells.is_exceeded(len, LIST_ELEMENTS_MAX)
-                    && self.size() + value.len() + LISTPACK_OVERHEAD <= PACKED_LIST_BYTES_MAX
-                    && is_position(name)
-            }
-            Kind::Hash => len <= PACKED_FIELDS_MAX && is_short,
-            // Only a set of integers is packed at this size.
-            Kind::Set if self.len() > PACKED_MEMBERS_MAX => len <= INTEGERS_MAX && is_integer(name),
-            _ => len <= PACKED_MEMBERS_MAX && is_short,
-        }
+        let len = self.len() + usize::from(replaced.is_none());
+        let others = self.size() - replaced.map_or(0, |it| it.at().len());
+        let (kind, bytes) = (self.kind(), others + name.len() + value.len());
+        // A set that has grown beyond the limit for other members has only integers.
+        let are_integers = || self.len() > PACKED_MEMBERS_MAX && is_integer(name);
+        is_within_limits(kind, len, bytes, are_integers)
+            && (kind != Kind::List || is_position(name))
     }
 
     fn to_tree(&self, key: &ElementKey) -> Part {
         let mut part = Part::new(self.kind());
         for item in self.iter() {
-            part.insert(item.element(key), self.kind() == Kind::Set);
+            part.insert(item.element(key));
         }
         part
     }
@@ -144,21 +164,31 @@ impl Collection {
             return;
         };
         let build = || Box::new(packed.to_tree(&self.element_key));
-        let part = tree.into_inner().unwrap_or_else(build);
-        self.bytes += part.elements.iter().map(Element::bytes).sum::<usize>();
-        self.parts.push(part);
+        self.parts.push(tree.into_inner().unwrap_or_else(build));
+    }
+
+    /// Whether Redis would keep it as a listpack or an intset. A list of over `LIST_ELEMENTS_MAX` elements is not
+    /// counted, so that it can be loaded in part.
+    pub fn is_small(&self) -> bool {
+        let mut kinds = self.kinds();
+        let only = kinds.next().filter(|_| kinds.next().is_none());
+        let all = 0..self.len();
+        let encoding = match only.filter(|_| !self.is_partial()) {
+            Some(Kind::List) if !is_long_list(all.len()) => Encoding::of_list(self.values(all)),
+            Some(Kind::Hash) => Encoding::of_hash(self.fields()),
+            Some(Kind::Set) => Encoding::of_set(self.members(all)),
+            Some(Kind::SortedSet) => Encoding::of_sorted_set(self.ranked(all)),
+            _ => return false,
+        };
+        matches!(encoding, Encoding::Listpack | Encoding::Intset)
     }
 
     /// Whether it has elements of one type only, and they are within the limits of the packed form.
     #[inline]
-    pub fn is_small(&self) -> bool {
+    pub(in crate::record::collection) fn fits(&self) -> bool {
         match (&self.small, &*self.parts) {
             (Some(small), _) => small.packed.len() > 0,
-            (None, [part]) => {
-                part.elements.len() <= PACKED_FIELDS_MAX.max(INTEGERS_MAX)
-                    && !self.is_partial()
-                    && fits(part)
-            }
+            (None, [part]) => fits(part),
             _ => false,
         }
     }
@@ -168,12 +198,11 @@ impl Collection {
     pub fn pack(&mut self) -> bool {
         // A packed record cannot store a partial load, an incremental delete, an injected miscount or field TTLs.
         let is_busy = self.rest.is_some() || self.has_sieve() || self.miscount.get() > 0;
-        if is_busy || self.field_ttls().summary().is_some() || !self.is_small() {
+        if is_busy || self.field_ttls().summary().is_some() || !self.fits() {
             return false;
         }
         if let Some(part) = self.parts.pop() {
-            self.bytes -= part.elements.iter().map(Element::bytes).sum::<usize>();
-            self.small = Some(packed(&part).into());
+            self.small = Some(Packed::of(part.kind, &part.in_small_order()).into());
         }
         true
     }
@@ -201,29 +230,12 @@ impl Unflushed<'_> {
     }
 }
 
-/// Whether the elements are within the limits of the packed form.
+/// Whether the elements are within the limits of the packed form. They take more in a tree than when they are packed,
+/// so a collection at the limit does not change its form with each write.
+#[inline]
 fn fits(part: &Part) -> bool {
-    let mut elements = part.elements.iter();
-    let encoding = match part.kind {
-        Kind::Stream => return false,
-        Kind::List
-            if Threshold::PackedListCells.is_exceeded(part.elements.len(), LIST_ELEMENTS_MAX) =>
-        {
-            return false;
-        }
-        Kind::List => Encoding::of_list(elements.clone().map(|one| one.value().bytes())),
-        Kind::Hash => Encoding::of_hash(elements.clone().map(Element::pair)),
-        Kind::Set => Encoding::of_set(elements.clone().map(Element::element)),
-        _ => Encoding::of_sorted_set(elements.clone().map(|one| (one.element(), 0.0))),
-    };
-    matches!(encoding, Encoding::Listpack | Encoding::Intset)
-        && (part.kind != Kind::List || elements.all(|one| is_position(one.element())))
-}
-
-fn packed(part: &Part) -> Packed {
-    match part.kind {
-        Kind::Hash => Packed::of(part.kind, part.by_creation().into_iter()),
-        Kind::SortedSet => Packed::of(part.kind, part.by_score().into_iter()),
-        kind => Packed::of(kind, part.elements.iter()),
-    }
+    let (kind, elements) = (part.kind, &part.elements);
+    let are_integers = || elements.iter().map(ElementRef::member).all(is_integer);
+    is_within_limits(kind, elements.len(), elements.bytes(), are_integers)
+        && (kind != Kind::List || elements.iter().all(|it| is_position(&it.name())))
 }

@@ -7,6 +7,7 @@
 //! member, a sorted set by score and a list by position.
 
 mod item;
+pub(in crate::record::collection) mod leaf;
 pub(in crate::record::collection) mod local_put;
 mod overwrite;
 pub mod record;
@@ -17,10 +18,9 @@ use smallvec::SmallVec;
 
 use super::element::prefix;
 use crate::record::Kind;
-use crate::record::collection::{Element, ElementKey, score_prefix};
-use crate::types::{ActorIndex, Hlc};
-use item::{Base, Items};
-pub(in crate::record::collection) use item::{Item, Stamps, is_position};
+use crate::record::collection::{ElementKey, ElementRef, score_prefix};
+use item::Items;
+pub(in crate::record::collection) use item::{Base, Item, Stamps, is_position};
 
 /// The encoded elements of a small collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,27 +85,20 @@ impl Replaced {
 
 impl Packed {
     pub(in crate::record::collection) fn new(kind: Kind) -> Self {
-        let base = Base {
-            kind,
-            actor: ActorIndex(0),
-            hlc: Hlc(0),
-            origin: 0,
-        };
         Self {
-            base,
+            base: Base::new(kind),
             len: 0,
             bytes: Vec::new(),
         }
     }
 
     /// Packs elements that are in the stored order already.
-    pub(in crate::record::collection) fn of<'e>(
-        kind: Kind,
-        elements: impl Iterator<Item = &'e Element>,
-    ) -> Self {
+    pub(in crate::record::collection) fn of(kind: Kind, elements: &[ElementRef<'_>]) -> Self {
         let mut packed = Self::new(kind);
         for element in elements {
-            element.with_packed(kind, |new| packed.append(new));
+            element
+                .to_element()
+                .with_packed(kind, |new| packed.append(new));
         }
         packed
     }
@@ -195,7 +188,7 @@ impl Packed {
 
     fn append(&mut self, new: New<'_>) {
         if self.len == 0 {
-            self.base = Base::of(self.kind(), new);
+            self.base = Base::of(self.kind(), new.name, new.stamps.dot);
             self.bytes.reserve(item::ROOM);
         }
         item::encode(&self.base, new, &mut self.bytes);

@@ -25,9 +25,6 @@ impl ElementValue {
             let score = f64::from_bits(bits);
             return Self::Score(if score.is_nan() { 0.0 } else { score });
         }
-        if kind == Kind::Stream {
-            return Self::Bytes(Brief::unshared(bytes));
-        }
         Self::Bytes(bytes.into())
     }
 

@@ -89,12 +89,11 @@ impl Merger<'_> {
         let mut implied: Vec<(Dot, Interval)> = Vec::new();
         let mut changed = whole && self.drop_covered(there, &cells, actors);
         // When filling an empty collection, sort the cells so that each insertion is an append.
-        let in_order = self.0.first_loaded_kind().is_none() && cells.len() > SORT_THRESHOLD;
-        if in_order {
+        if self.0.first_loaded_kind().is_none() && cells.len() > SORT_THRESHOLD {
             cells.sort_by_cached_key(|cell| (cell.kind, self.0.prefix(cell.kind, &cell.element)));
         }
         for cell in cells {
-            if self.try_replace(&cell, in_order, here, there) {
+            if self.try_replace(&cell, here, there) {
                 changed = true;
                 continue;
             }
@@ -135,7 +134,7 @@ impl Merger<'_> {
 
     /// The fast path of the merge: one new value whose sender had seen the local version replaces that version. In any
     /// other case, returns false and changes nothing.
-    fn try_replace(&mut self, cell: &Cell, is_last: bool, here: Side, there: Side) -> bool {
+    fn try_replace(&mut self, cell: &Cell, here: Side, there: Side) -> bool {
         let (kind, name) = (cell.kind, &*cell.element);
         let [new] = cell.versions.as_slice() else {
             return false;
@@ -153,7 +152,7 @@ impl Merger<'_> {
         );
         let put = self
             .0
-            .put_plain(kind, name, is_last, version, |old| there.covers(old));
+            .put_plain(kind, name, version, |old| there.covers(old));
         put.is_ok()
     }
 
@@ -170,7 +169,7 @@ impl Merger<'_> {
         for part in self.0.trees() {
             let elements = part.elements.iter();
             let covered = elements.filter(|one| one.dots().any(|dot| there.covers(dot)));
-            touched.extend(covered.map(|one| (part.kind, one.shared().clone())));
+            touched.extend(covered.map(|one| (part.kind, one.shared_name())));
         }
         self.drop_covered_of(touched, there, named, actors)
     }

@@ -148,7 +148,7 @@ impl Merger<'_> {
             if self.0.clock.covers(put.dot) {
                 return false;
             }
-            let stored = self.0.put_plain(puts.kind, put.name, false, version, goes);
+            let stored = self.0.put_plain(puts.kind, put.name, version, goes);
             if stored.is_err() {
                 return false;
             }

@@ -6,11 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::datatypes::brief::Brief;
-use crate::datatypes::ordered::Item as _;
 use crate::record::collection::memory::digest::Digest;
 use crate::record::collection::views::PlaceRanges;
-use crate::record::collection::{Collection, Element, is_single};
+use crate::record::collection::{Collection, is_single};
 use crate::record::{Cell, Kind};
 use crate::types::Actor;
 use crate::version::{Dot, History};
@@ -54,18 +52,18 @@ impl PlaceRanges<'_> {
     }
 
     /// Calls `show` with the name and live dots of each cell in a range.
-    pub fn visit(self, kind: Kind, places: Places, mut show: impl FnMut(&Brief, &[Dot])) {
+    pub fn visit(self, kind: Kind, places: Places, mut show: impl FnMut(&[u8], &[Dot])) {
         if is_single(kind) {
             let cells = self.0.single.iter();
             for cell in cells.filter(|cell| cell.kind == kind && places.0 == 0) {
                 let dots = cell.versions.iter().map(|version| version.dot);
-                show(&Brief::default(), &dots.collect::<SmallVec<Dot, 4>>());
+                show(b"", &dots.collect::<SmallVec<Dot, 4>>());
             }
             return;
         }
         for element in self.0.elements(kind, self.ranks(kind, places)) {
-            let dots: SmallVec<Dot, 4> = Element::dots(element).collect();
-            show(element.shared(), &dots);
+            let dots: SmallVec<Dot, 4> = element.dots().collect();
+            show(&element.name(), &dots);
         }
     }
 

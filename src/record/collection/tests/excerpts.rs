@@ -25,8 +25,8 @@ fn large(kind: Kind, len: usize, alike: usize) -> Collection {
             let last = collection
                 .elements(kind, 0..collection.count(kind))
                 .next_back()
-                .map(Element::element);
-            let position = position::after(last, (hlc, 0));
+                .map(ElementRef::shared_name);
+            let position = position::after(last.as_deref(), (hlc, 0));
             add(
                 &mut collection,
                 (kind, &position),
@@ -46,11 +46,14 @@ fn large(kind: Kind, len: usize, alike: usize) -> Collection {
     collection
 }
 
-fn names(of: &Collection, kind: Kind, ranks: std::ops::Range<usize>) -> Vec<&[u8]> {
+fn names(of: &Collection, kind: Kind, ranks: std::ops::Range<usize>) -> Vec<Brief> {
     let ranks = of.ranks(kind).loaded_ranks(ranks);
     match kind {
-        Kind::List => of.elements(kind, ranks).map(Element::element).collect(),
-        _ => of.scored(ranks).map(Scored::member).collect(),
+        Kind::List => of
+            .elements(kind, ranks)
+            .map(ElementRef::shared_name)
+            .collect(),
+        _ => of.scored(ranks).map(|it| it.member().into()).collect(),
     }
 }
 
@@ -122,7 +125,7 @@ fn version_1_of_excerpts_is_still_read_and_written() {
     let mut part = of_excerpt(excerpt);
     assert_eq!(
         (part.len(), names(&part, kind, 700..701)),
-        (2_000, vec![&b"m"[..]])
+        (2_000, vec![b"m"[..].into()])
     );
     assert_eq!(
         part.excerpts().encode(kind, &lacks, StreamExcerpt::Plain),

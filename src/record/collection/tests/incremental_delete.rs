@@ -92,7 +92,7 @@ fn sifted(seed: u64, seen: usize, unseen: usize, tracks_changes: bool) -> (bool,
         (
             one.record(),
             one.digest(table.entries()),
-            one.bytes(),
+            one.bytes,
             scored,
         )
     };

@@ -82,7 +82,7 @@ impl Twins {
         let result = act(tree);
         assert_eq!(act(other), result);
         *other = stored(other.clone(), self.hlc.is_multiple_of(3));
-        assert_eq!(other.is_packed(), tree.is_small());
+        assert_eq!(other.is_packed(), tree.fits());
         assert_eq!(seen(&other.clone()), seen(tree));
         self.conversions += usize::from(was_packed && !other.is_packed());
         result
@@ -97,7 +97,7 @@ impl Twins {
                 position::beside(end.as_ref().map(|(_, end)| &**end), is_last, dot).to_vec()
             }
             (Kind::List, _) => element(tree, kind, self.hlc, at as u32, rng),
-            (_, 0) => vec![b'n'; 64 + rng.below(2) as usize],
+            (_, 0) => vec![b'n'; [64, 65, 300, 40_000][rng.below(4) as usize]],
             (_, number) => number.to_string().into_bytes(),
         }
     }
@@ -112,8 +112,8 @@ impl Twins {
             (Kind::Set, _) => ElementValue::none(),
             (Kind::SortedSet, 0) => ElementValue::Score(-0.0),
             (Kind::SortedSet, score) => ElementValue::Score(score as f64 / 3.0 - 5.0),
-            (Kind::List, 0) if may_remove => ElementValue::Bytes(vec![b'v'; 5_000][..].into()),
-            (_, 0) if may_remove => ElementValue::Bytes(vec![b'v'; 65][..].into()),
+            (_, 0) if may_remove => ElementValue::Bytes(vec![b'v'; 40_000][..].into()),
+            (_, 1) if may_remove => ElementValue::Bytes(vec![b'v'; 300][..].into()),
             (_, number) => ElementValue::Bytes(number.to_string().as_bytes().into()),
         };
         let action = if may_remove { rng.below(12) } else { 11 };

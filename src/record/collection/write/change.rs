@@ -2,7 +2,8 @@
 //! (`notes`). A small collection is packed (`small`). Any other has a tree for each type (`parts`), and `rest` tracks
 //! its cells that are only on disk.
 
-use crate::datatypes::ordered::Item as _;
+use std::ops::Range;
+
 use crate::record::Kind;
 use crate::record::collection::memory::form::Small;
 use crate::record::collection::memory::order::{self, Created};
@@ -44,14 +45,14 @@ impl Collection {
         } else {
             Created::At(mint.dot.hlc)
         };
-        let value = match self.put_plain(kind, name, false, (mint.dot, created, value), goes) {
+        let value = match self.put_plain(kind, name, (mint.dot, created, value), goes) {
             Ok(dated) => return dated,
             Err(value) => value,
         };
         let created = created.resolve(order::created(&self.versions(kind, name)), mint.dot.hlc);
         let element = Element::new(self.prefix(kind, name), name.into(), mint.dot, value);
         let element = element.created_at(created);
-        let stood = match self.place(kind, false, element, gone) {
+        let stood = match self.place(kind, element, gone) {
             Some(old) if old.is_counted() => {
                 self.counter_writer().add_overwrite_notes(
                     kind,
@@ -87,7 +88,6 @@ impl Collection {
         &mut self,
         kind: Kind,
         name: &[u8],
-        is_last: bool,
         version: (Dot, Created, ElementValue),
         goes: impl FnOnce(Dot) -> bool,
     ) -> Result<(Stood, Hlc), ElementValue> {
@@ -96,7 +96,7 @@ impl Collection {
             && let Some(Small { packed, .. }) = &mut self.small
         {
             let item = packed.find(name);
-            if packed.admits(name, value.bytes(), item.is_none()) {
+            if packed.admits(name, value.bytes(), item.as_ref()) {
                 let old = match item.map(|item| (item.at(), item.as_put())) {
                     Some((at, Some(old))) if goes(old.dot) => Some((at, old)),
                     Some(_) => return Err(value),
@@ -124,46 +124,29 @@ impl Collection {
             }
             self.unpack();
         }
-        let (prefix, score) = (self.prefix(kind, name), value.score());
+        let prefix = self.prefix(kind, name);
         let part = self.parts.iter_mut().find(|part| part.kind == kind);
         let Some(part) = part.filter(|_| self.rest.is_none()) else {
             return Err(value);
         };
-        let spot = if is_last || matches!(kind, Kind::List | Kind::Stream) {
-            part.elements.spot_at_end(prefix, name)
-        } else {
-            part.elements.spot(prefix, name)
-        };
-        let member = |name: &Brief| (kind == Kind::SortedSet).then(|| name.clone());
-        let (member, before, created) = match part.elements.at_spot(&spot) {
-            Some(old) if old.is_plain() && goes(old.dot()) => {
-                let before = old.value().score();
-                self.bytes -= old.bytes();
-                let created = created.resolve(Some(old.created()), dot.hlc);
+        let (spot, old) = part.elements.find(prefix, name);
+        let (name, before, created) = match old.map(|old| (old, old.as_put())) {
+            Some((old, Some(stamps))) if goes(stamps.dot) => {
+                self.digest.toggle(stamps.dot);
                 part.assignments.remove(old);
-                self.digest.toggle(old.renew(dot, created, value));
-                part.assignments.add(old);
-                self.bytes += old.bytes();
-                self.notes.note(kind, old.shared());
-                (member(old.shared()), Some(before), created)
+                let created = created.resolve(Some(stamps.created), dot.hlc);
+                (old.shared_name(), Some(old.score()), created)
             }
             Some(_) => return Err(value),
-            None => {
-                let created = created.resolve(None, dot.hlc);
-                let element = Element::new(prefix, name.into(), dot, value).created_at(created);
-                self.bytes += element.bytes();
-                self.notes.note(kind, element.shared());
-                let member = member(element.shared());
-                part.assignments.add(&element);
-                part.elements.put(&spot, element);
-                (member, None, created)
-            }
+            None => (name.into(), None, created.resolve(None, dot.hlc)),
         };
         self.digest.toggle(dot);
-        if let Some(member) = member {
-            self.index.note(&member, before);
-            part.score(member, before, score);
+        self.notes.note(kind, &name);
+        if kind == Kind::SortedSet {
+            self.index.note(&name, before);
         }
+        let element = Element::new(prefix, name, dot, value).created_at(created);
+        part.put(&spot, element, before);
         Ok((before.map_or(Stood::Nothing, |_| Stood::Value), created))
     }
 
@@ -171,7 +154,6 @@ impl Collection {
     pub(in crate::record::collection) fn place(
         &mut self,
         kind: Kind,
-        is_last: bool,
         element: Element,
         gone: impl FnMut(Dot),
     ) -> Option<Element> {
@@ -184,9 +166,9 @@ impl Collection {
         if self.stays_packed(kind)
             && let Some(Small { packed, .. }) = &mut self.small
         {
-            let (name, value) = element.pair();
+            let (name, value) = (element.name(), element.value().bytes());
             let item = packed.find(name);
-            if deadline.is_none() && packed.admits(name, value, item.is_none()) {
+            if deadline.is_none() && packed.admits(name, value, item.as_ref()) {
                 let old = item.map(|item| item.element(&self.element_key));
                 let created = item.map(|item| (item.at(), item.stamps().created));
                 element.with_packed(kind, |new| {
@@ -199,15 +181,14 @@ impl Collection {
             }
             self.unpack();
         }
-        self.bytes += element.bytes();
         self.notes.note(kind, element.shared());
         if let Some(rest) = &mut self.rest {
-            self.bytes -= rest.note_present(kind, element.element());
+            self.bytes -= rest.note_present(kind, element.name());
         }
         let is_indexed = kind == Kind::SortedSet && self.index.is_kept();
-        let member = is_indexed.then(|| element.shared_name());
-        let field = deadline.map(|_| element.shared_name());
-        let old = self.part_mut(kind).insert(element, is_last);
+        let member = is_indexed.then(|| element.shared().clone());
+        let field = deadline.map(|_| element.shared().clone());
+        let old = self.part_mut(kind).insert(element);
         let before = old.as_ref().and_then(Element::deadline);
         if kind == Kind::Hash
             && before != deadline
@@ -219,7 +200,6 @@ impl Collection {
             let before = old.as_ref().map(|old| old.value().score());
             self.index.note(&member, before);
         }
-        self.bytes -= old.as_ref().map_or(0, Element::bytes);
         self.digest.remove(old.as_ref(), gone);
         old
     }
@@ -259,6 +239,50 @@ impl Collection {
         Some(self.taken(kind, old, gone))
     }
 
+    /// Like [`Self::take`], for the elements of a list or a stream that have these ranks. It removes them a leaf at a
+    /// time, and calls `removed` with each name.
+    pub fn take_range(
+        &mut self,
+        kind: Kind,
+        ranks: Range<usize>,
+        mut removed: impl FnMut(Brief),
+        mut gone: impl FnMut(Dot),
+    ) {
+        assert!(
+            matches!(kind, Kind::List | Kind::Stream),
+            "other kinds have indexes"
+        );
+        if self.stays_packed(kind) {
+            // From the back, so that the remaining ranks stay valid.
+            for old in ranks
+                .rev()
+                .filter_map(|it| self.take_at(kind, it, &mut gone))
+            {
+                removed(old.into_parts().0);
+            }
+            return;
+        }
+        let Some(part) = self.parts.iter_mut().find(|part| part.kind == kind) else {
+            return;
+        };
+        for old in part.elements.range(ranks.clone()) {
+            let (place, name) = old.key();
+            let name = Brief::from(&*name);
+            part.assignments.remove(old);
+            self.notes.note(kind, &name);
+            if let Some(rest) = &mut self.rest {
+                self.bytes += rest.gone(kind, place, &name);
+            }
+            for dot in old.dots() {
+                self.digest.toggle(dot);
+                gone(dot);
+            }
+            removed(name);
+        }
+        part.elements.remove_range(ranks);
+        self.drop_empty(kind);
+    }
+
     fn take_packed(
         &mut self,
         find: impl FnOnce(&Packed) -> Option<Item<'_>>,
@@ -283,9 +307,8 @@ impl Collection {
         }
         self.drop_empty(kind);
         if let Some(rest) = &mut self.rest {
-            self.bytes += rest.gone(kind, old.prefix(), old.element());
+            self.bytes += rest.gone(kind, old.prefix(), old.name());
         }
-        self.bytes -= old.bytes();
         self.digest.remove(Some(&old), gone);
         old
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::record::collection::memory::order;
 use crate::record::collection::views::CounterWriter;
-use crate::record::collection::{Collection, Element, ElementValue};
+use crate::record::collection::{Collection, ElementRef, ElementValue};
 use crate::record::counter::{
     Increment, IntentTags, RemovedCount, Versions, fold_runs, keep_score_exact, overwrite_notes,
 };
@@ -40,7 +40,7 @@ impl<'a> RunRules<'a> {
 
 impl Collection {
     /// The fields and members in memory that have counter state.
-    pub fn counters(&self) -> impl Iterator<Item = (Kind, &Element)> {
+    pub fn counters(&self) -> impl Iterator<Item = (Kind, ElementRef<'_>)> {
         let parts = [Kind::Hash, Kind::SortedSet]
             .into_iter()
             .filter(|it| self.count(*it) > 0)

@@ -2,11 +2,11 @@
 
 use super::incremental_delete::IncrementalDelete;
 use crate::datatypes::brief::Brief;
-use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
-use crate::record::collection::Element;
+use crate::record::collection::memory::packed::leaf::Elements;
 use crate::record::collection::stored::{Stored, encode_element};
 use crate::record::collection::views::Unflushed;
+use crate::record::collection::{Element, ElementRef};
 
 /// The cells that have not been flushed to the LSM tree.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +26,11 @@ pub(in crate::record::collection) struct Notes {
 }
 
 impl Notes {
+    /// Whether [`Self::note`] does anything.
+    pub(in crate::record::collection) fn is_tracking(&self) -> bool {
+        matches!(self.unkept, Unkept::Some(_)) || self.sieve.is_some()
+    }
+
     #[inline]
     pub(in crate::record::collection) fn note(&mut self, kind: Kind, name: &Brief) {
         if let Unkept::Some(changed) = &mut self.unkept {
@@ -52,7 +57,7 @@ impl Changed {
     #[inline]
     pub fn position(&self) -> (Kind, u64, &[u8]) {
         match self {
-            Self::Here(kind, element) => (*kind, element.prefix(), element.element()),
+            Self::Here(kind, element) => (*kind, element.prefix(), element.name()),
             Self::Gone(kind, prefix, name) => (*kind, *prefix, &**name),
         }
     }
@@ -73,28 +78,70 @@ impl Changed {
     }
 }
 
+/// The cells that a flush has taken, in batches. Each batch follows the previous one in the order of kinds and places.
+#[derive(Debug, Default)]
+pub struct Changes {
+    listed: Vec<Changed>,
+    /// Snapshots of the parts of a new collection, last first. They are decoded outside the partition's lock.
+    whole: Vec<(Kind, Elements)>,
+    /// The next element of the last snapshot.
+    rank: usize,
+}
+
+impl Changes {
+    /// The size of a batch from a snapshot. Decoded elements take several times the memory of packed ones.
+    const BATCH_CELLS: usize = 1_024;
+
+    /// The number of cells that are left.
+    pub fn cell_count(&self) -> usize {
+        let whole = self.whole.iter().map(|(_, elements)| elements.len());
+        self.listed.len() + whole.sum::<usize>() - self.rank
+    }
+}
+
+impl Iterator for Changes {
+    type Item = Vec<Changed>;
+
+    fn next(&mut self) -> Option<Vec<Changed>> {
+        let Some((kind, elements)) = self.whole.last() else {
+            return Some(std::mem::take(&mut self.listed)).filter(|it| !it.is_empty());
+        };
+        let last = elements.at(self.rank + Self::BATCH_CELLS);
+        let last = last.map_or(u64::MAX, ElementRef::prefix);
+        let end = elements.rank_where(|place, _| place <= last);
+        let batch = elements.range(self.rank..end);
+        let batch = batch
+            .map(|it| Changed::Here(*kind, it.to_element()))
+            .collect();
+        self.rank = end;
+        if end == elements.len() {
+            self.rank = 0;
+            self.whole.pop();
+        }
+        Some(batch)
+    }
+}
+
 impl Unflushed<'_> {
     /// Returns the unflushed cells, and marks them as flushed.
-    pub fn take_cells(&mut self) -> Vec<Changed> {
+    pub fn take_cells(&mut self) -> Changes {
+        let mut changes = Changes::default();
         match std::mem::replace(&mut self.0.notes.unkept, Unkept::Some(Vec::new())) {
             Unkept::All => {
-                let count = self.0.trees().iter().map(|part| part.elements.len()).sum();
-                let mut changed = Vec::with_capacity(count);
-                for part in self.0.trees() {
-                    let elements = part.elements.iter().cloned();
-                    changed.extend(elements.map(|element| Changed::Here(part.kind, element)));
-                }
-                changed
+                self.0.share();
+                let parts = self.0.trees().iter().rev();
+                changes.whole = parts.map(|it| (it.kind, it.elements.clone())).collect();
             }
             Unkept::Some(mut names) => {
                 names.sort_unstable();
                 names.dedup();
                 let changed = |(kind, name): (Kind, Brief)| match self.0.element(kind, &name) {
-                    Some(element) => Changed::Here(kind, element.clone()),
+                    Some(element) => Changed::Here(kind, element.to_element()),
                     None => Changed::Gone(kind, self.0.prefix(kind, &name), name),
                 };
-                names.into_iter().map(changed).collect()
+                changes.listed = names.into_iter().map(changed).collect();
             }
         }
+        changes
     }
 }

@@ -3,9 +3,10 @@
 //! A fill sorts the elements and appends them to their trees. Inserting them one by one would search both trees for
 //! each, and miss the CPU cache in every search.
 
-use crate::datatypes::ordered::{Item as _, Ordered};
 use crate::record::Kind;
-use crate::record::collection::{Collection, Element, ElementValue};
+use crate::record::collection::memory::packed::Base;
+use crate::record::collection::memory::packed::leaf::Elements;
+use crate::record::collection::{Brief, Collection, Element, ElementRef, ElementValue};
 use crate::version::Mint;
 
 /// Fewer elements are put one by one, which keeps them packed.
@@ -16,7 +17,9 @@ pub const FILL_MIN: usize = 65;
 pub struct Fill {
     kind: Kind,
     /// All elements while they come in order, as those of another collection do.
-    tree: Ordered<Element>,
+    tree: Elements,
+    /// The place and the name of the last element in `tree`.
+    last: Option<(u64, Brief)>,
     /// All elements from then on.
     unsorted: Vec<Element>,
     expected: usize,
@@ -27,7 +30,8 @@ impl Fill {
     pub fn new(kind: Kind, expected: usize) -> Self {
         Self {
             kind,
-            tree: Ordered::default(),
+            tree: Elements::new(Base::new(kind)),
+            last: None,
             unsorted: Vec::new(),
             expected,
             has_scores: kind == Kind::SortedSet,
@@ -46,20 +50,21 @@ impl Fill {
     #[inline]
     pub fn push(&mut self, element: Element) {
         if self.unsorted.is_empty() {
-            let is_before =
-                |last: &Element| (last.prefix(), last.name()) < (element.prefix(), element.name());
-            if self.tree.last().is_none_or(is_before) {
+            let key = Some((element.prefix(), element.shared().clone()));
+            if self.last < key {
+                self.last = key;
                 return self.tree.push_beyond(element, true);
             }
             self.unsorted.reserve_exact(self.expected);
+            let tree = std::mem::replace(&mut self.tree, Elements::new(Base::new(self.kind)));
             self.unsorted
-                .extend(std::mem::take(&mut self.tree).iter().cloned());
+                .extend(tree.iter().map(ElementRef::to_element));
         }
         self.unsorted.push(element);
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Element> {
-        self.tree.iter().chain(&self.unsorted)
+    pub fn iter(&self) -> impl Iterator<Item = ElementRef<'_>> {
+        self.tree.iter().chain(self.unsorted.iter().map(Into::into))
     }
 
     /// Adds a new element, and its dot to the clock of `collection`.
@@ -78,18 +83,20 @@ impl Fill {
 
     /// Gives the elements to a collection that [can take them](Collection::can_fill). Returns whether there were any.
     pub fn apply_to(self, collection: &mut Collection) -> bool {
-        debug_assert!(collection.can_fill() && self.iter().all(Element::is_plain));
+        debug_assert!(collection.can_fill() && self.iter().all(|it| it.as_put().is_some()));
         let (kind, has_scores, elements) = (self.kind, self.has_scores, self.into_tree());
         if elements.is_empty() {
             return false;
         }
         collection.unpack();
+        let is_tracked = collection.notes.is_tracking() || collection.index.is_kept();
         for element in &elements {
             collection.digest.toggle(element.dot());
-            collection.bytes += element.bytes();
-            collection.notes.note(kind, element.shared());
-            if kind == Kind::SortedSet {
-                collection.index.note(element.shared(), None);
+            if let Some(name) = is_tracked.then(|| element.shared_name()) {
+                collection.notes.note(kind, &name);
+                if kind == Kind::SortedSet {
+                    collection.index.note(&name, None);
+                }
             }
         }
         let part = collection.part_mut(kind);
@@ -100,7 +107,7 @@ impl Fill {
         true
     }
 
-    fn into_tree(mut self) -> Ordered<Element> {
+    fn into_tree(mut self) -> Elements {
         self.unsorted.sort_unstable_by(|one, other| {
             let by_name = || {
                 one.name()

@@ -6,10 +6,9 @@
 //! The *arrival* is the DEL as another replica sent it: a causal history and the few cells that survive there. It is
 //! *whole* if it is a full record and not a delta, so that it removes every unlisted version that its history covers.
 
-use crate::datatypes::ordered::Item as _;
 use crate::record::Kind;
 use crate::record::collection::views::Sieve;
-use crate::record::collection::{Arrival, Brief, Collection, Element};
+use crate::record::collection::{Arrival, Brief, Collection, ElementRef};
 use crate::record::merge::Side;
 use crate::types::WallMs;
 use crate::types::threshold::Threshold;
@@ -54,14 +53,18 @@ enum Next {
 
 impl Next {
     /// The elements from the cursor on.
-    fn elements<'a>(&'a self, ours: &'a Collection) -> impl Iterator<Item = (Kind, &'a Element)> {
+    fn elements<'a>(
+        &'a self,
+        ours: &'a Collection,
+    ) -> impl Iterator<Item = (Kind, ElementRef<'a>)> {
         ours.trees().iter().flat_map(move |part| {
             let len = part.elements.len();
             let from = match self {
                 Self::First => 0,
                 Self::At(kind, ..) if *kind < part.kind => 0,
                 Self::At(kind, prefix, name) if *kind == part.kind => {
-                    part.elements.rank(*prefix, name).0
+                    let bound = (*prefix, &**name);
+                    part.elements.rank_where(|at, other| (at, other) < bound)
                 }
                 Self::At(..) | Self::Finished => len,
             };
@@ -121,21 +124,20 @@ impl IncrementalDelete {
         }
     }
 
-    fn check_element(&mut self, kind: Kind, element: &Element, actors: &ActorTable) {
+    fn check_element(&mut self, kind: Kind, element: ElementRef<'_>, actors: &ActorTable) {
         let seen = element.dots().filter(|dot| self.seen.covers(*dot)).count();
         match &mut self.result {
             ScanResult::Removals(removals) if seen > 0 => {
                 removals.push((kind, element.shared_name()));
             }
             ScanResult::Survivors(survivors) if seen == 0 => {
-                // The scan goes in order, so hint that the element sorts last. Nobody needs the dots that it replaces.
-                let is_last = true;
-                survivors.place(kind, is_last, element.clone(), |_| {});
+                // Nobody needs the dots that it replaces.
+                survivors.place(kind, element.to_element(), |_| {});
             }
             ScanResult::Survivors(survivors) if seen < element.dots().count() => {
                 let mut versions = element.versions();
                 versions.retain(|version| !self.seen.covers(version.dot));
-                survivors.set_cell(kind, element.element(), versions, actors);
+                survivors.set_cell(kind, &element.name(), versions, actors);
             }
             ScanResult::Removals(_) | ScanResult::Survivors(_) => {}
         }

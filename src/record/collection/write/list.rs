@@ -17,7 +17,7 @@ impl Collection {
         if self.stays_packed(Kind::List)
             && let Some(Small { packed, .. }) = &mut self.small
         {
-            if packed.admits(&position, &value, true) {
+            if packed.admits(&position, &value, None) {
                 let (dot, created) = (mint.dot, mint.dot.hlc);
                 let new = New::plain(&position, &value, Stamps { dot, created });
                 return packed.put_at_end(new, is_last);
@@ -26,7 +26,6 @@ impl Collection {
         }
         self.notes.note(Kind::List, &position);
         let element = Element::new(prefix, position, mint.dot, ElementValue::Bytes(value));
-        self.bytes += element.bytes();
         self.part_mut(Kind::List)
             .elements
             .push_beyond(element, is_last);

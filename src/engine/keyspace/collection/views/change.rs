@@ -94,12 +94,9 @@ impl Change<'_, '_> {
     /// LINSERT: inserts an element at this index, or at the end if the list is shorter.
     pub fn insert(&mut self, index: usize, value: &[u8]) {
         self.put_at(value, |list, dot| {
-            let at = |rank: usize| {
-                let element = list.element_at(Kind::List, rank)?;
-                Some(element.element())
-            };
+            let at = |rank: usize| Some(list.position_at(rank)?.1);
             let left = index.min(list.count(Kind::List)).checked_sub(1);
-            match (left.and_then(at), at(index)) {
+            match (left.and_then(at).as_deref(), at(index).as_deref()) {
                 (Some(left), Some(right)) => position::between(left, right, dot),
                 (left @ Some(_), None) => position::after(left, dot),
                 (None, right) => position::before(right, dot),
@@ -138,25 +135,9 @@ impl Change<'_, '_> {
         Some((member, score.score()))
     }
 
-    /// Removes the list elements at these indexes, or the hash fields or set members at these ranks.
+    /// Removes the list elements at these indexes.
     pub fn remove_range(&mut self, indexes: Range<usize>) {
-        if self.kind() == Kind::List && self.collection().is_packed() {
-            // Remove from the back, so that the remaining indexes stay valid.
-            for index in (indexes.start..indexes.end.min(self.len())).rev() {
-                self.remove_rank(index, STORED_ORDER);
-            }
-            return;
-        }
-        let ranks = match self.kind() {
-            Kind::List => self.collection().ranks(Kind::List).loaded_ranks(indexes),
-            _ => indexes,
-        };
-        let elements = self.collection().elements(self.kind(), ranks);
-        // Collect the names first, because each removal shifts the ranks.
-        let names: Vec<Brief> = elements.map(|element| element.element().into()).collect();
-        for name in names {
-            self.remove(&name);
-        }
+        self.remove_ranks(self.collection().ranks(Kind::List).loaded_ranks(indexes));
     }
 
     /// Removes the members at these score ranks, and returns their number.

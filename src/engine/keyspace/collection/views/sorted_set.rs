@@ -118,6 +118,6 @@ impl<'v> SortedSetView<'v> {
     ) -> impl DoubleEndedIterator<Item = (&'v [u8], f64)> + ExactSizeIterator + Clone + use<'v>
     {
         let elements = self.0.elements(Kind::SortedSet, ranks);
-        elements.map(|element| (element.element(), element.value().score()))
+        elements.map(|element| (element.member(), element.score()))
     }
 }

@@ -54,7 +54,7 @@ impl Locked<'_> {
             collection.fields().map(owned).collect()
         } else {
             let elements = collection.elements(kind, 0..collection.count(kind));
-            let owned = elements.map(|one| (one.element().into(), one.value().clone()));
+            let owned = elements.map(|one| (one.shared_name(), one.value()));
             owned.collect()
         };
         Ok(Some(Whole {

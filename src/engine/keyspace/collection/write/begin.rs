@@ -141,6 +141,7 @@ impl<'c, 'a> Change<'c, 'a> {
             is_noted: taken.is_noted,
             extend: taken.extend,
             history: History::default(),
+            superseded: SmallVec::new(),
             has_consumer: locked.batch.has_consumer(),
             changed: SmallVec::new(),
             written: SmallVec::new(),

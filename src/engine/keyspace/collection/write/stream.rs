@@ -4,7 +4,7 @@
 use super::Change;
 use crate::datatypes::brief::Brief;
 use crate::record::collection::ElementValue;
-use crate::record::stream::{Stream, Writer, name};
+use crate::record::stream::{Entry, Stream, Writer, name};
 use crate::types::injected::{Bug, inject};
 
 impl Change<'_, '_> {
@@ -16,6 +16,18 @@ impl Change<'_, '_> {
     /// Puts an element of a stream.
     pub fn put_encoded(&mut self, name: &[u8], value: Brief) {
         self.put(name, ElementValue::Bytes(value));
+    }
+
+    /// Removes entries of the stream, which must be sorted. Consecutive ones go a leaf at a time.
+    pub fn remove_entries(&mut self, entries: &[Entry]) {
+        let ends = entries.first().zip(entries.last());
+        let ranks = ends.map_or_default(|(first, last)| self.stream().ranks(first.key, last.key));
+        if ranks.len() == entries.len() {
+            return self.remove_ranks(ranks);
+        }
+        for entry in entries {
+            self.remove(&name::entry(entry.key));
+        }
     }
 
     /// The run that this write may continue, and whether the replica has gaps. A transaction uses the seat's answer.

@@ -2,25 +2,27 @@
 //!
 //! ```text
 //! | name length | value length | 2 × trailer length + has flags | name | value | trailer |
-//! trailer: | [flags 1] | hlc | [actor] | [created] | [origin 8] | [versions] |
+//! trailer: | [flags 1] | hlc | [actor] | [created] | [ms] | [origin 8] | [versions] |
 //! ```
 //!
-//! The three lengths let a scan skip an element without decoding it. `hlc` and `created` are zigzag differences from
-//! the collection's [`Base`], so the dot of a typical element takes one to five bytes. The flags say which optional
-//! fields follow; four of them are free for more data per element.
+//! The three lengths let a scan skip an element without decoding it. `hlc`, `created` and `ms` are zigzag differences
+//! from the [`Base`], so the dot of a typical element takes one to five bytes. The flags say which optional fields
+//! follow; three of them are free for more data per element.
 //!
-//! The name of a list element omits the end of its position, which is `0 | created | origin`. A score omits the low
-//! bytes of its bits that are zero.
+//! The name of a list element omits the end of its position, which is `0 | created | origin`. That of a stream's entry
+//! is only its sequence number, and `origin` is its run. A score omits the low bytes of its bits that are zero.
 
 use std::ops::Range;
 
 use super::{New, Packed};
-use crate::datatypes::position::Position;
+use crate::datatypes::ordered::Name;
+use crate::datatypes::position::{self, Position};
 use crate::record::Kind;
 use crate::record::codec::{CodecError, general};
 use crate::record::collection::memory::element::prefix;
 use crate::record::collection::{Element, ElementKey, ElementValue};
 use crate::record::counter::Versions;
+use crate::record::stream::name::{join_entry, split_entry};
 use crate::types::{ActorIndex, Hlc};
 use crate::version::Dot;
 use crate::version::wire::{Reader, put_varint, varint_len};
@@ -33,28 +35,50 @@ const CREATED: u8 = 2;
 const ORIGIN: u8 = 4;
 /// The element has siblings or increments. All its versions follow, as in the general form of a record.
 const VERSIONS: u8 = 8;
+/// The element is an entry of a stream. Only a leaf has those, so no stored record has this flag.
+const ENTRY: u8 = 16;
 
 /// Spare capacity that lets a typical write proceed without another allocation.
 pub(super) const ROOM: usize = 256;
 
 /// The reference values against which elements are encoded. They come from the first element that was packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Base {
+pub(in crate::record::collection) struct Base {
     pub(super) kind: Kind,
     pub(super) actor: ActorIndex,
     pub(super) hlc: Hlc,
-    /// In a list, the actor ID with which positions end.
+    /// In a list, the actor ID with which positions end. In a stream, the run of its entries.
     pub(super) origin: u64,
+    /// In a stream, the first number of an entry's ID.
+    pub(super) ms: u64,
 }
 
 impl Base {
-    pub(super) fn of(kind: Kind, first: New<'_>) -> Self {
-        let position = split_position(first.name).filter(|_| kind == Kind::List);
+    /// The base of no elements.
+    #[inline]
+    pub(in crate::record::collection) fn new(kind: Kind) -> Self {
         Self {
             kind,
-            actor: first.stamps.dot.actor,
-            hlc: first.stamps.dot.hlc,
-            origin: position.map_or(0, |(.., origin)| origin),
+            actor: ActorIndex(0),
+            hlc: Hlc(0),
+            origin: 0,
+            ms: 0,
+        }
+    }
+
+    /// The base for the element with this name and dot.
+    pub(super) fn of(kind: Kind, name: &[u8], dot: Dot) -> Self {
+        let (ms, origin) = match kind {
+            Kind::List => split_position(name).map_or_default(|(.., origin)| (0, origin)),
+            Kind::Stream => split_entry(name).map_or_default(|(ms, _, run)| (ms, run)),
+            _ => (0, 0),
+        };
+        Self {
+            kind,
+            actor: dot.actor,
+            hlc: dot.hlc,
+            origin,
+            ms,
         }
     }
 }
@@ -75,7 +99,7 @@ pub(in crate::record::collection) struct Item<'a> {
     base: &'a Base,
     pub(super) start: usize,
     end: usize,
-    /// A field, a member, or the start of a list element's position.
+    /// A field, a member, or a part of the name of a list element or a stream's entry.
     pub(in crate::record::collection) name: &'a [u8],
     /// The value of a field or of a list element.
     pub(in crate::record::collection) value: &'a [u8],
@@ -85,6 +109,8 @@ pub(in crate::record::collection) struct Item<'a> {
 
 struct Trailer<'a> {
     stamps: Stamps,
+    /// `Some` for an entry of a stream.
+    ms: Option<u64>,
     origin: u64,
     versions: &'a [u8],
 }
@@ -121,10 +147,15 @@ impl<'a> Item<'a> {
     )]
     fn decode_trailer(&self) -> Result<Trailer<'a>, CodecError> {
         let (base, mut reader) = (self.base, Reader::new(self.trailer));
-        let (flags, dot) = self.decode_dot(&mut reader)?;
+        let (mut flags, dot) = self.decode_dot(&mut reader)?;
         let (mut created, mut origin) = (dot.hlc, base.origin);
         if flags & CREATED != 0 {
             created = add(base.hlc, reader.medium_varint()?);
+        }
+        let mut ms = None;
+        if flags & ENTRY != 0 && base.kind == Kind::Stream {
+            ms = Some(add(Hlc(base.ms), reader.medium_varint()?).0);
+            flags &= !ENTRY;
         }
         if flags & ORIGIN != 0 {
             origin = reader.fixed_u64()?;
@@ -134,6 +165,7 @@ impl<'a> Item<'a> {
         }
         Ok(Trailer {
             stamps: Stamps { dot, created },
+            ms,
             origin,
             versions: reader.rest(),
         })
@@ -231,29 +263,61 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// Its field, member or whole position.
-    pub(in crate::record::collection) fn full_name(&self) -> Position {
-        let mut name = Position::from(self.name);
-        if self.base.kind == Kind::List {
-            let Trailer { stamps, origin, .. } = self.trailer();
-            name.push(0);
-            name.extend(&stamps.created.0.to_be_bytes());
-            name.extend(&origin.to_be_bytes());
+    /// Its whole name.
+    #[inline]
+    pub(in crate::record::collection) fn full_name(&self) -> Name<'a> {
+        match self.base.kind {
+            Kind::List => self.position(),
+            Kind::Stream if self.has_flags => self.stream_name(),
+            _ => Name::Stored(self.name),
         }
-        name
     }
 
-    /// The element as a tree holds it.
+    fn position(&self) -> Name<'a> {
+        let Trailer { stamps, origin, .. } = self.trailer();
+        let dot = (stamps.created.0, origin);
+        Name::Built(position::finished(Position::from(self.name), dot))
+    }
+
+    fn stream_name(&self) -> Name<'a> {
+        let Trailer { ms, origin, .. } = self.trailer();
+        ms.map_or(Name::Stored(self.name), |ms| {
+            Name::Built(Position::from(&join_entry(ms, self.name, origin)))
+        })
+    }
+
+    /// A copy of the value that it shows.
+    #[inline]
+    pub(super) fn shown(&self) -> ElementValue {
+        match self.base.kind {
+            Kind::SortedSet => ElementValue::from_bytes(Kind::SortedSet, &score_bits(self.value)),
+            _ => ElementValue::Bytes(self.value.into()),
+        }
+    }
+
+    /// All its versions, by dot.
+    pub(in crate::record::collection) fn versions(&self) -> Versions {
+        match self.trailer().versions {
+            // Versions have neither a place nor a name.
+            [] => self.named_element(0, b"").versions(),
+            versions => decode_versions(versions).expect(CHECKED),
+        }
+    }
+
+    /// Decodes the element.
     pub(in crate::record::collection) fn element(&self, key: &ElementKey) -> Element {
-        let (kind, name) = (self.base.kind, self.full_name());
+        let name = self.full_name();
+        self.named_element(prefix(self.base.kind, &name, key), &name)
+    }
+
+    /// Like [`Self::element`], given its place and its whole name.
+    #[inline]
+    pub(super) fn named_element(&self, place: u64, name: &[u8]) -> Element {
         let Trailer {
             stamps, versions, ..
         } = self.trailer();
-        let value = match kind {
-            Kind::SortedSet => ElementValue::from_bytes(kind, &score_bits(self.value)),
-            _ => ElementValue::from_bytes(kind, self.value),
-        };
-        let element = Element::new(prefix(kind, &name, key), (*name).into(), stamps.dot, value);
+        let (kind, value) = (self.base.kind, self.shown());
+        let element = Element::new(place, name.into(), stamps.dot, value);
         match versions {
             [] if kind == Kind::Hash => element.created_at(stamps.created),
             [] => element,
@@ -389,7 +453,13 @@ fn long_lengths(bytes: &[u8]) -> Option<([usize; 3], &[u8])> {
 pub(super) fn encode(base: &Base, new: New<'_>, out: &mut Vec<u8>) {
     let (mut name, mut value) = (new.name, new.value);
     let (Stamps { dot, mut created }, mut origin) = (new.stamps, base.origin);
+    let mut ms = None;
     match base.kind {
+        Kind::Stream => {
+            if let Some((first, sequence, run)) = split_entry(name) {
+                (ms, name, origin) = (Some(subtract(Hlc(first), Hlc(base.ms))), sequence, run);
+            }
+        }
         Kind::List => {
             let parts = split_position(name).expect("only lists of positions are packed");
             (name, created, origin) = parts;
@@ -412,6 +482,7 @@ pub(super) fn encode(base: &Base, new: New<'_>, out: &mut Vec<u8>) {
     };
     note(ACTOR, dot.actor != base.actor, varint_len(actor));
     note(CREATED, created != dot.hlc, varint_len(since));
+    note(ENTRY, ms.is_some(), ms.map_or(0, varint_len));
     note(ORIGIN, origin != base.origin, 8);
     note(VERSIONS, !new.versions.is_empty(), new.versions.len());
     let has_flags = usize::from(flags != 0);
@@ -429,6 +500,9 @@ pub(super) fn encode(base: &Base, new: New<'_>, out: &mut Vec<u8>) {
     }
     if flags & CREATED != 0 {
         put_varint(out, since);
+    }
+    if let Some(ms) = ms {
+        put_varint(out, ms);
     }
     if flags & ORIGIN != 0 {
         out.extend_from_slice(&origin.to_le_bytes());

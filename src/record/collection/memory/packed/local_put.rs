@@ -9,7 +9,6 @@ use std::ops::Range;
 use super::item::{self, Base, Items, Stamps};
 use super::record::{DIGEST, UNDIGESTED_MAX};
 use super::{New, offset_for};
-use crate::datatypes::encoding::PACKED_BYTES_MAX;
 use crate::record::Kind;
 use crate::record::codec::{PACKED, general};
 #[cfg(doc)]
@@ -22,7 +21,8 @@ use crate::types::{ActorIndex, Hlc};
 use crate::version::wire::{Reader, put_varint, varint_len};
 use crate::version::{Dot, Interval};
 
-/// So short a record has fewer elements than any type may pack, because each takes at least five bytes.
+/// So short a record has fewer elements than any type may pack, because each takes at least five bytes. It also has
+/// room for an element of this size.
 const RECORD_BYTES_MAX: usize = 512;
 
 /// A write of a hash field, or of a member of a set or sorted set.
@@ -106,10 +106,8 @@ impl<'a> LocalPut<'a> {
         let [PACKED, stored_kind, flags @ (0 | DIGEST), rest @ ..] = record else {
             return None;
         };
-        if *stored_kind != kind as u8
-            || record.len() > RECORD_BYTES_MAX
-            || name.len().max(value.len()) > PACKED_BYTES_MAX
-        {
+        let is_short = record.len().max(name.len() + value.len()) <= RECORD_BYTES_MAX;
+        if *stored_kind != kind as u8 || !is_short {
             return None;
         }
         let reader = &mut Reader::new(rest);
@@ -117,10 +115,9 @@ impl<'a> LocalPut<'a> {
         let clock_end = record.len() - reader.rest().len();
         let len = reader.varint().ok()?;
         let base = Base {
-            kind,
             hlc: item::add(clock.last, reader.varint().ok()?),
             actor: general::decode_actor(reader).ok()?,
-            origin: 0,
+            ..Base::new(kind)
         };
         let digest = (*flags == DIGEST).then(|| Digest::decode(reader));
         let (digest, elements) = (digest.transpose().ok()?, reader.rest());

@@ -10,6 +10,7 @@ use super::record::{Header, Opened};
 use super::{New, Packed};
 use crate::record::Kind;
 use crate::record::collection::memory::digest::Digest;
+use crate::record::collection::memory::form::is_within_limits;
 use crate::record::collection::sync::puts::{PutElement, Puts};
 use crate::types::Actor;
 use crate::types::injected::{Bug, is_injected};
@@ -73,6 +74,7 @@ impl Puts<'_> {
         let is_digested = opened.stored_digest.is_some();
         let mut old_digest = opened.stored_digest.unwrap_or_default();
         let (mut replaced, mut copied) = (SmallVec::<[Dot; 2], 8>::new(), 0);
+        let mut size = elements.len();
         buffer.clear();
         for item in Items::new(&base, elements, 0) {
             let mut puts = self.elements.iter();
@@ -83,9 +85,10 @@ impl Puts<'_> {
                 continue;
             };
             let old = item.as_put()?;
+            size = size - item.value.len() + put.value.len();
             if old.created != put.created
                 || !self.history.covers(old.dot)
-                || !shell.admits(put.name, put.value, false)
+                || !is_within_limits(Kind::Hash, len, size, || false)
             {
                 return None;
             }

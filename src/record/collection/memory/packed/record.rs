@@ -113,6 +113,7 @@ impl<'a> Opened<'a> {
                 Kind::List => reader.fixed_u64()?,
                 _ => 0,
             },
+            ms: 0,
         };
         let single = match flags & CELLS {
             0 => Vec::new(),
