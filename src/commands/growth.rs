@@ -43,7 +43,7 @@ impl<'a> Context<'a> {
     ) -> Result<(), CommandError> {
         let each = keys
             .into_iter()
-            .map(|key| self.keys.inspector().resident_bytes(key));
+            .map(|key| self.keys.inspector().decoded_bytes(key));
         Ok(check_copy(each.sum())?)
     }
 }

@@ -172,6 +172,16 @@ impl Inspector<'_, '_> {
         part.or_else(|| self.memory(key)).unwrap_or(0)
     }
 
+    /// Like [`Self::resident_bytes`], for a copy that has the elements decoded.
+    pub fn decoded_bytes(&mut self, key: &[u8]) -> usize {
+        let place = self.locked.locks.place(key);
+        let large = self
+            .locked
+            .tree_at(place, key)
+            .map(record::Collection::decoded_bytes);
+        large.or_else(|| self.memory(key)).unwrap_or(0)
+    }
+
     /// The length of a key's record, which holds a string whole, and none of the elements of a large collection.
     pub fn record_len(&mut self, key: &[u8]) -> usize {
         let place = self.locked.locks.place(key);

@@ -1,6 +1,6 @@
 //! Frees large values on a background thread.
 //!
-//! Freeing a million elements takes a tenth of a second, which must not block a lock or a worker.
+//! Freeing a million long elements takes a tenth of a second, which must not block a lock or a worker.
 
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -21,7 +21,7 @@ type Garbage = Box<dyn Send>;
 
 /// Whether a collection is too large to process under a lock.
 pub(super) fn is_large(collection: &Collection) -> bool {
-    collection.bytes() > LARGE_BYTES
+    collection.decoded_bytes() > LARGE_BYTES
 }
 
 /// Whether a record is too large to free under a lock.

@@ -290,7 +290,7 @@ pub(super) fn copy_extent(
 
 /// Checks for room to copy a whole key.
 pub(super) fn check_whole(keys: &mut Locked<'_>, name: &[u8]) -> Result<(), CopyError> {
-    check_snapshot(keys.inspector().resident_bytes(name)).map_err(CopyError::NoRoom)
+    check_snapshot(keys.inspector().decoded_bytes(name)).map_err(CopyError::NoRoom)
 }
 
 /// Checks for room to copy these parts of a collection, if their elements are of average size. A range of scores
@@ -299,7 +299,8 @@ pub(super) fn check_parts(collection: &Collection, lacks: &[Lack]) -> Result<(),
     let sized = lacks.iter().filter(|it| !matches!(it, Lack::Scores(_)));
     let cells = sized.map(Lack::cells).fold(0, usize::saturating_add);
     let resident = collection.loaded().cell_count().max(1);
-    check_snapshot(collection.bytes() / resident * cells.min(resident)).map_err(CopyError::NoRoom)
+    check_snapshot(collection.decoded_bytes() / resident * cells.min(resident))
+        .map_err(CopyError::NoRoom)
 }
 
 /// Returns the collection's type if an excerpt can replace it in a run. It must have elements of one type only, and no

@@ -89,12 +89,7 @@ fn sifted(seed: u64, seen: usize, unseen: usize, tracks_changes: bool) -> (bool,
     let all = |one: &Collection| {
         let scored = one.scored(0..usize::MAX);
         let scored: Vec<_> = scored.map(|one| one.member().to_vec()).collect();
-        (
-            one.record(),
-            one.digest(table.entries()),
-            one.bytes,
-            scored,
-        )
+        (one.record(), one.digest(table.entries()), one.bytes, scored)
     };
     (all(&ours) == all(&plain), ours.generation() == 3)
 }
