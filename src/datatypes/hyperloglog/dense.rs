@@ -78,8 +78,10 @@ pub(super) fn histogram(packed: &[u8]) -> Histogram {
 }
 
 #[inline]
-fn number([a, b, c, d, e, f]: [u8; 6]) -> u64 {
-    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+fn number(group: [u8; 6]) -> u64 {
+    let mut bytes = [0; 8];
+    bytes[..6].copy_from_slice(&group);
+    u64::from_le_bytes(bytes)
 }
 
 #[inline]

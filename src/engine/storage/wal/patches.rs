@@ -140,7 +140,7 @@ impl Parts {
     pub fn note_sent(&self, location: KeyLocation, version: Dot, outbox: &mut Outbox) {
         if let Some((chains, worker)) = &self.chains {
             chains.with(location, |it| {
-                it.note_sent(version, sent_by(*worker, outbox))
+                it.note_sent(version, sent_by(*worker, outbox));
             });
         }
     }

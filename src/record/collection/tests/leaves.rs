@@ -102,7 +102,10 @@ fn every_element_reads_back_through_splits_and_joins() {
                 assert_eq!(stored.bytes(), whole.value().bytes());
                 assert_eq!(stored.created(), whole.created());
                 assert_eq!(stored.deadline(), whole.deadline());
-                assert!(stored.dots().collect::<BTreeSet<_>>() == whole.dots().collect());
+                assert_eq!(
+                    stored.dots().collect::<BTreeSet<_>>(),
+                    whole.dots().collect()
+                );
             }
         }
     }
