@@ -79,7 +79,7 @@ async fn check_restart(cluster: &Cluster, owners: &[u8]) {
     owners.iter().for_each(|it| cluster.kill(*it));
     owners.iter().for_each(|it| cluster.start(*it));
     cluster.wait_ms(2 * NOTICED_MS).await;
-    assert!(versions(cluster, owners).await == before);
+    assert_eq!(versions(cluster, owners).await, before);
 }
 
 async fn measure(cluster: Cluster, is_strong: bool) -> (Cluster, Vec<u8>) {

@@ -92,7 +92,7 @@ fn a_patch_survives_although_another_worker_has_not_logged_its_base() {
         let directory = tempfile::tempdir().expect("a directory");
         let store = Store::open(&config(directory.path()));
         let (mut slow, mut quick) = (Worker::new(&store), Worker::new(&store));
-        slow.write(&store, 0, &[b'.'; 50_000]);
+        slow.write(&store, 0, &vec![b'.'; 50_000]);
         if !is_base_whole {
             slow.commit(&store);
         }
@@ -141,7 +141,7 @@ fn a_rewrite_of_any_length_logs_its_change_and_survives_a_crash() {
                 store.drain();
             }
         }
-        assert!(store.get("k").as_ref() == Some(&value));
+        assert_eq!(store.get("k").as_ref(), Some(&value));
         store.stop();
         store = Store::open(&config(directory.path()));
         assert!(store.get("k").as_ref() == Some(&value), "in life {life}");
