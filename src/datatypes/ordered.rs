@@ -52,8 +52,10 @@ pub trait Packing: Clone + Debug {
     fn own(item: Self::Item<'_>) -> Self::Owned;
     /// The memory that an item takes if it is not packed.
     fn apart_bytes(item: &Self::Owned) -> usize;
-    /// The prefix and the name, by which items are ordered.
-    fn key(item: Self::Item<'_>) -> (u64, Name<'_>);
+    /// Compared first.
+    fn prefix(item: Self::Item<'_>) -> u64;
+    /// Compared second.
+    fn name(item: Self::Item<'_>) -> Name<'_>;
     /// An owned copy of the name, for use as a separator in inner nodes.
     fn shared_name(item: Self::Item<'_>) -> Brief;
 }
@@ -144,7 +146,7 @@ impl<P: Packing> Ordered<P> {
     /// The item at `rank`, counted from 0.
     #[inline]
     pub fn at(&self, rank: usize) -> Option<P::Item<'_>> {
-        self.find_rank(rank).map(|(_, item)| item)
+        Some(self.find_rank(rank)?.1)
     }
 
     /// Like [`Self::find`], for the item at `rank`.
@@ -176,17 +178,10 @@ impl<P: Packing> Ordered<P> {
         prefetch::prefetch(&self.root, prefixes, will_remove, found);
     }
 
-    /// Where an item is or belongs, and the item that it would replace.
-    #[inline]
-    pub fn find_like(&self, item: &P::Owned) -> (Spot, Option<P::Item<'_>>) {
-        let (prefix, name) = P::key(P::lend(item));
-        self.find(prefix, &name)
-    }
-
     /// Inserts an item, or replaces the one of its name.
     #[inline]
     pub fn insert(&mut self, item: P::Owned) {
-        let (spot, _) = self.find_like(&item);
+        let (spot, _) = self.find(P::prefix(P::lend(&item)), &P::name(P::lend(&item)));
         self.put(&spot, item);
     }
 
@@ -236,14 +231,25 @@ impl<P: Packing> Ordered<P> {
         self.root.collapse_root();
     }
 
+    /// The number of items that sort before this name.
+    pub fn rank(&self, prefix: u64, name: &[u8]) -> usize {
+        let (spot, _) = self.find(prefix, name);
+        let (mut node, mut rank) = (&self.root, spot.slot().index);
+        for at in spot.path.map(usize::from) {
+            let Node::Inner(inner) = node else { break };
+            (node, rank) = (inner.child(at), rank + inner.items_before(at));
+        }
+        rank
+    }
+
     /// The number of leading items that satisfy `before`. As with `partition_point`, no later item may satisfy it.
     pub fn rank_where(&self, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
             match node {
                 Node::Leaf(leaf) => {
-                    let (Ok(slot) | Err(slot)) = leaf.search(None, |prefix, name| {
-                        if before(prefix, name) {
+                    let (Ok(slot) | Err(slot)) = leaf.bisect(|item| {
+                        if before(P::prefix(item), &P::name(item)) {
                             Ordering::Less
                         } else {
                             Ordering::Greater

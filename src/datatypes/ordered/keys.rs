@@ -69,8 +69,13 @@ impl Packing for Keys {
     }
 
     #[inline]
-    fn key(item: Self::Item<'_>) -> (u64, Name<'_>) {
-        (item.prefix, Name::Stored(item.name))
+    fn prefix(item: Key<'_>) -> u64 {
+        item.prefix
+    }
+
+    #[inline]
+    fn name(item: Self::Item<'_>) -> Name<'_> {
+        Name::Stored(item.name)
     }
 
     fn shared_name(item: Key<'_>) -> Brief {

@@ -103,7 +103,7 @@ impl<P: Packing> Leaf<P> {
             .lengths
             .get(from.index.min(index)..from.index.max(index));
         let between = between.expect("both slots are in the leaf");
-        let bytes = between.iter().map(|it| u32::from(*it)).sum::<u32>() as usize;
+        let bytes = sum(between);
         let apart = if self.apart.is_empty() {
             0
         } else {
@@ -156,32 +156,71 @@ impl<P: Packing> Leaf<P> {
         })
     }
 
-    /// Like `binary_search_by`, given each item's prefix and name. If the caller can predict the target's `share`, the
-    /// search begins there and widens its steps. It then reads few cache lines.
+    /// The items between two slots.
     #[inline]
-    pub(super) fn search(
-        &self,
-        share: Option<usize>,
-        order: impl Fn(u64, &[u8]) -> Ordering,
+    pub(super) fn items(&self, from: Slot, to: Slot) -> Option<Items<'_, P>> {
+        Some(Items {
+            packing: &self.packing,
+            lengths: self.lengths.get(from.index..to.index)?,
+            bytes: self.bytes.get(from.offset..to.offset)?,
+            apart: self.apart.get(from.apart..to.apart)?,
+        })
+    }
+
+    /// Like `binary_search_by`, for a target whose `share` can be predicted. The search walks from there, which reads
+    /// few cache lines and mispredicts one branch.
+    #[inline]
+    pub(super) fn search<'a>(
+        &'a self,
+        share: usize,
+        order: impl Fn(P::Item<'a>) -> Ordering,
     ) -> Result<Slot, Slot> {
-        let (len, mut step) = (self.len(), 1);
-        let (mut low, mut high) = (0, len);
-        let mut slot = self.slot(share.unwrap_or(WHOLE / 2) * len / WHOLE);
-        while let Some(item) = self.get(slot).filter(|_| low < high) {
-            let (prefix, name) = P::key(item);
-            match order(prefix, &name) {
-                Ordering::Less => low = slot.index + 1,
+        /// With uniform prefixes, about one search in a hundred is further off.
+        const STEPS_MAX: usize = 12;
+        let mut slot = self.slot(share * self.len() / WHOLE);
+        let order_at = |slot| self.get(slot).map_or(Ordering::Greater, &order);
+        match order_at(slot) {
+            Ordering::Equal => return Ok(slot),
+            Ordering::Less => {
+                for _ in 0..STEPS_MAX {
+                    slot = self.after(slot).expect("an item is there");
+                    match order_at(slot) {
+                        Ordering::Less => {}
+                        Ordering::Equal => return Ok(slot),
+                        Ordering::Greater => return Err(slot),
+                    }
+                }
+            }
+            Ordering::Greater => {
+                for _ in 0..STEPS_MAX {
+                    let before = self.before(slot).ok_or(slot)?;
+                    match order_at(before) {
+                        Ordering::Less => return Err(slot),
+                        Ordering::Equal => return Ok(before),
+                        Ordering::Greater => slot = before,
+                    }
+                }
+            }
+        }
+        self.bisect(order)
+    }
+
+    /// Like `binary_search_by`.
+    #[inline(never)]
+    pub(super) fn bisect<'a>(
+        &'a self,
+        order: impl Fn(P::Item<'a>) -> Ordering,
+    ) -> Result<Slot, Slot> {
+        let (mut low, mut high) = (Slot::default(), self.len());
+        while low.index < high {
+            let slot = self.moved(low, low.index.midpoint(high));
+            match self.get(slot).map_or(Ordering::Greater, &order) {
+                Ordering::Less => low = self.after(slot).expect("an item is there"),
                 Ordering::Equal => return Ok(slot),
                 Ordering::Greater => high = slot.index,
             }
-            let next = match share {
-                Some(_) if low < high && high == len => (slot.index + step).min(len - 1),
-                Some(_) if low == 0 => slot.index.saturating_sub(step),
-                _ => low.midpoint(high),
-            };
-            (slot, step) = (self.moved(slot, next), 2 * step);
         }
-        Err(slot)
+        Err(low)
     }
 
     /// Prefetches what a search from `share` reads first. Its two reads then wait for memory together.
@@ -315,9 +354,9 @@ impl<P: Packing> Leaf<P> {
             std::mem::swap(self, &mut other);
         }
         let first = if is_left_smaller { 0 } else { self.len() };
-        let slots = std::iter::successors(Some(Slot::default()), |it| other.after(*it));
+        let items = other.items(Slot::default(), other.end());
         PACKED.with_borrow_mut(|packed| {
-            for (index, item) in (first..).zip(slots.filter_map(|it| other.get(it))) {
+            for (index, item) in (first..).zip(items.into_iter().flatten()) {
                 let item = P::own(item);
                 self.pack(&item, packed);
                 self.insert(self.slot(index), item, packed, total);
@@ -327,10 +366,60 @@ impl<P: Packing> Leaf<P> {
     }
 }
 
+/// Consecutive items of a leaf.
+#[derive(Clone, Debug)]
+pub(super) struct Items<'a, P: Packing> {
+    packing: &'a P,
+    lengths: &'a [u8],
+    bytes: &'a [u8],
+    apart: &'a [P::Owned],
+}
+
+impl<'a, P: Packing> Iterator for Items<'a, P> {
+    type Item = P::Item<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(match *self.lengths.split_off_first()? {
+            APART => P::lend(self.apart.split_off_first()?),
+            length => (self.packing).unpack(self.bytes.split_off(..usize::from(length))?),
+        })
+    }
+}
+
+impl<P: Packing> DoubleEndedIterator for Items<'_, P> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        Some(match *self.lengths.split_off_last()? {
+            APART => P::lend(self.apart.split_off_last()?),
+            length => {
+                let start = self.bytes.len() - usize::from(length);
+                self.packing.unpack(self.bytes.split_off(start..)?)
+            }
+        })
+    }
+}
+
 /// The memory of a packed item, with its length and its share of the node and of the unused capacity.
 #[inline]
 fn packed_bytes(length: u8) -> usize {
     (usize::from(length) + 1) * 9 / 8
+}
+
+/// Adds eight lengths at a time. The compiler's loop takes longer to set up than a leaf has lengths.
+#[inline]
+fn sum(lengths: &[u8]) -> usize {
+    const EVEN: u64 = 0x00FF_00FF_00FF_00FF;
+    let (words, rest) = lengths.as_chunks();
+    let last = match lengths.last_chunk() {
+        Some(last) => u64::from_le_bytes(*last).unbounded_shr(64 - 8 * rest.len() as u32),
+        None => rest.iter().fold(0, |word, it| word << 8 | u64::from(*it)),
+    };
+    let in_pairs = |word: u64| (word & EVEN) + (word >> 8 & EVEN);
+    let words = words.iter().map(|word| in_pairs(u64::from_le_bytes(*word)));
+    // A leaf has less than 64 kB, so no lane overflows. The product adds the four lanes in the highest.
+    let lanes = words.fold(in_pairs(last), |all, word| all + word);
+    (lanes.wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
 }
 
 /// The size of the allocation that jemalloc makes for this many bytes. Growing to exactly that leaves no other slack.

@@ -78,7 +78,7 @@ impl<P: Packing> Node<P> {
             Self::Leaf(leaf) => {
                 let right = leaf.put(spot.at, spot.is_edge, item, total)?;
                 let first = right.get(Slot::default()).expect("neither half is empty");
-                let (prefix, name) = (P::key(first).0, P::shared_name(first));
+                let (prefix, name) = (P::prefix(first), P::shared_name(first));
                 Some((Separator { prefix, name }, Self::Leaf(right)))
             }
             Self::Inner(inner) => {

@@ -33,14 +33,14 @@ pub(super) fn prefetch<'a, P: Packing>(
         }
     }
     let leaves = all.iter().filter_map(|&(target, node)| match node {
-        Node::Leaf(leaf) => Some((target.prefix, target.share(), leaf)),
+        Node::Leaf(leaf) => Some((target.prefix, target.share(leaf), leaf)),
         Node::Inner(_) => None,
     });
     for (_, share, leaf) in leaves.clone() {
         leaf.fetch_near(share);
     }
     for (wanted, share, leaf) in leaves {
-        let at = leaf.search(Some(share), |prefix, _| prefix.cmp(&wanted));
+        let at = leaf.search(share, |item| P::prefix(item).cmp(&wanted));
         if let Some(item) = at.ok().and_then(|slot| leaf.get(slot)) {
             found(item);
         }

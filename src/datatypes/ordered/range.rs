@@ -1,7 +1,7 @@
 //! Double-ended iteration over an ordered set.
 
 use super::Packing;
-use super::leaf::{Leaf, Slot};
+use super::leaf::{Items, Slot};
 use super::node::Node;
 use super::search::Spot;
 
@@ -9,10 +9,9 @@ use super::search::Spot;
 #[derive(Clone, Debug)]
 pub struct Range<'a, P: Packing> {
     root: Option<&'a Node<P>>,
-    /// The slot before the next item.
-    front: Option<(&'a Leaf<P>, Slot)>,
-    /// The slot behind the last item.
-    back: Option<(&'a Leaf<P>, Slot)>,
+    /// What is left of the leaf at each end. The two may overlap.
+    front: Option<Items<'a, P>>,
+    back: Option<Items<'a, P>>,
     from: usize,
     to: usize,
 }
@@ -39,10 +38,20 @@ impl<'a, P: Packing> Range<'a, P> {
         }
     }
 
+    /// Goes to the leaf of the next item, and takes that.
     #[inline(never)]
-    fn seek(&self, rank: usize) -> Option<(&'a Leaf<P>, Slot)> {
-        let (spot, leaf) = Spot::of_rank(self.root?, rank)?;
-        Some((leaf, spot.slot()))
+    fn turn_front(&mut self) -> Option<P::Item<'a>> {
+        let (spot, leaf) = Spot::of_rank(self.root?, self.from - 1)?;
+        self.front
+            .insert(leaf.items(spot.slot(), leaf.end())?)
+            .next()
+    }
+
+    #[inline(never)]
+    fn turn_back(&mut self) -> Option<P::Item<'a>> {
+        let (spot, leaf) = Spot::of_rank(self.root?, self.to)?;
+        let items = leaf.items(Slot::default(), leaf.after(spot.slot())?)?;
+        self.back.insert(items).next_back()
     }
 }
 
@@ -54,10 +63,9 @@ impl<'a, P: Packing> Iterator for Range<'a, P> {
         if self.from == self.to {
             return None;
         }
-        let here = self.front.filter(|(leaf, slot)| slot.index < leaf.len());
-        let (leaf, slot) = here.or_else(|| self.seek(self.from))?;
-        (self.front, self.from) = (Some((leaf, leaf.after(slot)?)), self.from + 1);
-        leaf.get(slot)
+        self.from += 1;
+        let next = self.front.as_mut().and_then(Items::next);
+        next.or_else(|| self.turn_front())
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -72,10 +80,8 @@ impl<P: Packing> DoubleEndedIterator for Range<'_, P> {
             return None;
         }
         self.to -= 1;
-        let here = (self.back).and_then(|(leaf, slot)| Some((leaf, leaf.before(slot)?)));
-        let (leaf, slot) = here.or_else(|| self.seek(self.to))?;
-        self.back = Some((leaf, slot));
-        leaf.get(slot)
+        let next = self.back.as_mut().and_then(Items::next_back);
+        next.or_else(|| self.turn_back())
     }
 }
 

@@ -1,18 +1,21 @@
 //! Finds where an item is or belongs. Most prefixes are uniformly distributed hashes, so a prefix predicts its position
 //! in a leaf. The search thus waits for memory once per leaf, where a binary search would wait five times.
 
-use smallvec::SmallVec;
-
 use super::Packing;
 use super::leaf::{Leaf, Slot, WHOLE};
 use super::node::Node;
 use super::separators::Separators;
 
+/// The child index at each level, from the root down. A tree gains a level only when its root is full, so it takes
+/// billions of leaves to exceed this.
+type Path = [u8; 8];
+
+const SHALLOW: &str = "a path has room for each level";
+
 /// The position of an item, or where to insert it.
 #[derive(Debug)]
 pub struct Spot {
-    /// The child index at each level, from the root down.
-    pub(super) path: SmallVec<u8, 8>,
+    pub(super) path: Path,
     /// `Ok` if the item exists, and `Err` for an insertion point.
     pub(super) at: Result<Slot, Slot>,
     /// An item inserted here precedes or follows all others.
@@ -39,7 +42,8 @@ impl Spot {
 
     #[inline]
     fn before_rank<P: Packing>(mut node: &Node<P>, mut rank: usize) -> (Self, &Leaf<P>) {
-        let mut path = SmallVec::new();
+        let mut path = Path::default();
+        let mut steps = path.iter_mut();
         loop {
             match node {
                 Node::Leaf(leaf) => {
@@ -48,7 +52,7 @@ impl Spot {
                 }
                 Node::Inner(inner) => {
                     let (at, left) = inner.child_at(rank);
-                    path.push(at as u8);
+                    *steps.next().expect(SHALLOW) = at as u8;
                     (node, rank) = (inner.child(at), left);
                 }
             }
@@ -85,13 +89,17 @@ impl<'n> Search<'n> {
 
     /// Finds the target's position in the subtree of `node`, and its leaf.
     pub(super) fn spot<P: Packing>(mut self, mut node: &Node<P>) -> (Spot, &Leaf<P>) {
-        let mut path = SmallVec::new();
+        let mut path = Path::default();
+        let mut steps = path.iter_mut();
         loop {
             match node {
                 Node::Leaf(leaf) => {
-                    let (share, target) = (self.share(), (self.prefix, self.name));
+                    let share = self.share(leaf);
                     leaf.fetch_near(share);
-                    let at = leaf.search(Some(share), |prefix, name| (prefix, name).cmp(&target));
+                    let at = leaf.search(share, |item| {
+                        let by_name = || (*P::name(item)).cmp(self.name);
+                        P::prefix(item).cmp(&self.prefix).then_with(by_name)
+                    });
                     let is_edge = at.is_err_and(|slot| {
                         slot.index == 0 && self.from.is_none()
                             || slot.index == leaf.len() && self.to.is_none()
@@ -101,7 +109,7 @@ impl<'n> Search<'n> {
                 Node::Inner(inner) => {
                     let at = inner.separators.up_to(self.prefix, self.name);
                     self.enter(&inner.separators, at);
-                    path.push(at as u8);
+                    *steps.next().expect(SHALLOW) = at as u8;
                     node = inner.child(at);
                 }
             }
@@ -115,16 +123,19 @@ impl<'n> Search<'n> {
         self.to = separators.prefix(at).or(self.to);
     }
 
-    /// Predicts the target's position in its leaf, as a fraction of [`WHOLE`], by linear interpolation. In the first and
-    /// the last of several leaves it is the outer end, because lists and streams change there.
+    /// Predicts the target's position in its leaf, as a fraction of [`WHOLE`], by linear interpolation.
     #[inline]
-    pub(super) fn share(&self) -> usize {
-        let (from, to) = match (self.from, self.to) {
-            (None, None) => (0, u64::MAX),
-            (None, Some(_)) => return 0,
-            (Some(_), None) => return WHOLE - 1,
-            (Some(from), Some(to)) => (from, to),
-        };
+    pub(super) fn share<P: Packing>(&self, leaf: &Leaf<P>) -> usize {
+        let at = |slot| leaf.get(slot).map(P::prefix);
+        let from = self.from.or_else(|| at(Slot::default())).unwrap_or(0);
+        let to = self
+            .to
+            .or_else(|| at(leaf.before(leaf.end())?))
+            .unwrap_or(0);
+        // Pushes and new entries end up here.
+        if self.prefix >= to && to > from {
+            return WHOLE - 1;
+        }
         let width = to.saturating_sub(from);
         let before = self.prefix.saturating_sub(from).min(width);
         let shift = 32_u32.saturating_sub(width.leading_zeros());

@@ -60,8 +60,12 @@ impl Packing for From {
         word.value.len()
     }
 
-    fn key(item: Self::Item<'_>) -> (u64, Name<'_>) {
-        (item.0, Name::Built((&item.1.to_be_bytes()).into()))
+    fn prefix(item: Seen<'_>) -> u64 {
+        item.0
+    }
+
+    fn name(item: Self::Item<'_>) -> Name<'_> {
+        Name::Built((&item.1.to_be_bytes()).into())
     }
 
     fn shared_name(item: Seen<'_>) -> Brief {
@@ -131,6 +135,8 @@ impl Both {
             let key = (word.0, &word.1.to_be_bytes()[..]);
             assert_eq!(set.at(rank), Some(word));
             assert_eq!(set.rank_where(|prefix, name| (prefix, name) < key), rank);
+            assert_eq!(set.rank(key.0, key.1), rank);
+            assert_eq!(set.rank(key.0, &[key.1, b"+"].concat()), rank + 1);
             assert_eq!(set.get(key.0, key.1), Some(word));
         }
         assert_eq!(set.at(model.len()), None);

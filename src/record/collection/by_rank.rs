@@ -13,6 +13,12 @@ impl Collection {
             .map_or_default(|part| part.elements.range(ranks))
     }
 
+    /// The number of elements of `kind` that sort before this place and name.
+    pub fn rank(&self, kind: Kind, place: u64, name: &[u8]) -> usize {
+        self.part(kind)
+            .map_or(0, |part| part.elements.rank(place, name))
+    }
+
     /// The number of leading elements of `kind` for which `before(place, name)` is true.
     pub fn elements_before(&self, kind: Kind, before: impl Fn(u64, &[u8]) -> bool) -> usize {
         self.part(kind)

@@ -93,8 +93,8 @@ impl Collection {
             let position = packed.iter().nth(rank)?.full_name();
             return Some((self.prefix(Kind::List, &position), (*position).into()));
         }
-        let (place, position) = self.element_at(Kind::List, rank)?.key();
-        Some((place, (*position).into()))
+        let position = self.element_at(Kind::List, rank)?.shared_name();
+        Some((self.prefix(Kind::List, &position), position))
     }
 
     /// Like [`Self::position_at`], for the first or last element in memory.

@@ -27,6 +27,9 @@ pub const GROUP_PLACE: u64 = place_of_tag(GROUP);
 pub const CONSUMER_PLACE: u64 = place_of_tag(CONSUMER);
 pub const PENDING_PLACE: u64 = place_of_tag(PENDING);
 
+/// A place between all other elements and the entries.
+pub(super) const BEFORE_ENTRIES: u64 = place_of_tag(u8::MAX) + 1;
+
 /// With five bytes, the name of an entry needs no allocation.
 const RUN_BYTES: usize = 5;
 
@@ -134,12 +137,25 @@ pub(in crate::record) fn split_entry(name: &[u8]) -> Option<(u64, &[u8], u64)> {
 /// The inverse of [`split_entry`].
 #[inline]
 pub(in crate::record) fn join_entry(ms: u64, sequence: &[u8], run: u64) -> [u8; 1 + KEY_BYTES] {
-    let sequence = sequence.iter().fold(0, |all, it| all << 8 | u64::from(*it));
     let mut name = [ENTRY; 1 + KEY_BYTES];
     // The run goes first, because the ID overwrites its unused high bytes.
     name[1 + KEY_BYTES - 8..].copy_from_slice(&run.to_be_bytes());
-    name[1..=16].copy_from_slice(&Id::new(ms, sequence).0.to_be_bytes());
+    name[1..=16].copy_from_slice(&id_of_split(ms, sequence).0.to_be_bytes());
     name
+}
+
+/// The place of an entry, from the result of [`split_entry`].
+#[inline]
+pub(in crate::record) fn place_of_split(ms: u64, sequence: &[u8]) -> u64 {
+    place_of_entry(id_of_split(ms, sequence))
+}
+
+#[inline]
+fn id_of_split(ms: u64, sequence: &[u8]) -> Id {
+    Id::new(
+        ms,
+        sequence.iter().fold(0, |all, it| all << 8 | u64::from(*it)),
+    )
 }
 
 /// Whether the element is a run or a group, whose value implies that certain other elements exist. A write gives it a

@@ -88,9 +88,7 @@ impl<'c> Stream<'c> {
 
     /// How many elements in memory have a smaller name.
     pub(super) fn rank(self, name: &[u8]) -> usize {
-        let bound = (name::place(name), name);
-        self.0
-            .elements_before(KIND, |at, other| (at, other) < bound)
+        self.0.rank(KIND, name::place(name), name)
     }
 
     /// The ranks of the loaded entries from `first` to `last`.
@@ -151,8 +149,7 @@ impl<'c> Stream<'c> {
     /// The number of entries. The collection counts the other elements too, so their number must be known.
     pub fn length(self) -> Read<usize> {
         self.require_others()?;
-        let first = name::place_of_entry(Id::ZERO);
-        let others = self.0.elements_before(KIND, |at, _| at < first);
+        let others = self.0.rank(KIND, name::BEFORE_ENTRIES, b"");
         let unloaded = self.0.split_stream().unloaded_pending().unwrap_or(0)
             + self.0.split_stream().unloaded_members().unwrap_or(0);
         Ok((self.0.count(KIND) - others).saturating_sub(unloaded))

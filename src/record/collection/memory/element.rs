@@ -64,21 +64,22 @@ pub struct Element {
     extra: Option<Box<Extra>>,
 }
 
+/// The *short extra* of an element with one version, in a leaf: a zero, which no list of versions begins with, a tag,
+/// and two numbers.
+pub(super) type ShortExtra = [u8; 18];
+
+const RUN: u8 = 1;
+const EXPIRING: u8 = 2;
+
 /// The place of an element. It derives from the position in a list, the name in a stream, and otherwise the name's
 /// hash.
 #[inline]
 pub fn prefix(kind: Kind, name: &[u8], key: &ElementKey) -> u64 {
-    match kind {
-        Kind::List | Kind::Stream => ordinal_place(kind, name),
-        _ => SipHasher13::new_with_key(key).hash(name),
-    }
-}
-
-/// The place of an element of a list or a stream, which follows the order of the names.
-#[inline]
-pub(super) fn ordinal_place(kind: Kind, name: &[u8]) -> u64 {
     if kind == Kind::Stream {
         return stream::name::place(name);
+    }
+    if kind != Kind::List {
+        return SipHasher13::new_with_key(key).hash(name);
     }
     if let Some(first) = name.first_chunk() {
         return u64::from_be_bytes(*first);
@@ -224,6 +225,17 @@ impl Element {
                 general::encode_version(version, &mut versions);
             }
         }
+        self.with_encoded(kind, &versions, take)
+    }
+
+    /// Like [`Self::with_packed`], given what stands for its versions.
+    #[inline]
+    pub(super) fn with_encoded<T>(
+        &self,
+        kind: Kind,
+        versions: &[u8],
+        take: impl FnOnce(New<'_>) -> T,
+    ) -> T {
         let created = match kind {
             Kind::Hash => self.created(),
             _ => self.dot.hlc,
@@ -234,9 +246,43 @@ impl Element {
                 name: &self.name,
                 value,
                 stamps: Stamps { dot, created },
-                versions: &versions,
+                versions,
             })
         })
+    }
+
+    /// The state of a lone run of increments, or of a lone value with a TTL.
+    #[inline]
+    pub(super) fn short_extra(&self) -> Option<ShortExtra> {
+        let (tag, numbers) = match *self.extra.as_deref()? {
+            Extra::Run(run) => (RUN, [run.began.0, run.from]),
+            Extra::Expiring { stamp, at } => (EXPIRING, [stamp.0, at.0]),
+            _ => return None,
+        };
+        let mut bytes = ShortExtra::default();
+        let [_, first, rest @ ..] = &mut bytes;
+        *first = tag;
+        rest.copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        Some(bytes)
+    }
+
+    /// The inverse of [`Self::short_extra`].
+    #[inline]
+    pub(super) fn with_short_extra(mut self, bytes: &[u8]) -> Self {
+        let [_, tag, rest @ ..] = ShortExtra::try_from(bytes).expect("a leaf has written it");
+        let numbers = u128::from_le_bytes(rest);
+        let (time, number) = (Hlc(numbers as u64), (numbers >> 64) as u64);
+        self.extra = Some(Box::new(match tag {
+            RUN => Extra::Run(Run {
+                began: time,
+                from: number,
+            }),
+            _ => Extra::Expiring {
+                stamp: time,
+                at: WallMs(number),
+            },
+        }));
+        self
     }
 
     fn siblings(&self) -> Option<&Siblings> {

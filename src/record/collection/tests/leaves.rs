@@ -60,12 +60,17 @@ fn any_versions(kind: Kind, hlc: u64, rng: &mut Rng) -> Versions {
             (Kind::Hash, 1) => memory::order::encode_created(Hlc(START - 9), hlc),
             _ => None,
         };
+        let mut counts = Counts::default();
+        if count == 1 && expiry.is_none() && kind == Kind::SortedSet && rng.below(3) == 0 {
+            let (began, from) = (Hlc(hlc.0 - 1), 0);
+            counts.run = Some(crate::record::counter::Run { began, from });
+        }
         Version {
             dot: Dot::new(ActorIndex(actor + rng.below(2) as u32), hlc),
             stamp: hlc,
             expiry,
             value: Some(Bytes::from(value)),
-            counts: Counts::default(),
+            counts,
         }
     };
     (0..count).map(version).collect()
@@ -102,6 +107,7 @@ fn every_element_reads_back_through_splits_and_joins() {
                 assert_eq!(stored.bytes(), whole.value().bytes());
                 assert_eq!(stored.created(), whole.created());
                 assert_eq!(stored.deadline(), whole.deadline());
+                assert_eq!(stored.is_counted(), whole.is_counted());
                 assert_eq!(
                     stored.dots().collect::<BTreeSet<_>>(),
                     whole.dots().collect()

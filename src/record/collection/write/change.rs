@@ -266,12 +266,11 @@ impl Collection {
             return;
         };
         for old in part.elements.range(ranks.clone()) {
-            let (place, name) = old.key();
-            let name = Brief::from(&*name);
+            let name = old.shared_name();
             part.assignments.remove(old);
             self.notes.note(kind, &name);
             if let Some(rest) = &mut self.rest {
-                self.bytes += rest.gone(kind, place, &name);
+                self.bytes += rest.gone(kind, old.prefix(), &name);
             }
             for dot in old.dots() {
                 self.digest.toggle(dot);

@@ -63,8 +63,7 @@ impl Next {
                 Self::First => 0,
                 Self::At(kind, ..) if *kind < part.kind => 0,
                 Self::At(kind, prefix, name) if *kind == part.kind => {
-                    let bound = (*prefix, &**name);
-                    part.elements.rank_where(|at, other| (at, other) < bound)
+                    part.elements.rank(*prefix, name)
                 }
                 Self::At(..) | Self::Finished => len,
             };

@@ -20,9 +20,9 @@ use crate::datatypes::position::{self, Position};
 use crate::record::Kind;
 use crate::record::codec::{CodecError, general};
 use crate::record::collection::memory::element::prefix;
-use crate::record::collection::{Element, ElementKey, ElementValue};
+use crate::record::collection::{Brief, Element, ElementKey, ElementValue};
 use crate::record::counter::Versions;
-use crate::record::stream::name::{join_entry, split_entry};
+use crate::record::stream::name::{join_entry, place, place_of_split, split_entry};
 use crate::types::{ActorIndex, Hlc};
 use crate::version::Dot;
 use crate::version::wire::{Reader, put_varint, varint_len};
@@ -33,7 +33,8 @@ const ACTOR: u8 = 1;
 const CREATED: u8 = 2;
 /// The position of a list element does not end with the base's origin.
 const ORIGIN: u8 = 4;
-/// The element has siblings or increments. All its versions follow, as in the general form of a record.
+/// The element has siblings or increments. All its versions follow, as in the general form of a record. In a leaf, a
+/// `ShortExtra` takes their place.
 const VERSIONS: u8 = 8;
 /// The element is an entry of a stream. Only a leaf has those, so no stored record has this flag.
 const ENTRY: u8 = 16;
@@ -244,8 +245,10 @@ impl<'a> Item<'a> {
         if flags & VERSIONS == 0 {
             return visit(dot);
         }
-        let versions = decode_versions(self.trailer().versions).expect(CHECKED);
-        versions.iter().for_each(|version| visit(version.dot));
+        match self.trailer().versions {
+            [0, ..] => visit(dot),
+            _ => self.versions().iter().for_each(|it| visit(it.dot)),
+        }
     }
 
     /// The score of a member of a sorted set.
@@ -271,6 +274,24 @@ impl<'a> Item<'a> {
             Kind::Stream if self.has_flags => self.stream_name(),
             _ => Name::Stored(self.name),
         }
+    }
+
+    /// The place of a list element or of a stream's element. It needs no copy of the name.
+    pub(super) fn ordinal_place(&self) -> u64 {
+        if self.base.kind == Kind::Stream {
+            let ms = self.has_flags.then(|| self.trailer().ms).flatten();
+            return ms.map_or_else(|| place(self.name), |ms| place_of_split(ms, self.name));
+        }
+        if let Some(first) = self.name.first_chunk() {
+            return u64::from_be_bytes(*first);
+        }
+        // A zero byte and the time follow the digits.
+        let digits = self
+            .name
+            .iter()
+            .fold(0, |all, it| all << 8 | u64::from(*it));
+        let bits = 8 * self.name.len() as u32;
+        digits.unbounded_shl(64 - bits) | self.stamps().created.0.unbounded_shr(bits + 8)
     }
 
     fn position(&self) -> Name<'a> {
@@ -299,7 +320,7 @@ impl<'a> Item<'a> {
     pub(in crate::record::collection) fn versions(&self) -> Versions {
         match self.trailer().versions {
             // Versions have neither a place nor a name.
-            [] => self.named_element(0, b"").versions(),
+            [] | [0, ..] => self.named_element(0, b"").versions(),
             versions => decode_versions(versions).expect(CHECKED),
         }
     }
@@ -313,14 +334,20 @@ impl<'a> Item<'a> {
     /// Like [`Self::element`], given its place and its whole name.
     #[inline]
     pub(super) fn named_element(&self, place: u64, name: &[u8]) -> Element {
+        self.with_parts(place, name.into(), self.shown())
+    }
+
+    /// An element with this one's metadata.
+    #[inline]
+    pub(super) fn with_parts(&self, place: u64, name: Brief, value: ElementValue) -> Element {
         let Trailer {
             stamps, versions, ..
         } = self.trailer();
-        let (kind, value) = (self.base.kind, self.shown());
-        let element = Element::new(place, name.into(), stamps.dot, value);
+        let (kind, element) = (self.base.kind, Element::new(place, name, stamps.dot, value));
         match versions {
             [] if kind == Kind::Hash => element.created_at(stamps.created),
             [] => element,
+            [0, ..] => element.with_short_extra(versions),
             _ => element.with_versions(kind, decode_versions(versions).expect(CHECKED)),
         }
     }

@@ -1,14 +1,15 @@
 //! The elements of a large collection, as the leaves of its tree hold them.
 //!
 //! A leaf encodes an element as a small collection does ([`item`]), against a [`Base`] of its own. If the element's
-//! place is a hash, that precedes it, so that a search computes no other.
+//! place is a hash, that precedes it, so that a search computes no other. An element with several versions stays apart,
+//! because each access would decode them all.
 
 use smallvec::SmallVec;
 
 use super::item::{self, Base, Item, Items, Stamps};
 use crate::datatypes::ordered::{Name, Ordered, Packing};
 use crate::record::Kind;
-use crate::record::collection::memory::element::ordinal_place;
+use crate::record::collection::memory::element::ShortExtra;
 use crate::record::collection::memory::order;
 use crate::record::collection::{Brief, Element, ElementValue};
 use crate::record::counter::Versions;
@@ -17,9 +18,6 @@ use crate::version::Dot;
 
 /// The elements of one kind, ordered by place and then by name.
 pub(in crate::record::collection) type Elements = Ordered<Base>;
-
-/// An element with more on the heap does not fit a leaf, and is not encoded to find that out.
-const HEAP_BYTES_MAX: usize = 1_024;
 
 const PLACE_BYTES: usize = size_of::<u64>();
 
@@ -38,19 +36,18 @@ impl Packing for Base {
 
     #[inline]
     fn pack(&self, element: &Element, out: &mut Vec<u8>) {
-        let can_encode = match self.kind {
-            Kind::List => item::is_position(element.name()),
-            // The encoding cannot say that a value is the join of its versions.
-            Kind::Stream => element.is_plain(),
-            _ => true,
-        };
-        if !can_encode || element.heap_bytes() > HEAP_BYTES_MAX {
+        let (name, extra) = (element.name(), element.short_extra());
+        if name.len() + element.value().bytes().len() > usize::from(u8::MAX)
+            || extra.is_none() && !element.is_plain()
+            || self.kind == Kind::List && !item::is_position(name)
+        {
             return;
         }
         if stores_place(self.kind) {
             out.extend_from_slice(&element.prefix().to_le_bytes());
         }
-        element.with_packed(self.kind, |new| item::encode(self, new, out));
+        let extra = extra.as_ref().map_or_default(ShortExtra::as_slice);
+        element.with_encoded(self.kind, extra, |new| item::encode(self, new, out));
     }
 
     #[inline]
@@ -73,8 +70,13 @@ impl Packing for Base {
     }
 
     #[inline]
-    fn key(element: Self::Item<'_>) -> (u64, Name<'_>) {
-        element.key()
+    fn prefix(element: ElementRef<'_>) -> u64 {
+        element.prefix()
+    }
+
+    #[inline]
+    fn name(element: Self::Item<'_>) -> Name<'_> {
+        element.name()
     }
 
     fn shared_name(element: ElementRef<'_>) -> Brief {
@@ -109,17 +111,16 @@ impl<'a> Encoded<'a> {
     }
 
     #[inline]
-    fn stored_place(self) -> Option<u64> {
-        let place = self.1.first_chunk().filter(|_| stores_place(self.kind()));
-        place.map(|it| u64::from_le_bytes(*it))
+    fn place(self) -> u64 {
+        match self.1.first_chunk().filter(|_| stores_place(self.kind())) {
+            Some(place) => u64::from_le_bytes(*place),
+            None => self.ordinal_place(),
+        }
     }
 
-    #[inline]
-    fn key(self) -> (u64, Name<'a>) {
-        let name = self.item().full_name();
-        let place = self.stored_place();
-        let place = place.unwrap_or_else(|| ordinal_place(self.kind(), &name));
-        (place, name)
+    #[inline(never)]
+    fn ordinal_place(self) -> u64 {
+        self.item().ordinal_place()
     }
 }
 
@@ -131,19 +132,13 @@ impl<'a> From<&'a Element> for ElementRef<'a> {
 }
 
 impl<'a> ElementRef<'a> {
-    /// Its place and its name.
-    #[inline]
-    pub fn key(self) -> (u64, Name<'a>) {
-        match self.0 {
-            Form::Packed(encoded) => encoded.key(),
-            Form::Apart(element) => (element.prefix(), Name::Stored(element.name())),
-        }
-    }
-
     /// Its place.
     #[inline]
     pub fn prefix(self) -> u64 {
-        self.key().0
+        match self.0 {
+            Form::Packed(encoded) => encoded.place(),
+            Form::Apart(element) => element.prefix(),
+        }
     }
 
     /// The name: field, member or position.
@@ -225,8 +220,8 @@ impl<'a> ElementRef<'a> {
     pub fn to_element(self) -> Element {
         match self.0 {
             Form::Packed(encoded) => {
-                let (place, name) = encoded.key();
-                encoded.item().named_element(place, &name)
+                let item = encoded.item();
+                item.named_element(encoded.place(), &item.full_name())
             }
             Form::Apart(element) => element.clone(),
         }
@@ -249,12 +244,15 @@ impl<'a> ElementRef<'a> {
         }
     }
 
-    /// Answers a question that needs the versions. `plain` is the answer if there is only a plain one.
+    /// Answers a question about the versions, apart from their values. `plain` answers if there is only a plain one.
     #[inline]
     fn ask<T>(self, plain: impl FnOnce(Stamps) -> T, other: impl FnOnce(&Element) -> T) -> T {
         match (self.as_put(), self.0) {
             (Some(stamps), _) => plain(stamps),
-            (None, Form::Packed(_)) => other(&self.to_element()),
+            (None, Form::Packed(encoded)) => {
+                let (name, value) = (Brief::default(), ElementValue::none());
+                other(&encoded.item().with_parts(0, name, value))
+            }
             (None, Form::Apart(element)) => other(element),
         }
     }
