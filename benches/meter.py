@@ -79,7 +79,9 @@ class Meter:
         self.is_dynamo = bool(servers[0].drains)
         self.connections = [Connection.to(server.port) for server in servers]
         self.pids: list[int] = [server.process.pid for server in servers if server.process]
-        self.flushers = [os.open(f"{task}/schedstat", os.O_RDONLY) for task, _ in self.threads(FLUSH_THREADS)]
+        # In 0.9.0, `log-sync` does the log's upkeep.
+        flushers = FLUSH_THREADS if list(self.threads(("log-upkeep",))) else (*FLUSH_THREADS, "log-sync")
+        self.flushers = [os.open(f"{task}/schedstat", os.O_RDONLY) for task, _ in self.threads(flushers)]
         if self.is_dynamo and len(self.flushers) < len(FLUSH_THREADS) * len(servers):
             raise RuntimeError(f"a node lacks one of the threads {FLUSH_THREADS}")
         for connection in self.connections:
