@@ -34,7 +34,8 @@ impl Packing for Keys {
     }
 
     #[inline]
-    fn pack(&self, (prefix, name): &Self::Owned, out: &mut Vec<u8>) {
+    fn pack(&self, item: &Self::Owned, out: &mut Vec<u8>) {
+        let (prefix, name) = item;
         if name.len() <= NAME_BYTES_MAX {
             out.extend_from_slice(&prefix.to_le_bytes());
             out.extend_from_slice(name);
@@ -52,7 +53,8 @@ impl Packing for Keys {
     }
 
     #[inline]
-    fn lend((prefix, name): &Self::Owned) -> Key<'_> {
+    fn lend(item: &Self::Owned) -> Key<'_> {
+        let (prefix, name) = item;
         Key {
             prefix: *prefix,
             name,

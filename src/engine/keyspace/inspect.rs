@@ -178,7 +178,7 @@ impl Inspector<'_, '_> {
         let large = self
             .locked
             .tree_at(place, key)
-            .map(record::Collection::decoded_bytes);
+            .map(|it| it.loaded().decoded_bytes());
         large.or_else(|| self.memory(key)).unwrap_or(0)
     }
 

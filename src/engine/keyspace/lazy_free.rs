@@ -21,7 +21,7 @@ type Garbage = Box<dyn Send>;
 
 /// Whether a collection is too large to process under a lock.
 pub(super) fn is_large(collection: &Collection) -> bool {
-    collection.decoded_bytes() > LARGE_BYTES
+    collection.loaded().decoded_bytes() > LARGE_BYTES
 }
 
 /// Whether a record is too large to free under a lock.

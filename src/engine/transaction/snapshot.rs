@@ -299,7 +299,7 @@ pub(super) fn check_parts(collection: &Collection, lacks: &[Lack]) -> Result<(),
     let sized = lacks.iter().filter(|it| !matches!(it, Lack::Scores(_)));
     let cells = sized.map(Lack::cells).fold(0, usize::saturating_add);
     let resident = collection.loaded().cell_count().max(1);
-    check_snapshot(collection.decoded_bytes() / resident * cells.min(resident))
+    check_snapshot(collection.loaded().decoded_bytes() / resident * cells.min(resident))
         .map_err(CopyError::NoRoom)
 }
 

@@ -246,13 +246,6 @@ impl Collection {
         self.bytes + deadlines + self.parts.iter().map(|part| part.bytes()).sum::<usize>()
     }
 
-    /// Like [`Self::bytes`], with the elements decoded, as a copy for a transaction or a message has them. It also
-    /// measures the work of visiting them all.
-    pub fn decoded_bytes(&self) -> usize {
-        let elements: usize = self.parts.iter().map(|part| part.elements.len()).sum();
-        self.bytes() + elements * size_of::<Element>()
-    }
-
     /// Whether any cell has a value, even an expired one. The key is counted until that value is dropped.
     pub fn has_value(&self) -> bool {
         !self.is_plain()

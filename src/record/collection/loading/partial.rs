@@ -195,6 +195,13 @@ impl LoadedCells<'_> {
         self.0.kinds().map(|kind| self.0.loaded_count(kind)).sum()
     }
 
+    /// The logical size with the loaded elements decoded, as a copy for a transaction or a message has them. It also
+    /// measures the work of visiting them all.
+    pub fn decoded_bytes(self) -> usize {
+        let elements: usize = self.0.parts.iter().map(|part| part.elements.len()).sum();
+        self.0.bytes() + elements * size_of::<Element>()
+    }
+
     /// Estimates the logical size of the entire collection from the loaded elements.
     pub fn bytes_of_all(self) -> usize {
         let here: usize = self.0.parts.iter().map(|part| part.bytes()).sum();
