@@ -115,11 +115,6 @@ impl Change<'_, '_> {
         (collection, &mut self.history)
     }
 
-    /// The kind that is changed.
-    pub fn kind(&self) -> Kind {
-        self.kind
-    }
-
     /// How many elements there are now.
     pub fn len(&self) -> usize {
         self.collection().count(self.kind)
