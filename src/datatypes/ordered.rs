@@ -1,9 +1,9 @@
 //! A counted B+ tree with packed leaves. Each inner node stores the number of items below it, so rank queries cost
 //! O(log n), like insertion and removal.
 //!
-//! Items are ordered by an eight-byte prefix, then by name. The item chooses its prefix: a hash, a score or the start of
-//! a list position. A leaf holds its items as one byte string, in the encoding of a [`Packing`], and readers borrow them
-//! from there.
+//! Items are ordered by an eight-byte prefix, then by name. The item chooses its prefix: a hash, a score or the start
+//! of a list position. A leaf holds its items as one byte string, in the encoding of a [`Packing`], and readers borrow
+//! them from there.
 //!
 //! Invariants: all leaves have the same depth, and only the root may be empty. A node that shrinks below a quarter of
 //! its capacity is merged with a neighbour if both fit into one node.

@@ -239,7 +239,7 @@ impl<P: Packing> Leaf<P> {
         fetch_all(self.bytes.split_at(slot.offset).1);
     }
 
-    /// Replaces the item at an `Ok` slot, or inserts one at an `Err`. Returns the new right neighbour if the leaf splits.
+    /// Replaces the item at an `Ok` slot, or inserts one at an `Err`. If the leaf splits, returns its right half.
     ///
     /// `is_edge`: the item precedes or follows all others of the set. It then begins a leaf instead of halving a full
     /// one, so pushes and sorted loads produce full leaves.

@@ -70,8 +70,8 @@ pub struct Change<'c, 'a> {
     extend: bool,
     /// What the delta adds to the key's clock.
     history: History,
-    /// The dots of replaced and removed elements. They enter `history` at the end, sorted, because each insertion before
-    /// other intervals would move those.
+    /// The dots of replaced and removed elements. They enter `history` at the end, sorted, because each insertion
+    /// before other intervals would move those.
     superseded: Superseded,
     /// The log, a replica or a transaction needs the changes. Otherwise they are not tracked, and no delta is built.
     has_consumer: bool,

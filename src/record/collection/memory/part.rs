@@ -81,7 +81,7 @@ impl Part {
         old
     }
 
-    /// Puts an element at its spot. If it replaces one, `before` is the score of that, and `assignments` has dropped it.
+    /// Puts an element at its spot. If it replaces one, `before` is its score, and `assignments` has dropped it.
     #[inline]
     pub(in crate::record::collection) fn put(
         &mut self,
