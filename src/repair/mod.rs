@@ -28,7 +28,7 @@ mod zone_lag;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use crate::replication::rpc::RpcError;
 use crate::worker::Worker;
@@ -52,8 +52,8 @@ pub struct Repair {
     pub worker: Rc<Worker>,
     /// Pages of partition syncs whose records are being sent.
     sending_pages: RefCell<BTreeSet<PageId>>,
-    /// Started on first use, and only on worker 0.
-    exchanger: OnceCell<Rc<RepairDriver>>,
+    /// Started on first use, and only on worker 0. Its tasks own it, because it refers to this state.
+    exchanger: OnceCell<Weak<RepairDriver>>,
 }
 
 impl Repair {
@@ -66,8 +66,9 @@ impl Repair {
     }
 
     /// The driver of partition syncs. One worker runs it for the whole node.
-    pub fn exchanger(self: &Rc<Self>) -> &Rc<RepairDriver> {
-        self.exchanger
-            .get_or_init(|| RepairDriver::start(Rc::clone(self)))
+    pub fn exchanger(self: &Rc<Self>) -> Rc<RepairDriver> {
+        let start = || Rc::downgrade(&RepairDriver::start(Rc::clone(self)));
+        let driver = self.exchanger.get_or_init(start).upgrade();
+        driver.expect("the driver's tasks run as long as the worker")
     }
 }

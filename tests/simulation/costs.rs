@@ -5,11 +5,13 @@
 //! [`paths`] counts what one request costs on each path, and [`rounds`] what requests cost that arrive together.
 //! [`scale`] varies the clients and the requests instead of the keys, and also counts the steps of searches.
 //! [`split`] has more nodes than copies, and varies the keys of a request and the size of its reply.
+//! [`leaks`] checks that a run frees what it has allocated.
 
 mod cold_keys;
 mod five_nodes;
 mod idle_consumers;
 mod idle_workers;
+mod leaks;
 mod listings;
 mod mixed_keys;
 mod paths;
