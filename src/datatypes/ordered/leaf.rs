@@ -21,6 +21,10 @@ use crate::types::{fetch, fetch_all};
 /// node and its separator would add over a twentieth to the items.
 pub(super) const LEAF_BYTES: usize = 2_048;
 
+/// Beyond this size, a leaf that begins at an edge gets all its room at once, which adds at most an eighth to the set.
+/// Growing in steps would allocate and copy six times as much.
+const ROOMY_SET_BYTES: usize = 8 * LEAF_BYTES;
+
 /// The length that marks an item as kept apart.
 const APART: u8 = 0;
 
@@ -268,6 +272,10 @@ impl<P: Packing> Leaf<P> {
                 self.remove(slot, 1, total);
             } else if is_edge && self.len() > 0 && is_over(self.weight() + weight) {
                 let mut begun = Self::new(self.packing.rebased(&item));
+                if *total > ROOMY_SET_BYTES {
+                    begun.lengths.reserve_exact(size_class(self.lengths.len()));
+                    begun.bytes.reserve_exact(size_class(self.bytes.len()));
+                }
                 begun.pack(&item, packed);
                 begun.insert(Slot::default(), item, packed, total);
                 if slot.index == 0 {
