@@ -187,7 +187,13 @@ fn the_failure_of_the_host_is_a_failure_of_a_seat() {
                 bank.run_without_errors(&cluster, 1, 3_000),
                 strike
             );
-            assert_eq!(at_host.is_empty(), fault == Fault::Drain, "{at_host:?}");
+            // The commit that was under way may have succeeded, so only a later one must fail.
+            let errors = [at_host, bank.run(&cluster, 0, 1, 0).await].concat();
+            assert_eq!(
+                errors.is_empty(),
+                fault == Fault::Drain,
+                "{fault:?}: {errors:?}"
+            );
             assert_host(&cluster, &[1, 2], None).await;
             bank.audit(&cluster, 2).await;
             match fault {
