@@ -124,8 +124,7 @@ pub struct Control {
     lease: LeaseRenewal,
     gathering: Gathering,
     refusal: WriteRefusal,
-    /// Whether the cache is still warming. `None` before the first check.
-    warms: Option<bool>,
+    warming: warming::Warming,
     publisher: Publisher,
     workers: Workers,
 }
@@ -210,7 +209,7 @@ impl Control {
             lease: LeaseRenewal::new(Arc::clone(&node)),
             gathering: gathering::start(node.id),
             refusal: WriteRefusal::default(),
-            warms: None,
+            warming: warming::Warming::default(),
             publisher: Publisher::new(Arc::clone(&node)),
             workers: Workers {
                 node: Arc::clone(&node),

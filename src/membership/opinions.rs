@@ -187,6 +187,22 @@ impl Opinions {
         })
     }
 
+    /// Whether some of the `peers` are `up`, and none that may be alive suspects `me`.
+    pub fn is_reached_by(
+        &self,
+        me: NodeId,
+        peers: impl Iterator<Item = NodeId>,
+        up: &BTreeSet<NodeId>,
+    ) -> bool {
+        let mut alive = peers.filter(|it| up.contains(it) || self.is_disputed(*it, up));
+        !up.is_empty()
+            && alive.all(|peer| match self.witnesses.get(&peer) {
+                Some(PeerDetector::Says(opinion)) => !opinion.suspects.contains_key(&me),
+                Some(PeerDetector::Mute) => true,
+                None => false,
+            })
+    }
+
     /// When two nodes last considered this member down, as far as this node knows.
     pub fn marked_down(&self, node: NodeId) -> Option<MonoMs> {
         self.marked_down.get(&node).copied()

@@ -270,6 +270,7 @@ fn round(c: u8, n: u64) -> String {
 /// Runs `change` under a steady load of decisions, which must all get their exact replies. The clients avoid the node
 /// in the cell, as they would behind a balancer.
 fn no_decision_fails(nodes: u8, change: impl AsyncFnOnce(&Cluster, &Cell<Option<u8>>) + 'static) {
+    crate::show_logs();
     deployment(nodes, 1, move |cluster| async move {
         (0..nodes).for_each(|node| cluster.warm_up(node));
         cluster.wait_ms(SETTLE_MS).await;
@@ -366,4 +367,37 @@ fn a_rolling_restart_fails_no_decision() {
             }
         });
     }
+}
+
+/// Regression: the node took its seats from peers that had not reached it yet, so it was no recipient of their writes.
+#[test]
+#[ignore = "second tier: slow"]
+fn the_return_of_a_node_fails_no_decision_in_flight() {
+    deployment(5, 1, |cluster| async move {
+        (0..5).for_each(|node| cluster.warm_up(node));
+        cluster.wait_ms(SETTLE_MS).await;
+        for returning in 0..5 {
+            if returning % 2 == 0 {
+                cluster.stop(returning, 20).await;
+            } else {
+                cluster.kill(returning);
+            }
+            cluster.wait_ms(500 + 70 * u64::from(returning)).await;
+            cluster.start(returning);
+            cluster.warm_up(returning);
+            let lock = async |step: u8| {
+                let mut client = cluster.connect((returning + step) % 5);
+                let until_ms = simulated_ms() + 1_500;
+                while simulated_ms() < until_ms {
+                    let lock = |n| format!("SET {step}:{}:{n} v NX", simulated_ms());
+                    let locks: Vec<String> = (0..4).map(lock).collect();
+                    let locks: Vec<&str> = locks.iter().map(String::as_str).collect();
+                    assert_eq!(client.ask_all(&locks).await, ["OK"; 4], "{returning}");
+                }
+            };
+            tokio::join!(lock(1), lock(2), lock(3), lock(4));
+            let status = cluster.ask(returning, "RING STATUS").await;
+            assert!(!status.contains("warming"), "{status}");
+        }
+    });
 }
