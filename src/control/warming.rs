@@ -36,7 +36,9 @@ impl Control {
                 self.monitor.up(),
             )
         };
-        if self.warming.warms.is_none() && !self.memory.is_alone() {
+        // The seat of a single partition stays where it is.
+        let takes_seats = !self.memory.is_alone() && self.node.keyspace.partition_count() > 1;
+        if self.warming.warms.is_none() && takes_seats {
             self.warming.waits_until = MonoMs(now.0 + PEERS_MAX_MS);
         } else if self.warming.waits_until.0 > now.0 + IN_FLIGHT_MS && is_reached() {
             self.warming.waits_until = MonoMs(now.0 + IN_FLIGHT_MS);

@@ -385,19 +385,22 @@ fn the_return_of_a_node_fails_no_decision_in_flight() {
             cluster.wait_ms(500 + 70 * u64::from(returning)).await;
             cluster.start(returning);
             cluster.warm_up(returning);
+            let is_over = Cell::new(false);
+            let comes_back = async {
+                until(&cluster, "readiness", async || cluster.is_ready(returning)).await;
+                cluster.wait_ms(200).await;
+                is_over.set(true);
+            };
             let lock = async |step: u8| {
                 let mut client = cluster.connect((returning + step) % 5);
-                let until_ms = simulated_ms() + 1_500;
-                while simulated_ms() < until_ms {
+                while !is_over.get() {
                     let lock = |n| format!("SET {step}:{}:{n} v NX", simulated_ms());
                     let locks: Vec<String> = (0..4).map(lock).collect();
                     let locks: Vec<&str> = locks.iter().map(String::as_str).collect();
                     assert_eq!(client.ask_all(&locks).await, ["OK"; 4], "{returning}");
                 }
             };
-            tokio::join!(lock(1), lock(2), lock(3), lock(4));
-            let status = cluster.ask(returning, "RING STATUS").await;
-            assert!(!status.contains("warming"), "{status}");
+            tokio::join!(comes_back, lock(1), lock(2), lock(3), lock(4));
         }
     });
 }
