@@ -29,6 +29,7 @@ mod full_disk;
 mod growth;
 mod history;
 mod hosts;
+mod imports;
 mod injected_anomalies;
 mod large_values;
 mod latency;

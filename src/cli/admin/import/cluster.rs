@@ -10,7 +10,6 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use super::Report;
 use super::batch::{Batch, describe};
 use super::deadlines::page;
-use super::load::SCRATCH_KEYS;
 use super::translate::Abilities;
 use crate::cli::admin::capacity::Capacity;
 use crate::cli::admin::old_server::Profile;
@@ -38,6 +37,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A transaction cannot combine local keys with others, so the import writes all keys at their partitions' seats.
 const GLOBAL_WRITES: [&str; 3] = ["QUORUM", "WRITES", "GLOBAL"];
+
+/// A key that no command of the import creates.
+const PROBE_KEY: &str = "dynamo:import:probe";
 
 /// A node has closed the connection because a command exceeds one of its limits. No retry can succeed.
 #[derive(Debug, thiserror::Error)]
@@ -71,30 +73,12 @@ fn raised_quorums(status: &Value, policies: &[Value]) -> Option<[u8; 2]> {
         .then(|| [highest("r", r), highest("w", w)])
 }
 
-/// Whether the user may run MULTI, EXEC and DEL. It can leave the connection inside a transaction.
+/// Whether the user may run MULTI and EXEC. It can leave the connection inside a transaction.
 fn may_run_transactions(mut client: Client) -> anyhow::Result<bool> {
-    let delete: [&[u8]; 2] = [b"DEL", SCRATCH_KEYS[0]];
-    let replies = [
-        client.call(&delete)?,
-        client.call(&["MULTI"])?,
-        client.call(&["EXEC"])?,
-    ];
+    let replies = [client.call(&["MULTI"])?, client.call(&["EXEC"])?];
     Ok(replies
         .iter()
         .all(|it| it.code().is_none_or(ErrorCode::is_transient)))
-}
-
-/// The message at the start of an outage. With one partition, the import cannot force a two-phase commit, so a failed
-/// seat can keep a batch that the import then sends to its successor.
-fn outage_note(error: &anyhow::Error, partitions: usize, nodes: usize) -> String {
-    let warning = if partitions == 1 && nodes > 1 {
-        "\nwarning: this cluster has one partition, so a batch can take effect twice if a node has failed or is cut \
-         off; unless all keys are strong, start over with --flush once all nodes are up, and import every \
-         source again"
-    } else {
-        ""
-    };
-    format!("retrying, because the cluster has failed: {error:#}{warning}")
 }
 
 /// The cluster's nodes and seats at the start of the import. A stale seat only costs an extra hop.
@@ -143,9 +127,7 @@ impl<'a> Cluster<'a> {
         let has_local_writes =
             client.call(&GLOBAL_WRITES)?.code().is_some() && policies.iter().any(is_local);
         // With XX, the probe creates no key.
-        let probe: [&[u8]; 6] = [b"SET", SCRATCH_KEYS[0], b"", b"XX", b"PX", b"1"];
-        let probed = client.call(&probe)?;
-        let has_scratch_keys = !has_local_writes && probed.code() != Some(ErrorCode::NoPerm);
+        let probed = client.call(&["SET", PROBE_KEY, "", "XX", "PX", "1"])?;
         let status = client.call(&["RING", "STATUS"])?;
         let nodes = present(&status).unwrap_or_default();
         let seat = |row: &Value| {
@@ -158,7 +140,7 @@ impl<'a> Cluster<'a> {
         };
         let profile = Profile::read(&mut client)?;
         let guards_collections =
-            has_scratch_keys && nodes.len() != 1 && may_run_transactions(client)?;
+            !has_local_writes && nodes.len() != 1 && may_run_transactions(client)?;
         Ok(Self {
             access,
             address,
@@ -174,7 +156,6 @@ impl<'a> Cluster<'a> {
             abilities: Abilities {
                 commands,
                 databases,
-                has_scratch_keys,
                 guards_collections,
             },
         })
@@ -243,6 +224,8 @@ impl<'a> Cluster<'a> {
         // If the user may not use QUORUM, the defaults apply.
         client.call(&["QUORUM", "TIMEOUT", REQUEST_TIMEOUT_MS])?;
         client.call(&GLOBAL_WRITES)?;
+        // Under `READS AVAILABLE`, no transaction would decide.
+        client.call(&["QUORUM", "READS", "STRICT"])?;
         if let Some([r, w]) = self.quorums {
             client.call(&["QUORUM", "R", &r.to_string(), "W", &w.to_string()])?;
         }
@@ -335,9 +318,10 @@ impl<'a> Link<'a> {
         if error.is::<TooLarge>() {
             return Err(error);
         }
-        let (partitions, nodes) = (self.cluster.seats.len(), self.cluster.node_count());
         let (since, count) = self.outage.get_or_insert_with(|| {
-            note(&outage_note(&error, partitions, nodes));
+            note(&format!(
+                "retrying, because the cluster has failed: {error:#}"
+            ));
             (Clock::System.now(), 0)
         });
         *count += 1;
@@ -467,16 +451,6 @@ mod tests {
         assert_eq!(
             raised_quorums(&of(2, 2), &[of(1, 1), of(2, 3)]),
             Some([2, 3])
-        );
-    }
-
-    #[test]
-    fn a_retry_warns_only_if_several_nodes_share_one_partition() {
-        let error = anyhow!("UNCERTAIN");
-        let warns = |partitions, nodes| outage_note(&error, partitions, nodes).contains("--flush");
-        assert_eq!(
-            [warns(1, 3), warns(2, 3), warns(1, 1)],
-            [true, false, false]
         );
     }
 }

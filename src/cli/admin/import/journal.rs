@@ -4,13 +4,9 @@
 //! the stored position tells whether to send it again. WATCH on the position aborts an earlier attempt that is still on
 //! its way.
 //!
-//! The transaction also increments a counter in another partition. That makes it a two-phase commit even if it changes
-//! only one key, so a seat that crashes cannot keep a write that its successor has not seen. And if a network partition
-//! lets a batch take effect on both sides, the counter shows it.
-//!
-//! A cluster with one partition has no other partition, so a batch of ordinary keys commits in one phase. A failed seat
-//! can then return with a batch that its successor has applied too. The counter shows that only if the seat returns
-//! before the import ends, so the import warns when it retries there (`cluster::outage_note`).
+//! The WATCH also makes the transaction *decide*, so a seat that crashes cannot keep a write that its successor has not
+//! seen. That needs a W above 1. The transaction therefore increments a counter too, which shows if a batch has taken
+//! effect on both sides of a network partition.
 
 use anyhow::{anyhow, ensure};
 

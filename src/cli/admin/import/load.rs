@@ -15,11 +15,8 @@ use super::{Report, aof, indexes};
 use crate::cli::admin::progress::{Observed, Progress, note, size};
 use crate::rdb::UNREAD_DOCUMENT;
 use crate::rdb::file::{ERROR_FIELD, Item, Piece, read_file};
-use crate::types::{Printable, slot_of};
-
-/// Dummy keys that spread a transaction over two partitions. Their slots are in different halves of the slot range.
-/// They have no effect in a cluster with one partition.
-pub(super) const SCRATCH_KEYS: [&[u8]; 2] = [b"dynamo:import:piece:0", b"dynamo:import:piece:2"];
+use crate::resp::ErrorCode;
+use crate::types::Printable;
 
 /// Sends the items of one or more snapshots to the cluster.
 pub(super) struct Loader<'a, 't> {
@@ -31,8 +28,8 @@ pub(super) struct Loader<'a, 't> {
     must_flush: bool,
     /// The libraries loaded so far. Every shard of a Redis Cluster sends the same ones.
     libraries: BTreeSet<Vec<u8>>,
-    /// The databases that may have scratch keys.
-    scratched: BTreeSet<u64>,
+    /// Whether the user may run EXISTS. `None`: no key has needed it yet.
+    may_read: Option<bool>,
     progress: Progress,
     /// The bytes that will have been read after the current snapshot, if its length is known.
     total: Option<u64>,
@@ -54,7 +51,7 @@ impl<'a, 't> Loader<'a, 't> {
             link: Link::new(cluster, 0),
             must_flush,
             libraries: BTreeSet::new(),
-            scratched: BTreeSet::new(),
+            may_read: None,
             progress: Progress::start(),
             total: None,
             is_from_server: false,
@@ -124,9 +121,14 @@ impl<'a, 't> Loader<'a, 't> {
                 let Some(lane) = lanes.get_mut(cluster.seat_of(piece.key)) else {
                     bail!("the seat of {} is not a known node", quoted(piece.key));
                 };
-                if translator.needs_two_phases(&piece) {
-                    self.scratched.insert(piece.database);
-                    lane.transaction.add(translator, piece);
+                if translator.needs_transaction(&piece) {
+                    if self.may_read.is_none() {
+                        // A tenant may read only its own keys, so the probe needs one of those.
+                        let reply = link.call(&[b"EXISTS", piece.key])?;
+                        self.may_read = Some(reply.code() != Some(ErrorCode::NoPerm));
+                    }
+                    let may_read = self.may_read == Some(true);
+                    lane.transaction.add(translator, piece, may_read);
                 } else {
                     translator.piece(piece, &mut lane.next);
                 }
@@ -217,14 +219,6 @@ impl<'a, 't> Loader<'a, 't> {
                 lane.advance(&mut self.translator.report)?;
             }
         }
-        let abilities = &self.cluster.abilities;
-        if abilities.guards_collections {
-            // DBSIZE would count them until the cluster notices their expiry.
-            for database in self.scratched.range(..abilities.databases) {
-                self.link
-                    .ask(*database, &[b"DEL", SCRATCH_KEYS[0], SCRATCH_KEYS[1]])?;
-            }
-        }
         Ok(())
     }
 }
@@ -236,40 +230,31 @@ impl Drop for Loader<'_, '_> {
     }
 }
 
-/// Pieces that are written with a two-phase commit, so a seat that crashes keeps nothing that its successor lacks.
+/// Pieces that are written in one transaction. It also reads a key, and so *decides*: a seat that crashes keeps nothing
+/// of it that the next seat lacks.
 #[derive(Default)]
 pub(super) struct Transaction {
     commands: Batch,
-    /// The halves of the slot range that it writes. Within one partition, it would commit in one phase.
-    halves: BTreeSet<u16>,
+    has_read: bool,
 }
 
 impl Transaction {
-    fn half(key: &[u8]) -> u16 {
-        slot_of(key).partition(2).0
-    }
-
-    pub(super) fn add(&mut self, translator: &mut Translator, piece: Piece<'_>) {
-        let (half, before) = (Self::half(piece.key), self.commands.len());
+    pub(super) fn add(&mut self, translator: &mut Translator, piece: Piece<'_>, may_read: bool) {
+        let (key, before) = (piece.key, self.commands.len());
         translator.piece(piece, &mut self.commands);
-        if self.commands.len() > before {
-            self.halves.insert(half);
+        // An empty piece adds only a SELECT.
+        if may_read && !self.has_read && self.commands.len() > before.max(1) {
+            self.commands.push(&[b"EXISTS", key]);
+            self.has_read = true;
         }
     }
 
-    pub(super) fn append_to(mut self, batch: &mut Batch, has_scratch_keys: bool) {
-        // An empty piece adds only a SELECT.
-        if self.commands.len() < 2 {
-            return;
+    pub(super) fn append_to(mut self, batch: &mut Batch) {
+        if self.commands.len() > 1 {
+            self.commands.insert_multi();
+            batch.append(&self.commands);
+            batch.push(&[b"EXEC"]);
         }
-        self.commands.insert_multi();
-        batch.append(&self.commands);
-        for key in SCRATCH_KEYS {
-            if has_scratch_keys && !self.halves.contains(&Self::half(key)) {
-                batch.push(&[b"SET", key, b"", b"PX", b"1"]);
-            }
-        }
-        batch.push(&[b"EXEC"]);
     }
 }
 
@@ -281,7 +266,6 @@ struct Lane<'a> {
     next: Batch,
     /// The end of the next batch.
     transaction: Transaction,
-    has_scratch_keys: bool,
 }
 
 impl<'a> Lane<'a> {
@@ -291,7 +275,6 @@ impl<'a> Lane<'a> {
             sent: None,
             next: Batch::default(),
             transaction: Transaction::default(),
-            has_scratch_keys: cluster.abilities.has_scratch_keys,
         }
     }
 
@@ -308,7 +291,7 @@ impl<'a> Lane<'a> {
             batch.ensure_accepted(&replies)?;
             batch.report_failures(&replies, is_retry, report);
         }
-        std::mem::take(&mut self.transaction).append_to(&mut self.next, self.has_scratch_keys);
+        std::mem::take(&mut self.transaction).append_to(&mut self.next);
         if !self.next.is_empty() {
             let sent = self.link.send(&self.next);
             self.sent = Some((std::mem::take(&mut self.next), sent));

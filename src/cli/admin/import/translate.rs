@@ -27,8 +27,6 @@ pub(super) struct Abilities {
     /// The command names, in lower case.
     pub(super) commands: BTreeSet<Vec<u8>>,
     pub(super) databases: u64,
-    /// The user may write the loader's scratch keys. A tenant may not.
-    pub(super) has_scratch_keys: bool,
     /// A seat can fail over, and the user may run the transactions that guard against that.
     pub(super) guards_collections: bool,
 }
@@ -215,7 +213,7 @@ impl Translator {
     }
 
     /// Whether a copy of this piece on a crashed seat would do harm when it merges with the retried one.
-    pub(super) fn needs_two_phases(&self, piece: &Piece<'_>) -> bool {
+    pub(super) fn needs_transaction(&self, piece: &Piece<'_>) -> bool {
         match piece.value {
             RdbValue::Plain(Restored::String(_)) | RdbValue::Document(_) => false,
             // The appended elements would be doubled.

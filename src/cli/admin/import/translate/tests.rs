@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::cli::admin::import::load::Transaction;
-use crate::types::slot_of;
 
 const COMMANDS: &str = "set setex expire pexpireat msetex hsetex hpexpireat xadd xtrim incr del";
 
@@ -13,7 +12,6 @@ fn translator(is_following: bool) -> Translator {
     let abilities = Abilities {
         commands: COMMANDS.split(' ').map(Vec::from).collect(),
         databases: 16,
-        has_scratch_keys: true,
         guards_collections: false,
     };
     Translator::new(abilities, is_following)
@@ -170,44 +168,27 @@ fn field_deadlines_follow_their_hash() {
 }
 
 /// The commands for the second piece of a list.
-fn later_piece(key: &str, has_scratch_keys: bool) -> Vec<String> {
+fn later_piece(may_read: bool) -> Vec<String> {
     let (mut translator, mut batch) = (translator(false), Batch::default());
     let [first, later] = [("u v w", true), ("x y", false)].map(|(elements, is_first)| {
         let list = RdbValue::Plain(Restored::List(words(elements).into_iter().collect()));
         Piece {
-            key: key.as_bytes(),
             is_first,
             is_last: !is_first,
             ..piece(list, None)
         }
     });
-    assert!(!translator.needs_two_phases(&first) && translator.needs_two_phases(&later));
+    assert!(!translator.needs_transaction(&first) && translator.needs_transaction(&later));
     translator.piece(first, &mut Batch::default());
     let mut transaction = Transaction::default();
-    transaction.add(&mut translator, later);
-    transaction.append_to(&mut batch, has_scratch_keys);
+    transaction.add(&mut translator, later, may_read);
+    transaction.append_to(&mut batch);
     lines(&batch)
 }
 
 #[test]
-fn a_later_piece_of_a_list_is_a_repeatable_transaction_over_two_partitions() {
-    // One key in each half of the slots.
-    for key in ["a", "b"] {
-        let lines = later_piece(key, true);
-        assert_eq!(
-            lines[..3].join("; "),
-            format!("MULTI; RPUSH {key} x y; LTRIM {key} 0 4")
-        );
-        let half = |key: &[u8]| slot_of(key).partition(2);
-        assert_ne!(half(words(&lines[3])[1]), half(key.as_bytes()));
-        assert_eq!(lines[4..], ["EXEC"]);
-    }
-}
-
-#[test]
-fn a_tenant_writes_only_its_own_keys() {
-    assert_eq!(
-        later_piece("k", false),
-        ["MULTI", "RPUSH k x y", "LTRIM k 0 4", "EXEC"]
-    );
+fn a_later_piece_of_a_list_is_a_repeatable_transaction_that_reads_if_it_may() {
+    let [reading, blind] = [true, false].map(|may_read| later_piece(may_read).join("; "));
+    assert_eq!(reading, "MULTI; RPUSH k x y; LTRIM k 0 4; EXISTS k; EXEC");
+    assert_eq!(blind, "MULTI; RPUSH k x y; LTRIM k 0 4; EXEC");
 }
