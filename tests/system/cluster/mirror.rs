@@ -165,6 +165,30 @@ fn an_export_reports_a_value_that_a_delete_hides_and_a_mirror_carries_it() {
     assert_eq!(values(to, "note"), "text");
 }
 
+/// Regression: the mirror left such a collection out, and exited with 0.
+#[test]
+#[ignore = "CI: mirrors that wait"]
+fn a_mirror_reports_a_collection_that_a_string_hides_until_that_is_resolved() {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, target] =
+        ["source", "target"].map(|it| Launch::memory(&directory.path().join(it)).start());
+    let from = &mut source.connect();
+    run(from, "HSET early f v; PUTCTX early  text");
+    let mut mirror = Job::mirror(source.port, target.port, &[]);
+    mirror.expect("following");
+    run(from, "SADD late m; PUTCTX late  text");
+    let log = mirror.finish(2);
+    for key in ["early", "late"] {
+        has(&log, &format!("the siblings of the key \"{key}\""));
+    }
+    assert_eq!(run(&mut target.connect(), "MGET early late"), "text text");
+
+    run(from, "SET early text; SET late text");
+    let mut mirror = Job::mirror(source.port, target.port, &["--overwrite"]);
+    mirror.expect("following");
+    mirror.finish(0);
+}
+
 /// A key's values, newest first.
 pub(super) fn values(wire: &mut Wire, key: &str) -> String {
     let reply = run(wire, &format!("GETVERSIONS {key}"));

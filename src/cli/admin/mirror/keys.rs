@@ -103,7 +103,7 @@ pub(super) enum Side {
 /// What a comparison covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Depth {
-    /// Only what DUMP shows. A pass finds the keys with siblings by CONFLICTS.
+    /// Only what DUMP shows. A pass finds the keys with siblings by CONFLICTS, which omits conflicts of types.
     Shown,
     Siblings,
 }
@@ -172,7 +172,7 @@ pub(super) struct Copier {
 }
 
 /// Runs each of the commands on each key.
-pub(super) fn for_each_key(database: u64, commands: &[&[u8]], keys: &[Vec<u8>]) -> Batch {
+fn for_each_key(database: u64, commands: &[&[u8]], keys: &[Vec<u8>]) -> Batch {
     let mut batch = Batch::default();
     batch.select(database);
     for key in keys {
@@ -249,20 +249,24 @@ impl Copier {
             .collect())
     }
 
-    /// Compares the siblings of each key, and names those that the target cannot get.
+    /// Names the siblings that the target cannot get. At `Depth::Siblings`, compares the others.
     fn find_needs(
         &mut self,
+        depth: Depth,
         database: u64,
         keys: &[Vec<u8>],
         tally: &mut Tally,
     ) -> anyhow::Result<Vec<Need>> {
         let found = siblings::find(&mut self.source, database, keys)?;
         for (key, found) in keys.iter().zip(&found) {
-            let conflict = found.as_ref().map(|it| it.conflict);
-            let lost = conflict.filter(|it| self.is_to_redis || *it == Conflict::BehindCollection);
+            let lost = match found {
+                Some(it) if it.has_other_type => Some(Conflict::Types),
+                Some(it) if self.is_to_redis => Some(it.conflict),
+                _ => None,
+            };
             tally.record(database, key, Part::Siblings, lost.map(Conflict::advice));
         }
-        if self.is_to_redis {
+        if self.is_to_redis || depth == Depth::Shown {
             return Ok(Vec::new());
         }
         let wanted = Siblings::read(&mut self.source, database, keys, &found)?;
@@ -330,10 +334,7 @@ impl Copier {
         let mut keys = keys.to_vec();
         keys.cold_sort_by_key(|key| slot_of(key).0);
         keys.chunks(KEYS_PER_READ).try_for_each(|keys| {
-            let needs = match depth {
-                Depth::Shown => Vec::new(),
-                Depth::Siblings => self.find_needs(database, keys, tally)?,
-            };
+            let needs = self.find_needs(depth, database, keys, tally)?;
             self.copy_some(changed, database, keys, needs, tally)
         })
     }

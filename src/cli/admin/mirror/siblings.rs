@@ -8,7 +8,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::endpoint::accepted;
-use super::keys::{EXPIRY_SKEW_MS, for_each_key, of_one_key};
+use super::keys::{EXPIRY_SKEW_MS, of_one_key};
 use crate::cli::admin::import::batch::Batch;
 use crate::cli::client::Client;
 use crate::engine::keyspace::portable::encode_siblings;
@@ -30,8 +30,8 @@ pub(super) enum Conflict {
     Several,
     /// The key looks missing.
     Hidden,
-    /// The key shows a collection.
-    BehindCollection,
+    /// The key has values of several types, and the target gets only the type that it shows.
+    Types,
 }
 
 impl Conflict {
@@ -41,8 +41,8 @@ impl Conflict {
             Self::Hidden => {
                 "a concurrent delete or expiry hides a value; resolve that with PUTCTX or DELCTX"
             }
-            Self::BehindCollection => {
-                "a concurrent collection hides a value; resolve that with PUTCTX or DELCTX"
+            Self::Types => {
+                "a concurrent value of another type hides one; resolve that with PUTCTX or DELCTX"
             }
         }
     }
@@ -51,6 +51,8 @@ impl Conflict {
 /// A key's conflict, and the context that covers its values.
 pub(super) struct Found {
     pub(super) conflict: Conflict,
+    /// This can hold beside any conflict of the key's strings.
+    pub(super) has_other_type: bool,
     pub(super) context: Vec<u8>,
 }
 
@@ -60,25 +62,44 @@ pub(super) fn find(
     database: u64,
     keys: &[Vec<u8>],
 ) -> anyhow::Result<Vec<Option<Found>>> {
-    client.send(for_each_key(database, &[b"GETVERSIONS", b"TYPE"], keys).bytes())?;
+    let mut batch = Batch::default();
+    batch.select(database);
+    for key in keys {
+        batch.push(&[b"GETVERSIONS", key, b"WITHMETA"]);
+        batch.push(&[b"TYPE", key]);
+    }
+    client.send(batch.bytes())?;
     accepted(client.receive()?)?;
     let receive = |_| {
         // The command refuses the kinds of key that cannot have siblings.
         let versions = of_one_key(client.receive()?)?.ok();
         let kind = of_one_key(client.receive()?)?.map(|it| it.plain());
-        let Some([Value::Bulk(context), Value::Array(values)]) =
+        let Some([Value::Bulk(context), Value::Array(entries)]) =
             versions.as_ref().and_then(Value::as_array)
         else {
             return Ok(None);
         };
-        let conflict = match (values.len(), kind.as_deref()) {
+        let is_value = |it: &&Value| {
+            it.field("element").is_none() && it.field("tombstone") == Some(&Value::Integer(0))
+        };
+        let values = entries.iter().filter(is_value).count();
+        let types = entries.iter().filter(|it| it.field("length").is_some());
+        let mut types = types.filter_map(|it| it.field("type")).map(Value::plain);
+        let is_collection = |it: &str| matches!(it, "list" | "hash" | "set" | "zset" | "stream");
+        let shown = kind.as_deref().unwrap_or("string");
+        let has_other_type = values > 0 && is_collection(shown)
+            || shown != "none" && types.any(|it| is_collection(&it) && it != shown);
+        let conflict = match (values, kind.as_deref()) {
             (1.., Ok("none")) => Conflict::Hidden,
-            (1.., Ok("list" | "hash" | "set" | "zset" | "stream")) => Conflict::BehindCollection,
-            (2.., _) | (1, Err(_)) => Conflict::Several,
+            (2.., _) | (1, Err(_)) if !is_collection(shown) => Conflict::Several,
+            _ if has_other_type => Conflict::Types,
             _ => return Ok(None),
         };
-        let context = context.clone();
-        Ok(Some(Found { conflict, context }))
+        Ok(Some(Found {
+            conflict,
+            has_other_type,
+            context: context.clone(),
+        }))
     };
     keys.iter().map(receive).collect()
 }
@@ -103,7 +124,7 @@ impl Siblings {
     ) -> anyhow::Result<Vec<Option<Self>>> {
         let conflicts = found.iter().map(|it| {
             let conflict = it.as_ref().map(|it| it.conflict);
-            conflict.filter(|it| *it != Conflict::BehindCollection)
+            conflict.filter(|it| *it != Conflict::Types)
         });
         let mut batch = Batch::default();
         for (key, _) in keys
